@@ -134,6 +134,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot load its changed certificate."
           description: "It keeps the previous one. The log event tls_reload_failed has the cause."
+      - alert: ChronikDeadLettersDropped
+        expr: increase(chronik_share_records_total{event="dead_letter_dropped"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} archives records of a share group without dead letters."
+          description: "The log event dead_letters_dropped has the group and the cause."
       - alert: ChronikConsumerLagGrowing
         expr: |
           sum by (job, group) (chronik_group_lag) > 1000

@@ -14,6 +14,7 @@ mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
 mod api_versions;
+mod client_metrics;
 mod config_changes;
 mod config_resource;
 mod create_partitions;
@@ -44,9 +45,11 @@ mod produce;
 mod raft_voters;
 mod recover_quorum;
 mod security;
+mod share;
 mod throttle_time;
 mod transactions;
 mod unregister_broker;
+mod unregister_controller;
 mod update_features;
 mod write_txn_markers;
 
@@ -71,6 +74,7 @@ use self::access::{Access, Needs};
 use self::allowed_topics::AllowedTopics;
 use self::throttle_time::ThrottleTime;
 use crate::broker::Broker;
+use crate::broker::share::ShareConnection;
 use crate::net::{Frame, Reply};
 use crate::resources::memory_budget::Reservation;
 use crate::resources::request_budget::{RequestReservation, pending_produce_bytes};
@@ -136,10 +140,23 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<transactions::list_transactions::ListTransactions>(),
     Api::of::<groups::consumer_group_heartbeat::ConsumerGroupHeartbeat>(),
     Api::of::<groups::consumer_group_describe::ConsumerGroupDescribe>(),
+    Api::of::<client_metrics::GetTelemetrySubscriptions>(),
+    Api::of::<client_metrics::PushTelemetry>(),
     Api::of::<list_config_resources::ListConfigResources>(),
     Api::of::<describe_topic_partitions::DescribeTopicPartitions>(),
+    Api::of::<groups::share_group::ShareGroupHeartbeat>(),
+    Api::of::<groups::share_group::ShareGroupDescribe>(),
+    Api::of::<share::fetch::ShareFetch>(),
+    Api::of::<share::acknowledge::ShareAcknowledge>(),
     Api::of::<raft_voters::AddRaftVoter>(),
     Api::of::<raft_voters::RemoveRaftVoter>(),
+    Api::of::<groups::streams_group_heartbeat::StreamsGroupHeartbeat>(),
+    Api::of::<groups::streams_group_describe::StreamsGroupDescribe>(),
+    Api::of::<groups::share_offsets::DescribeShareGroupOffsets>(),
+    Api::of::<groups::share_offsets::AlterShareGroupOffsets>(),
+    Api::of::<groups::share_offsets::DeleteShareGroupOffsets>(),
+    Api::of::<groups::streams_group_describe::StreamsGroupTopologyDescriptionUpdate>(),
+    Api::of::<unregister_controller::UnregisterController>(),
     Api::of::<operate_cluster::OperateCluster>(),
     Api::of::<describe_operations::DescribeOperations>(),
     Api::of::<recover_quorum::RecoverQuorum>(),
@@ -234,6 +251,8 @@ pub(crate) struct ConnectionInfo {
     pub(crate) principal: Mutex<Principal>,
     /// Whether it logged in with a delegation token.
     pub(crate) has_token_login: Mutex<bool>,
+    /// Set by its first share session, and closes its sessions with it.
+    pub(crate) share: OnceLock<ShareConnection>,
     /// Its entry in the list of clients; `None` for a request of the console.
     pub(crate) activity: Option<ClientActivity>,
 }

@@ -2,6 +2,7 @@
 //!
 //! Constructed once, in `node/construct.rs`; nothing in it is filled in later.
 
+mod append;
 pub(crate) mod authentication;
 mod authorization;
 pub(crate) mod budget_usage;
@@ -11,8 +12,10 @@ mod log_ends;
 pub(crate) mod message_format;
 pub(crate) mod node_reports;
 mod operations;
+mod peer_call;
 pub(crate) mod producer_ids;
 pub(crate) mod refused_batches;
+pub(crate) mod share;
 pub(crate) mod survey;
 pub(crate) mod tls_reports;
 mod transactions;
@@ -38,6 +41,7 @@ use tokio::sync::watch;
 use crate::broker::fetch_session::FetchSessions;
 use crate::broker::producer_ids::ProducerIds;
 use crate::broker::refused_batches::RefusedBatches;
+use crate::broker::share::Shares;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::metadata::controller_client::ControllerClient;
 use crate::metadata::quorum::{ImageAge, QuorumClient};
@@ -51,6 +55,7 @@ use crate::resources::cold_read_throttle::ColdReadThrottle;
 use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
 use crate::security::Security;
+use crate::telemetry::client_metrics::ClientMetrics;
 use crate::telemetry::clients::Clients;
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::history::History;
@@ -89,6 +94,7 @@ pub(crate) struct Broker {
     // Partitions and coordinators.
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) fetch_sessions: FetchSessions,
+    pub(crate) shares: Arc<Shares>,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) groups: Arc<GroupCoordinator>,
     pub(crate) transactions: Arc<TransactionCoordinator>,
@@ -110,6 +116,7 @@ pub(crate) struct Broker {
     pub(crate) metrics: Metrics,
     pub(crate) history: History,
     pub(crate) clients: Clients,
+    pub(crate) client_metrics: ClientMetrics,
     pub(crate) log_levels: Arc<dyn LogLevels>,
     pub(crate) refusals: Refusals,
 }

@@ -79,6 +79,10 @@ pub(crate) enum PeerApiKey {
     Console,
     /// Records, checks or ends a console session.
     Session,
+    /// Loads or stores the state of a share group's partitions.
+    ShareState,
+    /// Appends a batch to a partition of a dead-letter topic.
+    DeadLetters,
 }
 
 impl PeerApiKey {
@@ -101,6 +105,8 @@ impl PeerApiKey {
             Self::RangeFetch => 10_130,
             Self::CheckPartitions => 10_150,
             Self::WriteMarkers => 10_151,
+            Self::ShareState => 10_160,
+            Self::DeadLetters => 10_161,
             Self::WallClock => 10_177,
             Self::LogEnds => 10_178,
             Self::LogBounds => 10_179,
@@ -109,7 +115,7 @@ impl PeerApiKey {
         }
     }
 
-    const OWN: [Self; 19] = [
+    const OWN: [Self; 21] = [
         Self::Introduce,
         Self::Form,
         Self::Submit,
@@ -129,6 +135,8 @@ impl PeerApiKey {
         Self::LogBounds,
         Self::Console,
         Self::Session,
+        Self::ShareState,
+        Self::DeadLetters,
     ];
 
     pub(crate) fn from_code(code: u16) -> Option<Self> {

@@ -14,6 +14,7 @@ pub(crate) mod partition_maintenance;
 pub(crate) mod repair;
 pub(crate) mod retention;
 pub(crate) mod scrub;
+pub(crate) mod share;
 pub(crate) mod tls_renewal;
 pub(crate) mod transaction_markers;
 pub(crate) mod vote_offer;

@@ -60,6 +60,7 @@ pub(crate) fn rules() -> ProduceConfig {
     ProduceConfig {
         min_isr: MinIsr(1),
         max_message_bytes: 1 << 30,
+        max_decompressed_record_bytes: usize::MAX,
         keys_required: true,
         log_append_time: false,
         timestamps: TimestampBounds {

@@ -20,6 +20,8 @@ pub struct RecordInfo {
     pub timestamp: i64,
     /// Whether the key is not null.
     pub has_key: bool,
+    /// Its size without compression, in bytes.
+    pub bytes: usize,
 }
 
 /// What reading all records of a batch found.
@@ -127,6 +129,7 @@ pub fn find_record(
 
 #[inline]
 fn read(stream: &mut RecordStream<'_>, index: i32) -> Result<RecordInfo, RecordProblem> {
+    let start = stream.position();
     let head = stream.begin()?;
     let has_key = stream.skip_key()?;
     let value_length = stream.length()?;
@@ -137,5 +140,6 @@ fn read(stream: &mut RecordStream<'_>, index: i32) -> Result<RecordInfo, RecordP
         offset: base_offset.wrapping_add(i64::from(head.offset_delta)),
         timestamp: head.timestamp,
         has_key,
+        bytes: stream.position() - start,
     })
 }

@@ -1,10 +1,11 @@
-//! ApiVersions: v0-v4. What this node serves, made from the handlers' own table.
+//! ApiVersions: v0-v5. What this node serves, made from the handlers' own table.
 //!
 //! Behaviour: an unknown version is answered in v0 with UNSUPPORTED_VERSION and the entry of
 //! ApiVersions itself, so that the client can come down (KIP-511). Produce is advertised from 0
 //! though 0 to 2 are refused: librdkafka up to 2.11.0 otherwise sends uncompressed (KAFKA-18659).
 //! Version notes: v3 names the client's software (KIP-511) and tells features (KIP-584); below v4
-//! features with minimum 0 are left out (KAFKA-17011).
+//! features with minimum 0 are left out (KAFKA-17011); v5 the client names the cluster and node that it
+//! expects at this address, and bootstraps again if they differ (KIP-1242).
 
 use std::ops::RangeInclusive;
 
@@ -22,16 +23,14 @@ pub(super) struct ApiVersions;
 
 impl Handler for ApiVersions {
     type Request = ApiVersionsRequest;
-    const VERSIONS: RangeInclusive<i16> = 0..=4;
+    const VERSIONS: RangeInclusive<i16> = 0..=5;
     const ACCESS: Access<ApiVersionsRequest> = Access::OPEN;
 
     async fn handle(context: Context, request: ApiVersionsRequest) -> Handled<ApiVersionsResponse> {
         if context.version >= 3 {
-            if !is_software(&request.client_software_name)
-                || !is_software(&request.client_software_version)
-            {
+            if let Err(code) = check(&context, &request) {
                 return ApiVersionsResponse {
-                    error_code: ErrorCode::InvalidRequest.code(),
+                    error_code: code.code(),
                     ..ApiVersionsResponse::default()
                 }
                 .into();
@@ -71,6 +70,27 @@ impl Handler for ApiVersions {
             ..ApiVersionsResponse::default()
         }
         .into()
+    }
+}
+
+fn check(context: &Context, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
+    let node = &context.node;
+    let is_valid = is_software(&request.client_software_name)
+        && is_software(&request.client_software_version)
+        && request.cluster_id.is_some() == (request.node_id != -1);
+    if !is_valid {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let is_other = request.cluster_id.as_ref().is_some_and(|expected| {
+        request.node_id != node.config.node_id.get()
+            || node
+                .cluster_id()
+                .is_some_and(|own| own.to_string() != expected.as_str())
+    });
+    if is_other {
+        Err(ErrorCode::RebootstrapRequired)
+    } else {
+        Ok(())
     }
 }
 

@@ -1,9 +1,9 @@
 //! FindCoordinator: v0-v6. The node that coordinates a group or a transactional id.
 //!
-//! Behaviour: a coordinator's topic is created by the first lookup, which waits for it. Share groups,
+//! Behaviour: a coordinator's topic is created by the first lookup, which waits for it. Share coordinators,
 //! and transactions before the cluster's upgrade, are refused with codes that clients do not retry.
 //! Version notes: v1 key types and error messages; v4 many keys, each with an error of its own
-//! (KIP-699); v6 share groups.
+//! (KIP-699); v6 share coordinators.
 
 use std::ops::RangeInclusive;
 
@@ -134,7 +134,7 @@ fn find(context: &Context, key_type: i8, key: &str) -> Result<BrokerView, Missin
         SHARE => {
             return Err(Missing::new(
                 ErrorCode::InvalidRequest,
-                "Share groups are not supported yet.",
+                "Chronik has no share coordinator: the group coordinator stores share state.",
             ));
         }
         other => {

@@ -1,4 +1,4 @@
-//! The APIs of consumer groups: one file each, and what they share.
+//! The APIs of group coordinators, and what they share.
 //!
 //! A handler finds the shard that keeps the group, asks it, and says the answer as the version
 //! wants it. What the answer is, `chronik-coordinator` knows.
@@ -15,6 +15,10 @@ pub(super) mod offset_commit;
 pub(super) mod offset_delete;
 pub(super) mod offset_fetch;
 mod pattern;
+pub(super) mod share_group;
+pub(super) mod share_offsets;
+pub(super) mod streams_group_describe;
+pub(super) mod streams_group_heartbeat;
 pub(super) mod sync_group;
 pub(super) mod txn_offset_commit;
 
@@ -24,7 +28,7 @@ use std::sync::Arc;
 
 use chronik_coordinator::{Client, Refusal, Reply, Request};
 use chronik_protocol::Str;
-use chronik_types::{CollectBTree, ErrorCode, GroupVersion, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, GroupProtocol, PartitionId};
 
 use super::Context;
 
@@ -46,30 +50,42 @@ async fn ask_and_park(context: Context, group: &str, request: Request) -> Result
     groups.ask(&image, group, request, memory).await
 }
 
-/// Whether this node's metadata has the feature level of consumer groups.
-fn has_group_version(context: &Context) -> bool {
-    context.node.image().feature(GroupVersion::NAME) >= Some(GroupVersion::Consumer as i16)
+/// The message of a group that names topics which the client may not describe.
+const TOPICS_DENIED: &str =
+    "The group has described topic(s) that the client is not authorized to describe.";
+
+/// Whether this node's settings and its metadata enable a protocol.
+fn is_served(context: &Context, protocol: GroupProtocol) -> bool {
+    let node = &context.node;
+    node.config.group_protocols.enabled.contains(&protocol)
+        && node.image().feature(protocol.feature()) >= Some(1)
 }
 
-/// Checks that this node and the cluster serve consumer groups.
-async fn check_consumer_protocol(context: &Context) -> Result<(), Refusal> {
-    let node = &context.node;
-    let refuse = |message: &str| Err(Refusal::new(ErrorCode::UnsupportedVersion, message));
-    if !node.config.consumer_groups.is_enabled {
-        return refuse(
-            "The consumer protocol is not in group.coordinator.rebalance.protocols. Set group.protocol=classic.",
-        );
-    }
-    if has_group_version(context) {
+/// Checks that this node and the cluster serve a protocol.
+pub(super) async fn check_protocol(
+    context: &Context,
+    protocol: GroupProtocol,
+) -> Result<(), Refusal> {
+    let (node, name) = (&context.node, protocol.name());
+    let refuse = |message: String| Err(Refusal::new(ErrorCode::UnsupportedVersion, message));
+    if is_served(context, protocol) {
         return Ok(());
     }
+    if !node.config.group_protocols.enabled.contains(&protocol) {
+        return refuse(format!(
+            "The {name} protocol is not in group.coordinator.rebalance.protocols. Set group.protocol=classic."
+        ));
+    }
     // The node may be starting, or the level was finalised through another node a moment ago.
-    let is_current = node.knows_its_cluster().await && node.wait_for_read_barrier().await;
-    match (has_group_version(context), is_current) {
+    let is_current =
+        Box::pin(async { node.knows_its_cluster().await && node.wait_for_read_barrier().await })
+            .await;
+    match (is_served(context, protocol), is_current) {
         (true, _) => Ok(()),
-        (false, true) => refuse(
-            "The consumer protocol needs group.version 1. Upgrade all nodes, then run `chronik cluster upgrade`.",
-        ),
+        (false, true) => refuse(format!(
+            "The {name} protocol needs {} 1. Upgrade all nodes, then run `chronik cluster upgrade`.",
+            protocol.feature()
+        )),
         // Clients treat UNSUPPORTED_VERSION as fatal.
         (false, false) => Err(Refusal::new(
             ErrorCode::CoordinatorNotAvailable,

@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use chronik_controller::acl::AclOperation;
 use chronik_controller::{MetadataImage, TopicImage};
-use chronik_log::{AppendError, VerificationGuard};
 use chronik_protocol::generated::produce_request::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
@@ -29,12 +28,10 @@ use chronik_types::{ErrorCode, Instant, NodeId, PartitionId, TopicId};
 
 use super::access::TopicKey;
 use super::{Access, Completed, Context, Handled, Handler, message};
-use crate::broker::Broker;
 use crate::broker::refused_batches::SequencedBatch;
 use crate::replica::error_code::{Failure, may_be_outdated};
-use crate::replica::partition::{Append, Committed, CurrentLeader, LeadershipLost, ProduceError};
-use crate::replica::validator::{Allowance, AppendRequest, BatchValidator, Rejected};
-use crate::resources::disk_space::ReserveUse;
+use crate::replica::partition::{Committed, CurrentLeader, LeadershipLost};
+use crate::replica::validator::{Allowance, AppendRequest, Rejected};
 use verification::{Batch, Verified};
 
 /// The index of a topic in the request, and of a partition in that topic.
@@ -346,8 +343,7 @@ impl Writer<'_> {
             Ok(guard) => guard,
             Err(rejected) => return self.rejected(data.index, &rejected),
         };
-        let done = append(
-            &self.context.node,
+        let done = self.context.node.append_batch(
             &mut self.allowance,
             AppendRequest {
                 topic,
@@ -454,70 +450,4 @@ fn endpoints(context: &Context, hints: &BTreeSet<NodeId>) -> Vec<NodeEndpoint> {
             })
         })
         .collect()
-}
-
-/// Validates a batch and appends it; the result may still wait for its acks.
-async fn append(
-    node: &Broker,
-    allowance: &mut Allowance,
-    request: AppendRequest,
-    sequenced: Option<SequencedBatch>,
-    guard: Option<VerificationGuard>,
-) -> Result<Append, Rejected> {
-    let partition = node.partition(request.topic, request.partition)?;
-    let rules = partition.rules();
-    let logs = node.replicas.logs();
-    let mut validator = BatchValidator {
-        rules: &rules,
-        codecs: logs.codec_pool(),
-        allowance,
-        partition: partition.name(),
-        now: node.env.clock.wall().as_millis(),
-    };
-    let batch = validator.check(&request).await?;
-    let has_grown = batch.len() > request.records.len();
-    let now = node.env.clock.latest_wall();
-    let disk = &node.disk_space;
-    let refusal = match disk.admits(now.as_millis(), batch.len()) {
-        true => (partition.needs_full_follower()).then_some(Rejected::FollowerDiskReserve),
-        false => Some(Rejected::DiskReserve),
-    };
-    if let Some(refusal) = refusal {
-        // Tombstones are the only way to delete records of a compacted topic.
-        let is_admitted = disk.admits_from_reserve(ReserveUse::Tombstones, batch.len())
-            && Box::pin(validator.has_only_tombstones(batch.clone())).await;
-        if !is_admitted {
-            return Err(refusal);
-        }
-    }
-    let instant = node.env.clock.now();
-    let earlier_error = sequenced.and_then(|b| node.refusals.batches.error_before(&b, instant));
-    // With state, the log checks the order: the earlier batch may have reached another leader.
-    if let (Some(code), Some(batch)) = (earlier_error, sequenced)
-        && !partition.has_producer(batch.producer_id())
-    {
-        return Err(Rejected::EarlierBatchRefused(code));
-    }
-    node.cold_reads.note_write(instant);
-    let append = partition
-        .append(request.acks, |log, leadership| {
-            let append = chronik_log::AppendAsLeader {
-                now,
-                leader_epoch: leadership.epoch,
-                batch,
-            };
-            log.append_verified(append, guard)
-        })
-        .map_err(|error| match (error, earlier_error) {
-            (ProduceError::Log(AppendError::OutOfOrderSequence { .. }), Some(code)) => {
-                Rejected::EarlierBatchRefused(code)
-            }
-            (error, _) => Rejected::Produce(error),
-        })?;
-    node.metrics.produced(append.appended.bytes);
-    if has_grown {
-        // The request's own size does not bound what its rebuilt batches queue for the journal.
-        logs.wait_for_journal_space().await;
-    }
-    Ok(append)
 }

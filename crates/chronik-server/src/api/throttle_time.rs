@@ -48,6 +48,11 @@ with_field! {
     AlterUserScramCredentialsResponse UpdateFeaturesResponse DescribeClusterResponse
     DescribeProducersResponse UnregisterBrokerResponse ListConfigResourcesResponse
     DescribeTopicPartitionsResponse AddRaftVoterResponse RemoveRaftVoterResponse TxnOffsetCommitResponse
+    GetTelemetrySubscriptionsResponse PushTelemetryResponse ShareGroupHeartbeatResponse
+    ShareGroupDescribeResponse ShareFetchResponse ShareAcknowledgeResponse
+    StreamsGroupHeartbeatResponse StreamsGroupDescribeResponse DescribeShareGroupOffsetsResponse
+    AlterShareGroupOffsetsResponse DeleteShareGroupOffsetsResponse
+    StreamsGroupTopologyDescriptionUpdateResponse UnregisterControllerResponse
 }
 
 without_field! {

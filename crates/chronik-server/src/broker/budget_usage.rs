@@ -86,7 +86,7 @@ impl Broker {
         all.into_iter().map(BudgetUsage::critical).collect()
     }
 
-    fn connection_budgets(&self) -> [BudgetUsage; 4] {
+    fn connection_budgets(&self) -> [BudgetUsage; 5] {
         let (image, slots) = (self.image(), &self.budgets.connection_slots);
         let pool = &self.budgets.connections;
         let max = self.in_force(&image).broker("max.connections");
@@ -107,6 +107,14 @@ impl Broker {
             BudgetUsage::new(
                 ("fetch_sessions", sessions, self.config.fetch_sessions_max),
                 "raise max.incremental.fetch.session.cache.slots",
+            ),
+            BudgetUsage::new(
+                (
+                    "share_sessions",
+                    self.shares.session_count(),
+                    self.share_sessions_max(),
+                ),
+                "raise group.share.max.share.sessions",
             ),
             BudgetUsage::new(
                 ("fetch_session_memory", pool.used(), pool.total()),

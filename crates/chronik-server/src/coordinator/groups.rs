@@ -1,4 +1,4 @@
-//! The group coordinator: consumer groups, served by the runtime from `__consumer_offsets`.
+//! The group coordinator: groups of all protocols, served by the runtime from `__consumer_offsets`.
 //!
 //! Absent: what groups are (`chronik-coordinator`), and the wire (`api/groups`).
 
@@ -41,11 +41,11 @@ impl GroupCoordinator {
     /// `bytes` is what all groups together may hold.
     pub(crate) fn new(
         env: &Env,
-        config: &NodeConfig,
+        config: &Arc<NodeConfig>,
         replicas: Arc<ReplicaManager>,
         bytes: usize,
     ) -> Self {
-        let (groups, consumer) = (&config.groups, &config.consumer_groups);
+        let (groups, consumer) = (&config.groups, &config.group_protocols);
         let assignors = consumer.assignors.iter();
         let assignors =
             assignors.filter_map(|name| Assignor::ALL.into_iter().find(|it| it.name() == *name));
@@ -54,7 +54,9 @@ impl GroupCoordinator {
             session_timeout_max: groups.session_timeout_max,
             initial_rebalance_delay: groups.initial_rebalance_delay,
             group_size_max: groups.size_max,
-            consumer_group_size_max: consumer.size_max,
+            consumer_group_size_max: consumer.count("group.consumer.max.size"),
+            share_group_size_max: consumer.count("group.share.max.size"),
+            streams_group_size_max: consumer.count("group.streams.max.size"),
             assignors: assignors.collect(),
             may_upgrade: consumer.may_upgrade,
             may_downgrade: consumer.may_downgrade,
@@ -70,8 +72,7 @@ impl GroupCoordinator {
             page: tokio::sync::Mutex::default(),
             cluster: Mutex::new(Arc::new(ClusterView {
                 image: MetadataImage::default(),
-                node: config.node_id,
-                config: Arc::new(consumer.clone()),
+                config: Arc::clone(config),
             })),
             matcher: Arc::default(),
         }
@@ -203,7 +204,6 @@ impl GroupCoordinator {
         if known.is_outdated(image, delta) {
             let view = Arc::new(ClusterView {
                 image: image.clone(),
-                node: known.node,
                 config: Arc::clone(&known.config),
             });
             *self.cluster.lock() = Arc::clone(&view);

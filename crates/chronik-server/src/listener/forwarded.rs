@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! request:  version u8, principal string, address string, kind u8, then for kind 0 a Kafka request,
-//!           and for kind 6 a group id as a string
+//!           for kind 6 a group id as a string, and for kind 8 a client instance id of 16 bytes
 //! response: a Kafka response, or the JSON of a report
 //! ```
 //! Kafka messages have no size prefix. The serving node admits each one as it would on a client listener,
 //! with the user's principal and address, so its ACLs, quotas and audit log apply.
-//! Only nodes that have registered with support for level 4 of `chronik.version` are sent requests, and
-//! kinds 5 and 6 need level 6.
+//! Only nodes that have registered with support for level 4 of `chronik.version` are sent requests;
+//! kinds 5 and 6 need level 6, and kinds 7 and 8 level 7.
 
 mod reports;
 
@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_io::sync::Mutex;
-use chronik_types::{ChronikVersion, NodeId, Principal, SecurityProtocol};
+use chronik_types::{ChronikVersion, NodeId, Principal, SecurityProtocol, Uuid};
 
 use crate::api::{self, Answer, ConnectionInfo};
 use crate::broker::node_reports::level_max;
@@ -49,6 +49,10 @@ pub enum ConsoleRequest {
     TrafficHistory,
     /// A group's lag and offsets in the last hour.
     GroupHistory(String),
+    /// The client instances that have a metrics subscription.
+    ClientInstances,
+    /// The latest metrics of one client instance.
+    ClientMetrics(Uuid),
 }
 
 /// A request with the user that it is made for.
@@ -80,6 +84,13 @@ impl Forwarded {
         if is_history && level_max(broker) < ChronikVersion::Maintenance as i16 {
             return Err("the node runs a version without a history".to_owned());
         }
+        let is_client_metrics = matches!(
+            self.request,
+            ConsoleRequest::ClientInstances | ConsoleRequest::ClientMetrics(_)
+        );
+        if is_client_metrics && level_max(broker) < ChronikVersion::Groups as i16 {
+            return Err("the node runs a version without client metrics".to_owned());
+        }
         let address = node.peers.address(to);
         let address = address.ok_or("the node has no internal listener")?;
         let (channel, key) = (Channel::Console, PeerApiKey::Console);
@@ -106,6 +117,12 @@ impl Forwarded {
                 reports::of_cluster(node, caller, reports::traffic_history)
             }
             ConsoleRequest::GroupHistory(group) => reports::group_history(node, caller, group),
+            ConsoleRequest::ClientInstances => {
+                reports::of_cluster(node, caller, reports::client_instances)
+            }
+            ConsoleRequest::ClientMetrics(id) => {
+                reports::of_cluster(node, caller, |node| reports::client_metrics(node, *id))
+            }
         };
         Ok(report.to_string().into())
     }
@@ -128,6 +145,11 @@ impl Forwarded {
             ConsoleRequest::GroupHistory(group) => {
                 w.u8(6);
                 w.str(group);
+            }
+            ConsoleRequest::ClientInstances => w.u8(7),
+            ConsoleRequest::ClientMetrics(id) => {
+                w.u8(8);
+                w.uuid(*id);
             }
         }
         w.bytes.into()
@@ -154,6 +176,8 @@ impl Forwarded {
             4 => ConsoleRequest::Followers,
             5 => ConsoleRequest::TrafficHistory,
             6 => ConsoleRequest::GroupHistory(r.str()?),
+            7 => ConsoleRequest::ClientInstances,
+            8 => ConsoleRequest::ClientMetrics(r.uuid()?),
             _ => return Err(DecodeError::Invalid { what }),
         };
         Ok(Self {
@@ -188,6 +212,7 @@ async fn admit(node: &Arc<Broker>, caller: Caller<'_>, bytes: Bytes) -> Result<B
         principal: Mutex::new(caller.principal.clone()),
         has_token_login: Mutex::new(false),
         activity: None,
+        share: OnceLock::new(),
     });
     let admitted = api::admit(Arc::clone(node), Arc::clone(&connection), frame).await;
     let answer = admitted.map_err(|refused| refused.to_string())?.await;
@@ -228,6 +253,21 @@ mod tests {
             request.request = report;
             assert_eq!(request.encode().last(), Some(&kind));
             assert_eq!(Forwarded::decode(&request.encode()).unwrap(), request);
+        }
+    }
+
+    #[test]
+    fn stored_requests_for_client_metrics_are_read() {
+        let head = b"\0\0\0\0\x06User:a\0\0\0\x0a10.0.0.1:7";
+        let id = Uuid::from_bytes(*b"0123456789abcdef");
+        for (tail, request) in [
+            (&b"\x07"[..], ConsoleRequest::ClientInstances),
+            (b"\x080123456789abcdef", ConsoleRequest::ClientMetrics(id)),
+        ] {
+            let stored = Bytes::from([head, tail].concat());
+            let decoded = Forwarded::decode(&stored).unwrap();
+            assert_eq!(decoded.request, request);
+            assert_eq!(decoded.encode(), stored);
         }
     }
 }

@@ -117,6 +117,7 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
             protocol,
             peer,
             software: OnceLock::new(),
+            share: OnceLock::new(),
             mute: Mute::default(),
             principal: Mutex::new(Principal::anonymous()),
             has_token_login: Mutex::new(false),

@@ -408,6 +408,8 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
         Some(PeerApiKey::RangeFetch) => range_fetch::respond(&services.replicas, body).await,
         Some(PeerApiKey::CheckPartitions) => services.broker.serve_check_partitions(body).await,
         Some(PeerApiKey::WriteMarkers) => services.broker.serve_write_markers(body).await,
+        Some(PeerApiKey::ShareState) => Box::pin(services.broker.serve_share_state(body)).await,
+        Some(PeerApiKey::DeadLetters) => Box::pin(services.broker.serve_dead_letters(body)).await,
         Some(PeerApiKey::Console) => {
             Box::pin(forwarded::respond(&services.broker, &request.body)).await
         }

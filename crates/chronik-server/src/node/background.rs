@@ -11,7 +11,7 @@ use crate::metadata::{clock_check, lost_voters, membership};
 use crate::tasks::lifecycle::{self, PreviousRun};
 use crate::tasks::{
     alter_partition, cleanup, credentials, history, liveness_probe, moves, partition_maintenance,
-    repair, retention, scrub, tls_renewal, transaction_markers, vote_offer,
+    repair, retention, scrub, share, tls_renewal, transaction_markers, vote_offer,
 };
 use crate::telemetry::stalls;
 
@@ -74,6 +74,11 @@ pub(super) fn spawn_local_tasks(broker: &Arc<Broker>, tasks: &mut Owners) {
     tasks.spawn(
         "transaction markers",
         transaction_markers::run(Arc::clone(broker)),
+    );
+    tasks.spawn("share groups", share::maintain(Arc::clone(broker)));
+    tasks.spawn(
+        "dead letters",
+        share::write_dead_letters(Arc::clone(broker)),
     );
     tasks.spawn("scrub", scrub::run(Arc::clone(broker)));
     tasks.spawn("cleanup", cleanup::run(Arc::clone(broker)));

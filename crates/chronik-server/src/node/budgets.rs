@@ -14,6 +14,8 @@ pub(super) struct Budgets {
     pub(super) groups: usize,
     /// Half as much as the groups: transactional ids stay until they expire.
     pub(super) transactions: usize,
+    /// A quarter as much as the groups: the latest metrics that clients have pushed.
+    pub(super) client_metrics: usize,
 }
 
 /// Of sixteen parts requests have six, codecs two, replies five, connections three.
@@ -37,6 +39,7 @@ pub(super) fn budgets(env: &Env, config: &NodeConfig) -> Budgets {
         },
         groups: total,
         transactions: total / 2,
+        client_metrics: total / 4,
     }
 }
 

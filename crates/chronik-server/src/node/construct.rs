@@ -50,6 +50,7 @@ use crate::security::sessions::Sessions;
 use crate::security::tls::NodeTls;
 use crate::tasks::lifecycle::PreviousRun;
 use crate::tasks::metadata_publisher;
+use crate::telemetry::client_metrics::ClientMetrics;
 use crate::telemetry::clients::Clients;
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::history::History;
@@ -345,6 +346,7 @@ fn broker(
         replicas: Arc::clone(replicas),
         fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
         producer_ids: ProducerIds::default(),
+        shares: Arc::default(),
         groups: Arc::new(groups),
         transactions: Arc::new(transactions),
         image,
@@ -361,6 +363,7 @@ fn broker(
         metrics: Metrics::new(),
         history: History::default(),
         clients: Clients::default(),
+        client_metrics: ClientMetrics::new(budgets.client_metrics),
         refusals: Refusals::default(),
         health: setup.health,
         log_levels: setup.log_levels,

@@ -19,10 +19,12 @@ pub(crate) enum Channel {
     Markers,
     /// Requests of the console, whose large responses must not delay heartbeats.
     Console,
+    /// The state and the dead letters of share groups.
+    Share,
 }
 
 impl Channel {
-    pub(super) const ALL: [Self; 8] = [
+    pub(super) const ALL: [Self; 9] = [
         Self::Heartbeat,
         Self::Append,
         Self::Snapshot,
@@ -31,6 +33,7 @@ impl Channel {
         Self::Verification,
         Self::Markers,
         Self::Console,
+        Self::Share,
     ];
 
     pub(super) const fn code(self) -> u8 {
@@ -43,6 +46,7 @@ impl Channel {
             Self::Verification => 5,
             Self::Markers => 6,
             Self::Console => 7,
+            Self::Share => 8,
         }
     }
 
@@ -50,7 +54,7 @@ impl Channel {
     pub(crate) const fn is_concurrent(self) -> bool {
         matches!(
             self,
-            Self::Control | Self::Verification | Self::Markers | Self::Console
+            Self::Control | Self::Verification | Self::Markers | Self::Console | Self::Share
         )
     }
 

@@ -31,7 +31,8 @@ const fn most(channel: Channel) -> usize {
         | Channel::Snapshot
         | Channel::Control
         | Channel::Verification
-        | Channel::Console => OF_A_KIND_MAX,
+        | Channel::Console
+        | Channel::Share => OF_A_KIND_MAX,
     }
 }
 

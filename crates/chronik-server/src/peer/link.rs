@@ -55,9 +55,11 @@ const fn silence_max(channel: Channel) -> Duration {
         // These wait for a sync over there.
         Channel::Append | Channel::Snapshot => Duration::from_secs(10),
         // These wait for a decision.
-        Channel::Control | Channel::Verification | Channel::Markers | Channel::Console => {
-            Duration::from_secs(60)
-        }
+        Channel::Control
+        | Channel::Verification
+        | Channel::Markers
+        | Channel::Console
+        | Channel::Share => Duration::from_secs(60),
         // An empty answer comes after a second.
         Channel::Replication => Duration::from_secs(3),
     }

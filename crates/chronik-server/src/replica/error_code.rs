@@ -124,7 +124,7 @@ impl From<&Rejected> for Failure {
                 "a transactional batch must have a producer id",
             ),
             Rejected::Verification(failure) => failure.clone(),
-            Rejected::KeyMissing { listed, total } => {
+            Rejected::InvalidRecords { listed, total } => {
                 Self::with(ErrorCode::InvalidRecord, summarize(listed, *total))
             }
             Rejected::Timestamp(_) => Self::with(
@@ -291,7 +291,7 @@ mod tests {
                 is_transactional: true,
             })),
             Rejected::LargerThanSegment { size: 2, max: 1 },
-            Rejected::KeyMissing {
+            Rejected::InvalidRecords {
                 listed: vec![RecordError {
                     index: 3,
                     message: "no key".into(),

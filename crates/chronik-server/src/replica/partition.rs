@@ -180,7 +180,7 @@ impl FetchWaiter {
         self.notify.notified().await;
     }
 
-    fn wake(&self) {
+    pub(crate) fn wake(&self) {
         self.notify.notify_one();
     }
 }

@@ -72,8 +72,8 @@ pub(crate) enum Rejected {
     ProducerIdMissing,
     /// The transaction coordinator did not confirm the batch, or could not be asked.
     Verification(Failure),
-    /// Records without a key for a compacted topic.
-    KeyMissing {
+    /// Records without a key for a compacted topic, or too large after decompression.
+    InvalidRecords {
         listed: Vec<RecordError>,
         total: usize,
     },
@@ -93,7 +93,7 @@ impl Rejected {
     /// The first records that broke a rule.
     pub(crate) fn record_errors(&self) -> &[RecordError] {
         match self {
-            Self::KeyMissing { listed, .. } | Self::Timestamp(listed) => listed,
+            Self::InvalidRecords { listed, .. } | Self::Timestamp(listed) => listed,
             Self::Produce(_)
             | Self::Empty
             | Self::Batch(_)

@@ -82,6 +82,11 @@ impl Reservation {
         self.permit.num_permits()
     }
 
+    /// Takes over another reservation of the same pool.
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.permit.merge(other.permit);
+    }
+
     /// Gives back what is above `bytes`.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         let above = self.permit.num_permits().saturating_sub(bytes);

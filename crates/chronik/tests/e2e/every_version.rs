@@ -3,6 +3,8 @@
 //! Holds the advertised table and the handlers together: a field that a version does not have
 //! would end the connection instead of being answered.
 
+mod kafka_4;
+
 use chronik_client::Connection;
 use chronik_protocol::generated as m;
 use chronik_protocol::{ApiKey, BatchBuilder, Codec, Request};
@@ -63,7 +65,7 @@ async fn every_advertised_version_is_answered() {
     ask_all(c, a, &mut asked, |_| m::ApiVersionsRequest {
         client_software_name: "test".into(),
         client_software_version: "1".into(),
-..Default::default()
+        ..Default::default()
     })
     .await;
     ask_all(c, a, &mut asked, |version| m::CreateTopicsRequest {
@@ -356,6 +358,7 @@ async fn every_advertised_version_is_answered() {
     ask_transaction_coordinator(c, a, &mut asked).await;
     ask_authentication(c, a, &mut asked).await;
     ask_groups(c, a, &mut asked, id).await;
+    kafka_4::ask(c, a, &mut asked, id).await;
 
     let mut keys: Vec<i16> = advertised.iter().map(|(key, ..)| *key).collect();
     keys.sort_unstable();

@@ -4,6 +4,8 @@
 mod command;
 mod consumer_protocol;
 mod damage;
+mod share;
+mod streams;
 
 use bytes::Bytes;
 use chronik_client::{Connection, ConnectionOptions};

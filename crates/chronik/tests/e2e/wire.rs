@@ -286,6 +286,7 @@ pub(crate) fn txn_offset_request(
         topics: vec![m::txn_offset_commit_request::TxnOffsetCommitRequestTopic {
             name: topic.into(),
             partitions: vec![partition],
+            ..Default::default()
         }],
         ..Default::default()
     }

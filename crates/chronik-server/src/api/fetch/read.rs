@@ -380,6 +380,7 @@ impl Plan {
             max_bytes,
             at_least_one: outcome.bytes == 0,
             isolation: self.limits.isolation,
+            is_copied: false,
         };
         match read_records(context, held, read, positions, &mut data).await {
             Ok(Records::Copied(records)) => {

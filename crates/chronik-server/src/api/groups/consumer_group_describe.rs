@@ -14,10 +14,10 @@ use chronik_protocol::generated::consumer_group_describe_response::DescribedGrou
 use chronik_protocol::generated::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse as Response,
 };
-use chronik_types::{CollectBTree, ErrorCode, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, GroupProtocol};
 
 use super::super::{Access, Context, Handled, Handler};
-use super::{Placed, expect_reply, has_group_version, placed};
+use super::{Placed, TOPICS_DENIED, expect_reply, is_served, placed};
 
 pub(in crate::api) struct ConsumerGroupDescribe;
 
@@ -27,56 +27,60 @@ impl Handler for ConsumerGroupDescribe {
     const ACCESS: Access<Self::Request> = Access::groups(AclOperation::Describe);
 
     async fn handle(context: Context, request: Self::Request) -> Handled<Response> {
-        let Placed { by_shard, lost } = placed(&context, &request.group_ids);
-        // No wait for the controller: admin clients describe classic groups through this request too.
-        let is_served =
-            context.node.config.consumer_groups.is_enabled && has_group_version(&context);
-        let mut groups: Vec<_> = (lost.into_iter())
-            .map(|(id, code)| failed(id, code))
-            .collect();
-        for (shard, ids) in by_shard {
-            groups.extend(describe(&context, shard, ids).await);
-        }
-        let groups = groups
-            .into_iter()
-            .map(|group| (group.group_id.clone(), group));
-        let mut groups: BTreeMap<Str, DescribedGroup> = groups.collect_btree();
-        let groups = request.group_ids.iter().filter_map(|id| {
-            let mut group = groups.remove(id)?;
-            if !is_served && group.error_code == ErrorCode::GroupIdNotFound.code() {
-                return Some(failed(group.group_id, ErrorCode::UnsupportedVersion));
-            }
-            if !may_describe_topics(&context, &group) {
-                let message = "The group has described topic(s) that the client is not authorized to describe.";
-                return Some(DescribedGroup {
-                    error_message: Some(message.into()),
-                    ..failed(group.group_id, ErrorCode::TopicAuthorizationFailed)
-                });
-            }
-            if request.include_authorized_operations && group.error_code == 0 {
-                group.authorized_operations = context.authorized_operations(Resource::group(id));
-            }
-            Some(group)
-        });
+        let (ids, with_operations) = (&request.group_ids, request.include_authorized_operations);
         Response {
-            groups: groups.collect(),
+            groups: describe(&context, GroupProtocol::Consumer, ids, with_operations).await,
             ..Response::default()
         }
         .into()
     }
 }
 
-/// Describes groups of one shard, without checking the rights on their topics.
+/// Describes consumer groups or share groups, in the order of `ids`.
 pub(super) async fn describe(
     context: &Context,
-    shard: PartitionId,
-    ids: Vec<Str>,
+    protocol: GroupProtocol,
+    ids: &[Str],
+    with_operations: bool,
 ) -> Vec<DescribedGroup> {
-    let request = Request::DescribeConsumerGroups(ids.clone());
-    match context.node.groups.ask_shard(shard, request).await {
-        Ok(reply) => expect_reply!(reply, DescribeConsumerGroups),
-        Err(code) => ids.into_iter().map(|id| failed(id, code)).collect(),
+    let Placed { by_shard, lost } = placed(context, ids);
+    // No wait for the controller: admin clients describe classic groups through this request too.
+    let is_served = is_served(context, protocol);
+    let mut groups: Vec<_> = lost
+        .into_iter()
+        .map(|(id, code)| failed(id, code))
+        .collect();
+    for (shard, ids) in by_shard {
+        let request = match protocol == GroupProtocol::Share {
+            true => Request::DescribeShareGroups(ids.clone()),
+            false => Request::DescribeConsumerGroups(ids.clone()),
+        };
+        match context.node.groups.ask_shard(shard, request).await {
+            Ok(reply) => groups.extend(expect_reply!(reply, DescribeConsumerGroups)),
+            Err(code) => groups.extend(ids.into_iter().map(|id| failed(id, code))),
+        }
     }
+    let groups = groups
+        .into_iter()
+        .map(|group| (group.group_id.clone(), group));
+    let mut groups: BTreeMap<Str, DescribedGroup> = groups.collect_btree();
+    let groups = ids.iter().filter_map(|id| {
+        let mut group = groups.remove(id)?;
+        if !is_served && group.error_code == ErrorCode::GroupIdNotFound.code() {
+            return Some(failed(group.group_id, ErrorCode::UnsupportedVersion));
+        }
+        if !may_describe_topics(context, &group) {
+            return Some(DescribedGroup {
+                error_message: Some(TOPICS_DENIED.into()),
+                ..failed(group.group_id, ErrorCode::TopicAuthorizationFailed)
+            });
+        }
+        if with_operations && group.error_code == 0 {
+            group.authorized_operations = context.authorized_operations(Resource::group(id));
+        }
+        Some(group)
+    });
+    groups.collect()
 }
 
 fn may_describe_topics(context: &Context, group: &DescribedGroup) -> bool {

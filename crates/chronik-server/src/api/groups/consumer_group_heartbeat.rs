@@ -11,10 +11,10 @@ use chronik_coordinator::{ConsumerHeartbeat, Reply, Request};
 use chronik_protocol::generated::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse as Response,
 };
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, GroupProtocol};
 
 use super::super::{Access, Context, Handled, Handler};
-use super::{check_consumer_protocol, client, expect_reply, pattern};
+use super::{check_protocol, client, expect_reply, pattern};
 
 pub(in crate::api) struct ConsumerGroupHeartbeat;
 
@@ -38,7 +38,7 @@ async fn heartbeat(
         error_code: code.code(),
         ..Response::default()
     };
-    check_consumer_protocol(context).await?;
+    check_protocol(context, GroupProtocol::Consumer).await?;
     let group = request.group_id.clone();
     context.authorize_group(&group).map_err(bare)?;
     for topic in request.subscribed_topic_names.iter().flatten() {

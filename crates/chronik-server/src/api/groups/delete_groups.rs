@@ -1,4 +1,6 @@
-//! DeleteGroups: v0-v2. Deletes groups without members, with their offsets.
+//! DeleteGroups: v0-v3. Deletes groups without members, with their offsets.
+//!
+//! Version notes: v3 error messages.
 
 use std::ops::RangeInclusive;
 
@@ -17,7 +19,7 @@ pub(in crate::api) struct DeleteGroups;
 
 impl Handler for DeleteGroups {
     type Request = DeleteGroupsRequest;
-    const VERSIONS: RangeInclusive<i16> = 0..=2;
+    const VERSIONS: RangeInclusive<i16> = 0..=3;
     const ACCESS: Access<DeleteGroupsRequest> = Access::groups(AclOperation::Delete);
 
     async fn handle(
@@ -59,5 +61,6 @@ fn failed(group_id: Str, code: ErrorCode) -> DeletableGroupResult {
     DeletableGroupResult {
         group_id,
         error_code: code.code(),
+        error_message: None,
     }
 }

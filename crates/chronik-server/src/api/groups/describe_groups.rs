@@ -16,7 +16,7 @@ use chronik_protocol::{Str, as_classic_description};
 use chronik_types::{CollectBTree, ErrorCode, PartitionId};
 
 use super::super::{Access, Context, Handled, Handler};
-use super::{Placed, consumer_group_describe, expect_reply, placed};
+use super::{Placed, expect_reply, placed};
 
 /// The most rebalances of each group in a response about several groups.
 const REBALANCES_MAX: usize = 10;
@@ -47,7 +47,7 @@ impl Handler for DescribeGroups {
                     .collect(),
             };
             if request.include_events {
-                add_consumer_groups(&context, shard, &mut described).await;
+                add_other_protocols(&context, shard, &mut described).await;
                 let wants_all = request.groups.len() == 1;
                 add_events(&context, shard, &mut described, wants_all).await;
             }
@@ -78,8 +78,8 @@ impl Handler for DescribeGroups {
     }
 }
 
-/// Chronik's own clients get consumer groups too, without the topics that they may not describe.
-async fn add_consumer_groups(context: &Context, shard: PartitionId, groups: &mut [DescribedGroup]) {
+/// Chronik's own clients get the groups of all protocols, without the topics that they may not describe.
+async fn add_other_protocols(context: &Context, shard: PartitionId, groups: &mut [DescribedGroup]) {
     let missing = groups
         .iter_mut()
         .filter(|it| it.error_code == ErrorCode::GroupIdNotFound.code());
@@ -88,15 +88,24 @@ async fn add_consumer_groups(context: &Context, shard: PartitionId, groups: &mut
         return;
     }
     let ids = missing.iter().map(|it| it.group_id.clone()).collect();
-    let found = consumer_group_describe::describe(context, shard, ids).await;
+    let found = match context
+        .node
+        .groups
+        .ask_shard(shard, Request::DescribeAnyGroups(ids))
+        .await
+    {
+        Ok(reply) => expect_reply!(reply, DescribeAnyGroups),
+        Err(code) => {
+            return missing
+                .into_iter()
+                .for_each(|group| group.error_code = code.code());
+        }
+    };
     for (group, found) in missing.into_iter().zip(found) {
-        *group = match found.error_code {
-            0 => as_classic_description(found, |topic| context.may_describe_topic(topic)),
-            error_code => DescribedGroup {
-                error_code,
-                ..std::mem::take(group)
-            },
-        };
+        if let Some((protocol, found)) = found {
+            *group =
+                as_classic_description(protocol, found, |topic| context.may_describe_topic(topic));
+        }
     }
 }
 
@@ -115,7 +124,8 @@ async fn add_events(
         // A shard that is being handed over has nothing more to tell.
         if let Ok(mut events) = context.node.groups.events(shard, id).await {
             if !wants_all {
-                let is_start = |event: &GroupEvent| event.what.starts_with(chronik_types::REBALANCE_STARTED);
+                let is_start =
+                    |event: &GroupEvent| event.what.starts_with(chronik_types::REBALANCE_STARTED);
                 events.retain(is_start);
                 events.drain(..events.len().saturating_sub(REBALANCES_MAX));
             }

@@ -1,9 +1,10 @@
-//! TxnOffsetCommit: v0-v5. Commits a group's offsets as part of a transaction.
+//! TxnOffsetCommit: v0-v6. Commits a group's offsets as part of a transaction.
 //!
 //! Behaviour: the offsets are a transactional batch in `__consumer_offsets`, verified with the
 //! transaction's coordinator like any other (I8). The response waits until they are replicated (I9).
 //! Version notes: v2 leader epochs; v3 the consumer's generation and member (KIP-447); v4
-//! TRANSACTION_ABORTABLE; v5 adds the partition to the transaction (KIP-890).
+//! TRANSACTION_ABORTABLE; v5 adds the partition to the transaction (KIP-890); v6 topic ids, and the
+//! error codes of member epochs.
 
 use std::ops::RangeInclusive;
 
@@ -33,12 +34,14 @@ use super::offset_commit::{failed, resolve};
 
 pub(in crate::api) struct TxnOffsetCommit;
 
-/// The version of OffsetCommit that has the same fields and error codes.
-const LIKE_OFFSET_COMMIT: i16 = 8;
+/// The version of OffsetCommit that has the same error codes.
+const fn like_offset_commit(version: i16) -> i16 {
+    if version < 6 { 8 } else { 10 }
+}
 
 impl Handler for TxnOffsetCommit {
     type Request = TxnOffsetCommitRequest;
-    const VERSIONS: RangeInclusive<i16> = 0..=5;
+    const VERSIONS: RangeInclusive<i16> = 0..=6;
     const ACCESS: Access<TxnOffsetCommitRequest> =
         Access::groups(AclOperation::Read).and_topics(AclOperation::Read);
 
@@ -53,7 +56,7 @@ impl Handler for TxnOffsetCommit {
         let (known, mut topics) = resolve(
             &context,
             allowed,
-            false,
+            context.version >= 6,
             requested.map(read_topic).collect(),
         );
         if !known.is_empty() {
@@ -125,7 +128,7 @@ async fn commit(
     }
     let offsets = OffsetCommitRequest {
         group_id: request.group_id,
-        generation_id_or_member_epoch: request.generation_id,
+        generation_id_or_member_epoch: request.generation_id_or_member_epoch,
         member_id: request.member_id,
         group_instance_id: request.group_instance_id,
         retention_time_ms: -1,
@@ -134,7 +137,7 @@ async fn commit(
     let commit = chronik_coordinator::TxnOffsetCommit {
         producer_id,
         producer_epoch,
-        commit: OffsetCommit::from_wire(offsets, LIKE_OFFSET_COMMIT),
+        commit: OffsetCommit::from_wire(offsets, like_offset_commit(context.version)),
     };
     node.groups
         .commit_in_transaction(shard, commit, guard)
@@ -161,8 +164,8 @@ fn read_topic(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {
     });
     OffsetCommitRequestTopic {
         name: topic.name,
+        topic_id: topic.topic_id,
         partitions: partitions.collect(),
-        ..OffsetCommitRequestTopic::default()
     }
 }
 
@@ -174,6 +177,7 @@ fn write_topic(topic: OffsetCommitResponseTopic) -> TxnOffsetCommitResponseTopic
     });
     TxnOffsetCommitResponseTopic {
         name: topic.name,
+        topic_id: topic.topic_id,
         partitions: partitions.collect(),
     }
 }

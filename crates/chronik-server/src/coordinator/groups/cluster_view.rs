@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
+use chronik_controller::topic_config::list;
 use chronik_controller::{ConfigResource, MetadataDelta, MetadataImage, TopicImage};
-use chronik_coordinator::{ClusterMetadata, ConsumerTiming};
-use chronik_settings::ConsumerGroupConfig;
-use chronik_types::{LogIndex, NodeId, TopicId};
+use chronik_coordinator::{ClusterMetadata, GroupTiming, StreamsConfig};
+use chronik_settings::{NodeConfig, OfGroup};
+use chronik_types::{GroupProtocol, LogIndex, TopicId};
 
 #[derive(Debug)]
 pub(super) struct ClusterView {
     pub(super) image: MetadataImage,
-    pub(super) node: NodeId,
-    pub(super) config: Arc<ConsumerGroupConfig>,
+    pub(super) config: Arc<NodeConfig>,
 }
 
 impl ClusterView {
@@ -39,11 +39,12 @@ impl ClusterMetadata for ClusterView {
         Some(self.image.topic_by_id(id)?.name.as_str())
     }
 
-    fn consumer_timing(&self, group: &str) -> ConsumerTiming {
-        let value = |name| self.config.of_group(&self.image, self.node, group, name);
+    fn timing(&self, protocol: GroupProtocol, group: &str) -> GroupTiming {
+        let group = OfGroup::new(&self.image, &self.config, group);
+        let value = |name| group.millis(&format!("{}.{name}", protocol.name()));
         let session_timeout = value("session.timeout.ms");
         let interval = value("heartbeat.interval.ms");
-        ConsumerTiming {
+        GroupTiming {
             session_timeout,
             // A node's settings may have changed since the group's values were validated.
             heartbeat_interval: match interval < session_timeout {
@@ -51,6 +52,18 @@ impl ClusterMetadata for ClusterView {
                 false => session_timeout / 3,
             },
             assignment_interval: value("assignment.interval.ms"),
+        }
+    }
+
+    fn streams_config(&self, group: &str) -> StreamsConfig {
+        let group = OfGroup::new(&self.image, &self.config, group);
+        let replicas = group.number("streams.num.standby.replicas");
+        StreamsConfig {
+            initial_delay: group.millis("streams.initial.rebalance.delay.ms"),
+            standby_replicas: usize::try_from(replicas).unwrap_or(usize::MAX),
+            rack_tags: list(group.text("streams.rack.aware.assignment.tags"))
+                .map(Into::into)
+                .collect(),
         }
     }
 }

@@ -87,6 +87,7 @@ impl GroupCoordinator {
             ("Empty", facts.empty),
             ("PreparingRebalance", facts.preparing_rebalance),
             ("CompletingRebalance", facts.completing_rebalance),
+            ("NotReady", facts.not_ready),
             ("Assigning", facts.assigning),
             ("Reconciling", facts.reconciling),
             ("Stable", facts.stable),
@@ -96,6 +97,16 @@ impl GroupCoordinator {
         }
         let help = "Groups of the consumer protocol (KIP-848) that this node coordinates.";
         scrape.gauge("consumer_protocol_groups", help, facts.consumer_groups);
+        scrape.gauge(
+            "share_groups",
+            "Share groups that this node coordinates.",
+            facts.share_groups,
+        );
+        scrape.gauge(
+            "streams_groups",
+            "Streams groups that this node coordinates.",
+            facts.streams_groups,
+        );
         let help = "Groups without a series of members: too many groups, or too long a name.";
         scrape.gauge("groups_left_out", help, groups - sizes.len());
         scrape.gauge(
@@ -223,7 +234,7 @@ impl GroupCoordinator {
         limit: &mut usize,
     ) -> Value {
         // Until then its members have what an earlier generation gave them, or nothing.
-        let is_assigned = view.group_type == CONSUMER
+        let is_assigned = view.group_type != "classic"
             || view.state == GroupState::Stable && view.protocol_type.as_deref() == Some(CONSUMER);
         let members = view.members.iter().map(|member| {
             let assigned = match is_assigned {
@@ -378,6 +389,9 @@ fn add(sum: &mut Facts, of_shard: &Facts) {
     sum.assigning += of_shard.assigning;
     sum.reconciling += of_shard.reconciling;
     sum.consumer_groups += of_shard.consumer_groups;
+    sum.share_groups += of_shard.share_groups;
+    sum.streams_groups += of_shard.streams_groups;
+    sum.not_ready += of_shard.not_ready;
     sum.stable += of_shard.stable;
     sum.offsets += of_shard.offsets;
     sum.pending_offsets += of_shard.pending_offsets;

@@ -3,6 +3,7 @@
 //! A report is `null` if the user may not have it. A list is `items`; later versions only add keys.
 
 use chronik_controller::acl::{AclOperation, Resource};
+use chronik_types::Uuid;
 use serde_json::{Value, json};
 
 use crate::broker::Broker;
@@ -12,7 +13,11 @@ use crate::security::audit::Caller;
 const FOLLOWERS_MAX: usize = 2000;
 
 /// A report that needs Describe on the cluster.
-pub(super) fn of_cluster(node: &Broker, caller: Caller<'_>, report: fn(&Broker) -> Value) -> Value {
+pub(super) fn of_cluster(
+    node: &Broker,
+    caller: Caller<'_>,
+    report: impl FnOnce(&Broker) -> Value,
+) -> Value {
     match node.authorize(caller, "/api/v1", AclOperation::Describe, Resource::CLUSTER) {
         Ok(()) => report(node),
         Err(_) => Value::Null,
@@ -46,6 +51,18 @@ pub(super) fn group_history(node: &Broker, caller: Caller<'_>, group: &str) -> V
 
 pub(super) fn clients(node: &Broker) -> Value {
     node.clients.report(node.env.clock.now())
+}
+
+pub(super) fn client_instances(node: &Broker) -> Value {
+    let subscriptions = node.client_metrics.subscriptions(&node.image());
+    let mut report = node.client_metrics.report(node.env.clock.now());
+    report["subscriptions"] = subscriptions.count().into();
+    report["invalid_subscriptions"] = subscriptions.invalid_count().into();
+    report
+}
+
+pub(super) fn client_metrics(node: &Broker, id: Uuid) -> Value {
+    (node.client_metrics).report_instance(node.env.clock.now(), id)
 }
 
 /// Without Describe on the cluster, a user gets only its own denials.

@@ -72,6 +72,7 @@ async fn ask<R: Request>(node: Arc<Broker>, version: i16, request: R) -> Vec<i16
         listener: "PLAINTEXT".into(),
         peer: SocketAddr::from(([127, 0, 0, 1], 1)),
         software: OnceLock::new(),
+        share: OnceLock::new(),
         activity: None,
         mute: crate::security::quota::Mute::default(),
     });

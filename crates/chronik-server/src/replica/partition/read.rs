@@ -23,6 +23,8 @@ pub(crate) struct ReadRequest {
     /// Whether the first batch is returned even if it exceeds `max_bytes` (KIP-74).
     pub(crate) at_least_one: bool,
     pub(crate) isolation: IsolationLevel,
+    /// Whether the records must be in memory, and not a file region.
+    pub(crate) is_copied: bool,
 }
 
 /// Whole batches.
@@ -37,6 +39,13 @@ impl Records {
         match self {
             Self::Copied(bytes) => bytes.len(),
             Self::ZeroCopy(region) => region.len(),
+        }
+    }
+
+    fn into_copy(self) -> Bytes {
+        match self {
+            Self::Copied(bytes) => bytes,
+            Self::ZeroCopy(_) => unreachable!("a copy was requested"),
         }
     }
 
@@ -118,6 +127,38 @@ impl Partition {
             Ok(None) => Ok((Records::Copied(Bytes::new()), Vec::new())),
             Err(error) => Err(self.read_failed(&error)),
         }
+    }
+
+    /// As [`Self::read`], for at least one batch, in memory.
+    pub(crate) async fn read_copy(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+        isolation: IsolationLevel,
+        positions: Positions,
+        throttle: &ColdReadThrottle,
+    ) -> Result<Bytes, ErrorCode> {
+        let request = ReadRequest {
+            from,
+            max_bytes,
+            at_least_one: true,
+            isolation,
+            is_copied: true,
+        };
+        Ok(self.read(request, positions, throttle).await?.into_copy())
+    }
+
+    /// As [`Self::with_aborted`], for the result of [`Self::read_copy`].
+    pub(crate) async fn copy_with_aborted(
+        &self,
+        batches: Bytes,
+        from: Offset,
+        positions: Positions,
+    ) -> Result<(Bytes, Vec<AbortedTransaction>), ErrorCode> {
+        let (records, aborted) = self
+            .with_aborted(Records::Copied(batches), from, positions)
+            .await?;
+        Ok((records.into_copy(), aborted))
     }
 
     fn read_failed(&self, error: &ReadError) -> ErrorCode {
@@ -205,7 +246,9 @@ impl Partition {
             at_least_one,
             ..
         } = request;
-        if let Some(region) = self.log.read_zero_copy(from, max_bytes, upto) {
+        if !request.is_copied
+            && let Some(region) = self.log.read_zero_copy(from, max_bytes, upto)
+        {
             return Ok(Records::ZeroCopy(region));
         }
         let read = self
@@ -223,7 +266,9 @@ impl Partition {
             at_least_one,
             ..
         } = request;
-        if let Some(region) = self.log.read_zero_copy(from, max_bytes, upto) {
+        if !request.is_copied
+            && let Some(region) = self.log.read_zero_copy(from, max_bytes, upto)
+        {
             return Ok(Records::ZeroCopy(region));
         }
         let read = match self

@@ -2,7 +2,7 @@
 //!
 //! As in Kafka, a record has at most one error, and its key is checked before its timestamp.
 
-use chronik_protocol::{BatchHeader, RecordInfo, TimestampType};
+use chronik_protocol::{BatchHeader, Codec, RecordInfo, TimestampType};
 use chronik_settings::topic::{ProduceConfig, TimestampBounds};
 
 use super::Rejected;
@@ -22,6 +22,8 @@ pub(crate) struct RecordError {
 #[derive(Clone, Debug)]
 pub(super) struct RecordChecker {
     keys_required: bool,
+    /// Applies only to compressed batches.
+    record_bytes_max: usize,
     /// `None` if the topic has `LogAppendTime`.
     bounds: Option<TimestampBounds>,
     /// Whether the producer set the batch's timestamp type to `LogAppendTime`.
@@ -38,6 +40,7 @@ pub(super) struct RecordChecker {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Violation {
     KeyMissing,
+    TooLarge(usize),
     OutOfRange(TimestampBounds),
     TimestampType,
 }
@@ -51,6 +54,10 @@ impl RecordChecker {
     ) -> Self {
         Self {
             keys_required: rules.keys_required,
+            record_bytes_max: match header.codec() {
+                Ok(Codec::None) => usize::MAX,
+                _ => rules.max_decompressed_record_bytes,
+            },
             bounds: (!rules.log_append_time).then_some(rules.timestamps),
             claims_log_append_time: header.timestamp_type() == TimestampType::LogAppendTime,
             now,
@@ -66,13 +73,17 @@ impl RecordChecker {
             return;
         };
         self.total += 1;
-        self.has_invalid_timestamp |= violation != Violation::KeyMissing;
+        self.has_invalid_timestamp |=
+            !matches!(violation, Violation::KeyMissing | Violation::TooLarge(_));
         if self.listed.len() < self.listed_max {
             self.listed.push((record, violation));
         }
     }
 
     fn violation(&self, record: &RecordInfo) -> Option<Violation> {
+        if record.bytes > self.record_bytes_max {
+            return Some(Violation::TooLarge(self.record_bytes_max));
+        }
         if self.keys_required && !record.has_key {
             return Some(Violation::KeyMissing);
         }
@@ -95,7 +106,7 @@ impl RecordChecker {
         });
         Err(match self.has_invalid_timestamp {
             true => Rejected::Timestamp(errors.collect()),
-            false => Rejected::KeyMissing {
+            false => Rejected::InvalidRecords {
                 listed: errors.collect(),
                 total: self.total,
             },
@@ -109,6 +120,10 @@ impl Violation {
         match self {
             Self::KeyMissing => format!(
                 "Compacted topic cannot accept message without key in topic partition {partition}"
+            ),
+            Self::TooLarge(max) => format!(
+                "A record of {} bytes after decompression exceeds max.decompressed.message.bytes ({max}) in topic partition {partition}",
+                record.bytes
             ),
             Self::OutOfRange(bounds) => format!(
                 "Timestamp {} of message with offset {} is out of range. The timestamp should be \

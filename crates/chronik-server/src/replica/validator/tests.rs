@@ -51,7 +51,7 @@ async fn a_response_lists_a_thousand_record_errors_however_many_batches_are_reje
     let batches = vec![batch(Codec::Zstd, &[1; 400], None, &[7; 4096]); 4];
     let counts = validated(&rules(), &batches).await.into_iter();
     let counts = counts.map(|result| match result {
-        Err(Rejected::KeyMissing { listed, total }) => (listed.len(), total),
+        Err(Rejected::InvalidRecords { listed, total }) => (listed.len(), total),
         other => panic!("{other:?}"),
     });
     let expected = [(400, 400), (400, 400), (200, 400), (0, 400)];

@@ -114,11 +114,14 @@ macro_rules! with {
     }};
 }
 
+mod kafka_4;
+
 pub(super) fn all(fixture: &Fixture) -> Vec<Row> {
     let mut table = Table::default();
     records(&mut table, fixture);
     topics(&mut table, fixture);
     groups(&mut table, fixture);
+    kafka_4::add(&mut table, fixture);
     transaction_coordinator(&mut table);
     configs(&mut table);
     cluster_apis(&mut table);

@@ -1,0 +1,268 @@
+//! DescribeShareGroupOffsets: v0-v1, AlterShareGroupOffsets: v0, and DeleteShareGroupOffsets: v0.
+//!
+//! Behaviour: a group has an offset in a partition once a member has fetched from it. Changes need a
+//! group without members; altering creates a missing group.
+//! Version notes: v1 the lag, which leaves out finished records after the start offset (KIP-1226).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use chronik_controller::acl::AclOperation;
+use chronik_coordinator::{Refusal, Request, ShareOffset, ShareRequest};
+use chronik_protocol::Str;
+use chronik_protocol::generated::alter_share_group_offsets_response::{
+    AlterShareGroupOffsetsResponsePartition as AlteredPartition,
+    AlterShareGroupOffsetsResponseTopic as AlteredTopic,
+};
+use chronik_protocol::generated::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as DeletedTopic;
+use chronik_protocol::generated::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as WantedGroup;
+use chronik_protocol::generated::describe_share_group_offsets_response::{
+    DescribeShareGroupOffsetsResponseGroup as DescribedGroup,
+    DescribeShareGroupOffsetsResponsePartition as DescribedPartition,
+    DescribeShareGroupOffsetsResponseTopic as DescribedTopic,
+};
+use chronik_protocol::generated::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsResponse,
+};
+use chronik_types::{CollectBTree, ErrorCode, GroupProtocol, Offset, PartitionId, TopicId, Uuid};
+
+use super::super::access::TopicKey;
+use super::super::{Access, Context, Handled, Handler};
+use super::{ask, check_protocol, expect_reply};
+
+async fn submit(
+    context: &Context,
+    group: &Str,
+    request: ShareRequest,
+) -> Result<Vec<ShareOffset>, Refusal> {
+    check_protocol(context, GroupProtocol::Share).await?;
+    if group.is_empty() {
+        return Err(ErrorCode::InvalidGroupId.into());
+    }
+    let reply = ask(context, group, Request::Share(group.clone(), request)).await?;
+    expect_reply!(reply, ShareOffsets)
+}
+
+pub(in crate::api) struct DescribeShareGroupOffsets;
+
+impl Handler for DescribeShareGroupOffsets {
+    type Request = DescribeShareGroupOffsetsRequest;
+    const VERSIONS: RangeInclusive<i16> = 0..=1;
+    const ACCESS: Access<Self::Request> =
+        Access::groups(AclOperation::Describe).and_topics(AclOperation::Describe);
+
+    async fn handle(
+        context: Context,
+        request: Self::Request,
+    ) -> Handled<DescribeShareGroupOffsetsResponse> {
+        let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
+        // Each group once: one that is named a million times would be copied as often.
+        for wanted in request.groups.iter().filter(|it| seen.insert(&it.group_id)) {
+            let described = describe(&context, wanted).await;
+            let refusal = described.as_ref().err();
+            groups.push(DescribedGroup {
+                group_id: wanted.group_id.clone(),
+                error_code: refusal.map_or(0, |it| it.code.code()),
+                error_message: refusal.and_then(Refusal::text),
+                topics: described.unwrap_or_default(),
+            });
+        }
+        DescribeShareGroupOffsetsResponse {
+            throttle_time_ms: 0,
+            groups,
+        }
+        .into()
+    }
+}
+
+async fn describe(context: &Context, wanted: &WantedGroup) -> Result<Vec<DescribedTopic>, Refusal> {
+    let offsets = submit(context, &wanted.group_id, ShareRequest::Describe).await?;
+    let offsets: BTreeMap<_, _> = offsets
+        .into_iter()
+        .map(|it| ((it.topic, it.partition), it))
+        .collect_btree();
+    let bounds = context
+        .node
+        .log_bounds(offsets.keys().copied().collect_btree())
+        .await;
+    let partition = |topic: TopicId, partition_index: i32| {
+        let key = (topic, PartitionId::new(partition_index));
+        let offset = offsets.get(&key);
+        let lag = offset.zip(bounds.get(&key)).map(|(offset, bounds)| {
+            let next = offset
+                .start
+                .get()
+                .saturating_add(offset.finished)
+                .max(bounds.start.get());
+            bounds.end.get().saturating_sub(next).max(0)
+        });
+        DescribedPartition {
+            partition_index,
+            start_offset: offset.map_or(-1, |it| it.start.get()),
+            leader_epoch: offset.map_or(0, |it| it.leader_epoch),
+            lag: lag.unwrap_or(-1),
+            ..DescribedPartition::default()
+        }
+    };
+    let image = context.node.image();
+    let Some(topics) = &wanted.topics else {
+        let keys: Vec<_> = offsets.keys().collect();
+        let topics = keys.chunk_by(|a, b| a.0 == b.0).filter_map(|keys| {
+            let topic = context.visible_topic(&image, TopicKey::Id(keys[0].0.get()))?;
+            Some(DescribedTopic {
+                topic_name: topic.name.as_str().into(),
+                topic_id: topic.id.get(),
+                partitions: keys
+                    .iter()
+                    .map(|(_, index)| partition(topic.id, index.get()))
+                    .collect(),
+            })
+        });
+        return Ok(topics.collect());
+    };
+    let topics = topics.iter().map(|topic| {
+        let found = context.resolve_topic(&image, TopicKey::Name(&topic.topic_name));
+        let id = found.map_or(Uuid::ZERO, |it| it.id.get());
+        // An unknown topic has no offsets, which is not an error.
+        let denial = found
+            .err()
+            .filter(|code| *code == ErrorCode::TopicAuthorizationFailed);
+        let partitions = topic.partitions.iter().map(|index| DescribedPartition {
+            error_code: denial.map_or(0, ErrorCode::code),
+            ..partition(TopicId::new(id), *index)
+        });
+        DescribedTopic {
+            topic_name: topic.topic_name.clone(),
+            topic_id: id,
+            partitions: partitions.collect(),
+        }
+    });
+    Ok(topics.collect())
+}
+
+pub(in crate::api) struct AlterShareGroupOffsets;
+
+impl Handler for AlterShareGroupOffsets {
+    type Request = AlterShareGroupOffsetsRequest;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<Self::Request> =
+        Access::groups(AclOperation::Read).and_topics(AclOperation::Read);
+
+    async fn handle(
+        context: Context,
+        request: Self::Request,
+    ) -> Handled<AlterShareGroupOffsetsResponse> {
+        let (image, mut offsets) = (context.node.image(), BTreeMap::new());
+        let topics = request.topics.iter().map(|topic| {
+            let found = context.resolve_topic(&image, TopicKey::Name(&topic.topic_name));
+            let partitions = topic.partitions.iter().map(|partition| {
+                let (index, start) = (
+                    PartitionId::new(partition.partition_index),
+                    partition.start_offset,
+                );
+                let code = match found {
+                    Err(code) => code,
+                    Ok(found) if found.partition(index).is_none() => {
+                        ErrorCode::UnknownTopicOrPartition
+                    }
+                    Ok(_) if start < 0 => ErrorCode::InvalidRequest,
+                    Ok(found) => {
+                        offsets.insert((found.id, index), Offset::new(start));
+                        ErrorCode::None
+                    }
+                };
+                AlteredPartition {
+                    partition_index: index.get(),
+                    error_code: code.code(),
+                    error_message: None,
+                }
+            });
+            AlteredTopic {
+                partitions: partitions.collect(),
+                topic_name: topic.topic_name.clone(),
+                topic_id: found.map_or(Uuid::ZERO, |it| it.id.get()),
+            }
+        });
+        let responses = topics.collect();
+        let offsets = offsets
+            .into_iter()
+            .map(|((topic, index), start)| (topic, index, start));
+        let outcome = submit(
+            &context,
+            &request.group_id,
+            ShareRequest::Reset(offsets.collect()),
+        )
+        .await;
+        let mut response = AlterShareGroupOffsetsResponse::default();
+        match outcome {
+            Ok(_) => {
+                context.audit_change(
+                    &format!("reset offsets of share group {}", request.group_id),
+                    Ok(()),
+                );
+                response.responses = responses;
+            }
+            Err(refusal) => {
+                (response.error_code, response.error_message) =
+                    (refusal.code.code(), refusal.text())
+            }
+        }
+        response.into()
+    }
+}
+
+pub(in crate::api) struct DeleteShareGroupOffsets;
+
+impl Handler for DeleteShareGroupOffsets {
+    type Request = DeleteShareGroupOffsetsRequest;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<Self::Request> =
+        Access::groups(AclOperation::Delete).and_topics(AclOperation::Read);
+
+    async fn handle(
+        context: Context,
+        request: Self::Request,
+    ) -> Handled<DeleteShareGroupOffsetsResponse> {
+        let image = context.node.image();
+        let found = request.topics.iter().map(|topic| {
+            context
+                .resolve_topic(&image, TopicKey::Name(&topic.topic_name))
+                .map(|it| it.id)
+        });
+        let found: Vec<_> = found.collect();
+        let delete = ShareRequest::Delete(found.iter().flatten().copied().collect());
+        let mut response = DeleteShareGroupOffsetsResponse::default();
+        let deleted: BTreeSet<TopicId> = match submit(&context, &request.group_id, delete).await {
+            Ok(deleted) => deleted.iter().map(|it| it.topic).collect_btree(),
+            Err(refusal) => {
+                (response.error_code, response.error_message) =
+                    (refusal.code.code(), refusal.text());
+                return response.into();
+            }
+        };
+        context.audit_change(
+            &format!("delete offsets of share group {}", request.group_id),
+            Ok(()),
+        );
+        let topics = request.topics.into_iter().zip(found).map(|(topic, found)| {
+            let refusal = match found {
+                Ok(id) if deleted.contains(&id) => None,
+                Ok(_) => Some(Refusal::new(
+                    ErrorCode::UnknownTopicOrPartition,
+                    "There is no offset information to delete.",
+                )),
+                Err(code) => Some(code.into()),
+            };
+            DeletedTopic {
+                topic_name: topic.topic_name,
+                topic_id: found.map_or(Uuid::ZERO, TopicId::get),
+                error_code: refusal.as_ref().map_or(0, |it| it.code.code()),
+                error_message: refusal.as_ref().and_then(Refusal::text),
+            }
+        });
+        response.responses = topics.collect();
+        response.into()
+    }
+}

@@ -1,0 +1,120 @@
+//! StreamsGroupDescribe: v0-v1, and StreamsGroupTopologyDescriptionUpdate: v0.
+//!
+//! Behaviour: a group with a topic that the client may not describe is TOPIC_AUTHORIZATION_FAILED.
+//! Version notes: v1 the assignor's name, and the description of the processors (KIP-1331). Kafka stores
+//! that only with a plugin; Chronik responds as Kafka does without one, and never requests it.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use chronik_controller::acl::{AclOperation, Resource};
+use chronik_coordinator::Request;
+use chronik_protocol::Str;
+use chronik_protocol::generated::streams_group_describe_response::DescribedGroup;
+use chronik_protocol::generated::{
+    StreamsGroupDescribeRequest, StreamsGroupDescribeResponse as Response,
+    StreamsGroupTopologyDescriptionUpdateRequest,
+    StreamsGroupTopologyDescriptionUpdateResponse as UpdateResponse,
+};
+use chronik_types::{ErrorCode, GroupProtocol};
+
+use super::super::{Access, Context, Handled, Handler};
+use super::{Placed, TOPICS_DENIED, expect_reply, is_served, placed};
+
+const DESCRIPTION_NOT_STORED: i8 = 1;
+
+pub(in crate::api) struct StreamsGroupDescribe;
+
+impl Handler for StreamsGroupDescribe {
+    type Request = StreamsGroupDescribeRequest;
+    const VERSIONS: RangeInclusive<i16> = 0..=1;
+    const ACCESS: Access<Self::Request> = Access::groups(AclOperation::Describe);
+
+    async fn handle(context: Context, request: Self::Request) -> Handled<Response> {
+        let Placed { by_shard, lost } = placed(&context, &request.group_ids);
+        let mut all: Vec<_> = lost
+            .into_iter()
+            .map(|(id, code)| failed(id, code))
+            .collect();
+        for (shard, ids) in by_shard {
+            let asked = Request::DescribeStreamsGroups(ids.clone());
+            match context.node.groups.ask_shard(shard, asked).await {
+                Ok(reply) => all.extend(expect_reply!(reply, DescribeStreamsGroups)),
+                Err(code) => all.extend(ids.into_iter().map(|id| failed(id, code))),
+            }
+        }
+        let mut groups = BTreeMap::new();
+        groups.extend(all.into_iter().map(|group| (group.group_id.clone(), group)));
+        let groups = request.group_ids.iter().filter_map(|id| {
+            let mut group = groups.remove(id)?;
+            let is_missing = group.error_code == ErrorCode::GroupIdNotFound.code();
+            if is_missing && !is_served(&context, GroupProtocol::Streams) {
+                return Some(failed(group.group_id, ErrorCode::UnsupportedVersion));
+            }
+            if !may_describe_topics(&context, &group) {
+                let denied = failed(group.group_id, ErrorCode::TopicAuthorizationFailed);
+                return Some(DescribedGroup {
+                    error_message: Some(TOPICS_DENIED.into()),
+                    ..denied
+                });
+            }
+            if request.include_authorized_operations && group.error_code == 0 {
+                group.authorized_operations = context.authorized_operations(Resource::group(id));
+            }
+            if request.include_topology_description && group.error_code == 0 {
+                group.topology_description_status = DESCRIPTION_NOT_STORED;
+            }
+            Some(group)
+        });
+        Response {
+            throttle_time_ms: 0,
+            groups: groups.collect(),
+        }
+        .into()
+    }
+}
+
+fn may_describe_topics(context: &Context, group: &DescribedGroup) -> bool {
+    let subtopologies = group
+        .topology
+        .iter()
+        .flat_map(|it| it.subtopologies.iter().flatten());
+    let mut names = subtopologies.flat_map(|it| {
+        let internal = it
+            .repartition_source_topics
+            .iter()
+            .chain(&it.state_changelog_topics);
+        it.source_topics
+            .iter()
+            .chain(&it.repartition_sink_topics)
+            .chain(internal.map(|topic| &topic.name))
+    });
+    names.all(|name| context.may_describe_topic(name))
+}
+
+fn failed(group_id: Str, code: ErrorCode) -> DescribedGroup {
+    DescribedGroup {
+        group_id,
+        error_code: code.code(),
+        ..DescribedGroup::default()
+    }
+}
+
+pub(in crate::api) struct StreamsGroupTopologyDescriptionUpdate;
+
+impl Handler for StreamsGroupTopologyDescriptionUpdate {
+    type Request = StreamsGroupTopologyDescriptionUpdateRequest;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<Self::Request> = Access::groups(AclOperation::Read);
+
+    async fn handle(context: Context, request: Self::Request) -> Handled<UpdateResponse> {
+        let denial = context.authorize_group(&request.group_id).err();
+        let message = "The broker does not store topology descriptions.";
+        UpdateResponse {
+            throttle_time_ms: 0,
+            error_code: denial.unwrap_or(ErrorCode::UnsupportedVersion).code(),
+            error_message: denial.is_none().then(|| message.into()),
+        }
+        .into()
+    }
+}

@@ -1,0 +1,224 @@
+//! The APIs with which the members of share groups get and acknowledge records, and what they share.
+//!
+//! Keeps I16: nothing is reported as acknowledged or acquired before [`Exchange::save`] has succeeded.
+
+pub(super) mod acknowledge;
+pub(super) mod fetch;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use chronik_coordinator::{Acknowledgement, Refusal};
+use chronik_protocol::Str;
+use chronik_types::{ErrorCode, GroupProtocol, NodeId};
+use chronik_variants::BrokenVariant;
+
+use super::Context;
+use super::access::TopicKey;
+use super::groups::check_protocol;
+use crate::broker::BrokerView;
+use crate::broker::share::{
+    Acquisition, PartitionKey, SessionRequest, ShareConfig, ShareGroup, SharePartition,
+};
+use crate::replica::error_code::of_partition;
+use crate::replica::partition::{CurrentLeader, Partition};
+
+/// The session epoch that closes a session.
+const FINAL_EPOCH: i32 = -1;
+/// The length of a UUID as text, which clients use as their member id.
+const MEMBER_ID_CHARS_MAX: usize = 36;
+
+/// One request of a member, and the results for its partitions so far.
+struct Exchange<'a> {
+    context: &'a Context,
+    group: Arc<ShareGroup>,
+    config: Arc<ShareConfig>,
+    member: Str,
+    results: BTreeMap<PartitionKey, PartitionResult>,
+    unsaved: BTreeMap<PartitionKey, Unsaved>,
+}
+
+#[derive(Default)]
+struct PartitionResult {
+    fetch_error: Option<ErrorCode>,
+    acknowledge_error: Option<Refusal>,
+    /// For a client that has asked the wrong node.
+    leader: Option<CurrentLeader>,
+    acquisition: Option<Acquisition>,
+}
+
+struct Unsaved {
+    partition: Arc<SharePartition>,
+    has_acknowledgements: bool,
+}
+
+impl<'a> Exchange<'a> {
+    /// Checks the request's group and member.
+    async fn begin(
+        context: &'a Context,
+        group: Option<&Str>,
+        member: Option<&Str>,
+    ) -> Result<Self, Refusal> {
+        check_protocol(context, GroupProtocol::Share).await?;
+        let invalid = |message| Refusal::new(ErrorCode::InvalidRequest, message);
+        let group = group
+            .filter(|id| !id.is_empty())
+            .ok_or_else(|| invalid("GroupId can't be empty."))?;
+        context.authorize_group(group)?;
+        let member = member.filter(|id| (1..=MEMBER_ID_CHARS_MAX).contains(&id.chars().count()));
+        let member = member.ok_or_else(|| invalid("MemberId must have 1 to 36 characters."))?;
+        let group = context.node.shares.group(group);
+        Ok(Self {
+            context,
+            config: group.config(&context.node),
+            group,
+            member: member.detached(),
+            results: BTreeMap::new(),
+            unsaved: BTreeMap::new(),
+        })
+    }
+
+    fn use_session(
+        &self,
+        epoch: i32,
+        added: &[PartitionKey],
+        forgotten: &[PartitionKey],
+    ) -> Result<Vec<(PartitionKey, bool)>, ErrorCode> {
+        let (group, member) = (&self.group.id, &self.member);
+        let request = SessionRequest {
+            group,
+            member,
+            epoch,
+            added,
+            forgotten,
+        };
+        self.context
+            .node
+            .use_share_session(&self.context.connection.share, &request)
+    }
+
+    /// A partition that the client may read and that this node leads.
+    fn resolve(
+        &self,
+        (topic, index): PartitionKey,
+    ) -> Result<Arc<Partition>, (ErrorCode, Option<CurrentLeader>)> {
+        let (context, node) = (self.context, &self.context.node);
+        let image = node.image();
+        context
+            .resolve_topic(&image, TopicKey::Id(topic.get()))
+            .map_err(|code| (code, None))?;
+        let led = node
+            .partition(topic, index)
+            .and_then(|log| log.positions(None).map(|_| log));
+        led.map_err(|error| (of_partition(&error), error.current_leader()))
+    }
+
+    /// Applies a partition's acknowledgements. `may_renew` is whether the request is marked as a renewal.
+    fn acknowledge(&mut self, key: PartitionKey, all: &[Acknowledgement], may_renew: bool) {
+        let (node, resolved) = (&self.context.node, self.resolve(key));
+        let result = self.results.entry(key).or_default();
+        let applied = Acknowledgement::validate(all, may_renew).and_then(|()| {
+            resolved.map_err(|(code, leader)| {
+                result.leader = leader;
+                code
+            })?;
+            // The state was loaded by another leader, or has been reset since.
+            let not_acquired = || {
+                Refusal::new(
+                    ErrorCode::InvalidRecordState,
+                    "The records are not acquired.",
+                )
+            };
+            let partition = self.group.partition(key).ok_or_else(not_acquired)?;
+            partition.touch(&self.config, node.env.clock.now());
+            partition.acknowledge(node, &self.member, all)?;
+            Ok(partition)
+        });
+        match applied {
+            Ok(_) if BrokenVariant::AcknowledgedBeforeStored.is_active() => {}
+            Ok(partition) => self.needs_save(partition).has_acknowledgements = true,
+            Err(refusal) => result.acknowledge_error = Some(refusal),
+        }
+    }
+
+    fn needs_save(&mut self, partition: Arc<SharePartition>) -> &mut Unsaved {
+        let unsaved = self.unsaved.entry(partition.key());
+        unsaved.or_insert(Unsaved {
+            partition,
+            has_acknowledgements: false,
+        })
+    }
+
+    /// Releases the records of a member that has closed its session.
+    fn release_all(&mut self) {
+        for partition in self
+            .context
+            .node
+            .shares
+            .release_member(&self.group.id, &self.member)
+        {
+            self.needs_save(partition);
+        }
+    }
+
+    /// Stores the partitions that the request has changed. Where that fails, acknowledgements get an
+    /// error, although they may still take effect, and acquired records are taken back.
+    async fn save(&mut self) {
+        let (node, unsaved) = (&self.context.node, std::mem::take(&mut self.unsaved));
+        let partitions: Vec<_> = unsaved
+            .values()
+            .map(|it| Arc::clone(&it.partition))
+            .collect();
+        let outcomes = node.save_shares(&self.group.id, &partitions).await;
+        for ((key, unsaved), outcome) in unsaved.into_iter().zip(outcomes) {
+            let (Err(code), Some(result)) = (outcome, self.results.get_mut(&key)) else {
+                continue;
+            };
+            if unsaved.has_acknowledgements {
+                result.acknowledge_error = Some(code.into());
+            }
+            if let Some(acquisition) = result.acquisition.take() {
+                unsaved
+                    .partition
+                    .cancel(&node.shares, &self.member, &acquisition);
+            }
+        }
+    }
+
+    fn lock_duration_ms(&self) -> i32 {
+        super::throttle_time::millis(self.config.delivery.lock_duration)
+    }
+
+    /// The leaders that the results name.
+    fn leaders(&self) -> Vec<BrokerView> {
+        let mut nodes: Vec<NodeId> = self
+            .results
+            .values()
+            .filter_map(|it| it.leader?.node)
+            .collect();
+        nodes.sort_unstable();
+        nodes.dedup();
+        let (node, listener) = (&self.context.node, &self.context.connection.listener);
+        let image = node.image();
+        nodes
+            .into_iter()
+            .filter_map(|id| node.broker(&image, id, listener))
+            .collect()
+    }
+}
+
+impl PartitionResult {
+    /// The leader's id and epoch, or -1 for both.
+    fn leader_and_epoch(&self) -> (i32, i32) {
+        let leader = self
+            .leader
+            .and_then(|it| Some((it.node?.get(), it.epoch.get())));
+        leader.unwrap_or((-1, -1))
+    }
+
+    fn acknowledge_code(&self) -> i16 {
+        self.acknowledge_error
+            .as_ref()
+            .map_or(0, |refusal| refusal.code.code())
+    }
+}

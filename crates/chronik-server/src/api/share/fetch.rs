@@ -1,0 +1,352 @@
+//! ShareFetch: v1-v2. Acknowledges records, and acquires further ones for a member of a share group.
+//!
+//! Behaviour: responds as soon as it has acquired anything, whatever `min_bytes` is. One snapshot
+//! confirms both the acknowledgements and the acquisition. While the coordinator is unavailable the
+//! response is empty, because clients treat coordinator errors of a fetch as fatal. A client over its
+//! quota acquires nothing.
+//! Version notes: v2 an exact record limit (KIP-1206), and the renewal of locks (KIP-1222).
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::acl::AclOperation;
+use chronik_coordinator::{Acknowledgement, AcquireLimit, Refusal};
+use chronik_protocol::generated::share_fetch_response::{
+    AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse,
+};
+use chronik_protocol::generated::{ShareFetchRequest, ShareFetchResponse as Response};
+use chronik_types::{ErrorCode, Instant, PartitionId, TopicId};
+
+use super::super::{Access, Completed, Context, Handled, Handler};
+use super::{Exchange, FINAL_EPOCH};
+use crate::broker::share::{PartitionKey, SharePartition, Wanted};
+use crate::replica::error_code::may_be_outdated;
+use crate::replica::partition::FetchWaiter;
+use crate::security::quota::RequestQuota;
+
+/// The pause before another attempt to load a partition's state.
+const LOAD_RETRY: Duration = Duration::from_millis(100);
+/// A parked fetch holds its request's memory, so it ends after this long if others wait for that.
+const PARKED_UNDER_PRESSURE_MAX: Duration = Duration::from_millis(500);
+/// The acquire mode in which `max_records` applies within a batch too.
+const RECORD_LIMIT: i8 = 1;
+
+pub(in crate::api) struct ShareFetch;
+
+impl Handler for ShareFetch {
+    type Request = ShareFetchRequest;
+    const VERSIONS: RangeInclusive<i16> = 1..=2;
+    const ACCESS: Access<Self::Request> =
+        Access::groups(AclOperation::Read).and_topics(AclOperation::Read);
+
+    async fn handle(context: Context, request: Self::Request) -> Handled<Response> {
+        match fetch(&context, request).await {
+            Ok(completed) => Handled::Now(completed),
+            Err(refusal) => Response {
+                error_code: refusal.code.code(),
+                error_message: refusal.text(),
+                ..Response::default()
+            }
+            .into(),
+        }
+    }
+}
+
+async fn fetch(
+    context: &Context,
+    request: ShareFetchRequest,
+) -> Result<Completed<Response>, Refusal> {
+    let mut exchange = Exchange::begin(
+        context,
+        request.group_id.as_ref(),
+        request.member_id.as_ref(),
+    )
+    .await?;
+    validate(&request).map_err(|why| Refusal::new(ErrorCode::InvalidRequest, why))?;
+    let (node, epoch) = (&context.node, request.share_session_epoch);
+    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    let deadline =
+        node.env.clock.now() + wait.min(node.config.connection_idle_max.unwrap_or(Duration::MAX));
+    let key = |topic, index| (TopicId::new(topic), PartitionId::new(index));
+    let named = request.topics.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(move |it| key(topic.topic_id, it.partition_index))
+    });
+    let named: Vec<PartitionKey> = named.collect();
+    let forgotten = request.forgotten_topics_data.iter();
+    let forgotten = forgotten.flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(move |it| key(topic.topic_id, *it))
+    });
+    let session = exchange.use_session(epoch, &named, &forgotten.collect::<Vec<_>>());
+    if session == Err(ErrorCode::ShareSessionLimitReached) {
+        // Clients retry at once.
+        node.env
+            .clock
+            .sleep_until(deadline.min(node.env.clock.now() + PARKED_UNDER_PRESSURE_MAX))
+            .await;
+    }
+    let mut session = session?;
+    let partitions = request
+        .topics
+        .into_iter()
+        .flat_map(|topic| topic.partitions);
+    for (key, partition) in named.into_iter().zip(partitions) {
+        let batches = partition
+            .acknowledgement_batches
+            .into_iter()
+            .map(|it| Acknowledgement {
+                first: it.first_offset,
+                last: it.last_offset,
+                types: it.acknowledge_types,
+            });
+        let batches: Vec<_> = batches.collect();
+        exchange.results.entry(key).or_default();
+        if !batches.is_empty() {
+            exchange.acknowledge(key, &batches, request.is_renew_ack);
+        }
+    }
+    let quota = context.quota.as_deref();
+    let allowed = quota.map_or(Some(usize::MAX), RequestQuota::admit_fetch);
+    let limit = node
+        .config
+        .fetch_bytes_max
+        .min(node.budgets.fetch_bytes_max());
+    let mut wanted = Wanted {
+        limit: AcquireLimit {
+            records: i64::from(request.max_records),
+            is_exact: request.share_acquire_mode == RECORD_LIMIT,
+        },
+        bytes: usize::try_from(request.max_bytes)
+            .unwrap_or(0)
+            .min(limit)
+            .min(allowed.unwrap_or(0)),
+        held: None,
+    };
+    if epoch == FINAL_EPOCH {
+        exchange.release_all();
+    } else if wanted.limit.records > 0 && allowed.is_some() && !session.is_empty() {
+        // Each fetch begins at another partition, so that none is starved.
+        let first = usize::try_from(epoch).unwrap_or(0) % session.len();
+        session.rotate_left(first);
+        exchange
+            .wait_for_records(&session, &mut wanted, deadline)
+            .await;
+    }
+    exchange.save().await;
+    Ok(Completed {
+        held: wanted.held,
+        ..respond(exchange).into()
+    })
+}
+
+fn validate(request: &ShareFetchRequest) -> Result<(), &'static str> {
+    let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+    let limits = [
+        request.max_bytes,
+        request.min_bytes,
+        request.max_records,
+        request.max_wait_ms,
+    ];
+    if request.share_session_epoch == 0
+        && partitions.any(|it| !it.acknowledgement_batches.is_empty())
+    {
+        Err("A request that opens a share session can't have acknowledgements.")
+    } else if request.is_renew_ack && limits != [0; 4] {
+        Err("A renewal must have 0 as MaxBytes, MinBytes, MaxRecords and MaxWaitMs.")
+    } else if !(0..=RECORD_LIMIT).contains(&request.share_acquire_mode) {
+        Err("ShareAcquireMode is invalid.")
+    } else {
+        Ok(())
+    }
+}
+
+impl Exchange<'_> {
+    /// Acquires records of the session's partitions. Returns once it has some or an error, or at the deadline.
+    async fn wait_for_records(
+        &mut self,
+        session: &[(PartitionKey, bool)],
+        wanted: &mut Wanted,
+        mut deadline: Instant,
+    ) {
+        let (node, clock) = (&self.context.node, &self.context.node.env.clock);
+        let is_outdated = |(key, _): &(_, bool)| {
+            self.resolve(*key)
+                .is_err_and(|(code, _)| may_be_outdated(code.code()))
+        };
+        if session.iter().any(|it| it.1 && is_outdated(it)) {
+            // The client may have heard of a new topic or leader before this node.
+            node.wait_for_read_barrier().await;
+        }
+        for (key, _) in session.iter().filter(|(_, is_new)| *is_new) {
+            // A save shows whether the offsets were reset while the group had no members.
+            if let Some(partition) = self.group.partition(*key) {
+                self.needs_save(partition);
+            }
+        }
+        if !self.unsaved.is_empty() {
+            // The fetches that the acknowledgements have woken waited longer.
+            tokio::task::yield_now().await;
+        }
+        let yields_from = clock.now() + PARKED_UNDER_PRESSURE_MAX;
+        loop {
+            let (partitions, is_complete) = self.load(session).await;
+            let waiter = Arc::new(FetchWaiter::default());
+            let _parked: Vec<_> = partitions.iter().map(|it| it.park(&waiter)).collect();
+            self.acquire(partitions, wanted, deadline).await;
+            let has_error = self.results.values().any(|it| it.fetch_error.is_some());
+            if wanted.held.is_some() || has_error || clock.now() >= deadline {
+                return;
+            }
+            self.save().await;
+            let until = if is_complete {
+                deadline
+            } else {
+                deadline.min(clock.now() + LOAD_RETRY)
+            };
+            let must_yield = async {
+                clock.sleep_until(yields_from).await;
+                node.budgets.requests.pressure().until_on().await;
+            };
+            tokio::select! {
+                biased;
+                () = waiter.woken() => {}
+                () = clock.sleep_until(until) => {}
+                () = must_yield, if yields_from < deadline => deadline = yields_from,
+            }
+            self.config = self.group.config(node);
+        }
+    }
+
+    /// The session's partitions that the client may read here, and whether no others are still to be loaded.
+    async fn load(&mut self, session: &[(PartitionKey, bool)]) -> (Vec<Arc<SharePartition>>, bool) {
+        let (mut loaded, mut missing) = (Vec::new(), Vec::new());
+        // A right may be revoked while the fetch is parked.
+        let allowed = self
+            .context
+            .authorize_group(&self.group.id)
+            .map_err(|code| (code, None));
+        for (key, _) in session {
+            match (
+                allowed.and_then(|()| self.resolve(*key)),
+                self.group.partition(*key),
+            ) {
+                (Ok(_), Some(partition)) => loaded.push(partition),
+                (Ok(log), None) => missing.push(log),
+                (Err((code, leader)), _) => {
+                    let result = self.results.entry(*key).or_default();
+                    (result.fetch_error, result.leader) = (Some(code), leader);
+                }
+            }
+        }
+        let expected = loaded.len() + missing.len();
+        if !missing.is_empty() {
+            let node = &self.context.node;
+            for (log, code) in Box::pin(node.load_shares(&self.group, &self.config, &missing)).await
+            {
+                self.results.entry(log.key()).or_default().fetch_error = Some(code);
+            }
+            loaded.extend(
+                missing
+                    .iter()
+                    .filter_map(|log| self.group.partition(log.key())),
+            );
+        }
+        let is_complete = loaded.len() == expected;
+        (loaded, is_complete)
+    }
+
+    async fn acquire(
+        &mut self,
+        partitions: Vec<Arc<SharePartition>>,
+        wanted: &mut Wanted,
+        deadline: Instant,
+    ) {
+        let node = &self.context.node;
+        for partition in partitions {
+            partition.touch(&self.config, node.env.clock.now());
+            // One snapshot must confirm both, so the acknowledgements of a replaced state come first.
+            let unsaved = self.unsaved.get(&partition.key());
+            if wanted.is_satisfied()
+                || unsaved.is_some_and(|it| !Arc::ptr_eq(&it.partition, &partition))
+            {
+                continue;
+            }
+            match partition
+                .acquire(node, (&self.member, &self.config), wanted, deadline)
+                .await
+            {
+                Ok(None) => {}
+                Ok(Some(acquisition)) => {
+                    partition.log.traffic.fetched(acquisition.batches.len());
+                    self.results.entry(partition.key()).or_default().acquisition =
+                        Some(acquisition);
+                    self.needs_save(partition);
+                }
+                Err(code) => {
+                    self.results.entry(partition.key()).or_default().fetch_error = Some(code)
+                }
+            }
+        }
+    }
+}
+
+fn respond(exchange: Exchange<'_>) -> Response {
+    let (context, mut bytes) = (exchange.context, 0);
+    let leaders = exchange.leaders().into_iter().map(|broker| NodeEndpoint {
+        node_id: broker.node.get(),
+        host: broker.host.into(),
+        port: i32::from(broker.port),
+        rack: broker.rack.map(Into::into),
+    });
+    let mut response = Response {
+        acquisition_lock_timeout_ms: exchange.lock_duration_ms(),
+        node_endpoints: leaders.collect(),
+        ..Response::default()
+    };
+    for ((topic, index), result) in exchange.results {
+        let (leader_id, leader_epoch) = result.leader_and_epoch();
+        let mut data = PartitionData {
+            partition_index: index.get(),
+            error_code: result.fetch_error.map_or(0, ErrorCode::code),
+            acknowledge_error_code: result.acknowledge_code(),
+            acknowledge_error_message: result.acknowledge_error.as_ref().and_then(Refusal::text),
+            current_leader: LeaderIdAndEpoch {
+                leader_id,
+                leader_epoch,
+            },
+            ..PartitionData::default()
+        };
+        if let Some(acquisition) = result.acquisition {
+            context.node.shares.count_delivered(acquisition.records());
+            bytes += acquisition.batches.len();
+            let acquired = acquisition.acquired.iter().map(|it| AcquiredRecords {
+                first_offset: it.offsets.start,
+                last_offset: it.offsets.end - 1,
+                delivery_count: it.count,
+            });
+            (data.acquired_records, data.records) = (acquired.collect(), acquisition.batches);
+        }
+        let topics = &mut response.responses;
+        match topics
+            .last_mut()
+            .filter(|last| last.topic_id == topic.get())
+        {
+            Some(last) => last.partitions.push(data),
+            None => topics.push(ShareFetchableTopicResponse {
+                topic_id: topic.get(),
+                partitions: vec![data],
+            }),
+        }
+    }
+    context.node.metrics.fetched(bytes);
+    if let Some(quota) = &context.quota {
+        quota.record_fetch(bytes);
+    }
+    response
+}

@@ -1,0 +1,54 @@
+//! UnregisterController: v0.
+//!
+//! Behaviour: a node registers once, as a broker, and is a controller while it votes. So a voter is
+//! refused, and any other node has no registration as a controller.
+
+use std::ops::RangeInclusive;
+
+use chronik_controller::ApiError;
+use chronik_controller::acl::AclOperation;
+use chronik_protocol::generated::{UnregisterControllerRequest, UnregisterControllerResponse};
+use chronik_types::{ErrorCode, NodeId};
+
+use super::{Access, Context, Handled, Handler, message};
+
+pub(super) struct UnregisterController;
+
+impl Handler for UnregisterController {
+    type Request = UnregisterControllerRequest;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<Self::Request> =
+        Access::cluster(AclOperation::Alter, |_, _, error| respond(error));
+
+    async fn handle(
+        context: Context,
+        request: Self::Request,
+    ) -> Handled<UnregisterControllerResponse> {
+        let id = NodeId::new(request.controller_id);
+        let is_voter = context
+            .node
+            .quorum
+            .voters()
+            .iter()
+            .any(|it| it.node_id == id);
+        respond(match is_voter {
+            true => ApiError::new(
+                ErrorCode::InvalidRequest,
+                format!("Node {id} is a voter. Remove it with `chronik cluster remove-node`."),
+            ),
+            false => ApiError::new(
+                ErrorCode::ControllerIdNotRegistered,
+                format!("Controller ID {id} is not currently registered."),
+            ),
+        })
+        .into()
+    }
+}
+
+fn respond(error: ApiError) -> UnregisterControllerResponse {
+    UnregisterControllerResponse {
+        throttle_time_ms: 0,
+        error_code: error.code.code(),
+        error_message: message(error.message),
+    }
+}

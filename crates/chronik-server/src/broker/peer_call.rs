@@ -1,0 +1,54 @@
+//! A request to another node on behalf of a client.
+//!
+//! Keeps I12: every call has a deadline, and fails at once if the other node is down or fenced.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_controller::MetadataImage;
+use chronik_types::NodeId;
+
+use super::Broker;
+use crate::peer::{Channel, PeerApiKey};
+
+/// Longer than the other node's own timeout, so that its response normally arrives first.
+const CALL_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// Why a peer gave no result. The request may have taken effect all the same.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum CallFailed {
+    /// The node is fenced or unreachable, or its response is malformed.
+    Unavailable,
+    TimedOut,
+}
+
+impl Broker {
+    pub(super) async fn call_peer(
+        &self,
+        node: NodeId,
+        (channel, key): (Channel, PeerApiKey),
+        body: Bytes,
+    ) -> Result<Bytes, CallFailed> {
+        let is_fenced =
+            |image: &MetadataImage| image.broker(node).is_none_or(|broker| broker.fenced);
+        let address = self
+            .peers
+            .address(node)
+            .filter(|_| !is_fenced(&self.image()));
+        let address = address.ok_or(CallFailed::Unavailable)?;
+        let (clock, mut images) = (&self.env.clock, self.image.clone());
+        let fenced = async { drop(images.wait_for(|image| is_fenced(image)).await) };
+        tokio::select! {
+            biased;
+            response = self.peers.call(node, &address, channel, key, body) => {
+                response.map_err(|_| CallFailed::Unavailable)
+            }
+            () = fenced => {
+                // After a network partition, a new connection works sooner than TCP's retransmissions.
+                self.peers.hang_up(node, channel);
+                Err(CallFailed::Unavailable)
+            }
+            () = clock.sleep_until(clock.now() + CALL_TIMEOUT) => Err(CallFailed::TimedOut),
+        }
+    }
+}

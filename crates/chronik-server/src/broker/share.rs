@@ -1,0 +1,158 @@
+//! Share groups on the leaders of their partitions: which records each member holds.
+//!
+//! - `partition`: one group's delivery of one partition, and reading for it.
+//! - `sessions`: the partitions that each member fetches.
+//! - `store`: loads and saves through the group's coordinator (I16); `wire` has the peer messages.
+//! - `dead_letters`: writes the records that a group gives up to its dead-letter topic.
+
+mod config;
+mod dead_letters;
+mod partition;
+mod sessions;
+mod store;
+mod wire;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use chronik_io::sync::Mutex;
+use chronik_protocol::Str;
+use chronik_types::{LogIndex, PartitionId, TopicId};
+use prometheus_client::metrics::MetricType;
+use tokio::sync::Notify;
+
+pub(crate) use self::config::ShareConfig;
+pub(crate) use self::partition::{Acquisition, SharePartition, Wanted};
+use self::sessions::Sessions;
+pub(crate) use self::sessions::{SessionRequest, ShareConnection};
+use super::Broker;
+use crate::telemetry::log_once::LogOnce;
+use crate::telemetry::scrape::Scrape;
+
+pub(crate) type PartitionKey = (TopicId, PartitionId);
+
+/// The share groups that have members or state on this node.
+#[derive(Default)]
+pub(crate) struct Shares {
+    groups: Mutex<BTreeMap<Str, Arc<ShareGroup>>>,
+    sessions: Mutex<Sessions>,
+    /// Notified when a group is added.
+    pub(crate) in_use: Notify,
+    /// Notified when a record waits for the dead-letter topic.
+    pub(crate) dead_letters_waiting: Notify,
+    counters: Counters,
+    /// By group.
+    warnings: LogOnce<String>,
+}
+
+/// Numbers of records.
+#[derive(Default)]
+struct Counters {
+    delivered: AtomicU64,
+    timed_out: AtomicU64,
+    dead_letters_written: AtomicU64,
+    dead_letters_dropped: AtomicU64,
+}
+
+fn count(counter: &AtomicU64, records: impl TryInto<u64>) {
+    counter.fetch_add(records.try_into().unwrap_or(0), Ordering::Relaxed);
+}
+
+/// One group's partitions on this node.
+pub(crate) struct ShareGroup {
+    pub(crate) id: Str,
+    /// With the index of the metadata that it was read from.
+    config: Mutex<Option<(Option<LogIndex>, Arc<ShareConfig>)>>,
+    partitions: Mutex<BTreeMap<PartitionKey, Arc<SharePartition>>>,
+    /// Held during a load: a second load of a partition would fence the first.
+    loading: tokio::sync::Mutex<()>,
+}
+
+impl ShareGroup {
+    pub(crate) fn config(&self, node: &Broker) -> Arc<ShareConfig> {
+        let (image, mut cached) = (node.image(), self.config.lock());
+        match &*cached {
+            Some((index, config)) if *index == image.applied() => Arc::clone(config),
+            _ => {
+                let config = Arc::new(ShareConfig::of(&image, &node.config, &self.id));
+                *cached = Some((image.applied(), Arc::clone(&config)));
+                config
+            }
+        }
+    }
+
+    /// A loaded partition that this node still owns, as far as it knows.
+    pub(crate) fn partition(&self, key: PartitionKey) -> Option<Arc<SharePartition>> {
+        let partition = self.partitions.lock().get(&key).cloned();
+        partition.filter(|partition| partition.is_current())
+    }
+
+    pub(crate) fn partitions(&self) -> Vec<Arc<SharePartition>> {
+        self.partitions.lock().values().cloned().collect()
+    }
+
+    /// Drops the partitions that this node no longer owns.
+    pub(crate) fn drop_outdated(&self) {
+        self.partitions
+            .lock()
+            .retain(|_, partition| partition.is_current());
+    }
+}
+
+impl Shares {
+    pub(crate) fn group(&self, id: &str) -> Arc<ShareGroup> {
+        let mut groups = self.groups.lock();
+        if let Some(group) = groups.get(id) {
+            return Arc::clone(group);
+        }
+        let group = Arc::new(ShareGroup {
+            id: id.into(),
+            config: Mutex::default(),
+            partitions: Mutex::default(),
+            loading: tokio::sync::Mutex::default(),
+        });
+        groups.insert(group.id.clone(), Arc::clone(&group));
+        self.in_use.notify_one();
+        group
+    }
+
+    /// All groups, after those without partitions and requests have been dropped.
+    pub(crate) fn groups(&self) -> Vec<Arc<ShareGroup>> {
+        let mut groups = self.groups.lock();
+        groups.retain(|_, it| Arc::strong_count(it) > 1 || !it.partitions.lock().is_empty());
+        groups.values().cloned().collect()
+    }
+
+    pub(crate) fn add_metrics(&self, scrape: &mut Scrape) {
+        let groups = self.groups();
+        let partitions: Vec<_> = groups.iter().flat_map(|it| it.partitions()).collect();
+        scrape.gauge(
+            "share_sessions",
+            "Open share sessions.",
+            self.session_count(),
+        );
+        let help = "Pairs of a share group and a partition whose state this node has loaded as the leader.";
+        scrape.gauge("share_partitions", help, partitions.len());
+        let acquired: i64 = partitions.iter().map(|it| it.acquired_records()).sum();
+        scrape.gauge(
+            "share_acquired_records",
+            "Records that members of share groups hold.",
+            acquired,
+        );
+        let help = "Records of share groups, by what happened to them.";
+        let records = scrape.family(MetricType::Counter, "share_records", help);
+        for (event, counter) in [
+            ("delivered", &self.counters.delivered),
+            ("lock_timed_out", &self.counters.timed_out),
+            ("dead_letter_written", &self.counters.dead_letters_written),
+            ("dead_letter_dropped", &self.counters.dead_letters_dropped),
+        ] {
+            records.add(&[("event", event)], counter.load(Ordering::Relaxed));
+        }
+    }
+
+    pub(crate) fn count_delivered(&self, records: i64) {
+        count(&self.counters.delivered, records);
+    }
+}

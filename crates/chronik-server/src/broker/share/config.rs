@@ -1,0 +1,63 @@
+//! The configuration of one share group, as the leaders of its partitions apply it.
+
+use std::time::Duration;
+
+use chronik_controller::MetadataImage;
+use chronik_controller::group_config::{DEAD_LETTER_TOPIC, parse_duration};
+use chronik_coordinator::DeliverySettings;
+use chronik_settings::{NodeConfig, OfGroup};
+use chronik_types::{GroupProtocol, IsolationLevel};
+
+/// The level of `share.version` that adds dead-letter topics.
+const DEAD_LETTERS_LEVEL: i16 = 2;
+
+#[derive(Debug)]
+pub(crate) struct ShareConfig {
+    pub(crate) delivery: DeliverySettings,
+    pub(super) isolation: IsolationLevel,
+    pub(super) reset: OffsetReset,
+    pub(super) dead_letter_topic: Option<String>,
+    /// Whether a dead letter has the key and value of its record.
+    pub(super) copies_records: bool,
+}
+
+/// Where a group starts in a partition.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum OffsetReset {
+    Latest,
+    Earliest,
+    Ago(Duration),
+}
+
+impl ShareConfig {
+    pub(super) fn of(image: &MetadataImage, config: &NodeConfig, group: &str) -> Self {
+        let group = OfGroup::new(image, config, group);
+        let has_level = image.feature(GroupProtocol::Share.feature()) >= Some(DEAD_LETTERS_LEVEL);
+        let topic = Some(group.text(DEAD_LETTER_TOPIC)).filter(|it| has_level && !it.is_empty());
+        let reset = group.text("share.auto.offset.reset");
+        let (count_limit, locks_max) = (
+            group.number("share.delivery.count.limit"),
+            group.number("share.partition.max.record.locks"),
+        );
+        Self {
+            delivery: DeliverySettings {
+                lock_duration: group.millis("share.record.lock.duration.ms"),
+                count_limit: i16::try_from(count_limit).expect("the node's settings limit it"),
+                locks_max: i64::try_from(locks_max).expect("the node's settings limit it"),
+                may_renew: group.is_true("share.renew.acknowledge.enable"),
+                has_dead_letters: topic.is_some(),
+            },
+            isolation: match group.text("share.isolation.level") {
+                "read_committed" => IsolationLevel::ReadCommitted,
+                _ => IsolationLevel::ReadUncommitted,
+            },
+            reset: match reset.strip_prefix("by_duration:").and_then(parse_duration) {
+                Some(duration) => OffsetReset::Ago(duration),
+                None if reset == "earliest" => OffsetReset::Earliest,
+                None => OffsetReset::Latest,
+            },
+            dead_letter_topic: topic.map(str::to_owned),
+            copies_records: group.is_true("errors.deadletterqueue.copy.record.enable"),
+        }
+    }
+}

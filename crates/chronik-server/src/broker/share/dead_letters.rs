@@ -1,0 +1,338 @@
+//! Writes the records that a share group has given up to its dead-letter topic (KIP-1191).
+//!
+//! A record is archived once its letter is committed, so after a change of the leader a letter may be
+//! written twice. While the topic is unavailable the records wait, and keep their place in the window.
+//! If the configuration allows no letter, they are archived without one, as in Kafka.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_controller::{ControllerRequest, CreatableTopic, CreateTopics};
+use chronik_coordinator::{DeadLetter, DeadLetterCause};
+use chronik_io::task;
+use chronik_protocol::{BatchBuilder, BatchIter, Codec, Record, RecordHeader, RecordIter};
+use chronik_replication::Acks;
+use chronik_settings::topic::{effective, produce_rules};
+use chronik_types::{ErrorCode, IsolationLevel, NodeId, Offset, PartitionId};
+
+use super::{PartitionKey, ShareGroup, SharePartition, count, wire};
+use crate::broker::Broker;
+use crate::peer::{Channel, PeerApiKey};
+use crate::replica::error_code::{Failure, of_partition};
+use crate::replica::partition::Partition;
+use crate::replica::validator::{Allowance, AppendRequest};
+
+const ENABLE: &str = "errors.deadletterqueue.group.enable";
+/// The most letters in one batch.
+const LETTERS_MAX: usize = 1000;
+/// The largest batch of letters, and the most that is read at a time for it.
+const BATCH_BYTES_MAX: usize = 8 << 20;
+const READ_BYTES: usize = 256 << 10;
+/// The records of a batch that is larger after decompression are not copied.
+const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why letters were not written.
+enum Unwritten {
+    /// Another attempt may succeed.
+    Later(ErrorCode),
+    /// The configuration must change.
+    Refused(String),
+}
+
+struct Destination {
+    key: PartitionKey,
+    leader: NodeId,
+    batch_bytes_max: usize,
+}
+
+impl Broker {
+    /// Writes one batch of a partition's letters. Returns whether it has archived any records.
+    pub(crate) async fn write_dead_letters(
+        &self,
+        group: &ShareGroup,
+        partition: &SharePartition,
+    ) -> bool {
+        let letters = partition.dead_letters(LETTERS_MAX);
+        if letters.is_empty() || !partition.is_current() {
+            return false;
+        }
+        let (shares, id) = (&self.shares, group.id.as_str());
+        let (done, counter) = match self.try_dead_letters(group, &partition.log, &letters).await {
+            Ok(written) => (&letters[..written], &shares.counters.dead_letters_written),
+            Err(Unwritten::Later(code)) => {
+                if shares
+                    .warnings
+                    .should_log(id.to_owned(), code.name().to_owned())
+                {
+                    tracing::warn!(event = "dead_letters_delayed", group = ?id, error = code.name(), "cannot write to the dead-letter topic of a share group; retrying");
+                }
+                return false;
+            }
+            Err(Unwritten::Refused(reason)) => {
+                if shares.warnings.should_log(id.to_owned(), reason.clone()) {
+                    tracing::error!(event = "dead_letters_dropped", group = ?id, partition = %partition.log.name(), offset = letters[0].offset, ?reason, "records of a share group are archived without dead letters");
+                }
+                (&letters[..], &shares.counters.dead_letters_dropped)
+            }
+        };
+        count(counter, done.len());
+        partition.archive(shares, done);
+        true
+    }
+
+    /// Returns how many of the first letters are written.
+    async fn try_dead_letters(
+        &self,
+        group: &ShareGroup,
+        source: &Partition,
+        letters: &[DeadLetter],
+    ) -> Result<usize, Unwritten> {
+        let config = group.config(self);
+        let name = config.dead_letter_topic.as_deref();
+        let name = name
+            .ok_or_else(|| Unwritten::Refused("the group has no dead-letter topic".to_owned()))?;
+        let destination = self.destination(name, source.partition).await?;
+        let (letters, mut originals) = match config.copies_records {
+            true => self
+                .read_originals(source, letters)
+                .await
+                .map_err(Unwritten::Later)?,
+            false => (letters, BTreeMap::new()),
+        };
+        let (now, mut batch) = (
+            self.env.clock.wall().as_millis(),
+            BatchBuilder::new(Codec::None),
+        );
+        let mut written = 0;
+        for letter in letters {
+            let headers = headers(&group.id, source, letter);
+            let sizes = headers
+                .iter()
+                .map(|it| 10 + it.key.len() + it.value.as_ref().map_or(0, Bytes::len));
+            let bare = batch.size() + 32 + sizes.sum::<usize>();
+            let (mut key, mut value) = originals
+                .remove(&letter.offset)
+                .map_or((None, None), |it| (it.key, it.value));
+            if bare + key.iter().chain(&value).map(Bytes::len).sum::<usize>()
+                > destination.batch_bytes_max
+            {
+                if written > 0 {
+                    break;
+                }
+                // The headers still say where the record is.
+                (key, value) = (None, None);
+            }
+            let pushed = batch.push(now, key.as_deref(), value.as_deref(), &headers);
+            pushed.map_err(|error| Unwritten::Refused(error.to_string()))?;
+            written += 1;
+        }
+        let batch = batch
+            .build()
+            .map_err(|error| Unwritten::Refused(error.to_string()))?;
+        match self.send_dead_letters(&destination, batch).await {
+            Ok(()) => Ok(written),
+            Err(code) if code.is_retriable() => Err(Unwritten::Later(code)),
+            Err(code) => Err(Unwritten::Refused(format!(
+                "{name} refuses them with {}",
+                code.name()
+            ))),
+        }
+    }
+
+    /// The partition for the letters of a source partition. Creates the topic if that is enabled.
+    async fn destination(&self, name: &str, source: PartitionId) -> Result<Destination, Unwritten> {
+        let refuse = |reason: &str| Err(Unwritten::Refused(format!("{name} {reason}")));
+        let image = self.image();
+        let setting = |name| {
+            self.in_force(&image)
+                .settings
+                .value(name)
+                .map_or("", |it| it.value.trim())
+        };
+        let prefix = setting("errors.deadletterqueue.topic.name.prefix");
+        if !name.starts_with(prefix) {
+            return refuse(&format!("does not begin with {prefix}"));
+        }
+        let may_create = setting("errors.deadletterqueue.auto.create.topics.enable")
+            .eq_ignore_ascii_case("true");
+        if may_create && image.topic(name).is_none() {
+            self.create_dead_letter_topic(name).await?;
+        }
+        let image = self.image();
+        let Some(topic) = image.topic(name) else {
+            return refuse("does not exist");
+        };
+        let is_enabled = effective(&image, &self.config, &topic.name, ENABLE);
+        if !is_enabled.is_some_and(|it| it.value.trim().eq_ignore_ascii_case("true")) {
+            return refuse(&format!("does not have {ENABLE}=true"));
+        }
+        let count = i32::try_from(topic.partition_count())
+            .unwrap_or(i32::MAX)
+            .max(1);
+        let partition = PartitionId::new(source.get() % count);
+        let leader = topic.partition(partition).and_then(|it| it.leader);
+        let rules = produce_rules(&image, &self.config, topic, partition);
+        Ok(Destination {
+            key: (topic.id, partition),
+            leader: leader.ok_or(Unwritten::Later(ErrorCode::LeaderNotAvailable))?,
+            batch_bytes_max: rules
+                .max_message_bytes
+                .min(rules.segment_bytes)
+                .min(BATCH_BYTES_MAX),
+        })
+    }
+
+    async fn create_dead_letter_topic(&self, name: &str) -> Result<(), Unwritten> {
+        let topic = CreatableTopic {
+            name: name.to_owned(),
+            partitions: -1,
+            replication_factor: -1,
+            configs: vec![(ENABLE.to_owned(), Some("true".to_owned()))],
+            ..CreatableTopic::default()
+        };
+        let request = CreateTopics {
+            topics: vec![topic],
+            validate_only: false,
+        };
+        let submitted = self
+            .submit(ControllerRequest::CreateTopics(request), 5_000)
+            .await;
+        submitted
+            .map(drop)
+            .map_err(|error| Unwritten::Later(error.code))
+    }
+
+    /// The letters that one read covers, with those of their records that the log still has.
+    async fn read_originals<'a>(
+        &self,
+        source: &Partition,
+        letters: &'a [DeadLetter],
+    ) -> Result<(&'a [DeadLetter], BTreeMap<i64, Record>), ErrorCode> {
+        let positions = source
+            .positions(None)
+            .map_err(|error| of_partition(&error))?;
+        let deleted = letters.partition_point(|it| it.offset < positions.log_start.get());
+        if deleted > 0 {
+            return Ok((&letters[..deleted], BTreeMap::new()));
+        }
+        let (from, isolation) = (
+            Offset::new(letters[0].offset),
+            IsolationLevel::ReadUncommitted,
+        );
+        let read = source
+            .read_copy(from, READ_BYTES, isolation, positions, &self.cold_reads)
+            .await?;
+        if read.is_empty() && !positions.has_caught_up {
+            return Err(ErrorCode::OffsetNotAvailable);
+        }
+        let offsets: Vec<i64> = letters.iter().map(|it| it.offset).collect();
+        let (end, originals) = task::blocking(move || find_records(&read, &offsets)).await;
+        let covered = letters.partition_point(|it| it.offset < end).max(1);
+        Ok((&letters[..covered], originals))
+    }
+
+    async fn send_dead_letters(&self, to: &Destination, batch: Bytes) -> Result<(), ErrorCode> {
+        if to.leader == self.config.node_id {
+            return self.append_dead_letters(to.key, batch).await;
+        }
+        let route = (Channel::Share, PeerApiKey::DeadLetters);
+        let response = self
+            .call_peer(to.leader, route, wire::encode_dead_letters(to.key, &batch))
+            .await;
+        let outcome = response
+            .ok()
+            .and_then(|bytes| wire::decode_outcome(&bytes).ok());
+        outcome.unwrap_or(Err(ErrorCode::NotLeaderOrFollower))
+    }
+
+    /// Serves the request of another node.
+    pub(crate) async fn serve_dead_letters(&self, body: &[u8]) -> Result<Bytes, String> {
+        let (key, batch) = wire::decode_dead_letters(body).map_err(|error| error.to_string())?;
+        Ok(wire::encode_outcome(
+            self.append_dead_letters(key, batch).await,
+        ))
+    }
+
+    async fn append_dead_letters(
+        &self,
+        (topic, partition): PartitionKey,
+        records: Bytes,
+    ) -> Result<(), ErrorCode> {
+        self.replicas.logs().wait_for_journal_space().await;
+        let (acks, clock) = (Acks::All, &self.env.clock);
+        let request = AppendRequest {
+            topic,
+            partition,
+            acks,
+            version: i16::MAX,
+            has_transactional_id: false,
+            records,
+        };
+        let mut allowance = Allowance::new(clock.now());
+        let appended = Box::pin(self.append_batch(&mut allowance, request, None, None)).await;
+        let appended = appended.map_err(|rejected| Failure::from(&rejected).code)?;
+        let Some(committed) = appended.committed else {
+            return Ok(());
+        };
+        tokio::select! {
+            biased;
+            outcome = committed => outcome.ok().and_then(Result::ok).ok_or(ErrorCode::NotLeaderOrFollower),
+            () = clock.sleep_until(clock.now() + TIMEOUT) => Err(ErrorCode::RequestTimedOut),
+        }
+    }
+}
+
+/// The records at the sorted `offsets`, and the offset up to which `batches` were searched.
+fn find_records(batches: &Bytes, offsets: &[i64]) -> (i64, BTreeMap<i64, Record>) {
+    let (mut found, mut position, mut end, mut kept) = (BTreeMap::new(), 0, 0, 0);
+    for (_, header) in BatchIter::new(batches).map_while(Result::ok) {
+        let batch = batches.slice(position..position + header.size());
+        (position, end) = (position + header.size(), header.next_offset());
+        let next = offsets.partition_point(|offset| *offset < header.base_offset);
+        if offsets.get(next).is_none_or(|offset| *offset >= end) {
+            continue;
+        }
+        let records = RecordIter::new(&batch, DECOMPRESSED_BYTES_MAX)
+            .into_iter()
+            .flatten();
+        for record in records.map_while(Result::ok) {
+            // A record keeps its whole decompressed batch in memory.
+            kept += 16
+                + record
+                    .key
+                    .iter()
+                    .chain(&record.value)
+                    .map(Bytes::len)
+                    .sum::<usize>();
+            if offsets.binary_search(&record.offset).is_ok() {
+                found.insert(record.offset, record);
+            }
+        }
+        if kept >= READ_BYTES {
+            break;
+        }
+    }
+    (end, found)
+}
+
+fn headers(group: &str, source: &Partition, letter: &DeadLetter) -> Vec<RecordHeader> {
+    let message = match letter.cause {
+        DeadLetterCause::Rejected => "Offset rejected by client.",
+        DeadLetterCause::Exhausted => "Offset delivery count exceeded the threshold.",
+    };
+    let headers = [
+        ("__dlq.errors.topic", source.topic.to_string()),
+        ("__dlq.errors.partition", source.partition.to_string()),
+        ("__dlq.errors.offset", letter.offset.to_string()),
+        ("__dlq.errors.group", group.to_owned()),
+        ("__dlq.errors.delivery.count", letter.count.to_string()),
+        ("__dlq.errors.message", message.to_owned()),
+    ];
+    let headers = headers.map(|(key, value)| RecordHeader {
+        key: key.into(),
+        value: Some(value.into()),
+    });
+    headers.to_vec()
+}

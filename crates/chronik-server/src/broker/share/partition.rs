@@ -1,0 +1,477 @@
+//! One share group's delivery of one partition that this node leads: the lock around the state machine,
+//! the fetches that wait for it, and reading the log.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_coordinator::{
+    Acknowledgement, AcquireLimit, Acquired, BatchSpan, DeadLetter, Delivery, DeliverySettings,
+    Refusal, ShareOwner, ShareSnapshot,
+};
+use chronik_io::WaitCause;
+use chronik_io::sync::Mutex;
+use chronik_log::AbortedTransaction;
+use chronik_protocol::{BatchHeader, BatchIter, Str};
+use chronik_types::{ErrorCode, Instant, IsolationLevel, LeaderEpoch, Offset};
+
+use super::{PartitionKey, ShareConfig, Shares, count};
+use crate::broker::Broker;
+use crate::replica::error_code::of_partition;
+use crate::replica::partition::{FetchWaiter, Partition, Positions};
+use crate::resources::memory_budget::{Budget, Reservation};
+
+/// What a loaded partition takes besides its window, in bytes.
+pub(super) const OWN_BYTES: usize = 1024;
+/// A partition without requests and acquired records is unloaded after this time.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+/// The bytes per record that the first read assumes.
+const FIRST_RECORD_BYTES: usize = 256;
+
+pub(crate) struct SharePartition {
+    pub(crate) log: Arc<Partition>,
+    led_since: LeaderEpoch,
+    owner: ShareOwner,
+    /// Members read and acquire in turn, so that no two read the same records.
+    reading: tokio::sync::Mutex<ReadSizes>,
+    state: Mutex<State>,
+}
+
+/// What the last read found, from which the size of the next one is estimated.
+struct ReadSizes {
+    record_bytes: usize,
+    batch_bytes: usize,
+}
+
+struct State {
+    delivery: Delivery,
+    settings: DeliverySettings,
+    /// Of the last snapshot.
+    sequence: i32,
+    snapshot_at: Instant,
+    /// [`Delivery::changes`] of the newest committed snapshot.
+    saved_changes: u64,
+    /// Whether it was unloaded, or another owner has replaced it.
+    is_closed: bool,
+    used_at: Instant,
+    next_waiter: u64,
+    waiters: BTreeMap<u64, Arc<FetchWaiter>>,
+    memory: Reservation,
+}
+
+/// What a fetch may still take.
+pub(crate) struct Wanted {
+    pub(crate) limit: AcquireLimit,
+    pub(crate) bytes: usize,
+    /// The memory of the records that it has.
+    pub(crate) held: Option<Reservation>,
+}
+
+/// Acquired records, with the whole batches that contain them.
+pub(crate) struct Acquisition {
+    pub(crate) batches: Bytes,
+    pub(crate) acquired: Vec<Acquired>,
+}
+
+impl Acquisition {
+    pub(crate) fn records(&self) -> i64 {
+        self.acquired
+            .iter()
+            .map(|it| it.offsets.end - it.offsets.start)
+            .sum()
+    }
+}
+
+impl SharePartition {
+    pub(super) fn new(
+        (log, led_since): (Arc<Partition>, LeaderEpoch),
+        snapshot: &ShareSnapshot,
+        settings: DeliverySettings,
+        memory: Reservation,
+        now: Instant,
+    ) -> Self {
+        let delivery = Delivery::restore(snapshot, &settings);
+        Self {
+            log,
+            led_since,
+            owner: snapshot.owner,
+            reading: tokio::sync::Mutex::new(ReadSizes {
+                record_bytes: FIRST_RECORD_BYTES,
+                batch_bytes: 0,
+            }),
+            state: Mutex::new(State {
+                saved_changes: delivery.changes(),
+                delivery,
+                settings,
+                sequence: snapshot.sequence,
+                snapshot_at: now,
+                is_closed: false,
+                used_at: now,
+                next_waiter: 0,
+                waiters: BTreeMap::new(),
+                memory,
+            }),
+        }
+    }
+
+    pub(crate) fn key(&self) -> PartitionKey {
+        self.log.key()
+    }
+
+    pub(super) fn is_current(&self) -> bool {
+        let is_closed = self.state.lock().is_closed;
+        !is_closed && self.log.led_since() == Some(self.led_since)
+    }
+
+    /// Makes the next request load the state again.
+    pub(super) fn close(&self) {
+        self.state.lock().close();
+    }
+
+    /// Changes the delivery, and wakes the fetches if they can acquire records that they could not before.
+    fn change<T>(
+        &self,
+        shares: &Shares,
+        change: impl FnOnce(&mut Delivery, &DeliverySettings) -> T,
+    ) -> T {
+        let state = &mut *self.state.lock();
+        let (before, changes) = (
+            state.delivery.next_offset(&state.settings),
+            state.delivery.changes(),
+        );
+        let result = change(&mut state.delivery, &state.settings);
+        let after = state.delivery.next_offset(&state.settings);
+        if after.is_some_and(|after| before.is_none_or(|before| after < before)) {
+            state.wake();
+        }
+        if state.delivery.changes() != changes && state.delivery.dead_letters().next().is_some() {
+            shares.dead_letters_waiting.notify_one();
+        }
+        result
+    }
+
+    /// Notes a request, with the group's current configuration.
+    pub(crate) fn touch(&self, config: &ShareConfig, now: Instant) {
+        let mut state = self.state.lock();
+        (state.settings, state.used_at) = (config.delivery, now);
+    }
+
+    pub(crate) fn acknowledge(
+        &self,
+        node: &Broker,
+        member: &Str,
+        acknowledgements: &[Acknowledgement],
+    ) -> Result<(), Refusal> {
+        let now = node.env.clock.now();
+        self.change(&node.shares, |delivery, settings| {
+            count(
+                &node.shares.counters.timed_out,
+                delivery.expire(now, settings),
+            );
+            delivery.acknowledge(member, acknowledgements, now, settings)
+        })
+    }
+
+    /// Returns whether the member held any records.
+    pub(super) fn release_member(&self, shares: &Shares, member: &Str) -> bool {
+        self.change(shares, |delivery, settings| {
+            delivery.release_member(member, settings) > 0
+        })
+    }
+
+    /// Takes back an acquisition that the member is not told of.
+    pub(crate) fn cancel(&self, shares: &Shares, member: &Str, acquisition: &Acquisition) {
+        self.change(shares, |delivery, _| {
+            delivery.cancel(member, &acquisition.acquired)
+        });
+    }
+
+    pub(super) fn acquired_records(&self) -> i64 {
+        self.state.lock().delivery.acquired_records()
+    }
+
+    pub(crate) fn has_dead_letters(&self) -> bool {
+        self.state.lock().delivery.dead_letters().next().is_some()
+    }
+
+    pub(super) fn dead_letters(&self, max: usize) -> Vec<DeadLetter> {
+        self.state
+            .lock()
+            .delivery
+            .dead_letters()
+            .take(max)
+            .collect()
+    }
+
+    pub(super) fn archive(&self, shares: &Shares, letters: &[DeadLetter]) {
+        self.change(shares, |delivery, _| delivery.archive(letters));
+    }
+
+    /// The next snapshot, and the value for [`Self::saved`] once it is committed.
+    pub(super) fn snapshot(&self, now: Instant) -> (ShareSnapshot, u64) {
+        let mut state = self.state.lock();
+        (state.sequence, state.snapshot_at) = (state.sequence.wrapping_add(1), now);
+        let snapshot = ShareSnapshot {
+            owner: self.owner,
+            sequence: state.sequence,
+            start: state.delivery.start(),
+            ranges: state.delivery.ranges(),
+        };
+        (snapshot, state.delivery.changes())
+    }
+
+    pub(super) fn saved(&self, changes: u64) {
+        let mut state = self.state.lock();
+        state.saved_changes = state.saved_changes.max(changes);
+    }
+
+    /// Does what time and retention bring about. Returns whether it has changes that no request has tried
+    /// to save for `pause`.
+    pub(crate) fn maintain(&self, node: &Broker, config: &ShareConfig, pause: Duration) -> bool {
+        let (now, log_start) = (node.env.clock.now(), self.log.log_offsets().log_start);
+        self.state.lock().settings = config.delivery;
+        self.change(&node.shares, |delivery, settings| {
+            count(
+                &node.shares.counters.timed_out,
+                delivery.expire(now, settings),
+            );
+            delivery.skip_to(log_start);
+        });
+        let mut state = self.state.lock();
+        state.charge(&node.budgets.connections);
+        let is_saved = state.saved_changes == state.delivery.changes();
+        let has_letters = state.delivery.dead_letters().next().is_some();
+        if has_letters {
+            node.shares.dead_letters_waiting.notify_one();
+        }
+        let is_busy =
+            has_letters || !state.waiters.is_empty() || state.delivery.next_timeout().is_some();
+        if is_saved && !is_busy && now.since(state.used_at) >= IDLE_MAX {
+            state.close();
+        }
+        !is_saved && now.since(state.snapshot_at) >= pause
+    }
+
+    /// Parks a fetch here and in the log, until the result is dropped.
+    pub(crate) fn park(self: &Arc<Self>, waiter: &Arc<FetchWaiter>) -> impl Drop + use<> {
+        struct Parked(Arc<SharePartition>, u64, u64);
+        impl Drop for Parked {
+            fn drop(&mut self) {
+                self.0.state.lock().waiters.remove(&self.1);
+                self.0.log.unpark(self.2);
+            }
+        }
+        let in_log = self.log.park(waiter);
+        let mut state = self.state.lock();
+        state.next_waiter += 1;
+        let ticket = state.next_waiter;
+        state.waiters.insert(ticket, Arc::clone(waiter));
+        Parked(Arc::clone(self), ticket, in_log)
+    }
+
+    /// Acquires records for a member. It reads past records that are not delivered, until `deadline`.
+    pub(crate) async fn acquire(
+        &self,
+        node: &Broker,
+        (member, config): (&Str, &ShareConfig),
+        wanted: &mut Wanted,
+        deadline: Instant,
+    ) -> Result<Option<Acquisition>, ErrorCode> {
+        let (shares, clock) = (&node.shares, &node.env.clock);
+        let mut sizes = self.reading.lock().await;
+        let mut previous = None;
+        loop {
+            let positions = self
+                .log
+                .positions(None)
+                .map_err(|error| of_partition(&error))?;
+            let from = self.change(shares, |delivery, settings| {
+                count(
+                    &shares.counters.timed_out,
+                    delivery.expire(clock.now(), settings),
+                );
+                delivery.skip_to(positions.log_start);
+                delivery.next_offset(settings)
+            });
+            let from = from.filter(|from| *from < positions.end(config.isolation));
+            let is_over = previous.is_some() && (previous == from || clock.now() >= deadline);
+            let Some(from) = from.filter(|_| !is_over) else {
+                return Ok(None);
+            };
+            let records = wanted.limit.records.min(config.delivery.locks_max);
+            // A quarter more, because a read ends before the batch that would exceed its size.
+            let bytes = usize::try_from(records)
+                .unwrap_or(0)
+                .saturating_mul(sizes.record_bytes);
+            let bytes = bytes.saturating_add(bytes / 4).min(wanted.bytes);
+            let Some(memory) =
+                reserve(node, bytes.max(sizes.batch_bytes), wanted.held.is_none()).await
+            else {
+                return Ok(None);
+            };
+            let (read, aborted) = match self
+                .read(node, from, bytes, positions, config.isolation)
+                .await
+            {
+                // Retention has deleted them meanwhile.
+                Err(ErrorCode::OffsetOutOfRange) => (Bytes::new(), Vec::new()),
+                read => read?,
+            };
+            let (spans, places) = spans(&read, &aborted);
+            sizes.note(&spans, &places);
+            let acquired = self.change(shares, |delivery, settings| {
+                delivery.acquire(member, (from, &spans), wanted.limit, clock.now(), settings)
+            });
+            if !acquired.is_empty() {
+                let batches = containing(&read, &spans, &places, &acquired);
+                return Ok(Some(wanted.take(Acquisition { batches, acquired }, memory)));
+            }
+            previous = Some(from);
+            tokio::task::yield_now().await;
+        }
+    }
+
+    async fn read(
+        &self,
+        node: &Broker,
+        from: Offset,
+        bytes: usize,
+        positions: Positions,
+        isolation: IsolationLevel,
+    ) -> Result<(Bytes, Vec<AbortedTransaction>), ErrorCode> {
+        let log = &self.log;
+        let records = log
+            .read_copy(from, bytes, isolation, positions, &node.cold_reads)
+            .await?;
+        if isolation == IsolationLevel::ReadUncommitted {
+            return Ok((records, Vec::new()));
+        }
+        log.copy_with_aborted(records, from, positions).await
+    }
+}
+
+impl State {
+    fn wake(&mut self) {
+        for waiter in self.waiters.values() {
+            waiter.wake();
+        }
+    }
+
+    fn close(&mut self) {
+        self.is_closed = true;
+        self.wake();
+    }
+
+    /// Adjusts the reservation to the window. A window that does not fit keeps new sessions out.
+    fn charge(&mut self, budget: &Budget) {
+        let bytes = OWN_BYTES + self.delivery.weight();
+        let missing = bytes.saturating_sub(self.memory.bytes());
+        let free = budget.total() - budget.used();
+        match (missing > 0).then(|| budget.try_reserve(missing.min(free))) {
+            Some(Some(more)) => self.memory.merge(more),
+            Some(None) => {}
+            None => self.memory.shrink_to(bytes),
+        }
+    }
+}
+
+impl ReadSizes {
+    fn note(&mut self, spans: &[BatchSpan], places: &[Range<usize>]) {
+        let (Some(first), Some(last)) = (places.first(), places.last()) else {
+            return;
+        };
+        let offsets: i64 = spans
+            .iter()
+            .map(|it| it.offsets.end - it.offsets.start)
+            .sum();
+        self.record_bytes = last
+            .end
+            .div_ceil(usize::try_from(offsets).unwrap_or(1).max(1));
+        self.batch_bytes = first.len();
+    }
+}
+
+impl Wanted {
+    fn take(&mut self, acquisition: Acquisition, memory: Reservation) -> Acquisition {
+        self.limit.records -= acquisition.records();
+        self.bytes = self.bytes.saturating_sub(acquisition.batches.len());
+        match &mut self.held {
+            Some(held) => held.merge(memory),
+            None => self.held = Some(memory),
+        }
+        acquisition
+    }
+
+    pub(crate) const fn is_satisfied(&self) -> bool {
+        self.held.is_some() && (self.limit.records <= 0 || self.bytes == 0)
+    }
+}
+
+/// Only a fetch that holds no memory waits for it.
+async fn reserve(node: &Broker, bytes: usize, may_wait: bool) -> Option<Reservation> {
+    let budget = &node.budgets.replies;
+    let bytes = bytes.clamp(1, budget.total());
+    match budget.try_reserve(bytes) {
+        None if may_wait => budget
+            .reserve_reported(bytes, &node.env, WaitCause::ResponseMemory)
+            .await
+            .ok(),
+        reserved => reserved,
+    }
+}
+
+/// The offsets of each batch, and its place in `batches`.
+fn spans(batches: &[u8], aborted: &[AbortedTransaction]) -> (Vec<BatchSpan>, Vec<Range<usize>>) {
+    let is_aborted = |header: &BatchHeader| {
+        let mut own = aborted
+            .iter()
+            .filter(|it| it.producer_id.get() == header.producer_id);
+        let base = Offset::new(header.base_offset);
+        header.is_transactional() && own.any(|it| (it.first_offset..it.last_offset).contains(&base))
+    };
+    let mut end = 0;
+    let all = BatchIter::new(batches)
+        .map_while(Result::ok)
+        .map(|(_, header)| {
+            let span = BatchSpan {
+                offsets: header.base_offset..header.next_offset(),
+                is_delivered: header.count > 0 && !header.is_control() && !is_aborted(&header),
+            };
+            end += header.size();
+            (span, end - header.size()..end)
+        });
+    all.unzip()
+}
+
+/// The batches that contain acquired records.
+fn containing(
+    batches: &Bytes,
+    spans: &[BatchSpan],
+    places: &[Range<usize>],
+    acquired: &[Acquired],
+) -> Bytes {
+    let mut parts: Vec<Range<usize>> = Vec::new();
+    for (span, place) in spans.iter().zip(places) {
+        let next = acquired.partition_point(|it| it.offsets.end <= span.offsets.start);
+        if acquired
+            .get(next)
+            .is_some_and(|it| it.offsets.start < span.offsets.end)
+        {
+            match parts.last_mut() {
+                Some(last) if last.end == place.start => last.end = place.end,
+                _ => parts.push(place.clone()),
+            }
+        }
+    }
+    match &parts[..] {
+        [only] => batches.slice(only.clone()),
+        _ => parts
+            .into_iter()
+            .map(|part| &batches[part])
+            .collect::<Vec<_>>()
+            .concat()
+            .into(),
+    }
+}

@@ -1,0 +1,156 @@
+//! Share sessions: for each member, the partitions that it fetches from this node and its next epoch.
+//!
+//! A session ends with the connection that used it last, which releases the member's records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use chronik_protocol::Str;
+use chronik_types::ErrorCode;
+
+use super::{PartitionKey, SharePartition, Shares};
+use crate::broker::Broker;
+use crate::resources::memory_budget::Reservation;
+
+const SESSION_BYTES: usize = 512;
+const PARTITION_BYTES: usize = 64;
+
+#[derive(Default)]
+pub(super) struct Sessions {
+    /// By group and member.
+    open: BTreeMap<(Str, Str), Session>,
+    last_connection: u64,
+}
+
+struct Session {
+    next_epoch: i32,
+    connection: u64,
+    partitions: BTreeSet<PartitionKey>,
+    memory: Reservation,
+}
+
+/// A request's part in its session.
+pub(crate) struct SessionRequest<'a> {
+    pub(crate) group: &'a Str,
+    pub(crate) member: &'a Str,
+    /// 0 opens the session, and -1 closes it.
+    pub(crate) epoch: i32,
+    pub(crate) added: &'a [PartitionKey],
+    pub(crate) forgotten: &'a [PartitionKey],
+}
+
+/// Closes the sessions of a connection when it is dropped.
+pub(crate) struct ShareConnection {
+    shares: Arc<Shares>,
+    id: u64,
+}
+
+impl fmt::Debug for ShareConnection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ShareConnection({})", self.id)
+    }
+}
+
+impl Drop for ShareConnection {
+    fn drop(&mut self) {
+        let mut closed = Vec::new();
+        self.shares.sessions.lock().open.retain(|key, session| {
+            closed.extend((session.connection == self.id).then(|| key.clone()));
+            session.connection != self.id
+        });
+        for (group, member) in closed {
+            self.shares.release_member(&group, &member);
+        }
+    }
+}
+
+impl Shares {
+    pub(crate) fn session_count(&self) -> usize {
+        self.sessions.lock().open.len()
+    }
+
+    /// Releases the records of a member, and returns the partitions in which it had any.
+    pub(crate) fn release_member(&self, group: &Str, member: &Str) -> Vec<Arc<SharePartition>> {
+        let group = self.groups.lock().get(group).cloned();
+        let mut partitions = group.map(|group| group.partitions()).unwrap_or_default();
+        partitions.retain(|partition| partition.release_member(self, member));
+        partitions
+    }
+}
+
+impl Broker {
+    pub(crate) fn share_sessions_max(&self) -> usize {
+        self.config
+            .group_protocols
+            .count("group.share.max.share.sessions")
+    }
+
+    /// Applies a request to its session. Returns the session's partitions, each with whether it is new.
+    pub(crate) fn use_share_session(
+        &self,
+        connection: &OnceLock<ShareConnection>,
+        request: &SessionRequest<'_>,
+    ) -> Result<Vec<(PartitionKey, bool)>, ErrorCode> {
+        let sessions = &mut *self.shares.sessions.lock();
+        let connection = connection.get_or_init(|| {
+            sessions.last_connection += 1;
+            let (shares, id) = (Arc::clone(&self.shares), sessions.last_connection);
+            ShareConnection { shares, id }
+        });
+        let (open, budget) = (&mut sessions.open, &self.budgets.connections);
+        let key = (request.group.clone(), request.member.clone());
+        let own_bytes = SESSION_BYTES + key.0.len();
+        if request.epoch == -1 {
+            return open
+                .remove(&key)
+                .map(|_| Vec::new())
+                .ok_or(ErrorCode::ShareSessionNotFound);
+        }
+        if request.epoch == 0 {
+            open.remove(&key);
+            let memory = budget
+                .try_reserve(own_bytes)
+                .filter(|_| open.len() < self.share_sessions_max());
+            let session = Session {
+                next_epoch: 0,
+                connection: connection.id,
+                partitions: BTreeSet::new(),
+                memory: memory.ok_or(ErrorCode::ShareSessionLimitReached)?,
+            };
+            open.insert((key.0.detached(), key.1.detached()), session);
+        }
+        let session = open.get_mut(&key).ok_or(ErrorCode::ShareSessionNotFound)?;
+        if session.next_epoch != request.epoch {
+            return Err(ErrorCode::InvalidShareSessionEpoch);
+        }
+        let mut new = BTreeSet::new();
+        new.extend(
+            request
+                .added
+                .iter()
+                .filter(|key| !session.partitions.contains(key)),
+        );
+        if !new.is_empty() {
+            let Some(more) = budget.try_reserve(PARTITION_BYTES * new.len()) else {
+                open.remove(&key);
+                return Err(ErrorCode::ShareSessionLimitReached);
+            };
+            session.memory.merge(more);
+            session.partitions.extend(&new);
+        }
+        for key in request.forgotten {
+            session.partitions.remove(key);
+        }
+        session
+            .memory
+            .shrink_to(own_bytes + PARTITION_BYTES * session.partitions.len());
+        session.next_epoch = request.epoch.checked_add(1).unwrap_or(1);
+        session.connection = connection.id;
+        Ok(session
+            .partitions
+            .iter()
+            .map(|key| (*key, new.contains(key)))
+            .collect())
+    }
+}

@@ -1,0 +1,241 @@
+//! Loads and saves the state of a share group's partitions through the group's coordinator.
+//!
+//! Keeps I16: a save succeeds only if a snapshot that was taken after the call began is committed under
+//! this node's ownership. All partitions of a request go into one batch of `__consumer_offsets`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_coordinator::{Reply, Request, ShareOperation, ShareRequest, ShareResult};
+use chronik_protocol::Str;
+use chronik_types::{CONSUMER_OFFSETS, ErrorCode, Offset, PartitionId, Timestamp, TopicId};
+
+use super::config::OffsetReset;
+use super::partition::OWN_BYTES;
+use super::{ShareConfig, ShareGroup, SharePartition, wire};
+use crate::broker::Broker;
+use crate::peer::{Channel, PeerApiKey};
+use crate::replica::partition::{Partition, TimeQuery};
+
+/// How long a save is retried, which outlasts the election of another coordinator.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(50);
+/// The snapshots of one request are split into batches of about this size.
+const BATCH_BYTES: usize = 256 << 10;
+/// The most partitions in one load. Its batch has their whole states.
+const LOADS_MAX: usize = 256;
+
+pub(super) type Operations = Vec<(TopicId, PartitionId, ShareOperation)>;
+
+impl Broker {
+    /// Makes this node the owner of partitions that it leads. Returns those that the group may not read;
+    /// any other that is not loaded afterwards may succeed later.
+    pub(crate) async fn load_shares(
+        &self,
+        group: &ShareGroup,
+        config: &ShareConfig,
+        logs: &[Arc<Partition>],
+    ) -> Vec<(Arc<Partition>, ErrorCode)> {
+        let _alone = group.loading.lock().await;
+        let (mut refused, mut loads) = (Vec::new(), Vec::new());
+        for log in logs
+            .iter()
+            .filter(|log| group.partition(log.key()).is_none())
+        {
+            let Some(memory) = self.budgets.connections.try_reserve(OWN_BYTES) else {
+                self.warn_of_load(group, "the memory for sessions is used up");
+                break;
+            };
+            if let Some((leader_epoch, start)) =
+                log.led_since().zip(self.first_offset(log, config).await)
+            {
+                loads.push((Arc::clone(log), leader_epoch, start, memory));
+            }
+        }
+        let mut length = LOADS_MAX;
+        while !loads.is_empty() {
+            length = length.min(loads.len());
+            let operations = loads[..length].iter().map(|(log, leader_epoch, start, _)| {
+                let ((topic, partition), leader_epoch, start) = (log.key(), *leader_epoch, *start);
+                (
+                    topic,
+                    partition,
+                    ShareOperation::Load {
+                        leader_epoch,
+                        start,
+                    },
+                )
+            });
+            let results = match self.call_coordinator(&group.id, operations.collect()).await {
+                Ok(results) => results,
+                Err(ErrorCode::GroupIdNotFound) => {
+                    vec![Err(ErrorCode::UnknownTopicOrPartition); length]
+                }
+                // The states do not fit into one batch.
+                Err(ErrorCode::UnknownServerError) if length > 1 => {
+                    length /= 2;
+                    continue;
+                }
+                Err(_) => break,
+            };
+            for ((log, led_since, _, memory), result) in loads.drain(..length).zip(results) {
+                match result {
+                    Ok(Some(snapshot)) => {
+                        let (key, now) = (log.key(), self.env.clock.now());
+                        let loaded = SharePartition::new(
+                            (log, led_since),
+                            &snapshot,
+                            config.delivery,
+                            memory,
+                            now,
+                        );
+                        group.partitions.lock().insert(key, Arc::new(loaded));
+                    }
+                    Err(ErrorCode::FencedLeaderEpoch) => {
+                        refused.push((log, ErrorCode::NotLeaderOrFollower))
+                    }
+                    Err(code @ ErrorCode::UnknownTopicOrPartition) => refused.push((log, code)),
+                    Ok(None) | Err(_) => {
+                        self.warn_of_load(group, "the coordinator's memory for groups is used up")
+                    }
+                }
+            }
+        }
+        refused
+    }
+
+    fn warn_of_load(&self, group: &ShareGroup, reason: &str) {
+        if self
+            .shares
+            .warnings
+            .should_log(group.id.to_string(), reason.to_owned())
+        {
+            tracing::warn!(event = "share_state_not_loaded", group = ?group.id.as_str(), reason, "a share group gets no records of a partition; raise chronik.memory.budget.bytes");
+        }
+    }
+
+    /// Where a group without state starts; `None` until this leader knows the end of the log.
+    async fn first_offset(&self, log: &Partition, config: &ShareConfig) -> Option<Offset> {
+        let positions = log.positions(None).ok()?;
+        let end = positions
+            .has_caught_up
+            .then(|| positions.end(config.isolation));
+        match config.reset {
+            OffsetReset::Earliest => Some(positions.log_start),
+            OffsetReset::Latest => end,
+            OffsetReset::Ago(duration) => {
+                let duration = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+                let time = self
+                    .env
+                    .clock
+                    .wall()
+                    .as_millis()
+                    .saturating_sub(duration)
+                    .max(0);
+                let query = TimeQuery::AtOrAfter(Timestamp::from_millis(time));
+                let found = log.find_by_time(query, end?).await.ok()?;
+                found.map(|(offset, ..)| offset).or(end)
+            }
+        }
+    }
+
+    /// Stores snapshots, and returns for each partition the code for a client.
+    pub(crate) async fn save_shares(
+        &self,
+        group: &Str,
+        partitions: &[Arc<SharePartition>],
+    ) -> Vec<Result<(), ErrorCode>> {
+        let clock = &self.env.clock;
+        let deadline = clock.now() + SAVE_TIMEOUT;
+        let mut saved = Vec::with_capacity(partitions.len());
+        while saved.len() < partitions.len() {
+            let (mut operations, mut changes, mut bytes) = (Vec::new(), Vec::new(), 0);
+            for partition in &partitions[saved.len()..] {
+                let ((topic, index), (snapshot, of_snapshot)) =
+                    (partition.key(), partition.snapshot(clock.now()));
+                bytes += 128 + group.len() + 24 * snapshot.ranges.len();
+                operations.push((topic, index, ShareOperation::Write(snapshot)));
+                changes.push(of_snapshot);
+                if bytes >= BATCH_BYTES {
+                    break;
+                }
+            }
+            let results = match self.call_coordinator(group, operations).await {
+                Ok(results) => results,
+                Err(code @ ErrorCode::GroupIdNotFound) => vec![Err(code); changes.len()],
+                Err(_) if clock.now() < deadline => {
+                    clock.sleep_until(clock.now() + RETRY).await;
+                    continue;
+                }
+                Err(_) => break,
+            };
+            for (changes, result) in changes.into_iter().zip(results) {
+                let partition = &partitions[saved.len()];
+                match result {
+                    Ok(_) => partition.saved(changes),
+                    Err(_) => partition.close(),
+                }
+                saved.push(result.map(drop).map_err(|_| ErrorCode::NotLeaderOrFollower));
+            }
+        }
+        saved.resize(partitions.len(), Err(ErrorCode::CoordinatorNotAvailable));
+        saved
+    }
+
+    /// One attempt. The result has an entry for each operation.
+    async fn call_coordinator(
+        &self,
+        group: &Str,
+        operations: Operations,
+    ) -> Result<Vec<ShareResult>, ErrorCode> {
+        let image = self.image();
+        let shard = self.groups.place(&image, group)?;
+        let shard = image
+            .topic(CONSUMER_OFFSETS)
+            .and_then(|topic| topic.partition(shard));
+        let node = shard
+            .and_then(|it| it.leader)
+            .ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        if node == self.config.node_id {
+            return self.ask_own_coordinator(group.clone(), operations).await;
+        }
+        let route = (Channel::Share, PeerApiKey::ShareState);
+        let response = self
+            .call_peer(node, route, wire::encode_operations(group, &operations))
+            .await;
+        match response
+            .ok()
+            .and_then(|bytes| wire::decode_results(&bytes).ok())
+        {
+            Some(Ok(results)) if results.len() == operations.len() => Ok(results),
+            Some(Err(code)) => Err(code),
+            Some(Ok(_)) | None => Err(ErrorCode::CoordinatorNotAvailable),
+        }
+    }
+
+    async fn ask_own_coordinator(
+        &self,
+        group: Str,
+        operations: Operations,
+    ) -> Result<Vec<ShareResult>, ErrorCode> {
+        let request = Request::Share(group.clone(), ShareRequest::Operate(operations));
+        match self
+            .groups
+            .ask(&self.image(), &group, request, None)
+            .await?
+        {
+            Reply::ShareResults(results) => results.map_err(|refusal| refusal.code),
+            other => unreachable!("unexpected response to share operations: {other:?}"),
+        }
+    }
+
+    /// Serves the request of a partition's leader on another node.
+    pub(crate) async fn serve_share_state(&self, body: &[u8]) -> Result<Bytes, String> {
+        let (group, operations) =
+            wire::decode_operations(body).map_err(|error| error.to_string())?;
+        Ok(wire::encode_results(
+            &self.ask_own_coordinator(group, operations).await,
+        ))
+    }
+}

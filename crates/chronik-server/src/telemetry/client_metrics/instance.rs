@@ -1,0 +1,146 @@
+//! One client instance: its latest payload, and when it may send its next request.
+//!
+//! | Request | Accepted |
+//! |---|---|
+//! | GetTelemetrySubscriptions | an interval after the last accepted request, or after a push that was rejected for its subscription id or compression |
+//! | PushTelemetry | once after each GetTelemetrySubscriptions, an interval after the last push, or if it is the terminating one; never after that |
+//!
+//! A change of the subscription allows either request at once.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_types::{Instant, Principal, Uuid};
+use serde_json::{Value, json};
+
+use super::subscriptions::Subscription;
+use super::{Client, Push, Rejection};
+
+/// A longer client id or software name is cut.
+const TEXT_CHARS_MAX: usize = 128;
+/// Covers the struct, its entries in the table and the allocator's overhead.
+const ENTRY_BYTES: usize = 512;
+const RETENTION_MIN: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Debug)]
+pub(super) struct Instance {
+    pub(super) principal: Principal,
+    client_id: Box<str>,
+    address: SocketAddr,
+    software: Option<Box<str>>,
+    subscription_id: i32,
+    interval: Duration,
+    /// The time of the last request, accepted or not.
+    pub(super) active_at: Instant,
+    pacing: Pacing,
+    is_terminated: bool,
+    /// Has its own allocation, so that it does not keep a request's buffer alive.
+    pub(super) payload: Bytes,
+    payload_at: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Pacing {
+    /// The time of the last request that was not too early.
+    accepted_at: Option<Instant>,
+    /// Whether that request was a push.
+    has_pushed: bool,
+    /// Whether the last error makes a client request its subscription again.
+    must_subscribe: bool,
+}
+
+impl Instance {
+    pub(super) fn new(client: &Client<'_>, subscription: &Subscription) -> Self {
+        Self {
+            principal: client.principal.clone(),
+            client_id: cut(client.client_id),
+            address: client.address,
+            software: (client.software).map(|(name, version)| cut(&format!("{name} {version}"))),
+            subscription_id: subscription.id,
+            interval: subscription.interval,
+            active_at: Instant::default(),
+            pacing: Pacing::default(),
+            is_terminated: false,
+            payload: Bytes::new(),
+            payload_at: None,
+        }
+    }
+
+    /// Precedes each request.
+    pub(super) fn refresh(&mut self, now: Instant, client: &Client<'_>, current: &Subscription) {
+        (self.active_at, self.address) = (now, client.address);
+        if self.subscription_id != current.id {
+            (self.subscription_id, self.interval) = (current.id, current.interval);
+            self.pacing = Pacing::default();
+        }
+    }
+
+    pub(super) fn subscribe(&mut self, now: Instant) -> Result<(), Rejection> {
+        if !self.pacing.must_subscribe && !self.has_interval_passed(now) {
+            return Err(Rejection::TooEarly);
+        }
+        self.pacing = Pacing {
+            accepted_at: Some(now),
+            ..Pacing::default()
+        };
+        Ok(())
+    }
+
+    pub(super) fn push(&mut self, now: Instant, push: &Push<'_>) -> Result<(), Rejection> {
+        if self.is_terminated {
+            return Err(Rejection::Terminated);
+        }
+        if self.pacing.has_pushed && !push.is_terminating && !self.has_interval_passed(now) {
+            return Err(Rejection::TooEarly);
+        }
+        let validated = push.validate(self.subscription_id);
+        self.pacing = Pacing {
+            accepted_at: Some(now),
+            has_pushed: true,
+            must_subscribe: matches!(
+                validated,
+                Err(Rejection::UnknownSubscription | Rejection::Compressed)
+            ),
+        };
+        validated?;
+        self.is_terminated = push.is_terminating;
+        // A client that is closing may have no metrics left, and its last ones are more useful.
+        if !(push.is_terminating && push.payload.is_empty()) {
+            (self.payload, self.payload_at) = (Bytes::copy_from_slice(push.payload), Some(now));
+        }
+        Ok(())
+    }
+
+    fn has_interval_passed(&self, now: Instant) -> bool {
+        (self.pacing.accepted_at).is_none_or(|at| now.since(at) >= self.interval)
+    }
+
+    pub(super) fn expires_at(&self) -> Instant {
+        self.active_at + RETENTION_MIN.max(3 * self.interval)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        let software = self.software.as_deref().unwrap_or_default();
+        let text = self.principal.as_str().len() + self.client_id.len() + software.len();
+        ENTRY_BYTES + text + self.payload.len()
+    }
+
+    pub(super) fn report(&self, now: Instant, id: Uuid) -> Value {
+        json!({
+            "instance_id": id.to_string(),
+            "principal": self.principal.as_str(),
+            "client_id": self.client_id,
+            "address": self.address.ip().to_canonical().to_string(),
+            "software": self.software,
+            "interval_ms": self.interval.as_millis() as u64,
+            "pushed_ms_ago": self.payload_at.map(|at| now.since(at).as_millis() as u64),
+            "bytes": self.payload.len(),
+            "terminated": self.is_terminated,
+        })
+    }
+}
+
+fn cut(text: &str) -> Box<str> {
+    text.chars().take(TEXT_CHARS_MAX).collect()
+}
