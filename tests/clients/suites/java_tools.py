@@ -117,6 +117,6 @@ def broker_api_versions_as_kafka(context):
     that is there. Kafka itself prints all of them."""
     reference = dict(re.findall(ROW, read("tests", "clients", "data", "kafka-4.4.0-api-versions.txt"), re.MULTILINE))
     printed = dict(re.findall(ROW, tool(context, "BrokerApiVersionsCommand"), re.MULTILINE))
-    assert len(reference) == 77, len(reference)
+    assert len(reference) == 79, len(reference)
     different = {row.split("(")[0] for row in reference.keys() | printed.keys() if reference.get(row) != printed.get(row)}
     assert different in (set(), documented_rows()), different ^ documented_rows()
