@@ -262,10 +262,7 @@ fn the_records_are_those_of_the_sample() {
     assert_eq!(describe(bench), describe(written));
     let dynamic = describe(bench).members.remove(1);
     assert_eq!((dynamic.instance_id, dynamic.rack_id), (None, None));
-    assert_eq!(say(bench, beat("b", 3)), "3 status 5");
-    assert_eq!(
-        say(bench, owning("a", 2, &active(&[0]))),
-        "3 [0_0] status 5"
-    );
-    assert_eq!(say(bench, beat("b", 3)), "3 [0_1] status 5");
+    assert_eq!(say(bench, beat("b", 3)), "3");
+    assert_eq!(say(bench, owning("a", 2, &active(&[0]))), "3 [0_0]");
+    assert_eq!(say(bench, beat("b", 3)), "3 [0_1]");
 }
