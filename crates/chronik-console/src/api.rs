@@ -3,6 +3,7 @@
 //! `web/src/openapi.ts` describes each route, and a test compares the two.
 //! Keeps I14: request bodies, concurrent requests and their time are limited.
 
+mod client_metrics;
 mod groups;
 mod history;
 mod operations;
@@ -109,6 +110,8 @@ const ROUTES: &[(&str, &str, Action)] = &[
     route!("GET" "/transactions" Read why::transactions),
     route!("GET" "/denials" Read why::denials),
     route!("GET" "/clients" Read why::clients),
+    route!("GET" "/client-metrics" Read client_metrics::list),
+    route!("GET" "/client-metrics/instance" Read client_metrics::describe),
     route!("GET" "/users" Read security::users),
     route!("PUT" "/users" Change security::set_user),
     route!("DELETE" "/users" Change security::delete_user),

@@ -8,7 +8,7 @@ use axum::http::request::Parts;
 use bytes::Bytes;
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_io::task::BoxFuture;
-use chronik_types::{NodeId, Principal};
+use chronik_types::{NodeId, Principal, Uuid};
 
 /// The node whose HTTP listener serves the console.
 pub trait Node: Send + Sync {
@@ -97,4 +97,8 @@ pub enum Report {
     TrafficHistory,
     /// A group's lag and offsets in the last hour.
     GroupHistory(String),
+    /// The client instances that have a metrics subscription.
+    ClientInstances,
+    /// The latest metrics of one client instance.
+    ClientMetrics(Uuid),
 }

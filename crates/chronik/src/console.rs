@@ -130,6 +130,8 @@ impl chronik_console::User for User {
             NodeRequest::Report(Report::Followers) => ConsoleRequest::Followers,
             NodeRequest::Report(Report::TrafficHistory) => ConsoleRequest::TrafficHistory,
             NodeRequest::Report(Report::GroupHistory(group)) => ConsoleRequest::GroupHistory(group),
+            NodeRequest::Report(Report::ClientInstances) => ConsoleRequest::ClientInstances,
+            NodeRequest::Report(Report::ClientMetrics(id)) => ConsoleRequest::ClientMetrics(id),
         };
         self.0.send(to, request)
     }

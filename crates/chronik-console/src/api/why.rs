@@ -1,5 +1,8 @@
 //! Causes that only the nodes know: lagging followers, open transactions, denials and clients.
 
+use std::collections::BTreeMap;
+
+use chronik_types::NodeId;
 use serde_json::{Value, json};
 
 use super::{Call, Outcome};
@@ -46,11 +49,16 @@ pub(super) async fn transactions(call: &Call) -> Outcome {
     }))
 }
 
-/// The items of all nodes' reports, each with its node.
 async fn gather(call: &Call, report: Report) -> Outcome {
     let mut unavailable = Unavailable::default();
+    let reports = call.cluster.reports(report, &mut unavailable).await?;
+    Ok(merge(reports, &unavailable))
+}
+
+/// The items of all nodes' reports, each with its node.
+pub(super) fn merge(reports: BTreeMap<NodeId, Value>, unavailable: &Unavailable) -> Value {
     let (mut items, mut left_out) = (Vec::new(), 0_u64);
-    for (node, mut report) in call.cluster.reports(report, &mut unavailable).await? {
+    for (node, mut report) in reports {
         left_out = left_out.saturating_add(report["left_out"].as_u64().unwrap_or(0));
         let listed = report.get_mut("items").and_then(Value::as_array_mut);
         for mut item in listed.map(std::mem::take).unwrap_or_default() {
@@ -60,5 +68,5 @@ async fn gather(call: &Call, report: Report) -> Outcome {
             }
         }
     }
-    Ok(json!({ "items": items, "left_out": left_out, "unavailable": unavailable.json() }))
+    json!({ "items": items, "left_out": left_out, "unavailable": unavailable.json() })
 }

@@ -21,6 +21,7 @@ export class ApiError extends Error {
 interface Target {
   topic?: string;
   name?: string;
+  node?: string;
 }
 
 interface Options<R extends RouteName> extends Target {
@@ -33,6 +34,7 @@ export async function call<R extends RouteName>(route: R, options: Options<R> = 
   const [method, pattern = ""] = route.split(" ");
   const query = new URLSearchParams();
   if (options.name !== undefined) query.set("name", options.name);
+  if (options.node !== undefined) query.set("node", options.node);
   if (options.topic !== undefined && !pattern.includes("{topic}")) query.set("topic", options.topic);
   const path = pattern.replace("{topic}", encodeURIComponent(options.topic ?? ""));
   const token = localStorage.getItem(TOKEN);

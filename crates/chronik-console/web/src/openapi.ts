@@ -465,6 +465,26 @@ const client = object({
   apis: array(object({ api: string, version: integer, requests: integer, bytes: integer })),
 });
 
+const clientInstance = object({
+  node: about("The node that the client pushes to.", integer),
+  instance_id: string,
+  principal: string,
+  client_id: string,
+  address: string,
+  software: maybeString,
+  interval_ms: integer,
+  pushed_ms_ago: about("Null before the first push.", maybeInteger),
+  bytes: about("The size of the latest push.", integer),
+  terminated: boolean,
+});
+
+const clientMetric = object({
+  name: string,
+  kind: choice("gauge", "sum", "other"),
+  labels: map(string),
+  value: about("Null if it is not a finite number.", nullable(number)),
+});
+
 const acl = object({
   principal: string,
   host: string,
@@ -488,6 +508,8 @@ export interface Route {
   body?: Schema;
   /** `name` is required, `topic` is a filter, and `either` has both as options. */
   query?: "name" | "topic" | "either";
+  /** Whether the query must also name a node. */
+  node?: true;
   /** Whether it is refused while the console is read-only. */
   change?: true;
 }
@@ -601,6 +623,27 @@ export const routes = {
     response: report(denial),
   },
   "GET /clients": { summary: "Connected clients and their requests", response: report(client) },
+  "GET /client-metrics": {
+    summary: "Client instances that have a metrics subscription",
+    response: object({
+      items: array(clientInstance),
+      left_out: integer,
+      unavailable,
+      subscriptions: about("The number of subscriptions; null if no node has responded.", maybeInteger),
+      invalid_subscriptions: about("The number of those that have an invalid pattern.", maybeInteger),
+    }),
+  },
+  "GET /client-metrics/instance": {
+    summary: "The latest metrics of a client instance; name is its id",
+    query: "name",
+    node: true,
+    response: object({
+      instance: clientInstance,
+      items: array(clientMetric),
+      left_out: integer,
+      error: about("Why the metrics cannot be shown.", maybeString),
+    }),
+  },
   "GET /users": { summary: "List SCRAM users", response: items(object({ name: string, mechanisms: array(string) })) },
   "PUT /users": {
     summary: "Create a user or set its password",
@@ -638,6 +681,7 @@ export function document(): object {
       ...(route.query === "either" ? ["topic", "name"] : [route.query]).map(
         (query) => query && { name: query, in: "query", required: route.query === "name", schema: string },
       ),
+      route.node && { name: "node", in: "query", required: true, schema: integer },
     ];
     paths[path] = {
       ...paths[path],

@@ -9,6 +9,7 @@ import { Badge, Empty, Filter, Header, Loaded, Message, Notice, Tabs, type Tone 
 import { Cause } from "../ui/cause";
 import { PARTITION } from "../ui/names";
 import { type Column, Table } from "../ui/table";
+import { ClientMetrics } from "./client-metrics";
 import { rebalanceCount, rebalancesOften } from "./group/rebalances";
 import { GroupState } from "./groups";
 
@@ -18,6 +19,7 @@ const TABS = {
   transactions: "Transactions",
   denials: "Denied requests",
   clients: "Clients",
+  "client-metrics": "Client metrics",
 };
 const PAGES: Record<string, [string, () => JSX.Element]> = {
   replicas: ["Why a replica is out of sync, as its leader sees it", Replicas],
@@ -25,6 +27,7 @@ const PAGES: Record<string, [string, () => JSX.Element]> = {
   transactions: ["Which transaction holds a partition back for read_committed consumers", Transactions],
   denials: ["Why a request was denied", Denials],
   clients: ["Which clients are connected, and what they have sent", Clients],
+  "client-metrics": ["What clients report about themselves", ClientMetrics],
 };
 
 const PRINCIPAL: Column<{ principal: string; address: string }> = {

@@ -1,0 +1,72 @@
+//! The fields of OpenTelemetry's `MetricsData` that the console shows.
+//!
+//! Repeated messages stay encoded, and are decoded one at a time, so that a payload of many empty messages
+//! does not become a large tree. Text is bytes, because a client may send invalid UTF-8.
+//! Absent: histograms, summaries, exemplars and timestamps.
+
+use bytes::Bytes;
+use prost::Message;
+
+/// `MetricsData`, `Resource`, `Gauge` and `Sum`: each has its list in field 1.
+#[derive(Message)]
+pub(super) struct List {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub(super) items: Vec<Bytes>,
+}
+
+#[derive(Message)]
+pub(super) struct ResourceMetrics {
+    /// Of [`KeyValue`].
+    #[prost(message, optional, tag = "1")]
+    pub(super) resource: Option<List>,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub(super) scope_metrics: Vec<Bytes>,
+}
+
+#[derive(Message)]
+pub(super) struct ScopeMetrics {
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub(super) metrics: Vec<Bytes>,
+}
+
+#[derive(Message)]
+pub(super) struct Metric {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(super) name: Bytes,
+    /// Of [`NumberDataPoint`], as is `sum`.
+    #[prost(message, optional, tag = "5")]
+    pub(super) gauge: Option<List>,
+    #[prost(message, optional, tag = "7")]
+    pub(super) sum: Option<List>,
+}
+
+#[derive(Message)]
+pub(super) struct NumberDataPoint {
+    #[prost(double, optional, tag = "4")]
+    pub(super) as_double: Option<f64>,
+    #[prost(sfixed64, optional, tag = "6")]
+    pub(super) as_int: Option<i64>,
+    /// Of [`KeyValue`].
+    #[prost(bytes = "bytes", repeated, tag = "7")]
+    pub(super) attributes: Vec<Bytes>,
+}
+
+#[derive(Message)]
+pub(super) struct KeyValue {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(super) key: Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub(super) value: Option<AnyValue>,
+}
+
+#[derive(Message)]
+pub(super) struct AnyValue {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(super) string_value: Bytes,
+    #[prost(bool, optional, tag = "2")]
+    pub(super) bool_value: Option<bool>,
+    #[prost(int64, optional, tag = "3")]
+    pub(super) int_value: Option<i64>,
+    #[prost(double, optional, tag = "4")]
+    pub(super) double_value: Option<f64>,
+}
