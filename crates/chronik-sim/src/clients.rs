@@ -7,6 +7,7 @@
 mod auto_create;
 mod fencing;
 mod group_wire;
+mod groups;
 mod keyed;
 mod members;
 mod operator;
@@ -34,6 +35,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::auto_create::Made;
+pub(crate) use self::groups::GroupClients;
 pub(crate) use self::keyed::{KEYED, KeyedRecord, Keys, LastRecords};
 pub(crate) use self::members::Groups;
 pub(crate) use self::restless::{RESTLESS, Restless};

@@ -19,6 +19,7 @@ mod compacted;
 pub(crate) mod completion;
 mod corruption;
 mod disks;
+pub mod groups;
 mod keys;
 mod redundancy;
 pub(crate) mod schedule;

@@ -4,8 +4,9 @@
 //! and every random number comes from the seed. [`node_scenario`] is one node and its clients,
 //! [`cluster_scenario`] a cluster and theirs, both with faults from the seed, and
 //! [`cluster_scenario::transactions`] a cluster with transactional clients, which in
-//! [`cluster_scenario::absences`] go on while a node stays away. [`steered`] nodes do
-//! what a test says. Absent: threads, sendfile, HTTP and TLS.
+//! [`cluster_scenario::absences`] go on while a node stays away. [`cluster_scenario::groups`] has consumer,
+//! Streams and share groups. [`steered`] nodes do what a test says.
+//! Absent: threads, sendfile, HTTP and TLS.
 
 #[allow(unexpected_cfgs, reason = "tokio's, which Cargo has not heard of")]
 mod guards {

@@ -16,6 +16,8 @@ pub enum Scenario {
     Transactions,
     /// [`cluster_scenario::absences`]
     Absences,
+    /// [`cluster_scenario::groups`]
+    Groups,
 }
 
 impl Scenario {
@@ -27,6 +29,7 @@ impl Scenario {
             Self::Cluster => "cluster",
             Self::Transactions => "transactions",
             Self::Absences => "absences",
+            Self::Groups => "groups",
         }
     }
 
@@ -38,6 +41,7 @@ impl Scenario {
             Self::Cluster => cluster_scenario::run(seed, only, level),
             Self::Transactions => cluster_scenario::transactions::run(seed, only, level),
             Self::Absences => cluster_scenario::absences::run(seed, only, level),
+            Self::Groups => cluster_scenario::groups::run(seed, only, level),
         }
     }
 }

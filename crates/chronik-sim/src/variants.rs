@@ -11,7 +11,7 @@ use chronik_variants::BrokenVariant;
 use chronik_verify::Anomaly;
 use tracing::Level;
 
-use crate::Scenario::{Absences, Cluster, Node, Transactions};
+use crate::Scenario::{Absences, Cluster, Groups, Node, Transactions};
 use crate::{Report, Scenario};
 
 /// A variant, and where the simulation must find it.
@@ -65,6 +65,13 @@ pub const CASES: &[Case] = &[
     case("tombstones-removed-early", BrokenVariant::TombstonesRemovedEarly, Absences, 20),
     case("markers-removed-early", BrokenVariant::MarkersRemovedEarly, Absences, 20),
     case("stale-replica-not-rebuilt", BrokenVariant::StaleReplicaNotRebuilt, Absences, 20),
+    case("assigned-before-revoked", BrokenVariant::AssignedBeforeRevoked, Groups, 20),
+    case("waiting-member-forgotten", BrokenVariant::WaitingMemberForgotten, Groups, 20),
+    case("acknowledged-before-stored", BrokenVariant::AcknowledgedBeforeStored, Groups, 40),
+    case("share-leader-not-fenced", BrokenVariant::ShareLeaderNotFenced, Groups, 60),
+    case("share-ranges-lost", BrokenVariant::ShareRangesLost, Groups, 20),
+    case("acquired-stored-as-accepted", BrokenVariant::AcquiredStoredAsAccepted, Groups, 40),
+    case("share-locks-never-expire", BrokenVariant::ShareLocksNeverExpire, Groups, 20),
 ];
 
 const fn case(name: &'static str, variant: BrokenVariant, scenario: Scenario, seeds: u64) -> Case {

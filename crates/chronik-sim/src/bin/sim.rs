@@ -15,12 +15,13 @@ use chronik_sim::variants::{self, CASES, Case};
 use chronik_sim::{Report, Scenario};
 use tracing::Level;
 
-const USAGE: &str = "usage: sim [node | cluster | transactions | absences] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
+const USAGE: &str = "usage: sim [node | cluster | transactions | absences | groups] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
        sim variants [NAME...]
   node          one node only
   cluster       three nodes only
   transactions  three nodes with transactional clients only
   absences      three nodes that stay away for longer than every retention only
+  groups        three nodes with consumer, Streams and share groups only
   variants      search for the named broken variants, or all; fail if one is not found
   --variant NAME  run the seeds with this broken variant
   --seed N      run one seed
@@ -93,6 +94,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
             Scenario::Cluster,
             Scenario::Transactions,
             Scenario::Absences,
+            Scenario::Groups,
         ],
         seeds: 1..=20,
         time: None,
@@ -109,6 +111,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
             "cluster" => asked.scenarios = vec![Scenario::Cluster],
             "transactions" => asked.scenarios = vec![Scenario::Transactions],
             "absences" => asked.scenarios = vec![Scenario::Absences],
+            "groups" => asked.scenarios = vec![Scenario::Groups],
             "--seed" => {
                 let seed = number(&value()?)?;
                 seeds = Some(seed..=seed);

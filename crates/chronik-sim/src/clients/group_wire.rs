@@ -116,7 +116,11 @@ impl GroupWire {
         Ok(Self { connection, group })
     }
 
-    async fn call<R: Request + 'static>(
+    pub(super) const fn connection(&self) -> &Connection {
+        &self.connection
+    }
+
+    pub(super) async fn call<R: Request + 'static>(
         &self,
         request: &R,
         version: i16,
@@ -270,7 +274,7 @@ fn code(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
 }
 
-fn refused(error: i16) -> Result<(), Failed> {
+pub(super) fn refused(error: i16) -> Result<(), Failed> {
     match code(error) {
         ErrorCode::None => Ok(()),
         code => Err(Failed::Refused(code)),

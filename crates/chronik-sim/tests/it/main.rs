@@ -2,6 +2,7 @@
 
 mod absences;
 mod bandwidth;
+mod groups;
 mod scenarios;
 mod transactions;
 

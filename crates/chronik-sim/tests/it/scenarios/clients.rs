@@ -173,7 +173,7 @@ async fn introduce(address: String) -> (Vec<Api>, (usize, i32)) {
         let request = m::ApiVersionsRequest {
             client_software_name: "test".into(),
             client_software_version: "1".into(),
-..Default::default()
+            ..Default::default()
         };
         let answer = connection.call(&request, version).await.unwrap();
         let apis = answer.api_keys.iter();

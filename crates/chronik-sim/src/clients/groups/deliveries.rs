@@ -1,0 +1,129 @@
+//! Checks I16 on what the members of the share group sent and received.
+//!
+//! A record whose acceptance or rejection was confirmed is not returned by a fetch that began later.
+//! A record is finished only if a member accepted or rejected it, or if it used up its delivery attempts.
+//! A fetch without a usable response may have been such an attempt for any record of its partitions.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use super::DELIVERY_COUNT_LIMIT;
+use crate::clients::TOPIC;
+
+/// A partition and an offset.
+pub(super) type Position = (i32, i64);
+
+#[derive(Debug, Default)]
+pub(crate) struct Deliveries {
+    records: BTreeMap<Position, History>,
+    /// When the start offset of each partition was first seen beyond each offset, from offset 0 on.
+    finished_at: BTreeMap<i32, Vec<Duration>>,
+    /// The partition of each fetch with an unknown outcome, and when it may have acquired records.
+    unknown_fetches: Vec<(i32, RangeInclusive<Duration>)>,
+    confirmations: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct History {
+    /// The highest delivery count, and when the first fetch with that count began.
+    count: i16,
+    counted_at: Duration,
+    /// Whether a member has sent an acceptance or a rejection.
+    may_be_finished: bool,
+    /// When the first of those was confirmed.
+    confirmed_at: Option<Duration>,
+}
+
+impl Deliveries {
+    /// How many acceptances and rejections were confirmed.
+    pub(crate) const fn confirmations(&self) -> usize {
+        self.confirmations
+    }
+
+    /// A fetch that began at `began` has returned a record. The error is a violation.
+    pub(super) fn deliver(
+        &mut self,
+        at: Position,
+        count: i16,
+        began: Duration,
+    ) -> Result<(), String> {
+        let history = self.records.entry(at).or_default();
+        if count > history.count {
+            (history.count, history.counted_at) = (count, began);
+        }
+        let (partition, offset) = at;
+        match history.confirmed_at.filter(|confirmed| *confirmed < began) {
+            Some(confirmed) => Err(format!(
+                "I16: offset {offset} of {TOPIC}-{partition} was confirmed as finished at {confirmed:?}, and a fetch that began at {began:?} returned it"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn request_finish(&mut self, at: Position) {
+        self.records.entry(at).or_default().may_be_finished = true;
+    }
+
+    pub(super) fn confirm_finish(&mut self, at: Position, now: Duration) {
+        let history = self.records.entry(at).or_default();
+        history.confirmed_at.get_or_insert(now);
+        self.confirmations += 1;
+    }
+
+    pub(super) fn add_unknown_fetch(&mut self, partition: i32, time: RangeInclusive<Duration>) {
+        self.unknown_fetches.push((partition, time));
+    }
+
+    pub(super) fn advance(&mut self, start_offsets: &[Position], now: Duration) {
+        for (partition, start) in start_offsets {
+            let times = self.finished_at.entry(*partition).or_default();
+            times.resize(times.len().max(usize::try_from(*start).unwrap_or(0)), now);
+        }
+    }
+
+    /// The highest start offset that was seen.
+    pub(super) fn start(&self, partition: i32) -> i64 {
+        let finished = self.finished_at.get(&partition).map_or(0, Vec::len);
+        i64::try_from(finished).unwrap_or(i64::MAX)
+    }
+
+    /// After the last fetch has ended. The error is a violation.
+    pub(super) fn check_finished(&self) -> Result<(), String> {
+        for (&partition, times) in &self.finished_at {
+            for (offset, finished_at) in (0..).zip(times) {
+                let history = self.records.get(&(partition, offset));
+                let history = history.copied().unwrap_or_default();
+                let unknown = self.unknown_fetches.iter().filter(|(of, time)| {
+                    *of == partition
+                        && time.start() <= finished_at
+                        && *time.end() >= history.counted_at
+                });
+                let (count, unknown) = (history.count, unknown.count());
+                let attempts_left = usize::try_from(DELIVERY_COUNT_LIMIT - count).unwrap_or(0);
+                if !history.may_be_finished && unknown < attempts_left {
+                    return Err(format!(
+                        "I16: offset {offset} of {TOPIC}-{partition} was finished by {finished_at:?} without an acknowledgement, after {count} deliveries and {unknown} fetches with an unknown outcome"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Deliveries {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let records = self.records.values();
+        let exhausted = records.filter(|it| it.count >= DELIVERY_COUNT_LIMIT);
+        write!(
+            f,
+            "share group: {} records delivered, {} confirmed, {} at the delivery limit, {} fetches with an unknown outcome",
+            self.records.len(),
+            self.confirmations,
+            exhausted.count(),
+            self.unknown_fetches.len()
+        )
+    }
+}

@@ -1,0 +1,212 @@
+//! A member's heartbeats, in any of the three protocols.
+//!
+//! Until the clients are told to stop, a member drops responses, repeats heartbeats, revokes slowly, and
+//! after a random time leaves or just stops. Its process then joins with a new member id.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use chronik_io::Rng;
+use chronik_protocol::Str;
+use chronik_types::ErrorCode;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::owners::Lease;
+use super::protocol::{Heartbeat, HeartbeatResponse, Partitions, Protocol};
+use super::share_session::ShareSession;
+use super::{GroupClients, HEARTBEAT_INTERVAL, SESSION, now};
+use crate::clients::group_wire::{Failed, GroupWire};
+use crate::trouble::{coin, millis};
+
+const LEAVE_EPOCH: i32 = -1;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Role {
+    /// It stays until the groups are checked.
+    Lasting,
+    /// It ends when the clients are told to stop.
+    Temporary,
+}
+
+/// The partitions that a member of the share group fetches from, or `None` once it has ended.
+/// The set only grows, so that members compete for records as they do with an outdated assignment.
+#[derive(Clone, Debug)]
+pub(super) struct Fetched(Arc<Mutex<Option<Partitions>>>);
+
+impl Fetched {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Option<Partitions>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) struct Member {
+    groups: GroupClients,
+    protocol: Protocol,
+    rng: Rng,
+    id: Str,
+    epoch: i32,
+    assignment: Partitions,
+    /// Whether the last heartbeat's response is unknown.
+    has_missed_response: bool,
+    wire: Option<GroupWire>,
+    fetched: Fetched,
+}
+
+impl Member {
+    /// Runs one member after the other.
+    pub(super) async fn run(groups: GroupClients, protocol: Protocol, process: u32, role: Role) {
+        let (rng, mut sessions) = (groups.clients.rng(process), JoinSet::new());
+        let has_ended = || match role {
+            Role::Lasting => groups.observed().is_checked,
+            Role::Temporary => groups.clients.is_stopping(),
+        };
+        for number in (1..).take_while(|_| !has_ended()) {
+            let mut member = Self {
+                groups: groups.clone(),
+                protocol,
+                rng: Rng::seeded(rng.next_u64()),
+                id: format!("member-{process}-{number}").into(),
+                epoch: 0,
+                assignment: Partitions::new(),
+                has_missed_response: false,
+                wire: None,
+                fetched: Fetched(Arc::new(Mutex::new(Some(Partitions::new())))),
+            };
+            if protocol == Protocol::Share {
+                for address in &groups.clients.addresses {
+                    let (id, fetched) = (member.id.clone(), member.fetched.clone());
+                    let session = ShareSession::new(groups.clone(), id, fetched, rng.next_u64());
+                    sessions.spawn(session.run(address.clone()));
+                }
+            }
+            let end = now() + millis(&rng, 500, 6000);
+            while !has_ended() && (now() < end || groups.clients.is_stopping()) {
+                Box::pin(member.heartbeat()).await;
+                sleep(HEARTBEAT_INTERVAL).await;
+            }
+            *member.fetched.lock() = None;
+            if !member.misbehaves(2) {
+                Box::pin(member.leave()).await;
+            }
+            sleep(millis(&rng, 0, 300)).await;
+        }
+        sessions.join_all().await;
+    }
+
+    /// True in one of `cases` cases, and never after the clients were told to stop.
+    fn misbehaves(&self, cases: u64) -> bool {
+        !self.groups.clients.is_stopping() && self.rng.below(cases) == 0
+    }
+
+    fn request(&self) -> Heartbeat {
+        let observed = self.groups.observed();
+        Heartbeat {
+            member: self.id.clone(),
+            epoch: self.epoch,
+            topic: observed.topic,
+            owned: observed.owners.owned_by(self.protocol, &self.id, now()),
+            is_full: self.epoch == 0 || self.has_missed_response || coin(&self.rng),
+        }
+    }
+
+    async fn heartbeat(&mut self) {
+        if self.wire.is_none() {
+            let found = self.groups.find_coordinator(self.protocol, &self.rng).await;
+            self.wire = found.ok();
+        }
+        if self.misbehaves(10) {
+            self.send(&self.request()).await;
+            self.has_missed_response = true;
+        }
+        let (beat, sent) = (self.request(), now());
+        let may_be_stale = self.groups.observed().may_be_partitioned;
+        let response = self.send(&beat).await;
+        self.has_missed_response = response.is_none();
+        let Some(response) = response else { return };
+        self.apply(&beat, response, sent, may_be_stale);
+        // The coordinator can recognise a late duplicate only by its epoch.
+        if beat.epoch != 0 && beat.epoch != self.epoch && self.misbehaves(3) {
+            self.send(&beat).await;
+            self.has_missed_response = true;
+        }
+    }
+
+    /// Sends a heartbeat, and handles its failure.
+    async fn send(&mut self, beat: &Heartbeat) -> Option<HeartbeatResponse> {
+        let response = self.protocol.heartbeat(self.wire.as_ref()?, beat);
+        let timed_out = Err(Failed::Refused(ErrorCode::RequestTimedOut));
+        let failed = match timeout(SESSION / 2, response).await.unwrap_or(timed_out) {
+            Ok(response) => return Some(response),
+            Err(failed) => failed,
+        };
+        let (recorder, id) = (&self.groups.clients.recorder, &self.id);
+        recorder.note(format_args!("{id} in epoch {}: {failed}", beat.epoch));
+        let owners = &mut self.groups.observed().owners;
+        match failed {
+            Failed::Refused(
+                ErrorCode::FencedMemberEpoch
+                | ErrorCode::UnknownMemberId
+                | ErrorCode::GroupIdNotFound,
+            ) => {
+                owners.release(self.protocol, id);
+                (self.epoch, self.assignment) = (0, Partitions::new());
+            }
+            Failed::Refused(_) | Failed::Lost(_) => {
+                owners.forget_coordinator(self.protocol, id);
+                self.wire = None;
+            }
+        }
+        None
+    }
+
+    fn apply(
+        &mut self,
+        beat: &Heartbeat,
+        response: HeartbeatResponse,
+        sent: Duration,
+        may_be_stale: bool,
+    ) {
+        let (clients, epoch) = (&self.groups.clients, response.epoch);
+        if let Some(new) = response.assignment.filter(|new| *new != self.assignment) {
+            let event = format!("{} in epoch {epoch} is assigned {new:?}", self.id);
+            clients.recorder.note(event);
+            self.assignment = new;
+        }
+        self.epoch = epoch;
+        let address = self.wire.as_ref().map(|wire| wire.connection().addr());
+        let mut addresses = clients.addresses.iter();
+        let coordinator = addresses.position(|it| Some(it.as_str()) == address);
+        let mut observed = self.groups.observed();
+        if self.protocol == Protocol::Share {
+            observed.share_coordinator = coordinator;
+            if let Some(fetched) = &mut *self.fetched.lock() {
+                fetched.extend(&self.assignment);
+            }
+            return;
+        }
+        let mut partitions = self.assignment.clone();
+        if self.misbehaves(2) {
+            partitions.extend(&beat.owned);
+        }
+        let lease = Lease {
+            partitions,
+            until: sent + SESSION,
+            coordinator,
+            may_be_stale: may_be_stale || observed.may_be_partitioned,
+        };
+        let renewed = observed.owners.renew(self.protocol, &self.id, lease, now());
+        if let Err(violation) = renewed {
+            clients.recorder.violation(violation);
+        }
+    }
+
+    async fn leave(&mut self) {
+        self.groups
+            .observed()
+            .owners
+            .release(self.protocol, &self.id);
+        self.epoch = LEAVE_EPOCH;
+        self.send(&self.request()).await;
+    }
+}
