@@ -234,8 +234,7 @@ mod tests {
             num.io.threads: no effect: all work shares one thread pool with a thread per CPU core
             chronik.memory.budget.bytes: no effect: this is a static setting; set it in the node's configuration and restart the node
             num.io.thread: no effect: unknown setting; did you mean num.io.threads?
-            flush.ms: no effect: flushing (fsync) is controlled by chronik.durability
-            share.session.timeout.ms: no effect: share groups are not supported yet"#]]
+            flush.ms: no effect: flushing (fsync) is controlled by chronik.durability"#]]
         .assert_eq(&told.join("\n"));
     }
 

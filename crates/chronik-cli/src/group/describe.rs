@@ -121,15 +121,18 @@ fn as_json(described: &DescribedGroup, shown: &Shown<'_>) -> Value {
     }
     if let Some(rows) = &shown.rows {
         let rows = rows.iter().map(|row| {
-            json!({
+            let mut partition = json!({
                 "topic": row.place.0,
                 "partition": row.place.1.get(),
                 "offset": row.committed.map(Offset::get),
                 "end": row.end().map(Offset::get),
                 "lag": row.lag(),
                 "member": row.members.first().map(|member| &member.id),
-                "members": member_ids(row),
-            })
+            });
+            if row.is_shared {
+                partition["members"] = member_ids(row).into();
+            }
+            partition
         });
         page["partitions"] = rows.collect::<Vec<_>>().into();
     }

@@ -79,7 +79,7 @@ async fn listed(call: &Call, unavailable: &mut Unavailable) -> Vec<ListedGroup> 
     let lists = nodes.map(|node| (node, m::ListGroupsRequest::default()));
     let lists = lists.collect();
     let mut groups = BTreeMap::new();
-    for (node, response) in call.cluster.ask_each(lists, 4, unavailable).await {
+    for (node, response) in call.cluster.ask_each(lists, 5, unavailable).await {
         match ListedGroup::all_in(response, node) {
             Ok(own) => groups.extend(own.into_iter().map(|group| (group.group.clone(), group))),
             Err(error) => unavailable.add(node, &error),
