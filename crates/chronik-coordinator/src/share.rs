@@ -4,7 +4,7 @@
 //! coordinator ([`ShareGroup`]). Each load of a snapshot gives the state a new [`ShareOwner`], and the
 //! coordinator refuses the writes of all earlier ones.
 //!
-//! Keeps I15: a leader responds to an acknowledgement or with acquired records only after a snapshot that
+//! Keeps I16: a leader responds to an acknowledgement or with acquired records only after a snapshot that
 //! it took afterwards is committed. So a replaced leader delivers nothing, and its successor knows every
 //! record that a client was told is accepted.
 

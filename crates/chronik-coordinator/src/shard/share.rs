@@ -30,9 +30,8 @@ impl GroupShard {
             Some(_) => Err(not_found(format!("Group {id} is not a share group."))),
             None => Ok(None),
         };
-        let existing = |group: Option<_>| {
-            group.ok_or_else(|| not_found(format!("Share group {id} not found.")))
-        };
+        let existing =
+            |group: Option<_>| group.ok_or_else(|| not_found(format!("Group {id} not found.")));
         let reply = match request {
             ShareRequest::Operate(operations) => {
                 Reply::ShareResults(group.and_then(existing).map(|group: &ShareGroup| {

@@ -5,7 +5,7 @@
 pub(super) mod acknowledge;
 pub(super) mod fetch;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_coordinator::{Acknowledgement, Refusal};
@@ -52,6 +52,18 @@ struct Unsaved {
     has_acknowledgements: bool,
 }
 
+/// A partition has one result, so a request may name it only once.
+fn check_distinct(mut keys: impl Iterator<Item = PartitionKey>) -> Result<(), Refusal> {
+    let mut seen = BTreeSet::new();
+    match keys.all(|key| seen.insert(key)) {
+        true => Ok(()),
+        false => Err(Refusal::new(
+            ErrorCode::InvalidRequest,
+            "The request names a partition twice.",
+        )),
+    }
+}
+
 impl<'a> Exchange<'a> {
     /// Checks the request's group and member.
     async fn begin(
@@ -95,6 +107,15 @@ impl<'a> Exchange<'a> {
         self.context
             .node
             .use_share_session(&self.context.connection.share, &request)
+    }
+
+    /// False once the member has closed its session, or has moved it to another connection.
+    fn has_session(&self) -> bool {
+        let (context, ids) = (self.context, (&self.group.id, &self.member));
+        context
+            .node
+            .shares
+            .has_session(&context.connection.share, ids)
     }
 
     /// A partition that the client may read and that this node leads.
@@ -170,14 +191,16 @@ impl<'a> Exchange<'a> {
             .map(|it| Arc::clone(&it.partition))
             .collect();
         let outcomes = node.save_shares(&self.group.id, &partitions).await;
+        let has_session = self.has_session();
         for ((key, unsaved), outcome) in unsaved.into_iter().zip(outcomes) {
-            let (Err(code), Some(result)) = (outcome, self.results.get_mut(&key)) else {
+            let Some(result) = self.results.get_mut(&key) else {
                 continue;
             };
-            if unsaved.has_acknowledgements {
+            if let (Err(code), true) = (outcome, unsaved.has_acknowledgements) {
                 result.acknowledge_error = Some(code.into());
             }
-            if let Some(acquisition) = result.acquisition.take() {
+            let is_lost = outcome.is_err() || !has_session;
+            if let Some(acquisition) = result.acquisition.take_if(|_| is_lost) {
                 unsaved
                     .partition
                     .cancel(&node.shares, &self.member, &acquisition);

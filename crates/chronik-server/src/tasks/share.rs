@@ -1,10 +1,11 @@
 //! What share groups need without a request: lock timeouts, saves, unloading, and dead letters.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 
 use crate::broker::Broker;
 
@@ -14,20 +15,36 @@ const WRITERS: usize = 4;
 
 pub(crate) async fn maintain(node: Arc<Broker>) {
     let (shares, clock) = (&node.shares, &node.env.clock);
+    // At most one save per group, so that an unavailable coordinator delays only its own groups.
+    let (mut saves, mut saving) = (FuturesUnordered::new(), BTreeSet::new());
+    let mut due = clock.now() + TICK;
     loop {
-        clock.sleep_until(clock.now() + TICK).await;
+        tokio::select! {
+            biased;
+            Some(group) = saves.next() => {
+                saving.remove(&group);
+                continue;
+            }
+            () = clock.sleep_until(due) => {}
+        }
         let groups = shares.groups();
-        if groups.is_empty() {
+        if groups.is_empty() && saves.is_empty() {
             shares.in_use.notified().await;
         }
-        let saves = groups.iter().map(async |group| {
+        due = clock.now() + TICK;
+        for group in groups {
             group.drop_outdated();
             let (config, mut unsaved) = (group.config(&node), group.partitions());
             unsaved.retain(|partition| partition.maintain(&node, &config, TICK));
-            // A failure is retried in the next round.
-            node.save_shares(&group.id, &unsaved).await;
-        });
-        join_all(saves.collect::<Vec<_>>()).await;
+            if !unsaved.is_empty() && saving.insert(group.id.clone()) {
+                let node = &node;
+                saves.push(async move {
+                    // A failure is retried in a later round.
+                    node.save_shares(&group.id, &unsaved).await;
+                    group.id.clone()
+                });
+            }
+        }
     }
 }
 

@@ -437,9 +437,9 @@ async fn changes_are_refused_in_kafkas_words() {
         UNKNOWN_TOPIC_OR_PARTITION The topic 'missing' does not exist.
         INVALID_REQUEST Default group resources are not allowed.
         INVALID_CONFIG Unknown group config name: nope
-        INVALID_CONFIG consumer.session.timeout.ms must be greater than or equal to group.consumer.min.session.timeout.ms
+        INVALID_CONFIG consumer.session.timeout.ms must be in the range 45000 to 60000 inclusive.
         INVALID_CONFIG Invalid value by_duration:x for configuration share.auto.offset.reset: Invalid value `by_duration:x` for configuration share.auto.offset.reset. The value must be either 'earliest', 'latest' or of the format 'by_duration:<PnDTnHnMn.nS>'.
-        INVALID_CONFIG streams.num.standby.replicas must be less than or equal to group.streams.max.standby.replicas
+        INVALID_CONFIG streams.num.standby.replicas must be less than or equal to 2
         INVALID_REQUEST Invalid value 1 for interval.ms, interval must be between 100 and 3600000 (1 hour)
         INVALID_CONFIG Illegal client matching pattern: xx=abc
         INVALID_REQUEST Unexpected node id. Expected 1, but received 99

@@ -37,6 +37,13 @@ pub struct Acquired {
     pub count: i16,
 }
 
+impl Acquired {
+    /// Whether the records have failed so often that a response must contain no others.
+    pub fn is_suspect(&self, settings: &DeliverySettings) -> bool {
+        suspect_length(1, self.count - 1, settings).is_some()
+    }
+}
+
 /// An acquisition in progress.
 struct Taking<'a> {
     member: &'a Str,

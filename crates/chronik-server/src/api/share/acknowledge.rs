@@ -49,6 +49,10 @@ async fn acknowledge(
     if epoch == 0 {
         return Err(ErrorCode::InvalidShareSessionEpoch.into());
     }
+    super::check_distinct(request.topics.iter().flat_map(|topic| {
+        let indexes = topic.partitions.iter().map(|it| it.partition_index);
+        indexes.map(|index| (TopicId::new(topic.topic_id), PartitionId::new(index)))
+    }))?;
     exchange.use_session(epoch, &[], &[])?;
     for topic in request.topics {
         for partition in topic.partitions {

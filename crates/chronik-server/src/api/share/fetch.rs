@@ -76,6 +76,7 @@ async fn fetch(
             .map(move |it| key(topic.topic_id, it.partition_index))
     });
     let named: Vec<PartitionKey> = named.collect();
+    super::check_distinct(named.iter().copied())?;
     let forgotten = request.forgotten_topics_data.iter();
     let forgotten = forgotten.flat_map(|topic| {
         topic
@@ -92,6 +93,11 @@ async fn fetch(
             .await;
     }
     let mut session = session?;
+    for (key, _) in session.iter().filter(|(_, is_new)| *is_new) {
+        if let Some(partition) = exchange.group.partition(*key) {
+            partition.require_save();
+        }
+    }
     let partitions = request
         .topics
         .into_iter()
@@ -183,19 +189,20 @@ impl Exchange<'_> {
             // The client may have heard of a new topic or leader before this node.
             node.wait_for_read_barrier().await;
         }
-        for (key, _) in session.iter().filter(|(_, is_new)| *is_new) {
-            // A save shows whether the offsets were reset while the group had no members.
-            if let Some(partition) = self.group.partition(*key) {
-                self.needs_save(partition);
-            }
-        }
         if !self.unsaved.is_empty() {
             // The fetches that the acknowledgements have woken waited longer.
             tokio::task::yield_now().await;
         }
         let yields_from = clock.now() + PARKED_UNDER_PRESSURE_MAX;
-        loop {
-            let (partitions, is_complete) = self.load(session).await;
+        while self.has_session() {
+            let (partitions, mut is_complete) = self.load(session).await;
+            // One snapshot must confirm both, so the acknowledgements of a replaced state come first.
+            let (replaced, partitions): (Vec<_>, Vec<_>) =
+                partitions.into_iter().partition(|new| {
+                    let unsaved = self.unsaved.get(&new.key());
+                    unsaved.is_some_and(|it| !Arc::ptr_eq(&it.partition, new))
+                });
+            is_complete &= replaced.is_empty();
             let waiter = Arc::new(FetchWaiter::default());
             let _parked: Vec<_> = partitions.iter().map(|it| it.park(&waiter)).collect();
             self.acquire(partitions, wanted, deadline).await;
@@ -270,11 +277,7 @@ impl Exchange<'_> {
         let node = &self.context.node;
         for partition in partitions {
             partition.touch(&self.config, node.env.clock.now());
-            // One snapshot must confirm both, so the acknowledgements of a replaced state come first.
-            let unsaved = self.unsaved.get(&partition.key());
-            if wanted.is_satisfied()
-                || unsaved.is_some_and(|it| !Arc::ptr_eq(&it.partition, &partition))
-            {
+            if wanted.is_satisfied() {
                 continue;
             }
             match partition

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_controller::{ControllerRequest, CreatableTopic, CreateTopics};
+use chronik_controller::{ControllerRequest, ControllerResponse, CreatableTopic, CreateTopics};
 use chronik_coordinator::{DeadLetter, DeadLetterCause};
 use chronik_io::task;
 use chronik_protocol::{BatchBuilder, BatchIter, Codec, Record, RecordHeader, RecordIter};
@@ -199,9 +199,21 @@ impl Broker {
         let submitted = self
             .submit(ControllerRequest::CreateTopics(request), 5_000)
             .await;
-        submitted
-            .map(drop)
-            .map_err(|error| Unwritten::Later(error.code))
+        let error = match submitted {
+            Ok(ControllerResponse::CreateTopics(results)) => {
+                results.into_iter().find_map(|(_, result)| result.err())
+            }
+            Ok(other) => unreachable!("unexpected response to CreateTopics: {other:?}"),
+            Err(error) => Some(error),
+        };
+        match error.map(|error| error.code) {
+            None | Some(ErrorCode::TopicAlreadyExists) => Ok(()),
+            Some(ErrorCode::InvalidTopicException) => Err(Unwritten::Refused(format!(
+                "{name} is not a valid topic name"
+            ))),
+            // For example, while too few nodes are up.
+            Some(code) => Err(Unwritten::Later(code)),
+        }
     }
 
     /// The letters that one read covers, with those of their records that the log still has.

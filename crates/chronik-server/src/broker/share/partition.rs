@@ -51,7 +51,9 @@ struct State {
     /// Of the last snapshot.
     sequence: i32,
     snapshot_at: Instant,
-    /// [`Delivery::changes`] of the newest committed snapshot.
+    /// How often a save was required although the delivery had not changed.
+    checks: u64,
+    /// [`Self::changes`] of the newest committed snapshot.
     saved_changes: u64,
     /// Whether it was unloaded, or another owner has replaced it.
     is_closed: bool,
@@ -102,6 +104,7 @@ impl SharePartition {
                 batch_bytes: 0,
             }),
             state: Mutex::new(State {
+                checks: 0,
                 saved_changes: delivery.changes(),
                 delivery,
                 settings,
@@ -219,7 +222,12 @@ impl SharePartition {
             start: state.delivery.start(),
             ranges: state.delivery.ranges(),
         };
-        (snapshot, state.delivery.changes())
+        (snapshot, state.changes())
+    }
+
+    /// A save shows whether the offsets were reset while the group had no members.
+    pub(crate) fn require_save(&self) {
+        self.state.lock().checks += 1;
     }
 
     pub(super) fn saved(&self, changes: u64) {
@@ -241,7 +249,7 @@ impl SharePartition {
         });
         let mut state = self.state.lock();
         state.charge(&node.budgets.connections);
-        let is_saved = state.saved_changes == state.delivery.changes();
+        let is_saved = state.saved_changes == state.changes();
         let has_letters = state.delivery.dead_letters().next().is_some();
         if has_letters {
             node.shares.dead_letters_waiting.notify_one();
@@ -281,7 +289,7 @@ impl SharePartition {
     ) -> Result<Option<Acquisition>, ErrorCode> {
         let (shares, clock) = (&node.shares, &node.env.clock);
         let mut sizes = self.reading.lock().await;
-        let mut previous = None;
+        let (mut previous, mut awaited) = (None, None);
         loop {
             let positions = self
                 .log
@@ -306,11 +314,20 @@ impl SharePartition {
                 .unwrap_or(0)
                 .saturating_mul(sizes.record_bytes);
             let bytes = bytes.saturating_add(bytes / 4).min(wanted.bytes);
-            let Some(memory) =
-                reserve(node, bytes.max(sizes.batch_bytes), wanted.held.is_none()).await
-            else {
-                return Ok(None);
+            let budget = &node.budgets.replies;
+            let needed = bytes.max(sizes.batch_bytes).clamp(1, budget.total());
+            let Some(mut memory) = awaited.take().or_else(|| budget.try_reserve(needed)) else {
+                // A fetch waits for memory only while it holds neither memory nor a turn to read.
+                if wanted.held.is_some() {
+                    return Ok(None);
+                }
+                drop(sizes);
+                let memory = budget.reserve_reported(needed, &node.env, WaitCause::ResponseMemory);
+                awaited = memory.await.ok();
+                sizes = self.reading.lock().await;
+                continue;
             };
+            let bytes = bytes.min(memory.bytes());
             let (read, aborted) = match self
                 .read(node, from, bytes, positions, config.isolation)
                 .await
@@ -321,9 +338,23 @@ impl SharePartition {
             };
             let (spans, places) = spans(&read, &aborted);
             sizes.note(&spans, &places);
+            memory.shrink_to(read.len());
             let acquired = self.change(shares, |delivery, settings| {
-                delivery.acquire(member, (from, &spans), wanted.limit, clock.now(), settings)
+                let read = (from, &spans[..]);
+                let acquired = delivery.acquire(member, read, wanted.limit, clock.now(), settings);
+                if acquired.iter().any(|it| it.is_suspect(settings)) {
+                    if wanted.held.is_some() {
+                        // A later fetch begins at this partition.
+                        delivery.cancel(member, &acquired);
+                        return None;
+                    }
+                    wanted.limit.records = 0;
+                }
+                Some(acquired)
             });
+            let Some(acquired) = acquired else {
+                return Ok(None);
+            };
             if !acquired.is_empty() {
                 let batches = containing(&read, &spans, &places, &acquired);
                 return Ok(Some(wanted.take(Acquisition { batches, acquired }, memory)));
@@ -353,6 +384,10 @@ impl SharePartition {
 }
 
 impl State {
+    fn changes(&self) -> u64 {
+        self.delivery.changes() + self.checks
+    }
+
     fn wake(&mut self) {
         for waiter in self.waiters.values() {
             waiter.wake();
@@ -364,12 +399,12 @@ impl State {
         self.wake();
     }
 
-    /// Adjusts the reservation to the window. A window that does not fit keeps new sessions out.
+    /// Adjusts the reservation to the window. A window that does not fit keeps further partitions out.
     fn charge(&mut self, budget: &Budget) {
         let bytes = OWN_BYTES + self.delivery.weight();
         let missing = bytes.saturating_sub(self.memory.bytes());
-        let free = budget.total() - budget.used();
-        match (missing > 0).then(|| budget.try_reserve(missing.min(free))) {
+        let spare = (budget.total() / 2).saturating_sub(budget.used());
+        match (missing > 0).then(|| budget.try_reserve_spare(missing.min(spare))) {
             Some(Some(more)) => self.memory.merge(more),
             Some(None) => {}
             None => self.memory.shrink_to(bytes),
@@ -406,19 +441,6 @@ impl Wanted {
 
     pub(crate) const fn is_satisfied(&self) -> bool {
         self.held.is_some() && (self.limit.records <= 0 || self.bytes == 0)
-    }
-}
-
-/// Only a fetch that holds no memory waits for it.
-async fn reserve(node: &Broker, bytes: usize, may_wait: bool) -> Option<Reservation> {
-    let budget = &node.budgets.replies;
-    let bytes = bytes.clamp(1, budget.total());
-    match budget.try_reserve(bytes) {
-        None if may_wait => budget
-            .reserve_reported(bytes, &node.env, WaitCause::ResponseMemory)
-            .await
-            .ok(),
-        reserved => reserved,
     }
 }
 

@@ -70,6 +70,19 @@ impl Shares {
         self.sessions.lock().open.len()
     }
 
+    /// Whether a member's session is open, and no other connection has used it since this one.
+    pub(crate) fn has_session(
+        &self,
+        connection: &OnceLock<ShareConnection>,
+        (group, member): (&Str, &Str),
+    ) -> bool {
+        let sessions = self.sessions.lock();
+        let session = sessions.open.get(&(group.clone(), member.clone()));
+        session
+            .zip(connection.get())
+            .is_some_and(|(session, own)| session.connection == own.id)
+    }
+
     /// Releases the records of a member, and returns the partitions in which it had any.
     pub(crate) fn release_member(&self, group: &Str, member: &Str) -> Vec<Arc<SharePartition>> {
         let group = self.groups.lock().get(group).cloned();
@@ -132,7 +145,7 @@ impl Broker {
                 .filter(|key| !session.partitions.contains(key)),
         );
         if !new.is_empty() {
-            let Some(more) = budget.try_reserve(PARTITION_BYTES * new.len()) else {
+            let Some(more) = budget.try_reserve_spare(PARTITION_BYTES * new.len()) else {
                 open.remove(&key);
                 return Err(ErrorCode::ShareSessionLimitReached);
             };

@@ -37,13 +37,15 @@ impl Broker {
         config: &ShareConfig,
         logs: &[Arc<Partition>],
     ) -> Vec<(Arc<Partition>, ErrorCode)> {
-        let _alone = group.loading.lock().await;
+        let Ok(_alone) = group.loading.try_lock() else {
+            return Vec::new();
+        };
         let (mut refused, mut loads) = (Vec::new(), Vec::new());
         for log in logs
             .iter()
             .filter(|log| group.partition(log.key()).is_none())
         {
-            let Some(memory) = self.budgets.connections.try_reserve(OWN_BYTES) else {
+            let Some(memory) = self.budgets.connections.try_reserve_spare(OWN_BYTES) else {
                 self.warn_of_load(group, "the memory for sessions is used up");
                 break;
             };
@@ -134,8 +136,11 @@ impl Broker {
                     .saturating_sub(duration)
                     .max(0);
                 let query = TimeQuery::AtOrAfter(Timestamp::from_millis(time));
-                let found = log.find_by_time(query, end?).await.ok()?;
-                found.map(|(offset, ..)| offset).or(end)
+                match log.find_by_time(query, end?).await {
+                    Ok(found) => found.map(|(offset, ..)| offset).or(end),
+                    // A damaged segment must not keep the group from the others.
+                    Err(_) => log.positions(None).ok().map(|it| it.log_start),
+                }
             }
         }
     }

@@ -31,12 +31,27 @@ struct Member {
 impl Member {
     /// Joins through `coordinator`, and fetches from `leader`.
     async fn join(coordinator: &Connection, leader: &str, id: &'static str) -> Self {
-        let joined = heartbeat(coordinator, id, 0).await;
-        assert_eq!(name(joined.error_code), "NONE");
+        // A group computes at most one assignment per `share.assignment.interval.ms`.
+        let assigned = async {
+            let mut epoch = 0;
+            loop {
+                let response = heartbeat(coordinator, id, epoch).await;
+                assert_eq!(name(response.error_code), "NONE");
+                epoch = response.member_epoch;
+                match response
+                    .assignment
+                    .and_then(|mut it| it.topic_partitions.pop())
+                {
+                    Some(topic) => return topic.topic_id,
+                    None => tokio::time::sleep(Duration::from_millis(50)).await,
+                }
+            }
+        };
+        let topic = tokio::time::timeout(READ_MAX, assigned).await.unwrap();
         Self {
             connection: Connection::connect(leader).await.unwrap(),
             id,
-            topic: joined.assignment.unwrap().topic_partitions[0].topic_id,
+            topic,
             session_epoch: 0,
         }
     }
@@ -240,6 +255,9 @@ async fn a_closed_connection_releases_its_records_and_a_reset_reaches_a_loaded_p
         ..a.request(&[], 1)
     };
     assert_eq!(a.send(skipped).await.0, "INVALID_SHARE_SESSION_EPOCH");
+    let mut twice = a.request(&[(0, 0, ACCEPT)], 0);
+    twice.topics.push(twice.topics[0].clone());
+    assert_eq!(a.send(twice).await.0, "INVALID_REQUEST");
     drop(a);
     assert_eq!(b.acquire(10).await, [(0, 9, 2)]);
     assert_eq!(b.acknowledge(&[(0, 9, ACCEPT)]).await, "NONE");
