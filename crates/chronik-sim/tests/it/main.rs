@@ -81,12 +81,12 @@ fn a_node_keeps_its_promises_through_crashes_and_failing_disks_seeds_11_to_20() 
     assert_nodes_clean(seeds(2, 11..=20));
 }
 
-/// Runs the first three seeds. A full run takes all, and further ones until the rare events below have
+/// Runs the first two seeds. A full run takes all, and further ones until the rare events below have
 /// occurred: which seeds have them changes with every change of timing. All that run must be clean.
 fn assert_clusters_clean(seeds: std::ops::RangeInclusive<u64>) {
     if !is_full() {
         let run = |seed| assert_clean("cluster", seed, &cluster(seed));
-        return seeds.take(3).for_each(run);
+        return seeds.take(2).for_each(run);
     }
     let further = seeds.start() + 1000..=seeds.end() + 1000;
     let (mut snapshots, mut compacted, mut large) = (0, false, false);
