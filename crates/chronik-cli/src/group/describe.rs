@@ -121,18 +121,15 @@ fn as_json(described: &DescribedGroup, shown: &Shown<'_>) -> Value {
     }
     if let Some(rows) = &shown.rows {
         let rows = rows.iter().map(|row| {
-            let mut partition = json!({
+            json!({
                 "topic": row.place.0,
                 "partition": row.place.1.get(),
                 "offset": row.committed.map(Offset::get),
                 "end": row.end().map(Offset::get),
                 "lag": row.lag(),
                 "member": row.members.first().map(|member| &member.id),
-            });
-            if row.is_shared {
-                partition["members"] = member_ids(row).into();
-            }
-            partition
+                "members": member_ids(row),
+            })
         });
         page["partitions"] = rows.collect::<Vec<_>>().into();
     }
