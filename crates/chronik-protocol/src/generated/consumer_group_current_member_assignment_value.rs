@@ -43,12 +43,22 @@ impl Wire for ConsumerGroupCurrentMemberAssignmentValue {
 }
 
 /// Part of [`ConsumerGroupCurrentMemberAssignmentValue`].
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct TopicPartitions {
     pub topic_id: Uuid,
     pub partitions: Vec<i32>,
     /// v0+, tag 0
     pub assignment_epochs: Option<Vec<i32>>,
+}
+
+impl Default for TopicPartitions {
+    fn default() -> Self {
+        Self {
+            topic_id: Uuid::ZERO,
+            partitions: Vec::new(),
+            assignment_epochs: Some(Vec::new()),
+        }
+    }
 }
 
 impl Wire for TopicPartitions {
@@ -71,7 +81,11 @@ impl Wire for TopicPartitions {
         e.write(&self.topic_id)?;
         e.write(&self.partitions)?;
         let tags = e.begin_tags(true);
-        if self.assignment_epochs.is_some() {
+        if !self
+            .assignment_epochs
+            .as_ref()
+            .is_some_and(|x| x.is_empty())
+        {
             e.tagged(tags, 0, &self.assignment_epochs)?;
         }
         Ok(())

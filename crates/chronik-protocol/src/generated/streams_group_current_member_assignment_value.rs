@@ -54,12 +54,22 @@ impl Wire for StreamsGroupCurrentMemberAssignmentValue {
 }
 
 /// Part of [`StreamsGroupCurrentMemberAssignmentValue`].
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct TaskIds {
     pub subtopology_id: Str,
     pub partitions: Vec<i32>,
     /// v0+, tag 0
     pub assignment_epochs: Option<Vec<i32>>,
+}
+
+impl Default for TaskIds {
+    fn default() -> Self {
+        Self {
+            subtopology_id: Str::default(),
+            partitions: Vec::new(),
+            assignment_epochs: Some(Vec::new()),
+        }
+    }
 }
 
 impl Wire for TaskIds {
@@ -82,7 +92,11 @@ impl Wire for TaskIds {
         e.write(&self.subtopology_id)?;
         e.write(&self.partitions)?;
         let tags = e.begin_tags(true);
-        if self.assignment_epochs.is_some() {
+        if !self
+            .assignment_epochs
+            .as_ref()
+            .is_some_and(|x| x.is_empty())
+        {
             e.tagged(tags, 0, &self.assignment_epochs)?;
         }
         Ok(())

@@ -25,7 +25,7 @@ impl Default for StreamsGroupMetadataValue {
             epoch: 0,
             metadata_hash: 0,
             validated_topology_epoch: -1,
-            last_assignment_configs: None,
+            last_assignment_configs: Some(Vec::new()),
             stored_description_topology_epoch: -1,
             failed_description_topology_epoch: -1,
         }
@@ -58,7 +58,11 @@ impl Wire for StreamsGroupMetadataValue {
         if self.validated_topology_epoch != -1 {
             e.tagged(tags, 0, &self.validated_topology_epoch)?;
         }
-        if self.last_assignment_configs.is_some() {
+        if !self
+            .last_assignment_configs
+            .as_ref()
+            .is_some_and(|x| x.is_empty())
+        {
             e.tagged(tags, 1, &self.last_assignment_configs)?;
         }
         if self.stored_description_topology_epoch != -1 {

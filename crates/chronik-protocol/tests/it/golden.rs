@@ -50,12 +50,12 @@ fn check(file: &str) -> BTreeSet<String> {
 
 #[test]
 fn requests_are_read_and_written_as_kafka_does() {
-    assert_eq!(check("requests").len(), 89);
+    assert_eq!(check("requests").len(), 91);
 }
 
 #[test]
 fn responses_are_read_and_written_as_kafka_does() {
-    assert_eq!(check("responses").len(), 89);
+    assert_eq!(check("responses").len(), 91);
 }
 
 #[test]

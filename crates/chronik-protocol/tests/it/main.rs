@@ -1,4 +1,4 @@
-//! The codec against bytes that Apache Kafka 4.3.1 wrote, and against bytes nobody should write.
+//! The codec against bytes that Apache Kafka 4.4.0 writes, and against bytes nobody should write.
 //!
 //! `tests/data/*.jsonl.gz` holds one JSON object a line; `vectors` says what is in them.
 

@@ -3,6 +3,7 @@
 //! `requests`, `responses` and `records` hold every message in every stable version: `json` is
 //! what Kafka was told to write, `hex` what it wrote, `unknown` the tagged fields it was made to
 //! add. `hostile` holds broken requests and what Kafka's reader did with them.
+//! `tests/Vectors.java` updates the first three to a new Kafka release.
 
 use std::io::{BufRead, BufReader};
 
