@@ -351,10 +351,10 @@ mod tests {
         ];
         expect_test::expect![[r#"
             legal
-            INVALID_CONFIG: consumer.session.timeout.ms must be greater than or equal to group.consumer.min.session.timeout.ms
-            INVALID_CONFIG: consumer.session.timeout.ms must be less than or equal to group.consumer.max.session.timeout.ms
-            INVALID_CONFIG: consumer.session.timeout.ms must be greater than or equal to group.consumer.min.session.timeout.ms
-            INVALID_CONFIG: streams.num.standby.replicas must be less than or equal to group.streams.max.standby.replicas
+            INVALID_CONFIG: consumer.session.timeout.ms must be in the range 45000 to 60000 inclusive.
+            INVALID_CONFIG: consumer.session.timeout.ms must be in the range 45000 to 60000 inclusive.
+            INVALID_CONFIG: consumer.session.timeout.ms must be in the range 50000 to 50000 inclusive.
+            INVALID_CONFIG: streams.num.standby.replicas must be less than or equal to 2
             INVALID_CONFIG: Invalid value 1 for configuration share.delivery.count.limit: Value must be at least 2
             INVALID_CONFIG: Invalid value perhaps for configuration share.renew.acknowledge.enable: Expected value to be either true or false
             INVALID_CONFIG: Unknown group config name: unknown"#]].assert_eq(&text.join("\n"));

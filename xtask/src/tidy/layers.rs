@@ -169,6 +169,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("openraft", &["chronik-raft"]),
     ("turmoil", &["chronik-io", "chronik-sim"]),
     ("axum", &["chronik-server", "chronik-console"]),
+    ("prost", &["chronik-console"]),
 ];
 
 /// Crates without tokio, files, sockets, clock or entropy, by manifest.
