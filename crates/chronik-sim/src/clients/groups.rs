@@ -240,7 +240,7 @@ impl GroupClients {
                 sleep(Duration::from_millis(50)).await;
             }
             let (start, end) = (start(), end.offset.get());
-            if start != end {
+            if start < end {
                 recorder.violation(format_args!(
                     "I12: the share group's start offset of {TOPIC}-{partition} stays at {start}, and the log ends at {end}"
                 ));

@@ -16,8 +16,8 @@ use tracing::Level;
 use super::blows::{Fault, any, controller, links_of};
 use super::schedule::Shape;
 use super::{FOUNDERS, Kind, compare_replicas, ends_are_equal, is_whole, tell_ends};
-use crate::clients::{Clients, GroupClients};
-use crate::machine::{Plan, Variant};
+use crate::clients::{Clients, GroupClients, TOPIC};
+use crate::machine::{Plan, Variant, place};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
 use crate::trouble::{Trouble, coin, millis, pick};
@@ -44,6 +44,8 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
     let mut settings = only.map_or_else(|| Settings::draw(seed), |_| Settings::FIXED);
     settings.broker_session_ms = Some(BROKER_SESSION_MS);
     settings.batch_bytes_max = None;
+    // The producer retries only while its state cannot expire.
+    settings.producer_expiration_ms = None;
     let plan = Plan {
         seed,
         variant: Variant::Honest,
@@ -108,15 +110,18 @@ fn until_records_flow(world: &mut World<'_>, groups: &GroupClients) -> Result<()
 fn strike(world: &mut World<'_>, groups: &GroupClients, only: Option<Kind>) -> Result<(), Stuck> {
     let coordinator = groups.observed().share_coordinator;
     let coordinator = coordinator.unwrap_or_else(|| any(world));
-    let fault = match (only, world.rng.below(8)) {
-        (None, 0 | 1) if coordinator != controller(world) => {
-            return replace_leader_unnoticed(world, groups, coordinator);
-        }
-        (None, 0..=2) => Some(Fault::Down {
+    if only.is_none()
+        && let Some(leader) = third_leader(world, coordinator)
+        && world.rng.below(3) == 0
+    {
+        return replace_leader_unnoticed(world, groups, leader);
+    }
+    let fault = match (only, world.rng.below(6)) {
+        (None, 0) => Some(Fault::Down {
             at: vec![coordinator],
             is_killed: coin(&world.rng),
         }),
-        (None, 3) => Some(Fault::Cut {
+        (None, 1) => Some(Fault::Cut {
             links: links_of(world, coordinator),
             lasts: millis(&world.rng, 1200, 2500),
         }),
@@ -136,17 +141,22 @@ fn strike(world: &mut World<'_>, groups: &GroupClients, only: Option<Kind>) -> R
     fault.strike(world)
 }
 
+/// A partition's leader on the machine that has neither the controller nor the coordinator.
+fn third_leader(world: &World<'_>, coordinator: usize) -> Option<usize> {
+    let others = [coordinator, controller(world)];
+    let partitions = world.watch.newest()?.topic(TOPIC)?.partitions();
+    let mut leaders = partitions.filter_map(|(_, state)| state.leader.map(place));
+    leaders.find(|at| others[0] != others[1] && !others.contains(at))
+}
+
 /// Cuts a leader off from the controller only, so that it and its successor both reach the share group's
 /// coordinator. The members pause until the successor leads, so both have the same records to deliver.
 fn replace_leader_unnoticed(
     world: &mut World<'_>,
     groups: &GroupClients,
-    coordinator: usize,
+    leader: usize,
 ) -> Result<(), Stuck> {
-    let controller = controller(world);
-    let leader = (0..FOUNDERS).find(|at| ![coordinator, controller].contains(at));
-    let names = [leader.unwrap_or(coordinator), controller].map(|at| world.machines[at].name);
-    let [leader, controller] = names;
+    let [leader, controller] = [leader, controller(world)].map(|at| world.machines[at].name);
     world.note(&format!("fault: {leader} is cut off from {controller}"));
     let links: [Link; 2] = [(leader, controller), (controller, leader)];
     groups.observed().is_paused = true;
@@ -161,7 +171,6 @@ fn finish(world: &mut World<'_>, clients: &Clients, groups: &GroupClients) -> Re
     world.note("no more trouble");
     world.until("power cuts do not end", World::is_powered)?;
     world.until_ready()?;
-    world.until("not all partitions are led and in sync", is_whole)?;
     // Records that members abandon from now on come back only when their locks expire.
     until_records_flow(world, groups)?;
     clients.stopping.store(true, Ordering::Relaxed);
