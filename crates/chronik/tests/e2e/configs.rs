@@ -622,6 +622,25 @@ async fn refusal(connection: &Connection, topic: &str, records: bytes::Bytes) ->
 }
 
 #[tokio::test]
+async fn the_limit_after_decompression_applies_to_compressed_records_only() {
+    let dir = data_dir();
+    let (_node, connection) = start(&dir).await;
+    let limit = [("max.decompressed.message.bytes", "1000")];
+    create_topic(&connection, "limited", &limit).await;
+    for (codec, bytes, expected) in [
+        (Codec::Gzip, 900, "NONE"),
+        (Codec::Gzip, 1100, "INVALID_RECORD"),
+        (Codec::None, 1100, "NONE"),
+    ] {
+        let lines = refusal(&connection, "limited", batch(codec, &vec![0; bytes])).await;
+        assert!(
+            lines[0].starts_with(expected),
+            "{codec:?} {bytes}: {lines:?}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_refused_batch_names_the_records_to_blame() {
     let dir = data_dir();
     let (_node, connection) = start(&dir).await;

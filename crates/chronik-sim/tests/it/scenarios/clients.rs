@@ -169,7 +169,7 @@ type Api = (i16, i16, i16);
 async fn introduce(address: String) -> (Vec<Api>, (usize, i32)) {
     let connection = Connection::connect(&address).await.unwrap();
     let (mut served, mut led) = (BTreeSet::new(), BTreeSet::new());
-    for version in 0..=4 {
+    for version in 0..=5 {
         let request = m::ApiVersionsRequest {
             client_software_name: "test".into(),
             client_software_version: "1".into(),
