@@ -119,4 +119,6 @@ def broker_api_versions_as_kafka(context):
     printed = dict(re.findall(ROW, tool(context, "BrokerApiVersionsCommand"), re.MULTILINE))
     assert len(reference) == 79, len(reference)
     different = {row.split("(")[0] for row in reference.keys() | printed.keys() if reference.get(row) != printed.get(row)}
+    # Another test may have a subscription to client metrics.
+    different -= {"GetTelemetrySubscriptions", "PushTelemetry"}
     assert different in (set(), documented_rows()), different ^ documented_rows()

@@ -6,7 +6,9 @@ import re
 import harness
 from harness import eventually, test
 
-NEEDS = ["Metadata", "IncrementalAlterConfigs", "GetTelemetrySubscriptions", "PushTelemetry"]
+NEEDS = ["Metadata", "IncrementalAlterConfigs"]
+# Only Kafka serves it.
+READ_SHARE_GROUP_STATE = 84
 SOURCE = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "java", "Telemetry.java")
 # The client's only account of its pushes is its log of the network.
 LOG_RESPONSES = "-Dorg.slf4j.simpleLogger.log.org.apache.kafka.clients.NetworkClient=debug"
@@ -25,6 +27,11 @@ def pushes_metrics(context):
     subscription(
         "--alter", "--metrics", "org.apache.kafka.producer.", "--interval", "500", "--match", f"client_id={name}"
     )
+    apis = harness.advertised(context.bootstrap)
+    if harness.API_KEYS["PushTelemetry"] not in apis and READ_SHARE_GROUP_STATE in apis:
+        # Kafka without such a reporter.
+        subscription("--delete")
+        return
     producer = harness.Started(context, [*context.java_machine(LOG_RESPONSES), SOURCE, context.bootstrap, name])
     eventually("the client has an instance id", lambda: producer.said() or producer.program.poll(), 60)
     instance_id = producer.said().strip()

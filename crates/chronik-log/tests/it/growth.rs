@@ -385,7 +385,7 @@ async fn logs_that_are_recovered_in_parallel_keep_their_records_through_the_next
         let log = log.unwrap();
         // The first log has enough segments for several threads.
         for n in 0..if partition == 0 { 60 } else { 3 } {
-            write(&log, partition + 1, &[n; 300]);
+            write(&log, 1, &[n + u8::try_from(partition).unwrap(); 300]);
         }
         if partition == 0 {
             manager.flush().await;

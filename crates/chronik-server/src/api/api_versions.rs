@@ -46,8 +46,14 @@ impl Handler for ApiVersions {
         let features = SUPPORTED
             .iter()
             .filter(|feature| context.version >= 4 || feature.min > 0);
+        let mut api_keys = api_keys();
+        if context.node.client_metrics.subscriptions(&image).is_empty() {
+            // As Kafka without a receiver. Otherwise every librdkafka client logs a line about its instance id.
+            let telemetry = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
+            api_keys.retain(|api| telemetry.iter().all(|key| key.code() != api.api_key));
+        }
         ApiVersionsResponse {
-            api_keys: api_keys(),
+            api_keys,
             supported_features: features
                 .map(|feature| SupportedFeatureKey {
                     name: Str::from(feature.name),

@@ -14,7 +14,7 @@ use crate::node::{Node, data_dir};
 const PAYLOAD: &[u8] = b"\x0a\x15\x12\x13\x12\x11\x0a\x02up\x2a\x0b\x0a\x09\x31\x07\0\0\0\0\0\0\0";
 
 /// The interval is so long that no request of the test is sent after it.
-async fn set_subscription(connection: &Connection, metrics: &str) {
+pub(crate) async fn set_subscription(connection: &Connection, metrics: &str) {
     let configs = [("metrics", metrics), ("interval.ms", "3600000")];
     let configs = configs.map(|(name, value)| AlterableConfig {
         name: name.into(),
@@ -31,6 +31,15 @@ async fn set_subscription(connection: &Connection, metrics: &str) {
     };
     let response = connection.send(&request, 1).await.unwrap();
     assert_eq!(response.responses[0].error_code, 0);
+}
+
+/// How many of the two APIs the node advertises.
+async fn advertised(connection: &Connection) -> usize {
+    let request = m::ApiVersionsRequest::default();
+    let apis = connection.call(&request, 0).await.unwrap().api_keys;
+    apis.iter()
+        .filter(|api| (71..=72).contains(&api.api_key))
+        .count()
 }
 
 async fn subscribe(connection: &Connection, id: Uuid) -> m::GetTelemetrySubscriptionsResponse {
@@ -66,7 +75,9 @@ async fn a_subscribed_client_pushes_metrics_that_the_console_shows() {
         json!([[], 0])
     );
 
+    assert_eq!(advertised(&connection).await, 0);
     set_subscription(&connection, "a,*").await;
+    assert_eq!(advertised(&connection).await, 2);
     let second = subscribe(&connection, id).await;
     assert_eq!(
         second.requested_metrics,

@@ -49,6 +49,7 @@ async fn every_advertised_version_is_answered() {
     let dir = data_dir();
     let node = Node::start(dir.path());
     let connection = Connection::connect(&node.kafka).await.unwrap();
+    crate::client_metrics::set_subscription(&connection, "*").await;
     let versions = connection
         .call(&m::ApiVersionsRequest::default(), 0)
         .await

@@ -55,6 +55,10 @@ struct Compiled {
 }
 
 impl Subscriptions {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// The subscriptions with these names and configurations. Unchanged ones are not compiled again.
     pub(super) fn updated<'a>(&self, all: impl Iterator<Item = (&'a str, &'a Configs)>) -> Self {
         let mut updated = BTreeMap::new();

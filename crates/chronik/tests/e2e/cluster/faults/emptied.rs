@@ -82,7 +82,8 @@ async fn a_disk_is_emptied_while_another_node_lags() {
         ("member_added", &[heir]),
         ("voters_changed", &[heir]),
     ];
-    // A commit may come while the whole one is in sync alone.
-    let may = &["no_leader", "group_append_failed"];
+    // A commit may come while the whole one is in sync alone. A client may ask the emptied node for a
+    // topic before that has the metadata, and while there is no controller.
+    let may = &["no_leader", "group_append_failed", "auto_create_failed"];
     cluster.assert_told(told, may).await;
 }
