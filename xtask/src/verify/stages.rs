@@ -55,7 +55,8 @@ const CLIPPY: Stage = Stage {
 /// Downloads overlap the builds. No build runs beside the process tests: they use session timeouts of
 /// two seconds, which a sync behind a linker's writes can exceed. The simulation writes
 /// little, and takes at low priority the CPU time that those tests leave. Then the client suites run,
-/// and the chaos run starts beside the longer of them. Timed runs come last, on a quiet machine.
+/// and after them the chaos run, whose clients can starve the controller of another cluster on two cores.
+/// Timed runs come last, on a quiet machine.
 pub(super) const STAGES: &[Stage] = &[
     Stage {
         name: "setup",
@@ -142,7 +143,7 @@ pub(super) const STAGES: &[Stage] = &[
     Stage {
         name: "chaos",
         about: "third-party clients under faults: a minute; with --full, 30 minutes",
-        after: &["setup", "build", "test", "clients"],
+        after: &["setup", "build", "test", "cluster", "clients"],
         is_long: false,
         minutes_max: 45,
         run: chaos,
