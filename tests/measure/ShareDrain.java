@@ -83,7 +83,8 @@ public class ShareDrain {
             throw new IllegalStateException("offset " + offset + " has the value " + value);
         }
         if (seen.get(offset)) {
-            duplicates++;
+            // After the last record the members close, and release what they have not acknowledged.
+            duplicates += distinct < records ? 1 : 0;
             return;
         }
         seen.set(offset);

@@ -94,7 +94,7 @@ def dump_indexes(context):
         assert not complaints, complaints[:3]
 
 
-@test("java.dump_producer_snapshot", [*RECORDS, "InitProducerId"], PROGRAM, seconds_max=120, files=True)
+@test("java.dump_producer_snapshot", [*RECORDS, "InitProducerId"], PROGRAM, seconds_max=120, files=True, long=True)
 def dump_producer_snapshot(context):
     """The newest snapshot names every producer that wrote below it, with its last sequence and offset."""
     folder, sent, starts = written(context)

@@ -14,7 +14,7 @@ def tool(context, main, *args):
     return context.java(main, "--bootstrap-server", context.bootstrap, *args).decode()
 
 
-@test("java.topic_command", ["Metadata", "CreateTopics", "DeleteTopics", "DescribeConfigs"], PROGRAM, seconds_max=90)
+@test("java.topic_command", ["Metadata", "CreateTopics", "DeleteTopics", "DescribeConfigs"], PROGRAM, seconds_max=90, long=True)
 def topic_command(context):
     topic = context.topic("topic-command")
     made = tool(context, "TopicCommand", "--create", "--topic", topic, "--partitions", "3", "--replication-factor", "1",
@@ -31,7 +31,7 @@ def topic_command(context):
     eventually("the topic is gone", lambda: topic not in confluent.admin(context).list_topics(timeout=10).topics)
 
 
-@test("java.topic_command_defaults", ["Metadata", "CreateTopics", "DescribeConfigs"], PROGRAM)
+@test("java.topic_command_defaults", ["Metadata", "CreateTopics", "DescribeConfigs"], PROGRAM, long=True)
 def topic_command_defaults(context):
     """Without --partitions the broker decides; its answer carries what it chose."""
     topic = context.topic("topic-defaults")

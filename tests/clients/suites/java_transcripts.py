@@ -262,7 +262,7 @@ def names(folder, disturbing=False):
 
 
 @test("java.transcript", NEEDS, ["java", "javac"], seconds_max=240, each=names(FOLDER), alone=True,
-      long=["day", "load", "share-groups", "streams-groups", "streams-reset"])
+      long=["compaction", "day", "load", "quotas", "records", "share-groups", "streams-groups", "streams-reset", "topics"])
 @test("java.transcript", NEEDS, ["java", "javac"], seconds_max=240, each=names(FOLDER, disturbing=True), alone=True,
       undisturbed=True)
 def transcript(context, name):
