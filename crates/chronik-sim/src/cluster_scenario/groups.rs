@@ -171,6 +171,8 @@ fn finish(world: &mut World<'_>, clients: &Clients, groups: &GroupClients) -> Re
     world.note("no more trouble");
     world.until("power cuts do not end", World::is_powered)?;
     world.until_ready()?;
+    // A replaced leader whose connection to the controller still hangs would report an old log end.
+    world.until("not all partitions are in sync again", is_whole)?;
     // Records that members abandon from now on come back only when their locks expire.
     until_records_flow(world, groups)?;
     clients.stopping.store(true, Ordering::Relaxed);
