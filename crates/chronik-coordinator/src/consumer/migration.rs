@@ -64,7 +64,7 @@ impl Draft<'_> {
         for member in group.members() {
             let (imported, owned) = self.import_member(group, member)?;
             self.write(Change::Member(member.id.clone(), Some(Box::new(imported))));
-            let assigned = take(&mut taken, &self.import_assignment(member)?, epoch);
+            let assigned = take(&mut taken, &self.import_assignment(group, member)?, epoch);
             members.push((&member.id, assigned, owned));
         }
         for (id, assigned, owned) in members {
@@ -113,10 +113,16 @@ impl Draft<'_> {
         Ok((member, owned))
     }
 
-    fn import_assignment(&self, member: &classic::Member) -> Result<ByTopic, &'static str> {
+    fn import_assignment(
+        &self,
+        group: &ClassicGroup,
+        member: &classic::Member,
+    ) -> Result<ByTopic, &'static str> {
         let assignment = decode_assignment(&member.assignment, Limits::default());
         let assignment = assignment.map_err(|_| MALFORMED)?;
-        if assignment.user_data.is_some_and(|data| !data.is_empty()) {
+        // librdkafka copies this assignor's user data from the subscription, and does not read it again.
+        let is_echo = group.protocol.as_deref() == Some("cooperative-sticky");
+        if !is_echo && assignment.user_data.is_some_and(|data| !data.is_empty()) {
             return Err("an unsupported custom assignor is in use: an assignment has user data");
         }
         let topics = assignment.assigned_partitions.into_iter();
