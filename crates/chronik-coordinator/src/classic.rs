@@ -368,7 +368,7 @@ impl ClassicGroup {
         Some(member)
     }
 
-    /// Takes a member out; its parked requests are told that it is unknown.
+    /// Removes a member. Its parked requests get `UNKNOWN_MEMBER_ID`.
     fn drop_member(&mut self, sh: &mut Shared, id: &str) -> Option<Member> {
         let member = self.take(sh, id)?;
         let unknown = ErrorCode::UnknownMemberId;

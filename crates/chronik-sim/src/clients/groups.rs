@@ -1,6 +1,6 @@
 //! The clients of a consumer group, a Streams group and a share group on one topic, and their final checks.
 //!
-//! Members misbehave until the clients are told to stop. After that they follow the protocol, until each
+//! Members misbehave until the scenario stops the clients. After that they follow the protocol, until each
 //! group has been checked. Absent: static members, regular expressions, standby tasks and dead letters.
 
 mod deliveries;
@@ -134,7 +134,7 @@ impl GroupClients {
         responses.iter().try_for_each(|it| refused(it.error_code))
     }
 
-    /// Runs all clients, and checks the groups once the clients are told to stop.
+    /// Runs all clients, and checks the groups once the scenario stops the clients.
     pub(crate) async fn run(self) -> turmoil::Result {
         let (mut members, mut checks) = (JoinSet::new(), JoinSet::new());
         for (protocol, first) in [(Protocol::Consumer, 50), (Protocol::Streams, 60)] {

@@ -4,7 +4,7 @@ use chronik_protocol::generated::streams_group_heartbeat_request::CopartitionGro
 
 use super::*;
 
-/// What the first member is told: the error, the internal topics to create, or else the status.
+/// The response to the first heartbeat: the error, the internal topics to create, or else the status.
 fn layout(topics: &[(&'static str, usize)], subtopologies: Vec<Subtopology>) -> String {
     let mut bench = Bench::new();
     set_topics(&mut bench, topics, StreamsConfig::default());

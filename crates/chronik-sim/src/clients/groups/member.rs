@@ -1,6 +1,6 @@
 //! A member's heartbeats, in any of the three protocols.
 //!
-//! Until the clients are told to stop, a member drops responses, repeats heartbeats, revokes slowly, and
+//! Until the scenario stops the clients, a member drops responses, repeats heartbeats, revokes slowly, and
 //! after a random time leaves or just stops. Its process then joins with a new member id.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,7 +25,7 @@ const LEAVE_EPOCH: i32 = -1;
 pub(super) enum Role {
     /// It stays until the groups are checked.
     Lasting,
-    /// It ends when the clients are told to stop.
+    /// It ends when the scenario stops the clients.
     Temporary,
 }
 

@@ -1,7 +1,7 @@
 //! A member's share session with one node: it fetches records, and accepts, releases or rejects them.
 //!
 //! The member takes the leaders from that node's own metadata, so a replaced leader keeps its clients.
-//! Until the clients are told to stop, it also abandons records and closes its connection.
+//! Until the scenario stops the clients, it also abandons records and closes its connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
