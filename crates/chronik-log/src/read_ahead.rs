@@ -7,8 +7,8 @@ use std::ops::Range;
 
 use chronik_io::fs::File;
 
-/// How far a scan asks the kernel to read ahead.
-pub(crate) const READ_AHEAD_BYTES: u64 = 4 << 20;
+/// How far a scan asks the kernel to read ahead. On a busy disk, each such range costs one wait.
+pub(crate) const READ_AHEAD_BYTES: u64 = 16 << 20;
 /// The least that is requested at a time.
 const STEP: u64 = 128 << 10;
 

@@ -16,7 +16,10 @@ use crate::index::open_if_there;
 use crate::log::transactions::{IndexFile, MatchedIndexes, Replay};
 use crate::log::{PartitionLog, State};
 use crate::producers::{self, Producers, Snapshot};
-use crate::read_ahead::{READ_AHEAD_BYTES, ReadAhead};
+use crate::read_ahead::ReadAhead;
+
+/// A larger snapshot is requested from the disk as a whole before it is read.
+const READ_AHEAD_ABOVE_BYTES: u64 = 1 << 20;
 
 /// How often a truncation reads again because the log has changed meanwhile. Its appends are stopped,
 /// so only an earlier deletion or a rebuild of its transaction indexes can change it.
@@ -279,7 +282,7 @@ impl PartitionLog {
         };
         let failed = |e| FileError::new("read", &path, e);
         let len = file.len().map_err(failed)?;
-        if len > READ_AHEAD_BYTES {
+        if len > READ_AHEAD_ABOVE_BYTES {
             ReadAhead::default().request(&*file, 0..len);
         }
         let bytes = read_up_to(&*file, 0, usize::try_from(len).unwrap_or(0)).map_err(failed)?;
