@@ -18,6 +18,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &["chronik-types", "chronik-protocol", VARIANTS],
     ),
     ("chronik-records", &["chronik-protocol"]),
+    ("chronik-schema", &[]),
     (
         "chronik-log",
         &["chronik-types", "chronik-protocol", "chronik-io", VARIANTS],
@@ -181,6 +182,7 @@ const PURE: &[&str] = &[
     "chronik-replication",
     "chronik-coordinator",
     "chronik-records",
+    "chronik-schema",
 ];
 const IMPURE: &[&str] = &[
     "tokio",

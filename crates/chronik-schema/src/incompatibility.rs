@@ -1,0 +1,22 @@
+//! One finding of a compatibility check.
+
+use std::fmt;
+
+/// One reason why a reader cannot read a writer's data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Incompatibility {
+    /// The broken rule, such as `TYPE_MISMATCH`.
+    pub rule: &'static str,
+    /// The field or type that breaks it; empty for the schema as a whole.
+    pub path: String,
+    pub message: String,
+}
+
+impl fmt::Display for Incompatibility {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.path.as_str() {
+            "" => write!(f, "{}: {}", self.rule, self.message),
+            path => write!(f, "{} at {path}: {}", self.rule, self.message),
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The limits on a schema's size and depth, and on the work of a comparison.
+
+use crate::{Import, Invalid};
+
+pub const TEXT_BYTES_MAX: usize = 1 << 20;
+/// How deep types may be nested.
+pub const DEPTH_MAX: usize = 64;
+/// How many schemas one schema may refer to, directly or not.
+pub const IMPORTS_MAX: usize = 1_000;
+/// The size of all of those together.
+pub const IMPORT_BYTES_MAX: usize = 16 << 20;
+const STEPS_MAX: usize = 2_000_000;
+
+/// The steps that one operation has left.
+pub(crate) struct Budget {
+    steps_left: usize,
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self {
+            steps_left: STEPS_MAX,
+        }
+    }
+}
+
+impl Budget {
+    pub(crate) fn spend(&mut self) -> Result<(), Invalid> {
+        self.spend_many(1)
+    }
+
+    pub(crate) fn spend_many(&mut self, steps: usize) -> Result<(), Invalid> {
+        self.steps_left = self.steps_left.checked_sub(steps).ok_or_else(|| {
+            Invalid::new(format!(
+                "the schema is too complex: checking it takes more than {STEPS_MAX} steps"
+            ))
+        })?;
+        Ok(())
+    }
+}
+
+pub(crate) fn check_sizes(text: &str, imports: &[Import]) -> Result<(), Invalid> {
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(Invalid::too_large(format!(
+            "the schema has {} bytes, and the limit is {TEXT_BYTES_MAX}",
+            text.len()
+        )));
+    }
+    if imports.len() > IMPORTS_MAX {
+        return Err(Invalid::new(format!(
+            "the schema refers to {} other schemas, and the limit is {IMPORTS_MAX}",
+            imports.len()
+        )));
+    }
+    let bytes: usize = imports.iter().map(|import| import.text.len()).sum();
+    if bytes > IMPORT_BYTES_MAX {
+        return Err(Invalid::too_large(format!(
+            "the referenced schemas have {bytes} bytes, and the limit is {IMPORT_BYTES_MAX}"
+        )));
+    }
+    Ok(())
+}
