@@ -19,6 +19,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("chronik-records", &["chronik-protocol"]),
     ("chronik-schema", &[]),
+    ("chronik-registry", &["chronik-schema"]),
     (
         "chronik-log",
         &["chronik-types", "chronik-protocol", "chronik-io", VARIANTS],
@@ -183,6 +184,7 @@ const PURE: &[&str] = &[
     "chronik-coordinator",
     "chronik-records",
     "chronik-schema",
+    "chronik-registry",
 ];
 const IMPURE: &[&str] = &[
     "tokio",

@@ -1,0 +1,89 @@
+//! Which right a request needs. The subjects `T-key` and `T-value` take the ACLs of the topic `T`, any other
+//! subject those of a topic with its name, in every context. Settings of a context need the cluster's.
+
+use crate::request::Request;
+use crate::route::{Endpoint, Route};
+use crate::subject::Subject;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Access {
+    /// Whether the outcome can have records.
+    pub writes: bool,
+    pub right: Right,
+    /// The operation's name in the audit log.
+    pub action: &'static str,
+    pub subject: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Right {
+    /// Any authenticated caller. The response shows only subjects that the caller may read.
+    Login,
+    Topic(String, Operation),
+    Cluster(Operation),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    /// On a topic, the ACL operation Read or Write. On the cluster, DescribeConfigs.
+    Read,
+    Write,
+    Delete,
+    AlterConfigs,
+}
+
+/// Depends only on the method and the path.
+pub fn access(request: &Request) -> Access {
+    use Endpoint::*;
+    use Operation::{AlterConfigs, Delete, Read, Write};
+    let Ok(route) = Route::parse(request) else {
+        return login("UnknownRegistryRequest");
+    };
+    match &route.endpoint {
+        Root | Types | Associations => login("DescribeRegistry"),
+        ListContexts => login("ListContexts"),
+        ListSubjects => login("ListSubjects"),
+        ListSchemas => login("ListSchemas"),
+        SchemaById(_) | TextById(_) | SubjectsById(_) | VersionsById(_) | SchemaByGuid(_)
+        | IdsByGuid(_) => login("GetSchema"),
+        GetVersion(subject, _)
+        | GetText(subject, _)
+        | ReferencedBy(subject, _)
+        | LatestWithMetadata(subject) => on(subject, Read, "GetSchema"),
+        ListVersions(subject) => on(subject, Read, "ListSchemaVersions"),
+        Lookup(subject) => on(subject, Read, "LookUpSchema"),
+        CheckCompatibility(subject, _) => on(subject, Read, "CheckSchemaCompatibility"),
+        Register(subject) => on(subject, Write, "RegisterSchema"),
+        DeleteSubject(subject) => on(subject, Delete, "DeleteSubject"),
+        DeleteVersion(subject, _) => on(subject, Delete, "DeleteSchemaVersion"),
+        DeleteContext(context) => on(context, AlterConfigs, "DeleteContext"),
+        GetConfig(scope) => on(scope, Read, "GetSchemaConfig"),
+        SetConfig(scope) => on(scope, AlterConfigs, "SetSchemaConfig"),
+        DeleteConfig(scope) => on(scope, AlterConfigs, "DeleteSchemaConfig"),
+        GetMode(scope) => on(scope, Read, "GetSchemaMode"),
+        SetMode(scope) => on(scope, AlterConfigs, "SetSchemaMode"),
+        DeleteMode(scope) => on(scope, AlterConfigs, "DeleteSchemaMode"),
+    }
+}
+
+fn login(action: &'static str) -> Access {
+    Access {
+        writes: false,
+        right: Right::Login,
+        action,
+        subject: None,
+    }
+}
+
+fn on(scope: &Subject, operation: Operation, action: &'static str) -> Access {
+    let right = match scope.is_context() {
+        true => Right::Cluster(operation),
+        false => Right::Topic(scope.topic().to_owned(), operation),
+    };
+    Access {
+        writes: operation != Operation::Read,
+        right,
+        action,
+        subject: (!scope.is_top_level()).then(|| scope.to_string()),
+    }
+}

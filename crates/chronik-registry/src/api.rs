@@ -1,0 +1,229 @@
+//! Confluent's REST API: dispatches a request to its handler, and checks the records that it returns.
+//!
+//! Every error is `{"error_code":N,"message":"..."}` with no other field, because clients decode it strictly.
+
+mod by_id;
+mod candidate;
+mod compatibility;
+mod config;
+mod delete;
+mod list;
+mod lookup;
+mod mode;
+mod register;
+mod versions;
+mod view;
+
+use serde::Serialize;
+use serde_json::json;
+
+use crate::RECORD_BYTES_MAX;
+use crate::content::{AVRO, JSON, PROTOBUF};
+use crate::error::{Code, Error};
+use crate::parser::Parser;
+use crate::record::Record;
+use crate::request::{Query, Request};
+use crate::route::{Endpoint, Route};
+use crate::settings::Mode;
+use crate::state::State;
+use crate::subject::{DEFAULT_CONTEXT, Subject};
+
+/// Above this estimate of the state's memory, only requests that remove something can write.
+const STATE_BYTES_MAX: usize = 1 << 30;
+
+/// Error messages quote the request, which can be large.
+const MESSAGE_BYTES_MAX: usize = 16 << 10;
+
+/// A response, and the records that must be committed before it is sent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outcome {
+    pub status: u16,
+    pub body: Vec<u8>,
+    /// In order. They may be split into batches: the state after each of them is valid.
+    pub records: Vec<Record>,
+}
+
+impl Outcome {
+    pub fn error(status: u16, error_code: u32, message: &str) -> Self {
+        let mut ends = (0..=MESSAGE_BYTES_MAX.min(message.len())).rev();
+        let message = ends.find_map(|end| message.get(..end));
+        Self {
+            status,
+            ..Self::json(&json!({ "error_code": error_code, "message": message }))
+        }
+    }
+
+    fn json(body: &impl Serialize) -> Self {
+        Self::bytes(serde_json::to_vec(body).expect("all map keys are strings"))
+    }
+
+    fn bytes(body: Vec<u8>) -> Self {
+        Self {
+            status: 200,
+            body,
+            records: Vec::new(),
+        }
+    }
+
+    fn after(self, records: Vec<Record>) -> Self {
+        Self { records, ..self }
+    }
+}
+
+/// Handles a request whose [`access`](crate::access) the caller has granted. `may_read` says whether the
+/// client may read the subjects of a topic. Parsing can take long, so the caller uses a blocking thread.
+pub fn handle(state: &State, request: &Request, may_read: &dyn Fn(&str) -> bool) -> Outcome {
+    let outcome = Route::parse(request).and_then(|route| {
+        let call = Call {
+            state,
+            request,
+            query: Query::parse(&request.query)?,
+            context: route.context,
+            parser: Parser::new(state),
+            may_read,
+        };
+        let outcome = call.dispatch(route.endpoint)?;
+        check_records(state, &outcome.records)?;
+        Ok(outcome)
+    });
+    outcome.unwrap_or_else(|Error { code, message }| {
+        Outcome::error(code.status(), code as u32, &message)
+    })
+}
+
+/// One request with all that its handler needs.
+struct Call<'a> {
+    state: &'a State,
+    request: &'a Request,
+    query: Query,
+    /// The context of the path prefix.
+    context: Option<String>,
+    parser: Parser<'a>,
+    may_read: &'a dyn Fn(&str) -> bool,
+}
+
+impl Call<'_> {
+    fn dispatch(&self, endpoint: Endpoint) -> Result<Outcome, Error> {
+        use Endpoint::*;
+        match endpoint {
+            Root => Ok(Outcome::json(&json!({}))),
+            Types => Ok(Outcome::json(&[JSON, PROTOBUF, AVRO])),
+            // Serializers request a topic's associations first, and fall back to its name without any.
+            Associations => Ok(Outcome::json(&json!([]))),
+            ListContexts => self.list_contexts(),
+            DeleteContext(context) => self.delete_context(&context),
+            ListSchemas => self.list_schemas(),
+            SchemaById(id) => self.schema_by_id(id),
+            TextById(id) => self.text_by_id(id),
+            SubjectsById(id) => self.subjects_by_id(id),
+            VersionsById(id) => self.versions_by_id(id),
+            SchemaByGuid(guid) => self.schema_by_guid(guid),
+            IdsByGuid(guid) => self.ids_by_guid(guid),
+            ListSubjects => self.list_subjects(),
+            Lookup(subject) => self.lookup(&self.resolve(subject)?),
+            LatestWithMetadata(subject) => self.latest_with_metadata(&self.resolve(subject)?),
+            DeleteSubject(subject) => self.delete_subject(&subject),
+            ListVersions(subject) => self.list_versions(&self.resolve(subject)?),
+            Register(subject) => self.register_through_alias(subject),
+            GetVersion(subject, version) => self.get_version(&self.resolve(subject)?, version),
+            GetText(subject, version) => self.get_text(&self.resolve(subject)?, version),
+            ReferencedBy(subject, version) => self.referenced_by(&self.resolve(subject)?, version),
+            DeleteVersion(subject, version) => self.delete_version(&subject, version),
+            CheckCompatibility(subject, version) => {
+                self.check_compatibility(&self.resolve(subject)?, version)
+            }
+            GetConfig(scope) => self.get_config(&scope),
+            SetConfig(scope) => self.set_config(&scope),
+            DeleteConfig(scope) => self.delete_config(&scope),
+            GetMode(scope) => self.get_mode(&scope),
+            SetMode(scope) => self.set_mode(&scope),
+            DeleteMode(scope) => self.delete_mode(&scope),
+        }
+    }
+
+    fn may_read(&self, subject: &Subject) -> bool {
+        (self.may_read)(subject.topic())
+    }
+
+    fn require_read(&self, subject: &Subject) -> Result<(), Error> {
+        if self.may_read(subject) {
+            return Ok(());
+        }
+        Err(Code::Forbidden.with(format!(
+            "Reading the subject '{subject}' needs Read or Write on the topic '{}'.",
+            subject.topic()
+        )))
+    }
+
+    /// A subject in a query parameter.
+    fn qualify(&self, text: &str) -> Subject {
+        Subject::parse_in(self.context.as_deref().unwrap_or(DEFAULT_CONTEXT), text)
+    }
+
+    /// Follows the subject's alias, once.
+    fn resolve(&self, subject: Subject) -> Result<Subject, Error> {
+        let config = self
+            .state
+            .own_config(&subject)
+            .filter(|_| !subject.is_context());
+        let Some(alias) = config.and_then(|config| config.text("alias")) else {
+            return Ok(subject);
+        };
+        let target = Subject::parse_in(&subject.context, alias);
+        self.require_read(&target)?;
+        Ok(target)
+    }
+
+    /// The subject and, if it names no context, the subjects of its name in other contexts.
+    fn with_fallbacks(&self, subject: &Subject) -> impl Iterator<Item = Subject> {
+        let falls_back = subject.is_in_default_context() && !subject.is_context();
+        let contexts = self.state.used_contexts().take_while(move |_| falls_back);
+        let others = contexts
+            .filter(|context| **context != subject.context)
+            .map(|context| Subject::new(context, &subject.name));
+        std::iter::once(subject.clone()).chain(others)
+    }
+
+    /// The mode of a scope that is about to change.
+    fn writable_mode(&self, scope: &Subject) -> Result<Mode, Error> {
+        match self.state.mode(scope) {
+            Mode::ReadOnly | Mode::ReadOnlyOverride => {
+                Err(Code::NotPermitted.with(format!("{} is in read-only mode.", describe(scope))))
+            }
+            mode @ (Mode::ReadWrite | Mode::Import) => Ok(mode),
+        }
+    }
+
+    fn require_space(&self) -> Result<(), Error> {
+        if self.state.bytes() < STATE_BYTES_MAX {
+            return Ok(());
+        }
+        Err(Code::NotPermitted.with(format!(
+            "The registry holds its limit of {} MiB. Delete versions permanently to add others.",
+            STATE_BYTES_MAX >> 20
+        )))
+    }
+}
+
+fn check_records(state: &State, records: &[Record]) -> Result<(), Error> {
+    let Some(size) = records.iter().map(Record::size).max() else {
+        return Ok(());
+    };
+    if let Some(reason) = state.write_block() {
+        return Err(Code::Store.with(format!("The registry refuses writes, because {reason}")));
+    }
+    if size > RECORD_BYTES_MAX {
+        return Err(Code::TooLarge.with(format!(
+            "The record would have {size} bytes; the limit is {RECORD_BYTES_MAX}."
+        )));
+    }
+    Ok(())
+}
+
+/// A scope at the start of a sentence.
+fn describe(scope: &Subject) -> String {
+    match scope.is_context() {
+        true => format!("Context '{}'", scope.context),
+        false => format!("Subject '{scope}'"),
+    }
+}

@@ -1,0 +1,132 @@
+//! A schema in a request body: parsed, in canonical or normalized form, and with what it inherits.
+
+use chronik_schema::Schema;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::Call;
+use crate::content::{
+    AVRO, Content, Metadata, Reference, VERSION_PROPERTY, merge_rule_sets, null_as_default,
+};
+use crate::error::{Code, Error};
+use crate::parser::invalid;
+use crate::settings::Config;
+use crate::state::{Filter, Version};
+use crate::subject::Subject;
+
+/// The body of a registration, a lookup or a compatibility check.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct SchemaBody {
+    #[serde(default, deserialize_with = "null_as_default")]
+    pub(super) schema: String,
+    pub(super) schema_type: Option<String>,
+    #[serde(default, deserialize_with = "null_as_default")]
+    pub(super) references: Vec<Reference>,
+    metadata: Option<Metadata>,
+    rule_set: Option<Value>,
+    pub(super) id: Option<i32>,
+    pub(super) version: Option<i32>,
+}
+
+pub(super) struct Candidate {
+    pub(super) content: Content,
+    pub(super) schema: Schema,
+}
+
+impl Candidate {
+    /// Takes metadata and rules from `latest` unless the request has them, and applies the configuration's.
+    pub(super) fn inherit(&mut self, latest: Option<&Version>, config: &Config) {
+        let content = &mut self.content;
+        let own = content.metadata.take();
+        let layers = [
+            config.metadata("defaultMetadata"),
+            own.or_else(|| latest?.content.metadata.clone()),
+            config.metadata("overrideMetadata"),
+        ];
+        content.metadata = layers.into_iter().flatten().reduce(Metadata::merge);
+        let own = content.rule_set.take();
+        let layers = [
+            config.0.get("defaultRuleSet").cloned(),
+            own.or_else(|| latest?.content.rule_set.clone()),
+            config.0.get("overrideRuleSet").cloned(),
+        ];
+        content.rule_set = layers.into_iter().flatten().reduce(merge_rule_sets);
+    }
+
+    pub(super) fn set_version_property(&mut self, version: Option<i32>) {
+        let properties = &mut self.content.metadata.get_or_insert_default().properties;
+        match version {
+            Some(version) => properties.insert(VERSION_PROPERTY.to_owned(), version.to_string()),
+            None => properties.remove(VERSION_PROPERTY),
+        };
+    }
+}
+
+impl Call<'_> {
+    /// `targets` says which versions the references may name.
+    pub(super) fn candidate(
+        &self,
+        subject: &Subject,
+        body: &SchemaBody,
+        targets: Filter,
+    ) -> Result<Candidate, Error> {
+        if body.schema.trim().is_empty() {
+            return Err(invalid("it is empty"));
+        }
+        if body
+            .rule_set
+            .as_ref()
+            .is_some_and(|rules| !rules.is_object())
+        {
+            return Err(Code::InvalidRuleSet.with("The ruleSet is not a JSON object."));
+        }
+        let schema_type = body.schema_type.as_deref().filter(|name| !name.is_empty());
+        let mut content = Content {
+            schema_type: schema_type.unwrap_or(AVRO).to_owned(),
+            text: body.schema.clone(),
+            references: self.pin_references(subject, &body.references, targets)?,
+            metadata: body
+                .metadata
+                .clone()
+                .map(|own| Metadata::default().merge(own)),
+            rule_set: body.rule_set.clone(),
+        };
+        let mut schema = self.parser.parse(&subject.context, &content)?;
+        if self.query.flag("normalize") || self.state.config(subject).normalizes() {
+            content.text = schema.normalized();
+            content.references.sort();
+            content.references.dedup();
+            if content.text != schema.canonical() {
+                schema = self.parser.parse(&subject.context, &content)?;
+            }
+        } else {
+            content.text = schema.canonical().to_owned();
+        }
+        Ok(Candidate { content, schema })
+    }
+
+    /// Checks the direct references, and replaces `-1` with the number of the latest version.
+    fn pin_references(
+        &self,
+        subject: &Subject,
+        references: &[Reference],
+        targets: Filter,
+    ) -> Result<Vec<Reference>, Error> {
+        let pin = |reference: &Reference| {
+            self.require_read(&Subject::parse_in(&subject.context, &reference.subject))?;
+            let target = self.parser.target(&subject.context, reference)?;
+            if !targets.admits(target) {
+                let (name, key) = (&reference.name, &target.key);
+                return Err(invalid(format!(
+                    "the reference '{name}' names {key}, which is soft-deleted"
+                )));
+            }
+            Ok(Reference {
+                version: target.key.version,
+                ..reference.clone()
+            })
+        };
+        references.iter().map(pin).collect()
+    }
+}

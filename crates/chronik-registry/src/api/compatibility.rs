@@ -1,0 +1,111 @@
+//! Checks a schema against earlier versions at the subject's level: `POST /compatibility/subjects/...`.
+
+use serde_json::json;
+
+use super::candidate::{Candidate, SchemaBody};
+use super::versions::version_not_found;
+use super::{Call, Outcome};
+use crate::error::{Code, Error};
+use crate::route::Selector;
+use crate::settings::{Config, Level};
+use crate::state::{Filter, Version};
+use crate::subject::Subject;
+
+/// The versions that a transitive level compares in one request.
+const COMPARED_VERSIONS_MAX: usize = 10_000;
+
+const MESSAGES_MAX: usize = 100;
+
+impl Call<'_> {
+    pub(super) fn check_compatibility(
+        &self,
+        subject: &Subject,
+        selector: Option<Selector>,
+    ) -> Result<Outcome, Error> {
+        let body: SchemaBody = self.request.json()?;
+        let earlier: Box<dyn Iterator<Item = &Version>> = match selector {
+            None => Box::new(self.state.versions(subject, Filter::Live).rev()),
+            Some(selector) => match self.select(subject, selector, Filter::Live) {
+                None if selector != Selector::Latest => return Err(version_not_found(selector)),
+                version => Box::new(version.into_iter()),
+            },
+        };
+        let config = self.state.config(subject);
+        let is_verbose = self.query.flag("verbose");
+        let messages = match self.candidate(subject, &body, Filter::Live) {
+            Ok(mut candidate) => {
+                candidate.inherit(self.state.latest(subject), &config);
+                self.incompatibilities(&candidate, earlier, &config)?
+            }
+            Err(error) if is_verbose && error.code == Code::InvalidSchema => vec![error.message],
+            Err(error) => return Err(error),
+        };
+        let mut response = json!({ "is_compatible": messages.is_empty() });
+        if is_verbose {
+            response["messages"] = messages.into();
+        }
+        Ok(Outcome::json(&response))
+    }
+
+    /// What the candidate breaks in the newest version that it conflicts with. `earlier` is newest first.
+    pub(super) fn incompatibilities<'v>(
+        &self,
+        candidate: &Candidate,
+        earlier: impl Iterator<Item = &'v Version>,
+        config: &Config,
+    ) -> Result<Vec<String>, Error> {
+        let level = config.level();
+        let count = match level {
+            Level::None => 0,
+            level if level.is_transitive() => usize::MAX,
+            _ => 1,
+        };
+        let group = config.text("compatibilityGroup");
+        let in_group = |version: &&Version| {
+            group.is_none_or(|key| version.content.property(key) == candidate.content.property(key))
+        };
+        for (index, version) in earlier.filter(in_group).take(count).enumerate() {
+            if index == COMPARED_VERSIONS_MAX {
+                return Err(Code::TooLarge.with(format!(
+                    "The level {} needs more than {COMPARED_VERSIONS_MAX} versions compared.",
+                    level.name()
+                )));
+            }
+            let messages = self.compare(candidate, version, level)?;
+            if !messages.is_empty() {
+                return Ok(messages);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    fn compare(
+        &self,
+        new: &Candidate,
+        version: &Version,
+        level: Level,
+    ) -> Result<Vec<String>, Error> {
+        let number = version.key.version;
+        let (old_type, new_type) = (&version.content.schema_type, &new.content.schema_type);
+        if old_type != new_type {
+            return Ok(vec![format!(
+                "The new schema has the type {new_type}, but version {number} has the type {old_type}"
+            )]);
+        }
+        let old = self.parser.parse_stored(version)?;
+        let mut messages = Vec::new();
+        if level.is_backward() {
+            let found = new.schema.incompatibilities(&old)?;
+            messages.extend(found.iter().take(MESSAGES_MAX).map(|cause| {
+                format!("The new schema cannot read data written with version {number}: {cause}")
+            }));
+        }
+        if level.is_forward() {
+            let found = old.incompatibilities(&new.schema)?;
+            messages.extend(found.iter().take(MESSAGES_MAX).map(|cause| {
+                format!("Version {number} cannot read data written with the new schema: {cause}")
+            }));
+        }
+        Ok(messages)
+    }
+}

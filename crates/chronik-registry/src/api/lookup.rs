@@ -1,0 +1,92 @@
+//! Finds the version of a subject that has a given schema: `POST /subjects/SUBJECT`.
+
+use super::candidate::{Candidate, SchemaBody};
+use super::{Call, Outcome};
+use crate::content::{Content, JSON, Metadata, VERSION_PROPERTY};
+use crate::error::Error;
+use crate::state::{Filter, Version};
+use crate::subject::Subject;
+
+/// How many of the newest versions are compared with a schema whose content the index does not have.
+const COMPARED_VERSIONS_MAX: usize = 100;
+
+impl<'a> Call<'a> {
+    pub(super) fn lookup(&self, subject: &Subject) -> Result<Outcome, Error> {
+        let body: SchemaBody = self.request.json()?;
+        let filter = self.query.filter();
+        let mut failure = None;
+        let mut is_valid_somewhere = false;
+        for scope in self.with_fallbacks(subject) {
+            if scope != *subject && !self.state.has_subject(&scope, filter) {
+                continue;
+            }
+            // References resolve in each context differently.
+            match self.candidate(&scope, &body, Filter::All) {
+                Ok(candidate) => {
+                    is_valid_somewhere = true;
+                    if let Some(version) = self.find(&scope, &candidate, filter, |_| true) {
+                        let mut view = self.view(version)?;
+                        view.deleted = None;
+                        return Ok(Outcome::json(&view));
+                    }
+                }
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        let failure = failure.filter(|_| !is_valid_somewhere);
+        Err(failure.unwrap_or_else(|| self.not_found(subject, filter, Error::schema_not_found())))
+    }
+
+    /// The newest version with the candidate's content, or else with its meaning.
+    pub(super) fn find(
+        &self,
+        subject: &Subject,
+        candidate: &Candidate,
+        filter: Filter,
+        accepts: impl Fn(&Version) -> bool,
+    ) -> Option<&'a Version> {
+        let state = self.state;
+        let exact = state.with_content(&candidate.content, subject);
+        let exact = exact
+            .filter(|version| version.key.subject == *subject)
+            .filter(|version| filter.admits(version) && accepts(version))
+            .max_by_key(|version| (!version.is_deleted, version.key.version));
+        exact.or_else(|| {
+            // Comparisons have a budget of their own, so that they leave enough for the request.
+            let parser = crate::parser::Parser::new(state);
+            let newest = state
+                .versions(subject, filter)
+                .rev()
+                .take(COMPARED_VERSIONS_MAX);
+            let wanted = &candidate.content;
+            newest
+                .filter(|version| accepts(version) && may_be_equivalent(wanted, &version.content))
+                .find(|version| {
+                    if version.content.text == wanted.text {
+                        return version.content.references == wanted.references;
+                    }
+                    // The order of its keys is part of a JSON Schema's identity.
+                    wanted.schema_type != JSON
+                        && parser
+                            .parse_stored(version)
+                            .is_ok_and(|stored| candidate.schema.is_equivalent(&stored))
+                })
+        })
+    }
+}
+
+/// A client that knows a schema only as generated code sends it with the referenced types inline, and
+/// without the version property.
+fn may_be_equivalent(wanted: &Content, stored: &Content) -> bool {
+    let metadata = |content: &Content| -> Metadata {
+        let mut metadata = content.metadata.clone().unwrap_or_default();
+        if wanted.property(VERSION_PROPERTY).is_none() {
+            metadata.properties.remove(VERSION_PROPERTY);
+        }
+        metadata
+    };
+    wanted.schema_type == stored.schema_type
+        && (wanted.references.is_empty() || wanted.references == stored.references)
+        && wanted.rule_set == stored.rule_set
+        && metadata(wanted) == metadata(stored)
+}

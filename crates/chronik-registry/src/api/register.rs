@@ -1,0 +1,213 @@
+//! Registers a schema: `POST /subjects/SUBJECT/versions`.
+//!
+//! Equal content has one id in a context. New content gets the id after the highest that the context ever
+//! had. Only IMPORT mode takes an id from the request, and never one that other content holds.
+
+use super::candidate::{Candidate, SchemaBody};
+use super::{Call, Outcome};
+use crate::content::{Content, VERSION_PROPERTY};
+use crate::error::{Code, Error};
+use crate::parser::invalid;
+use crate::record::Record;
+use crate::settings::{Config, Mode};
+use crate::state::{Filter, Version};
+use crate::subject::{GLOBAL_CONTEXT, Subject, VersionKey};
+
+impl Call<'_> {
+    /// The client's right to write was checked for the alias only, so an alias adds nothing to the
+    /// subjects of another topic.
+    pub(super) fn register_through_alias(&self, subject: Subject) -> Result<Outcome, Error> {
+        let target = self.resolve(subject.clone())?;
+        let outcome = self.register(&target)?;
+        if target.topic() != subject.topic() && !outcome.records.is_empty() {
+            return Err(Code::NotPermitted.with(format!(
+                "Subject '{subject}' is an alias. Register a new schema under '{target}'."
+            )));
+        }
+        Ok(outcome)
+    }
+
+    fn register(&self, subject: &Subject) -> Result<Outcome, Error> {
+        subject.validate()?;
+        if subject.is_context() || &*subject.context == GLOBAL_CONTEXT {
+            let message = format!("'{subject}' can hold settings, but no schemas.");
+            return Err(Code::InvalidSubject.with(message));
+        }
+        let mut body: SchemaBody = self.request.json()?;
+        body.id = body.id.filter(|id| *id >= 0);
+        body.version = body.version.filter(|version| *version != 0);
+        let latest = self.state.latest(subject);
+        // A request without a schema changes only the metadata or the rules.
+        let has_schema = !body.schema.trim().is_empty();
+        if let Some(Version { content, .. }) = latest.filter(|_| !has_schema) {
+            body.schema.clone_from(&content.text);
+            body.schema_type = Some(content.schema_type.clone());
+            body.references.clone_from(&content.references);
+        }
+        let is_import = self.state.mode(subject) == Mode::Import;
+        let targets = if is_import { Filter::All } else { Filter::Live };
+        let candidate = self.candidate(subject, &body, targets)?;
+
+        // A producer whose schema is registered keeps working in every mode.
+        let config = self.state.config(subject);
+        let is_complete = is_import || (has_schema && !config.amends_schemas());
+        if is_complete && let Some(version) = self.registered(subject, &candidate, &body) {
+            return self.respond(version, Vec::new());
+        }
+        match is_import {
+            true => self.import(subject, candidate.content, &body),
+            false => self.evolve(subject, candidate, &body, &config, is_complete),
+        }
+    }
+
+    /// The version that satisfies the request already.
+    fn registered(
+        &self,
+        subject: &Subject,
+        candidate: &Candidate,
+        body: &SchemaBody,
+    ) -> Option<&Version> {
+        let number = match body.version {
+            Some(..0) => Some(self.state.latest(subject)?.key.version),
+            number => number,
+        };
+        self.find(subject, candidate, Filter::Live, |version| {
+            body.id.is_none_or(|id| id == version.id)
+                && number.is_none_or(|number| number == version.key.version)
+        })
+    }
+
+    fn evolve(
+        &self,
+        subject: &Subject,
+        mut candidate: Candidate,
+        body: &SchemaBody,
+        config: &Config,
+        was_searched: bool,
+    ) -> Result<Outcome, Error> {
+        let requested = candidate.content.clone();
+        candidate.inherit(self.state.latest(subject), config);
+        let has_version_property = candidate.content.property(VERSION_PROPERTY).is_some();
+        if has_version_property && requested.property(VERSION_PROPERTY).is_none() {
+            candidate.set_version_property(None);
+        }
+        if (!was_searched || candidate.content != requested)
+            && let Some(version) = self.registered(subject, &candidate, body)
+        {
+            return self.respond(version, Vec::new());
+        }
+        self.writable_mode(subject)?;
+        if body.id.is_some() {
+            return Err(Code::NotPermitted.with(format!(
+                "Subject '{subject}' is not in import mode, so the request cannot choose an id."
+            )));
+        }
+        let key = self.next_key(subject)?;
+        if let Some(number) = body.version.filter(|n| *n > 0 && *n != key.version) {
+            return Err(invalid(format!(
+                "the next version of the subject is {}, not {number}",
+                key.version
+            )));
+        }
+        if has_version_property || body.version.is_some() {
+            candidate.set_version_property(Some(key.version));
+        }
+        let earlier = self.state.versions(subject, Filter::Live).rev();
+        let messages = self.incompatibilities(&candidate, earlier, config)?;
+        if !messages.is_empty() {
+            return Err(Code::Incompatible.with(format!(
+                "Schema being registered is incompatible with an earlier schema for subject \
+                 \"{subject}\" at the level {}. {}",
+                config.level().name(),
+                messages.join("; ")
+            )));
+        }
+        let id = self.id_for(subject, &candidate.content)?;
+        self.add(key, id, candidate.content)
+    }
+
+    fn import(
+        &self,
+        subject: &Subject,
+        content: Content,
+        body: &SchemaBody,
+    ) -> Result<Outcome, Error> {
+        let Some(id) = body.id else {
+            return Err(Code::NotPermitted.with(format!(
+                "Subject '{subject}' is in import mode, so the request needs an id."
+            )));
+        };
+        let holder = self.state.with_id(id, subject.whole_context()).next();
+        if holder.is_some_and(|holder| *holder.content != content) {
+            return Err(Code::NotPermitted.with(format!(
+                "Overwrite new schema with id {id} is not permitted: another schema has that id."
+            )));
+        }
+        let key = match body.version {
+            Some(number @ 1..) => subject.at(number),
+            _ => self.next_key(subject)?,
+        };
+        if self
+            .state
+            .version(&key)
+            .is_some_and(|existing| existing.id != id)
+        {
+            return Err(Code::NotPermitted.with(format!(
+                "Another id is stored as {key}. Delete that version permanently first."
+            )));
+        }
+        self.add(key, id, content)
+    }
+
+    fn next_key(&self, subject: &Subject) -> Result<VersionKey, Error> {
+        let last = self.state.versions(subject, Filter::All).next_back();
+        let next = last
+            .map_or(0, |last| last.key.version.max(0))
+            .checked_add(1);
+        next.map(|number| subject.at(number)).ok_or_else(|| {
+            Code::NotPermitted.with(format!(
+                "Subject '{subject}' has used its last version number."
+            ))
+        })
+    }
+
+    fn id_for(&self, subject: &Subject, content: &Content) -> Result<i32, Error> {
+        let context = subject.whole_context();
+        let mut holders = self.state.with_content(content, subject);
+        let holder = holders
+            .next()
+            .or_else(|| self.state.with_content(content, &context).next());
+        let next = self.state.max_id(&subject.context).checked_add(1);
+        holder.map(|holder| holder.id).or(next).ok_or_else(|| {
+            Code::NotPermitted.with(format!(
+                "Context '{}' has used its last id.",
+                subject.context
+            ))
+        })
+    }
+
+    fn add(&self, key: VersionKey, id: i32, content: Content) -> Result<Outcome, Error> {
+        self.require_space()?;
+        let (state, subject) = (self.state, &key.subject);
+        let mut records = Vec::new();
+        if !subject.is_in_default_context() && !state.recorded_contexts().contains(&subject.context)
+        {
+            records.push(Record::context(&subject.context));
+        }
+        let version = Version::new(key.clone(), id, content, Some(self.request.now_ms));
+        records.push(Record::schema(&version));
+        // The new version takes the place of soft-deleted ones with its id, unless a schema refers to them.
+        let replaced = state
+            .with_id(id, subject.clone())
+            .take_while(|old| old.key < key)
+            .filter(|old| old.is_deleted && state.referrers(&old.key).next().is_none());
+        records.extend(state.remove_versions(replaced.map(|old| &old.key)));
+        self.respond(&version, records)
+    }
+
+    fn respond(&self, version: &Version, records: Vec<Record>) -> Result<Outcome, Error> {
+        let mut view = self.view(version)?;
+        (view.subject, view.ts, view.deleted) = (None, None, None);
+        Ok(Outcome::json(&view).after(records))
+    }
+}

@@ -1,0 +1,38 @@
+//! The schema registry without I/O: the records of `_schemas`, the state that they replay into, and
+//! Confluent's REST API as a function from a request to a response and records.
+//!
+//! The caller runs [`handle`] on committed state, lets one write run at a time, and sends a response
+//! only after its records are committed. An id is then never assigned to a second schema, through any
+//! failover or compaction.
+//!
+//! Absent: HTTP, authentication, and the parsers, which are in `chronik-schema`.
+
+mod access;
+mod api;
+mod content;
+mod error;
+mod parser;
+mod record;
+mod request;
+mod route;
+mod settings;
+mod state;
+mod subject;
+
+pub use access::{Access, Operation, Right, access};
+pub use api::{Outcome, handle};
+pub use record::Record;
+pub use request::Request;
+pub use state::State;
+
+/// The topic that holds the registry's records.
+pub const TOPIC: &str = "_schemas";
+
+/// The media type of every response.
+pub const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+
+/// The largest request body. Escapes and white space make a body larger than its record.
+pub const BODY_BYTES_MAX: usize = 4 << 20;
+
+/// The largest key and value of one record, together. It fits a batch of 1 MiB.
+pub const RECORD_BYTES_MAX: usize = (1 << 20) - 1024;

@@ -1,0 +1,135 @@
+//! Parses schemas with their references, which come only from the state, and limits the work of a request.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
+use chronik_schema::{Format, Import, Schema};
+
+use crate::content::{AVRO, Content, JSON, PROTOBUF, Reference};
+use crate::error::{Code, Error};
+use crate::state::{State, Version};
+use crate::subject::{Subject, VersionKey};
+
+/// Direct and indirect references of one schema.
+const REFERENCES_MAX: usize = 1000;
+
+/// The text that one request can have parsed. A text counts each time that it is parsed.
+const PARSED_BYTES_MAX: usize = 32 << 20;
+
+/// What a text or a reference costs apart from its length.
+const STEP_BYTES: usize = 64;
+
+pub(crate) struct Parser<'a> {
+    state: &'a State,
+    parsed_bytes: Cell<usize>,
+}
+
+impl<'a> Parser<'a> {
+    pub(crate) fn new(state: &'a State) -> Self {
+        Self {
+            state,
+            parsed_bytes: Cell::new(0),
+        }
+    }
+
+    pub(crate) fn parse_stored(&self, version: &Version) -> Result<Schema, Error> {
+        let parsed = self.parse(&version.key.subject.context, &version.content);
+        parsed.map_err(|error| error.about(format_args!("The stored {}", version.key)))
+    }
+
+    pub(crate) fn parse(&self, context: &str, content: &Content) -> Result<Schema, Error> {
+        let format = match content.schema_type.as_str() {
+            AVRO => Format::Avro,
+            JSON => Format::Json,
+            PROTOBUF => Format::Protobuf,
+            other => {
+                return Err(invalid(format!(
+                    "the type '{other}' is none of {AVRO}, {JSON} and {PROTOBUF}"
+                )));
+            }
+        };
+        self.charge(content.text.len())?;
+        let imports = self.imports(context, &content.references)?;
+        Ok(Schema::parse(format, &content.text, &imports)?)
+    }
+
+    /// The version that a reference names, even if it is soft-deleted.
+    pub(crate) fn target(
+        &self,
+        context: &str,
+        reference: &Reference,
+    ) -> Result<&'a Version, Error> {
+        let subject = Subject::parse_in(context, &reference.subject);
+        let target = match reference.version {
+            -1 => self.state.latest(&subject),
+            number => self.state.version(&subject.at(number)),
+        };
+        target.ok_or_else(|| {
+            let (name, key) = (&reference.name, subject.at(reference.version));
+            invalid(format!(
+                "the reference '{name}' names {key}, which does not exist"
+            ))
+        })
+    }
+
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.parsed_bytes.get() > PARSED_BYTES_MAX
+    }
+
+    /// All references, dependencies first. The first reference with a name defines that name.
+    fn imports(&self, context: &str, references: &[Reference]) -> Result<Vec<Import>, Error> {
+        let mut imports = Vec::new();
+        let mut names = BTreeSet::new();
+        let mut path: BTreeSet<&VersionKey> = BTreeSet::new();
+        let mut stack: Vec<(Option<(&str, &Version)>, _)> = vec![(None, references.iter())];
+        while let Some((parent, pending)) = stack.last_mut() {
+            let Some(reference) = pending.next() else {
+                if let Some((Some((name, version)), _)) = stack.pop() {
+                    path.remove(&version.key);
+                    imports.push(Import {
+                        name: name.to_owned(),
+                        text: version.content.text.clone(),
+                    });
+                }
+                continue;
+            };
+            self.charge(0)?;
+            let context = parent.map_or(context, |(_, version)| &version.key.subject.context);
+            let target = self.target(context, reference)?;
+            if path.contains(&target.key) {
+                return Err(invalid(format!("{} refers to itself", target.key)));
+            }
+            if !names.insert(&reference.name) {
+                continue;
+            }
+            if names.len() > REFERENCES_MAX {
+                return Err(invalid(format!(
+                    "it has more than {REFERENCES_MAX} direct and indirect references"
+                )));
+            }
+            self.charge(target.content.text.len())?;
+            path.insert(&target.key);
+            stack.push((
+                Some((&reference.name, target)),
+                target.content.references.iter(),
+            ));
+        }
+        Ok(imports)
+    }
+
+    fn charge(&self, bytes: usize) -> Result<(), Error> {
+        self.parsed_bytes
+            .set(self.parsed_bytes.get() + bytes + STEP_BYTES);
+        if self.is_exhausted() {
+            return Err(Code::TooLarge.with(format!(
+                "The request needs more than {} MiB of schemas and references parsed.",
+                PARSED_BYTES_MAX >> 20
+            )));
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn invalid(cause: impl std::fmt::Display) -> Error {
+    Code::InvalidSchema.with(format!("Invalid schema: {cause}"))
+}

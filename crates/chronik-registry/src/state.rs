@@ -1,0 +1,290 @@
+//! The registry's state and its queries. Persistent maps make a snapshot cost nothing, and every lookup
+//! by subject, id, GUID or content takes logarithmic time.
+//!
+//! `replay` changes the state, and `removal` builds the records that remove parts of it.
+
+mod removal;
+mod replay;
+
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+use serde_json::{Map, Value};
+
+use crate::content::{Content, Guid};
+use crate::record::Key;
+use crate::settings::{Config, LEVEL_FIELD, Mode};
+use crate::subject::{GLOBAL_CONTEXT, Subject, VersionKey};
+
+/// What the records of `_schemas` replay into. A clone shares all memory.
+#[derive(Clone, Default)]
+pub struct State {
+    /// Includes soft-deleted versions, as do the indexes.
+    versions: OrdMap<VersionKey, Arc<Version>>,
+    /// The versions that are not soft-deleted.
+    live: OrdSet<VersionKey>,
+    /// How many versions each subject has; never 0.
+    subjects: OrdMap<Subject, usize>,
+    by_id: OrdSet<(i32, VersionKey)>,
+    /// Holds a version under its GUID, and under its digest if that differs.
+    by_guid: OrdSet<(Guid, VersionKey)>,
+    /// Pairs of a referenced version and a version that refers to it.
+    referrers: OrdSet<(VersionKey, VersionKey)>,
+    /// An entry stays when its context is deleted, so that the context's ids do not start again.
+    ids: OrdMap<Arc<str>, Ids>,
+    /// The contexts that have a CONTEXT record.
+    contexts: OrdSet<Arc<str>>,
+    configs: OrdMap<Subject, Arc<Config>>,
+    modes: OrdMap<Subject, Mode>,
+    /// Keys in the log that are spelled differently from [`Key::encode`] and have no tombstone.
+    spellings: OrdSet<(Key, Vec<u8>)>,
+    /// Versions that are not part of the state, although their records have no tombstone.
+    dropped: OrdSet<VersionKey>,
+    /// Why a record could not be read, by its key. A later record with that key replaces it.
+    unreadable: OrdMap<Vec<u8>, String>,
+    /// The first loss that no later record can repair.
+    damage: Option<Arc<str>>,
+    bytes: usize,
+}
+
+impl State {
+    /// The number of subjects, with soft-deleted ones.
+    pub fn subject_count(&self) -> usize {
+        self.subjects.len()
+    }
+
+    /// The number of versions, with soft-deleted ones.
+    pub fn version_count(&self) -> usize {
+        self.versions.len()
+    }
+
+    /// Why writes are refused: a record that could not be read may hold an id.
+    pub fn write_block(&self) -> Option<String> {
+        let damage = self.damage.as_deref().map(str::to_owned);
+        damage.or_else(|| self.unreadable.values().next().cloned())
+    }
+
+    /// An estimate of the memory of the versions and settings.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn version(&self, key: &VersionKey) -> Option<&Version> {
+        self.versions.get(key).map(|version| &**version)
+    }
+
+    /// The versions of a subject in ascending order.
+    pub(crate) fn versions(
+        &self,
+        subject: &Subject,
+        filter: Filter,
+    ) -> Box<dyn DoubleEndedIterator<Item = &Version> + '_> {
+        let range = subject.at(i32::MIN)..=subject.at(i32::MAX);
+        if filter == Filter::Live {
+            return Box::new(self.live.range(range).filter_map(|key| self.version(key)));
+        }
+        let all = self.versions.range(range).map(|(_, version)| &**version);
+        Box::new(all.filter(move |version| filter.admits(version)))
+    }
+
+    pub(crate) fn latest(&self, subject: &Subject) -> Option<&Version> {
+        self.versions(subject, Filter::Live).next_back()
+    }
+
+    /// A subject counts as soft-deleted when all its versions are.
+    pub(crate) fn has_subject(&self, subject: &Subject, filter: Filter) -> bool {
+        let exists = self.subjects.contains_key(subject);
+        match filter {
+            Filter::All => exists,
+            Filter::Live => self.latest(subject).is_some(),
+            Filter::Deleted => exists && self.latest(subject).is_none(),
+        }
+    }
+
+    /// The subjects of the prefix's context whose names start with the prefix's name.
+    pub(crate) fn subjects_with_prefix(&self, prefix: Subject) -> impl Iterator<Item = &Subject> {
+        let subjects = self.subjects.range(prefix.clone()..).map(|(key, _)| key);
+        subjects.take_while(move |subject| {
+            subject.context == prefix.context && subject.name.starts_with(&*prefix.name)
+        })
+    }
+
+    /// The subject `scope`, or the subjects of the context `scope`.
+    pub(crate) fn subjects_in<'a>(
+        &'a self,
+        scope: &'a Subject,
+    ) -> impl Iterator<Item = &'a Subject> {
+        let subjects = self.subjects_with_prefix(scope.clone());
+        subjects.take_while(|subject| scope.covers(subject))
+    }
+
+    /// The versions with this id in the context of `from`, starting at that subject.
+    pub(crate) fn with_id(&self, id: i32, from: Subject) -> impl Iterator<Item = &Version> {
+        let entries = self.by_id.range((id, from.at(i32::MIN))..);
+        entries
+            .take_while(move |(other, key)| *other == id && key.subject.context == from.context)
+            .filter_map(|(_, key)| self.version(key))
+    }
+
+    /// The versions with this GUID in all contexts.
+    pub(crate) fn with_guid(&self, guid: Guid) -> impl Iterator<Item = &Version> {
+        self.with_guid_from(guid, Subject::new("", "").at(i32::MIN))
+    }
+
+    /// The versions with this content in a subject or context.
+    pub(crate) fn with_content(
+        &self,
+        content: &Content,
+        scope: &Subject,
+    ) -> impl Iterator<Item = &Version> {
+        self.with_guid_from(content.guid(), scope.at(i32::MIN))
+            .take_while(|version| scope.covers(&version.key.subject))
+            .filter(move |version| *version.content == *content)
+    }
+
+    fn with_guid_from(&self, guid: Guid, from: VersionKey) -> impl Iterator<Item = &Version> {
+        let entries = self.by_guid.range((guid, from)..);
+        entries
+            .take_while(move |(other, _)| *other == guid)
+            .filter_map(|(_, key)| self.version(key))
+    }
+
+    /// The versions that refer to `target` directly, with soft-deleted ones.
+    pub(crate) fn referrers(&self, target: &VersionKey) -> impl Iterator<Item = &Version> {
+        let first = (target.clone(), Subject::new("", "").at(i32::MIN));
+        let pairs = self.referrers.range(first..);
+        pairs
+            .take_while(move |(other, _)| other == target)
+            .filter_map(|(_, key)| self.version(key))
+    }
+
+    /// The highest id that the context ever had, or 0.
+    pub(crate) fn max_id(&self, context: &str) -> i32 {
+        self.ids.get(context).map_or(0, |ids| ids.max)
+    }
+
+    /// Every context that ever had a schema, in order. The default context is first.
+    pub(crate) fn used_contexts(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.ids.keys()
+    }
+
+    pub(crate) fn recorded_contexts(&self) -> &OrdSet<Arc<str>> {
+        &self.contexts
+    }
+
+    pub(crate) fn own_config(&self, scope: &Subject) -> Option<&Config> {
+        self.configs.get(scope).map(|config| &**config)
+    }
+
+    /// Each field comes from the narrowest scope that sets it. The result has a level.
+    pub(crate) fn config(&self, scope: &Subject) -> Config {
+        let mut merged = Config::default();
+        for enclosing in scopes(scope).iter().rev() {
+            let fields = self.own_config(enclosing).into_iter().flat_map(|c| &c.0);
+            let fields = fields.filter(|(name, _)| enclosing == scope || *name != "alias");
+            merged
+                .0
+                .extend(fields.map(|(name, value)| (name.clone(), value.clone())));
+        }
+        let level = merged.level().name();
+        merged.0.insert(LEVEL_FIELD.to_owned(), level.into());
+        merged
+    }
+
+    pub(crate) fn own_mode(&self, scope: &Subject) -> Option<Mode> {
+        self.modes.get(scope).copied()
+    }
+
+    pub(crate) fn mode(&self, scope: &Subject) -> Mode {
+        let modes = scopes(scope).map(|scope| self.own_mode(&scope));
+        if modes.contains(&Some(Mode::ReadOnlyOverride)) {
+            return Mode::ReadOnlyOverride;
+        }
+        modes
+            .into_iter()
+            .flatten()
+            .next()
+            .unwrap_or(Mode::ReadWrite)
+    }
+
+    /// The scopes within `scope` that have a mode of their own.
+    pub(crate) fn scopes_with_mode(&self, scope: &Subject) -> impl Iterator<Item = &Subject> {
+        let scopes = self.modes.range(scope.clone()..).map(|(key, _)| key);
+        scopes.take_while(|other| scope.covers(other))
+    }
+}
+
+/// The scopes whose settings apply, narrowest first. A named context does not inherit from the default one.
+fn scopes(scope: &Subject) -> [Subject; 3] {
+    let global = Subject::new(GLOBAL_CONTEXT, "");
+    [scope.clone(), scope.whole_context(), global]
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Version {
+    pub(crate) key: VersionKey,
+    pub(crate) id: i32,
+    pub(crate) content: Arc<Content>,
+    /// The record's GUID, which another registry may have computed in another way.
+    pub(crate) guid: Guid,
+    /// The GUID that this registry computes for the content.
+    digest: Guid,
+    pub(crate) timestamp_ms: Option<i64>,
+    pub(crate) is_deleted: bool,
+    /// Fields of the record that this release does not know.
+    pub(crate) unknown: Map<String, Value>,
+}
+
+impl Version {
+    pub(crate) fn new(
+        key: VersionKey,
+        id: i32,
+        content: Content,
+        timestamp_ms: Option<i64>,
+    ) -> Self {
+        let digest = content.guid();
+        Self {
+            key,
+            id,
+            content: Arc::new(content),
+            guid: digest,
+            digest,
+            timestamp_ms,
+            is_deleted: false,
+            unknown: Map::new(),
+        }
+    }
+
+    fn targets(&self) -> impl Iterator<Item = VersionKey> {
+        let context = &self.key.subject.context;
+        let references = self.content.references.iter();
+        references
+            .map(|reference| Subject::parse_in(context, &reference.subject).at(reference.version))
+    }
+}
+
+/// Which versions a request is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Filter {
+    Live,
+    All,
+    Deleted,
+}
+
+impl Filter {
+    pub(crate) fn admits(self, version: &Version) -> bool {
+        match self {
+            Self::Live => !version.is_deleted,
+            Self::All => true,
+            Self::Deleted => version.is_deleted,
+        }
+    }
+}
+
+/// The ids of one context.
+#[derive(Clone, Copy, Default)]
+struct Ids {
+    max: i32,
+    /// The highest id according to the context's NOOP record; at most `max`.
+    recorded: i32,
+}

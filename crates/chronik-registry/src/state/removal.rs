@@ -1,0 +1,78 @@
+//! Builds the records that remove something, so that compaction neither brings it back nor forgets an id.
+//!
+//! - A context's highest id is recorded before any of its versions is removed or replaced.
+//! - Every spelling of a key gets a tombstone.
+
+use std::sync::Arc;
+
+use super::State;
+use crate::record::{Key, Record};
+use crate::subject::{DEFAULT_CONTEXT, Subject, VersionKey};
+
+impl State {
+    /// Records that move the next id of every context ahead by `count`. After a restore from a backup,
+    /// they keep the ids that were assigned since the backup from being assigned again.
+    pub fn skip_ids(&self, count: i32) -> Vec<Record> {
+        let default: Arc<str> = DEFAULT_CONTEXT.into();
+        let named = self.used_contexts().filter(|context| **context != default);
+        let contexts = std::iter::once(&default).chain(named);
+        contexts
+            .filter_map(|context| self.record_max_id(context, count.max(0)))
+            .collect()
+    }
+
+    /// The record that keeps the context's highest id plus `skipped`, unless the log has it.
+    pub(crate) fn record_max_id(&self, context: &Arc<str>, skipped: i32) -> Option<Record> {
+        let ids = self.ids.get(context).copied().unwrap_or_default();
+        let max_id = ids.max.saturating_add(skipped);
+        (max_id > ids.recorded).then(|| Record::max_id(context, max_id))
+    }
+
+    /// Removes versions, all of one context, permanently.
+    pub(crate) fn remove_versions<'a>(
+        &self,
+        keys: impl IntoIterator<Item = &'a VersionKey>,
+    ) -> Vec<Record> {
+        let mut records = Vec::new();
+        for key in keys {
+            if records.is_empty() {
+                records.extend(self.record_max_id(&key.subject.context, 0));
+            }
+            records.extend(self.tombstones(&Key::Schema(key.clone())));
+        }
+        records
+    }
+
+    /// Soft-deletes all versions of the subject, of which `last` is the highest.
+    pub(crate) fn soft_delete_subject(&self, last: &VersionKey) -> Vec<Record> {
+        // Compaction removes the subject's previous DELETE_SUBJECT record, and without that record a
+        // CLEAR_SUBJECT record no longer drops the versions that it dropped before.
+        let subject = &last.subject;
+        let dropped = self
+            .dropped
+            .range(subject.at(i32::MIN)..=subject.at(i32::MAX));
+        let mut records = self.remove_versions(dropped);
+        records.push(Record::delete_subject(last));
+        records
+    }
+
+    /// Removes the subject's own configuration and mode.
+    pub(crate) fn remove_settings(&self, subject: &Subject) -> Vec<Record> {
+        let config = self
+            .own_config(subject)
+            .map(|_| Key::Config(subject.clone()));
+        let mode = self.own_mode(subject).map(|_| Key::Mode(subject.clone()));
+        let keys = config.into_iter().chain(mode);
+        keys.flat_map(|key| self.tombstones(&key)).collect()
+    }
+
+    pub(crate) fn tombstones(&self, key: &Key) -> Vec<Record> {
+        let spellings = self.spellings.range((key.clone(), Vec::new())..);
+        spellings
+            .take_while(|(other, _)| other == key)
+            .map(|(_, spelling)| spelling.clone())
+            .chain([key.encode()])
+            .map(|key| Record { key, value: None })
+            .collect()
+    }
+}

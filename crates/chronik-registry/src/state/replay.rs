@@ -1,0 +1,213 @@
+//! Applies the records of `_schemas` to the state. Replay never fails and parses no schema.
+
+use std::sync::Arc;
+
+use super::{Filter, State, Version};
+use crate::content::Metadata;
+use crate::record::{self, Change, Key};
+use crate::settings::Config;
+use crate::subject::{Subject, VersionKey};
+
+/// What an entry costs in the maps, without its texts.
+const ENTRY_BYTES: usize = 768;
+
+/// With more unreadable keys than this, the topic is not a registry's.
+const UNREADABLE_KEYS_MAX: usize = 1000;
+
+impl State {
+    /// Applies the next record. A record that cannot be read blocks writes.
+    pub fn apply(&mut self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) {
+        let Some(spelling) = key else {
+            return self.mark_damaged(offset, "it has no key");
+        };
+        self.unreadable.remove(spelling);
+        match record::decode(offset, spelling, value) {
+            Ok(Some((key, change))) => {
+                self.track_spelling(&key, spelling, value.is_some());
+                self.change(key, change);
+            }
+            Ok(None) => {}
+            Err(_) if value.is_none() => {}
+            Err(reason) if self.unreadable.len() >= UNREADABLE_KEYS_MAX => {
+                self.mark_damaged(offset, &reason);
+            }
+            Err(reason) => {
+                let reason = describe_loss(offset, &reason);
+                self.unreadable.insert(spelling.to_vec(), reason);
+            }
+        }
+    }
+
+    /// Blocks writes because the records at `offset` are lost.
+    pub fn mark_damaged(&mut self, offset: i64, reason: &str) {
+        self.damage
+            .get_or_insert_with(|| describe_loss(offset, reason).into());
+    }
+
+    fn track_spelling(&mut self, key: &Key, spelling: &[u8], has_value: bool) {
+        if key.encode() == spelling {
+            return;
+        }
+        let entry = (key.clone(), spelling.to_vec());
+        if has_value {
+            self.spellings.insert(entry);
+        } else {
+            self.spellings.remove(&entry);
+        }
+    }
+
+    fn change(&mut self, key: Key, change: Change) {
+        match change {
+            Change::Schema(version) => self.put_version(version),
+            Change::Config(scope, config) => {
+                self.remove(Key::Config(scope.clone()));
+                self.bytes += config_bytes(&scope, &config);
+                self.configs.insert(scope, Arc::new(config));
+            }
+            Change::Mode(scope, mode) => {
+                self.remove(Key::Mode(scope.clone()));
+                self.bytes += entry_bytes(&scope);
+                self.modes.insert(scope, mode);
+            }
+            Change::DeleteSubject(last) => self.soft_delete_up_to(last),
+            Change::ClearSubject(scope) => self.drop_soft_deleted(&scope),
+            Change::Context(context) => _ = self.contexts.insert(context),
+            Change::MaxId(context, max_id) => {
+                let ids = self.ids.entry(context).or_default();
+                ids.max = ids.max.max(max_id);
+                ids.recorded = max_id;
+            }
+            Change::Tombstone => self.remove(key),
+        }
+    }
+
+    fn remove(&mut self, key: Key) {
+        match key {
+            Key::Schema(key) => {
+                self.remove_version(&key);
+                self.dropped.remove(&key);
+            }
+            Key::Config(scope) => {
+                if let Some(config) = self.configs.remove(&scope) {
+                    self.bytes -= config_bytes(&scope, &config);
+                }
+            }
+            Key::Mode(scope) => {
+                if self.modes.remove(&scope).is_some() {
+                    self.bytes -= entry_bytes(&scope);
+                }
+            }
+            Key::Context(context) => _ = self.contexts.remove(&context),
+            Key::MaxId(context) => {
+                if let Some(ids) = self.ids.get_mut(&context) {
+                    ids.recorded = 0;
+                }
+            }
+            Key::DeleteSubject(_) | Key::ClearSubject(_) => {}
+        }
+    }
+
+    fn put_version(&mut self, mut version: Version) {
+        self.remove(Key::Schema(version.key.clone()));
+        if let Some((known, _)) = self.subjects.get_key_value(&version.key.subject) {
+            version.key.subject = known.clone();
+        }
+        let key = version.key.clone();
+        let ids = self.ids.entry(key.subject.context.clone()).or_default();
+        ids.max = ids.max.max(version.id);
+
+        // Two leaders of another registry can have assigned one id twice. The first schema keeps it.
+        let holder = self.with_id(version.id, key.subject.whole_context()).next();
+        match holder.map(|holder| holder.content.clone()) {
+            Some(held) if held == version.content => version.content = held,
+            Some(held) if held.text != version.content.text => {
+                self.dropped.insert(key);
+                return;
+            }
+            _ => {}
+        }
+
+        *self.subjects.entry(key.subject.clone()).or_default() += 1;
+        self.by_id.insert((version.id, key.clone()));
+        self.by_guid.insert((version.guid, key.clone()));
+        if version.digest != version.guid {
+            self.by_guid.insert((version.digest, key.clone()));
+        }
+        for target in version.targets() {
+            self.referrers.insert((target, key.clone()));
+        }
+        if !version.is_deleted {
+            self.live.insert(key.clone());
+        }
+        self.bytes += version_bytes(&version);
+        self.versions.insert(key, Arc::new(version));
+    }
+
+    fn remove_version(&mut self, key: &VersionKey) {
+        let Some(version) = self.versions.remove(key) else {
+            return;
+        };
+        match self.subjects.get_mut(&key.subject) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = self.subjects.remove(&key.subject),
+        }
+        self.by_id.remove(&(version.id, key.clone()));
+        self.by_guid.remove(&(version.guid, key.clone()));
+        self.by_guid.remove(&(version.digest, key.clone()));
+        for target in version.targets() {
+            self.referrers.remove(&(target, key.clone()));
+        }
+        self.live.remove(key);
+        self.bytes -= version_bytes(&version);
+    }
+
+    fn soft_delete_up_to(&mut self, last: VersionKey) {
+        let range = last.subject.at(i32::MIN)..=last;
+        let keys: Vec<_> = self.live.range(range).cloned().collect();
+        for key in keys {
+            self.live.remove(&key);
+            if let Some(version) = self.versions.get_mut(&key) {
+                Arc::make_mut(version).is_deleted = true;
+            }
+        }
+    }
+
+    fn drop_soft_deleted(&mut self, scope: &Subject) {
+        let subjects = self.subjects_in(scope);
+        let versions = subjects.flat_map(|subject| self.versions(subject, Filter::Deleted));
+        let keys: Vec<_> = versions.map(|version| version.key.clone()).collect();
+        for key in keys {
+            self.remove_version(&key);
+            self.dropped.insert(key);
+        }
+    }
+}
+
+fn describe_loss(offset: i64, reason: &str) -> String {
+    let topic = crate::TOPIC;
+    format!("the record at offset {offset} of {topic} cannot be read: {reason}")
+}
+
+fn entry_bytes(scope: &Subject) -> usize {
+    ENTRY_BYTES + scope.context.len() + scope.name.len()
+}
+
+fn config_bytes(scope: &Subject, config: &Config) -> usize {
+    entry_bytes(scope) + json_bytes(config)
+}
+
+fn version_bytes(version: &Version) -> usize {
+    let content = &version.content;
+    let references = content.references.iter();
+    entry_bytes(&version.key.subject)
+        + content.text.len()
+        + references
+            .map(|reference| ENTRY_BYTES + reference.name.len() + reference.subject.len())
+            .sum::<usize>()
+        + content.metadata.as_ref().map_or(0, json_bytes::<Metadata>)
+        + content.rule_set.as_ref().map_or(0, json_bytes)
+}
+
+fn json_bytes<T: serde::Serialize>(value: &T) -> usize {
+    serde_json::to_vec(value).map_or(0, |bytes| bytes.len())
+}
