@@ -40,6 +40,9 @@ pub struct State {
     spellings: OrdSet<(Key, Vec<u8>)>,
     /// Versions that are not part of the state, although their records have no tombstone.
     dropped: OrdSet<VersionKey>,
+    /// Versions that were dropped because another schema had their id. It can name keys that have left
+    /// `dropped` since.
+    duplicates: OrdSet<(i32, VersionKey)>,
     /// Why a record could not be read, by its key. A later record with that key replaces it.
     unreadable: OrdMap<Vec<u8>, String>,
     /// The first loss that no later record can repair.

@@ -38,9 +38,23 @@ impl State {
             if records.is_empty() {
                 records.extend(self.record_max_id(&key.subject.context, 0));
             }
-            records.extend(self.tombstones(&Key::Schema(key.clone())));
+            for key in self.duplicates_of(key).chain([key]) {
+                records.extend(self.tombstones(&Key::Schema(key.clone())));
+            }
         }
         records
+    }
+
+    /// The dropped versions that would take over this version's id once its record is gone.
+    fn duplicates_of(&self, key: &VersionKey) -> impl Iterator<Item = &VersionKey> {
+        let context = key.subject.whole_context();
+        let entries = self.version(key).map(|version| {
+            let entries = self.duplicates.range((version.id, context.at(i32::MIN))..);
+            entries
+                .take_while(move |(id, other)| *id == version.id && context.covers(&other.subject))
+        });
+        let keys = entries.into_iter().flatten().map(|(_, key)| key);
+        keys.filter(|key| self.dropped.contains(*key))
     }
 
     /// Soft-deletes all versions of the subject, of which `last` is the highest.

@@ -121,6 +121,7 @@ impl State {
         match holder.map(|holder| holder.content.clone()) {
             Some(held) if held == version.content => version.content = held,
             Some(held) if held.text != version.content.text => {
+                self.duplicates.insert((version.id, key.clone()));
                 self.dropped.insert(key);
                 return;
             }

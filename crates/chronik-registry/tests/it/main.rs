@@ -1,0 +1,8 @@
+//! The registry through its public interface: requests in, responses and records out.
+
+mod access;
+mod api;
+mod harness;
+mod limits;
+mod model;
+mod records;
