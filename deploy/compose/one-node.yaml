@@ -12,9 +12,12 @@ services:
       CHRONIK_CREATE_TOPICS: greetings:3
       # The ports below are open to this machine only.
       CHRONIK_CONSOLE_MODE: read-write
+      # For the schema registry, uncomment this line and its port.
+      # CHRONIK_REGISTRY_LISTENER: ":8081"
     ports:
       - 127.0.0.1:9092:9092
       - 127.0.0.1:9080:9080
+      # - 127.0.0.1:8081:8081
     volumes:
       - data:/var/lib/chronik
     read_only: true

@@ -21,6 +21,8 @@ x-environment: &environment
   CHRONIK_LISTENERS: SERVICES://:9092,HOST://:19092
   # The ports below are open to this machine only.
   CHRONIK_CONSOLE_MODE: read-write
+  # For the schema registry, uncomment this line and its ports.
+  # CHRONIK_REGISTRY_LISTENER: ":8081"
 
 services:
   chronik-1:
@@ -32,6 +34,7 @@ services:
     ports:
       - 127.0.0.1:9092:19092
       - 127.0.0.1:9080:9080
+      # - 127.0.0.1:8081:8081
     volumes:
       - data-1:/var/lib/chronik
 
@@ -44,6 +47,7 @@ services:
     ports:
       - 127.0.0.1:9093:19092
       - 127.0.0.1:9081:9080
+      # - 127.0.0.1:8082:8081
     volumes:
       - data-2:/var/lib/chronik
 
@@ -56,6 +60,7 @@ services:
     ports:
       - 127.0.0.1:9094:19092
       - 127.0.0.1:9082:9080
+      # - 127.0.0.1:8083:8081
     volumes:
       - data-3:/var/lib/chronik
 

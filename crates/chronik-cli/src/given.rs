@@ -26,9 +26,13 @@ use crate::log_filter;
 use file::ConfigFile;
 use kafka::{Purpose, Translation};
 
+const REGISTRY: &str = "chronik.registry.listener";
+/// The port of `--registry` without an address.
+const REGISTRY_PORT: u16 = 8081;
 /// Settings that have the syntax of a list and use one address.
-const SINGLE_ADDRESSES: [&str; 3] = [
+const SINGLE_ADDRESSES: [&str; 4] = [
     "chronik.http.listener",
+    REGISTRY,
     "chronik.internal.listener",
     "chronik.internal.advertised.listener",
 ];
@@ -102,6 +106,9 @@ pub(crate) fn with_flags(
                 .require_equals(true)
                 .default_missing_value("true");
         }
+        if setting.name == REGISTRY {
+            arg = arg.num_args(0..=1);
+        }
         command = command.arg(arg);
     }
     command
@@ -133,6 +140,10 @@ pub(crate) fn read_with_defaults(
     }
     flags.extend(from_flags(args));
     let mut found = read_all(file, flags, defaults)?;
+    let registry = args.try_get_many::<String>(REGISTRY).ok().flatten();
+    if registry.is_some_and(|addresses| addresses.len() == 0) {
+        use_default_registry_address(&mut found.config);
+    }
     log_filter::directives(found.config.text("chronik.log.level")).map_err(usage)?;
     read_secrets(&mut found.config)?;
     let weaknesses = found
@@ -141,6 +152,16 @@ pub(crate) fn read_with_defaults(
     let mistakes = weaknesses.into_iter().filter(|one| one.is_likely_mistake);
     found.remarks.extend(mistakes.map(|one| one.message));
     Ok(found)
+}
+
+/// The registry becomes reachable from where the records are, also in a container.
+fn use_default_registry_address(config: &mut NodeConfig) {
+    let mut endpoint = config.listeners[0].clone();
+    endpoint.port = REGISTRY_PORT;
+    "PLAINTEXT".clone_into(&mut endpoint.name);
+    let value = (endpoint.address(), Source::Flag);
+    config.values.insert(REGISTRY.to_owned(), value);
+    config.registry = Some(endpoint);
 }
 
 /// Applies the environment over a node's file. A command that only queries the node does not need the

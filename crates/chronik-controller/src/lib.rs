@@ -31,6 +31,7 @@ mod quota;
 mod readiness;
 mod reassignment;
 mod record;
+pub mod registry_topic;
 mod request;
 mod response;
 mod snapshot;

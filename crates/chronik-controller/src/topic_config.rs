@@ -1,7 +1,7 @@
-//! Topic configurations: Kafka's names, types, defaults and bounds, and the one of our own.
+//! Topic configurations: Kafka's names, types, defaults and bounds, and two of our own.
 //!
 //! One table, used to judge values here and to answer DescribeConfigs in the server. Documented
-//! exceptions from Kafka are `chronik.durability` and, where it is not set, `min.insync.replicas`
+//! exceptions from Kafka are `chronik.durability`, `chronik.registry.owned` and, where it is not set, `min.insync.replicas`
 //! ([`crate::effective_min_isr`]).
 //! Absent: what the values do, which is the log's business.
 
@@ -69,6 +69,8 @@ const NO_TIERING: &str = "Tiered Storage functionality is disabled in the broker
 pub const TOPIC_CONFIGS: &[TopicConfig] = &[
     row("chronik.durability", Text, "quorum-fsync", OneOf("quorum-fsync|quorum-memory"), "",
         "Durability of acknowledged writes: quorum-fsync (synced to disk) or quorum-memory (in the page cache, as in Kafka). Defaults to the cluster's value."),
+    row(crate::registry_topic::OWNED, Boolean, "false", Any, "",
+        "Whether the built-in schema registry owns the topic, so that clients can only read it. Only for _schemas, and listed only where it is set."),
     row("cleanup.policy", List, "delete", ManyOf("compact|delete"), "log.cleanup.policy",
         "Whether old log segments are deleted by time and size, compacted to the latest value of each key, or both."),
     row("compression.gzip.level", Int, "-1", GzipLevel, "compression.gzip.level",
@@ -174,6 +176,12 @@ impl TopicConfig {
     pub fn validate(&self, value: &str) -> Result<(), ApiError> {
         check_value(self.name, self.kind, self.bounds, value)
             .map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))
+    }
+
+    /// Whether a topic that does not set it reports its default.
+    #[must_use]
+    pub fn applies_to_all_topics(&self) -> bool {
+        self.name != crate::registry_topic::OWNED
     }
 
     /// Whether it does something here.

@@ -15,6 +15,7 @@ mod operations;
 mod peer_call;
 pub(crate) mod producer_ids;
 pub(crate) mod refused_batches;
+pub(crate) mod registry;
 pub(crate) mod share;
 pub(crate) mod survey;
 pub(crate) mod tls_reports;
@@ -42,6 +43,7 @@ use crate::broker::fetch_session::FetchSessions;
 use crate::broker::producer_ids::ProducerIds;
 use crate::broker::refused_batches::RefusedBatches;
 use crate::broker::share::Shares;
+use crate::coordinator::registry::RegistryCoordinator;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::metadata::controller_client::ControllerClient;
 use crate::metadata::quorum::{ImageAge, QuorumClient};
@@ -98,6 +100,8 @@ pub(crate) struct Broker {
     pub(crate) producer_ids: ProducerIds,
     pub(crate) groups: Arc<GroupCoordinator>,
     pub(crate) transactions: Arc<TransactionCoordinator>,
+    /// `None` in the simulation and in tests, which do not have the registry's code.
+    pub(crate) registry: Option<Arc<RegistryCoordinator>>,
 
     // The cluster.
     /// The image whose effects on this node are in place.

@@ -12,6 +12,7 @@
 
 mod groups;
 mod load;
+pub(crate) mod registry;
 mod served_shard;
 mod shard;
 #[cfg(test)]

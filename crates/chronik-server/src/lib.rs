@@ -20,6 +20,10 @@ mod telemetry;
 mod testing;
 
 pub use chronik_controller::acl;
+pub use coordinator::registry::interface::{
+    RegistryAccess, RegistryRecord, RegistryRequest, RegistryResponse, RegistryRight,
+    RegistryState, SchemaRegistry,
+};
 pub use listener::forwarded::ConsoleRequest;
 pub use listener::http::gateway::{Console, ConsoleUser, Gateway, LoginError};
 pub use net::bind::BindError;

@@ -32,6 +32,7 @@ use chronik_settings::NodeConfig;
 
 pub use self::start_error::StartError;
 use crate::broker::Broker;
+use crate::coordinator::registry::interface::SchemaRegistry;
 use crate::listener::http::gateway::Console;
 use crate::node::inspector::Inspector;
 use crate::tasks::lifecycle::{self, PreviousRun};
@@ -48,13 +49,14 @@ pub struct Node {
     previous_run: Arc<PreviousRun>,
     kafka: Vec<SocketAddr>,
     http: Option<SocketAddr>,
+    registry: Option<SocketAddr>,
     tasks: Owners,
 }
 
 impl Node {
-    /// Starts a node without a console, whose log levels cannot be changed.
+    /// Starts a node without a console or a schema registry, whose log levels cannot be changed.
     pub async fn start(env: Env, config: NodeConfig) -> Result<Self, StartError> {
-        Self::start_with(env, config, Arc::new(NoLogLevels), None).await
+        Self::start_with(env, config, Arc::new(NoLogLevels), None, None).await
     }
 
     /// Starts a node; it serves once [`Node::until_ready`] returns.
@@ -63,8 +65,9 @@ impl Node {
         config: NodeConfig,
         log_levels: Arc<dyn LogLevels>,
         console: Option<Console>,
+        registry: Option<Arc<dyn SchemaRegistry>>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(construct::node(env, config, log_levels, console))
+        Box::pin(construct::node(env, config, log_levels, console, registry))
     }
 
     /// Returns once the broker is registered and serves.
@@ -91,6 +94,12 @@ impl Node {
     #[must_use]
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http
+    }
+
+    /// The address of the schema registry, if it is on.
+    #[must_use]
+    pub fn registry_address(&self) -> Option<SocketAddr> {
+        self.registry
     }
 
     /// What a simulation may see of it.

@@ -83,6 +83,8 @@ pub(crate) enum PeerApiKey {
     ShareState,
     /// Appends a batch to a partition of a dead-letter topic.
     DeadLetters,
+    /// A request for the schema registry on the leader of `_schemas`.
+    Registry,
 }
 
 impl PeerApiKey {
@@ -112,10 +114,11 @@ impl PeerApiKey {
             Self::LogBounds => 10_179,
             Self::Console => 10_190,
             Self::Session => 10_191,
+            Self::Registry => 10_200,
         }
     }
 
-    const OWN: [Self; 21] = [
+    const OWN: [Self; 22] = [
         Self::Introduce,
         Self::Form,
         Self::Submit,
@@ -137,6 +140,7 @@ impl PeerApiKey {
         Self::Session,
         Self::ShareState,
         Self::DeadLetters,
+        Self::Registry,
     ];
 
     pub(crate) fn from_code(code: u16) -> Option<Self> {

@@ -32,7 +32,7 @@ impl NodeConfig {
     pub fn has_tls(&self, listener: &str) -> bool {
         match listener {
             INTERNAL_LISTENER => self.internal_tls != InternalTls::Off,
-            HTTP_LISTENER => self.http_tls && self.http.is_some(),
+            HTTP_LISTENER => self.http_tls && (self.http.is_some() || self.registry.is_some()),
             _ => self.protocol_of(listener).has_tls(),
         }
     }

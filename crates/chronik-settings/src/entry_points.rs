@@ -43,7 +43,18 @@ impl NodeConfig {
                 requires: self.required_of_nodes(),
             });
         let http = self.http.iter().flat_map(|own| self.http_routes(own));
-        clients.chain(internal).chain(http).collect()
+        let registry = self.registry.iter().map(|own| EntryPoint {
+            kind: "http",
+            name: "schema registry".to_owned(),
+            address: own.clone(),
+            is_encrypted: self.http_tls,
+            requires: self.required_of_http_clients().1,
+        });
+        clients
+            .chain(internal)
+            .chain(http)
+            .chain(registry)
+            .collect()
     }
 
     fn required_of_clients(&self, listener: &str) -> String {
@@ -79,7 +90,8 @@ impl NodeConfig {
         }
     }
 
-    fn http_routes(&self, address: &Endpoint) -> Vec<EntryPoint> {
+    /// What the open routes require, and what the others do.
+    fn required_of_http_clients(&self) -> (&'static str, String) {
         let open = match self.client_auth(HTTP_LISTENER) {
             ClientAuth::Required => CERTIFICATE,
             ClientAuth::Requested | ClientAuth::None => NOTHING,
@@ -89,6 +101,11 @@ impl NodeConfig {
             (true, logins) if logins.is_empty() => "a login, but none is possible".to_owned(),
             (true, logins) => logins.join(", or "),
         };
+        (open, login)
+    }
+
+    fn http_routes(&self, address: &Endpoint) -> Vec<EntryPoint> {
+        let (open, login) = self.required_of_http_clients();
         let metrics = if self.sasl.is_metrics_open {
             open
         } else {

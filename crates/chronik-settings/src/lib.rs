@@ -54,7 +54,7 @@ pub use node_config::{GroupConfig, NodeConfig};
 pub use restrictions::{check_dynamic_restriction, check_unknown_restriction};
 pub use session_timing::SessionTiming;
 pub use spelling::{plain_value, quota_value, without_unit};
-pub use tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls};
+pub use tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, REGISTRY_LISTENER};
 pub use transactions::TransactionConfig;
 pub use weaknesses::Weakness;
 
@@ -363,6 +363,14 @@ const GENERAL: &[Setting] = &[
         "127.0.0.1:9080",
         Kind::Endpoints,
         "HTTP address for the web console, the health checks (/livez, /readyz), Prometheus metrics (/metrics) and /groups; an empty value disables it.",
+    ),
+    flag(
+        "chronik.registry.listener",
+        "registry",
+        "HOST:PORT",
+        "",
+        Kind::Endpoints,
+        "HTTP address of the schema registry, which is off by default. The flag alone means port 8081 on the host of the first Kafka listener.",
     ),
     flag(
         "node.id",

@@ -127,6 +127,7 @@ impl Reader<'_> {
     fn check_no_protocol_in_other_addresses(&self) -> Result<(), InvalidSetting> {
         for setting in [
             "chronik.http.listener",
+            "chronik.registry.listener",
             "chronik.internal.listener",
             "chronik.internal.advertised.listener",
             "chronik.join",

@@ -33,6 +33,8 @@ pub struct NodeConfig {
     pub advertised: Vec<Endpoint>,
     /// `chronik.http.listener`; none where the text is empty.
     pub http: Option<Endpoint>,
+    /// `chronik.registry.listener`; none where the text is empty.
+    pub registry: Option<Endpoint>,
     /// `chronik.internal.listener`: opened only where there are other nodes.
     pub internal: Option<Endpoint>,
     /// `chronik.internal.tls`
@@ -267,6 +269,7 @@ impl NodeConfig {
             data_dir: PathBuf::from(read.text("log.dirs")),
             advertised,
             http,
+            registry: read.endpoints("chronik.registry.listener")?.pop(),
             internal: Some(cluster.internal),
             internal_tls: read.parsed("chronik.internal.tls")?,
             http_tls: read.parsed("chronik.http.tls")?,

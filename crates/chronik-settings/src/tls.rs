@@ -8,6 +8,8 @@ use super::{Kind, Setting, plain};
 pub const INTERNAL_LISTENER: &str = "chronik.internal";
 /// The name of the HTTP listener in a prefix.
 pub const HTTP_LISTENER: &str = "chronik.http";
+/// The name of the schema registry's listener in logs. It has the TLS settings of the HTTP listener.
+pub const REGISTRY_LISTENER: &str = "chronik.registry";
 
 /// `chronik.internal.tls`. Nodes with neighbouring values can talk to each other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -58,7 +60,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "chronik.http.tls",
         "false",
         Kind::Bool,
-        "Whether the HTTP listener serves HTTPS instead of HTTP.",
+        "Whether the HTTP listener and the schema registry serve HTTPS instead of HTTP.",
     ),
     plain(
         "ssl.keystore.location",

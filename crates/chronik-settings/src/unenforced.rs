@@ -230,7 +230,12 @@ impl NodeConfig {
         if name.starts_with("ssl.") || name.starts_with("chronik.ssl.") {
             return match rest {
                 "" if self.has_tls(listener) => Use::Applied,
-                "" if listener == HTTP_LISTENER && self.http.is_none() => Use::Dormant,
+                "" if listener == HTTP_LISTENER
+                    && self.http.is_none()
+                    && self.registry.is_none() =>
+                {
+                    Use::Dormant
+                }
                 "" => Use::WrongProtocol(listener),
                 _ => Use::Misplaced,
             };

@@ -55,6 +55,9 @@ impl NodeConfig {
         if let Some(http) = &self.http {
             self.examine_http(http, &mut found);
         }
+        if let Some(registry) = self.registry.as_ref().filter(|own| !own.is_loopback()) {
+            self.examine_registry(registry, &mut found);
+        }
         self.examine_unused(&mut found);
         for path in self.secret_files() {
             if chronik_io::is_world_readable(path) {
@@ -149,6 +152,14 @@ impl NodeConfig {
         }
         if self.sasl.is_metrics_open && !http.is_loopback() {
             found.add("open_metrics", false, "other machines can read /metrics, which names all topics and groups, without a login; remove chronik.http.metrics.open");
+        }
+    }
+
+    fn examine_registry(&self, registry: &Endpoint, found: &mut Findings) {
+        if !self.sasl.is_http_login_required {
+            found.add("anonymous_http", false, format!("other machines can use the schema registry {registry} without a login; use SASL, or move it to loopback"));
+        } else if !self.http_tls {
+            found.add("unencrypted_credentials", true, format!("the schema registry {registry} receives passwords or tokens from other machines without encryption; set chronik.http.tls=true, or move it to loopback"));
         }
     }
 

@@ -27,11 +27,13 @@ pub enum ChronikVersion {
     /// Consumer, share and Streams groups: their records in `__consumer_offsets`, and the peer messages
     /// for share state and dead letters.
     Groups = 7,
+    /// The schema registry: its ownership of `_schemas`, and its peer messages.
+    Registry = 8,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::Groups;
+    pub const NEWEST: Self = Self::Registry;
 }

@@ -4,6 +4,7 @@ mod cli;
 mod console;
 mod logging;
 mod os;
+mod registry;
 
 fn main() -> std::process::ExitCode {
     if cfg!(target_feature = "crt-static") {

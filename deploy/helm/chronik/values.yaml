@@ -38,6 +38,10 @@ auth:
   #       - [--consumer, --topic, orders, --group, billing]
   users: []
 
+# The schema registry, on port 8081 of the Service. It has the TLS and the logins of the values above.
+schemaRegistry:
+  enabled: false
+
 # Access from outside Kubernetes, through one Service per pod.
 external:
   enabled: false

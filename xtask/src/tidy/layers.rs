@@ -128,6 +128,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-settings",
             "chronik-server",
             "chronik-console",
+            "chronik-registry",
             "chronik-cli",
         ],
     ),

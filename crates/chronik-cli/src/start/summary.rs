@@ -31,38 +31,47 @@ impl Summary {
     }
 
     /// Prints the addresses that the node listens on, if the command line asks for them.
-    pub fn print(&self, kafka: &[SocketAddr], http: Option<SocketAddr>) {
+    pub fn print(
+        &self,
+        kafka: &[SocketAddr],
+        http: Option<SocketAddr>,
+        registry: Option<SocketAddr>,
+    ) {
         if !self.is_wanted {
             return;
         }
         let kafka = kafka.iter().copied().map(local);
         let kafka: Vec<_> = kafka.collect();
-        let http = http.map(|address| format!("{}://{}", self.http_scheme, local(address)));
+        let url = |address| format!("{}://{}", self.http_scheme, local(address));
+        let (http, registry) = (http.map(url), registry.map(url));
         let mut out = Output::with_clean_up();
         let written = match self.as_json {
             true => out.json(&json!({
                 "node_id": self.node_id,
                 "kafka": kafka,
                 "http": http,
+                "registry": registry,
                 "data_dir": self.data_dir,
                 "temporary": self.is_temporary,
             })),
-            false => out.line(&self.text(&kafka, http.as_deref())),
+            false => out.line(&self.text(&kafka, http.as_deref(), registry)),
         };
         // The node keeps running if standard output is closed.
         let _ = written.and_then(|()| out.flush());
     }
 
-    fn text(&self, kafka: &[String], http: Option<&str>) -> String {
+    fn text(&self, kafka: &[String], http: Option<&str>, registry: Option<String>) -> String {
         let fate = match self.is_temporary {
             true => " (deleted when the node stops)",
             false => "",
         };
+        let registry = registry.map(|url| format!("\n  Schema registry  {url}"));
         format!(
-            "Chronik is ready. Ctrl-C stops it.\n  Kafka  {}\n  HTTP   {}\n  Data   {}{fate}",
+            "Chronik is ready. Ctrl-C stops it.\n  Kafka  {}\n  HTTP   {}\n  Data   {}{fate}{}",
             kafka.join(", "),
             http.unwrap_or("disabled"),
-            self.data_dir
+            self.data_dir,
+            registry.unwrap_or_default()
         )
     }
 }

@@ -14,6 +14,7 @@ use crate::group_config::{
 };
 use crate::image::MetadataImage;
 use crate::record::{ConfigResource, MetadataRecord};
+use crate::registry_topic;
 use crate::request::{AlterConfigOp, ConfigAlteration, IncrementalAlterConfigs};
 use crate::response::{ApiError, ItemResult};
 use crate::topic_config::{ConfigType, list, topic_config, validate_topic};
@@ -90,6 +91,18 @@ fn alter_one(
     };
     for (name, op) in &alteration.ops {
         apply_op(resource, name, op, &mut after)?;
+    }
+    if let ConfigResource::Topic(name) = resource {
+        // AlterConfigs removes what it does not name, which must not release the topic by accident.
+        let is_dropped = alteration.replace && !after.contains_key(registry_topic::OWNED);
+        if is_dropped && registry_topic::is_owned(&before) {
+            return Err(registry_topic::refusal(
+                "its configuration cannot be replaced",
+            ));
+        }
+        let topic = image.topic(name.as_str());
+        let partitions = topic.map_or(0, crate::TopicImage::partition_count);
+        registry_topic::complete(image, name.as_str(), partitions, &mut after)?;
     }
     check_sizes(&after)?;
     check_kept(resource, &before, &after)?;

@@ -86,6 +86,9 @@ fn create_one(
             ),
         ));
     }
+    if image.is_registry_topic(topic) {
+        return Err(crate::registry_topic::refusal("it must keep one partition"));
+    }
     let added = wanted - present;
     if records.len() + added > MAX_RECORDS_PER_USER_REQUEST {
         return Err(excessive());

@@ -14,6 +14,7 @@ use super::{Controller, MAX_RECORDS_PER_USER_REQUEST, Random};
 use crate::image::{MetadataImage, TopicImage};
 use crate::placement::{candidates, place};
 use crate::record::{ConfigResource, MetadataRecord, PartitionRegistration};
+use crate::registry_topic;
 use crate::request::{CreatableTopic, CreateTopics, DeleteTopics, TopicRef};
 use crate::response::{ApiError, CreatedTopic, DeletedTopic, ItemResult};
 use crate::topic_config::validate_topic;
@@ -115,12 +116,13 @@ fn create_one(
             format!("Topic '{name}' collides with existing topic: {existing}"),
         ));
     }
-    let configs = creation_configs(topic)?;
+    let mut configs = creation_configs(topic)?;
     let replicas = if topic.assignments.is_empty() {
         placed(controller, image, topic, random)?
     } else {
         assigned(image, topic)?
     };
+    registry_topic::complete(image, name.as_str(), replicas.len(), &mut configs)?;
     if !name.is_internal() {
         controller.capacity(image).take(replicas.iter().flatten())?;
     }
@@ -198,10 +200,16 @@ fn placed(
     let settings = &controller.settings;
     let exactly = |wanted: i16| usize::try_from(wanted).unwrap_or(1);
     let up_to = |wanted: i16| known.len().min(exactly(wanted));
+    let is_owned = |(name, value): &(String, Option<String>)| {
+        name == registry_topic::OWNED && value.as_deref().is_some_and(registry_topic::is_true)
+    };
     let factor = match topic.replication_factor {
         // A coordinator's topic starts on the brokers that exist, and gains replicas as others join.
         -1 if topic.name == CONSUMER_OFFSETS => up_to(settings.offsets_replication_factor),
         -1 if topic.name == TRANSACTION_STATE => up_to(settings.transactions_replication_factor),
+        -1 if topic.name == registry_topic::TOPIC && topic.configs.iter().any(is_owned) => {
+            up_to(settings.offsets_replication_factor)
+        }
         -1 => match settings.default_replication_factor {
             Some(set) => exactly(set),
             None => up_to(3),
@@ -405,6 +413,9 @@ pub(super) fn delete(
             continue;
         };
         let result = found.and_then(|found| {
+            if image.is_registry_topic(found) {
+                return Err(registry_topic::refusal("it cannot be deleted"));
+            }
             if records.len() >= MAX_RECORDS_PER_USER_REQUEST {
                 return Err(ApiError::new(
                     ErrorCode::PolicyViolation,

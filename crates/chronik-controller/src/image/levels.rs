@@ -21,6 +21,8 @@ pub enum Capability {
     Transactions,
     /// `advertised.listeners` as a dynamic configuration, which an older node would ignore.
     AdvertisedListeners,
+    /// The built-in schema registry, whose topic an older node would not protect.
+    Registry,
 }
 
 impl MetadataImage {
@@ -35,6 +37,7 @@ impl MetadataImage {
             ),
             Capability::Quotas => ("Client quotas need", ChronikVersion::Security),
             Capability::Transactions => ("Transactions need", ChronikVersion::Transactions),
+            Capability::Registry => ("The schema registry needs", ChronikVersion::Registry),
             Capability::AdvertisedListeners => (
                 "Changing advertised.listeners needs",
                 ChronikVersion::Transactions,

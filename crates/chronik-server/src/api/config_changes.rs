@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_controller::{
     AlterConfigOp, ApiError, Capability, ConfigAlteration, ConfigResource, ControllerRequest,
-    ControllerResponse, IncrementalAlterConfigs, MetadataImage,
+    ControllerResponse, IncrementalAlterConfigs, MetadataImage, registry_topic,
 };
 use chronik_protocol::Str;
 use chronik_settings::{INTERNAL_LISTENER, Setting, advertised, check_dynamic_restriction};
@@ -54,6 +54,12 @@ pub(super) async fn carry_out(
             *change = Err(error);
         }
         if let Ok(Change::Stored(alteration)) = change
+            && hands_over_schemas(alteration)
+            && let Err(error) = Box::pin(context.node.check_no_other_registry()).await
+        {
+            *change = Err(error);
+        }
+        if let Ok(Change::Stored(alteration)) = change
             && let Err(error) = check_restrictions(&context.node.image(), alteration)
         {
             *change = Err(error);
@@ -83,6 +89,16 @@ pub(super) async fn carry_out(
         }
     };
     changes.into_iter().map(outcome).collect()
+}
+
+/// Whether the change gives `_schemas` to the built-in registry.
+fn hands_over_schemas(alteration: &ConfigAlteration) -> bool {
+    let sets_owned = |(name, op): &(String, AlterConfigOp)| {
+        name == registry_topic::OWNED
+            && matches!(op, AlterConfigOp::Set(Some(value)) if registry_topic::is_true(value))
+    };
+    matches!(&alteration.resource, ConfigResource::Topic(name) if name.as_str() == registry_topic::TOPIC)
+        && alteration.ops.iter().any(sets_owned)
 }
 
 /// Refuses a broker configuration that seems to restrict access, but that no node would apply.

@@ -164,6 +164,7 @@ fn configs(context: &Context, name: &str, created: &CreatedTopic) -> Vec<Creatab
     let replicas = usize::try_from(created.replication_factor).unwrap_or(1);
     chronik_controller::topic_config::TOPIC_CONFIGS
         .iter()
+        .filter(|row| row.applies_to_all_topics() || created.configs.contains_key(row.name))
         .filter_map(|row| {
             let own = created.configs.get(row.name);
             let found = in_force.topic_setting(&topic, replicas, row.name)?;

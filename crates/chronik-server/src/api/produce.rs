@@ -278,7 +278,7 @@ impl Writer<'_> {
         self.transactional_id?;
         let key = TopicKey::new(self.context.version >= 13, &topic.name, topic.topic_id);
         let found = self.context.resolve_topic(image, key)?;
-        if found.name.is_internal() && !self.is_admin() {
+        if (found.name.is_internal() && !self.is_admin()) || image.is_registry_topic(found) {
             return Err(ErrorCode::InvalidTopicException);
         }
         Ok(found)

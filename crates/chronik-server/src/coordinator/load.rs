@@ -131,6 +131,7 @@ pub(super) async fn load<S: ServedShard>(
         }
         clock.sleep_until(clock.now() + RETRY).await;
     }
+    loaded.shard.advance_to(offsets.log_end);
     Some(loaded)
 }
 
@@ -340,6 +341,7 @@ impl<S: ServedShard> Loaded<S> {
             return;
         };
         self.damaged += 1;
+        self.shard.records_skipped(offset);
         if self.damaged <= REPORTED_MAX {
             S::log_event(partition.partition, ShardEvent::Damaged { offset, next });
         }
@@ -366,6 +368,7 @@ impl<S: ServedShard> Loaded<S> {
             self.records += 1;
             match record {
                 Ok(record) => {
+                    self.shard.advance_to(Offset::new(record.offset));
                     let (key, value) = (record.key.as_ref(), record.value.as_ref());
                     let replayed = match is_transactional {
                         true => self.shard.replay_transactional(producer, key, value),
@@ -382,6 +385,7 @@ impl<S: ServedShard> Loaded<S> {
 
     fn refuse(&mut self, partition: &Partition, error: &dyn std::fmt::Display) {
         self.unreadable += 1;
+        self.shard.records_skipped(self.next);
         if self.unreadable <= REPORTED_MAX {
             S::log_event(partition.partition, ShardEvent::Unreadable { error });
         }

@@ -12,6 +12,12 @@ pub(super) trait ServedShard: CoordinatorShard {
     /// The topic that keeps its records. No other state machine has the same.
     const TOPIC: &'static str;
 
+    /// Called while the log is read: the next record, or the log's end, is at this offset.
+    fn advance_to(&mut self, _offset: Offset) {}
+
+    /// Called while the log is read: records from this offset on are corrupt or unreadable.
+    fn records_skipped(&mut self, _offset: Offset) {}
+
     /// Writes a line of the node's log about the shard of a partition: what an operator can do
     /// about it depends on what is coordinated.
     fn log_event(partition: PartitionId, event: ShardEvent<'_, Self>);

@@ -9,6 +9,7 @@ pub(crate) mod gateway;
 mod login;
 mod metrics;
 mod readiness;
+pub(crate) mod registry;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,6 +27,7 @@ use chronik_log::Progress;
 use chronik_settings::Endpoint;
 use serde_json::Value;
 
+use self::connections::Reuse;
 use self::gateway::{Console, Gateway};
 use self::login::Viewer;
 use crate::broker::Broker;
@@ -187,7 +189,8 @@ pub(crate) async fn serve(
         None => router(pages),
     };
     let router = router.layer(check_address);
-    tasks.spawn("http listener", connections::accept(listener, tls, router));
+    let accept = connections::accept(listener, tls, router, Reuse::Never);
+    tasks.spawn("http listener", accept);
     Ok(address)
 }
 

@@ -413,6 +413,7 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
         Some(PeerApiKey::Console) => {
             Box::pin(forwarded::respond(&services.broker, &request.body)).await
         }
+        Some(PeerApiKey::Registry) => Box::pin(services.broker.serve_registry(&request.body)).await,
         Some(PeerApiKey::Session) => Box::pin(sessions::respond(&services.broker, body)).await,
         Some(PeerApiKey::WallClock) => Ok(clock_check::respond(&services.broker.env.clock)),
         Some(PeerApiKey::LogEnds) => services.broker.serve_log_ends(body),

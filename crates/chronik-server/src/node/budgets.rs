@@ -16,6 +16,8 @@ pub(super) struct Budgets {
     pub(super) transactions: usize,
     /// A quarter as much as the groups: the latest metrics that clients have pushed.
     pub(super) client_metrics: usize,
+    /// As much as the groups: the schema registry's state.
+    pub(super) schemas: usize,
 }
 
 /// Of sixteen parts requests have six, codecs two, replies five, connections three.
@@ -40,6 +42,7 @@ pub(super) fn budgets(env: &Env, config: &NodeConfig) -> Budgets {
         groups: total,
         transactions: total / 2,
         client_metrics: total / 4,
+        schemas: total,
     }
 }
 

@@ -21,6 +21,8 @@ use super::{Node, StartError, background, budgets, listeners, slow_start, storag
 use crate::broker::fetch_session::FetchSessions;
 use crate::broker::producer_ids::ProducerIds;
 use crate::broker::{Addresses, Broker, Refusals};
+use crate::coordinator::registry::RegistryCoordinator;
+use crate::coordinator::registry::interface::SchemaRegistry;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::listener::http::gateway::Console;
 use crate::listener::http::{self, Pages};
@@ -63,6 +65,7 @@ pub(super) async fn node(
     config: NodeConfig,
     log_levels: Arc<dyn LogLevels>,
     console: Option<Console>,
+    schemas: Option<Arc<dyn SchemaRegistry>>,
 ) -> Result<Node, StartError> {
     let mut tasks = Owners::new(&env.exit);
     let setup = Setup::new(env, config, log_levels)?;
@@ -74,19 +77,21 @@ pub(super) async fn node(
     let progress = slow_start::log_progress(setup.env.clock.clone(), pages.clone());
     tasks.spawn("start progress", progress);
     let http = setup.serve_http(&pages, console, &mut tasks).await?;
+    let registry = setup.serve_registry(&pages, &mut tasks).await?;
     let storage = Storage::open(&setup, &pages).await?;
     let mut cluster = Cluster::start(&setup, &storage).await?;
 
     let (image, published) = watch::channel(Arc::new(MetadataImage::default()));
-    let broker = Arc::new(broker(setup, &storage, &cluster, published));
+    let broker = Arc::new(broker(setup, &storage, &cluster, published, schemas));
     let _ = pages.node.set(Arc::clone(&broker));
-    listeners::log_addresses(&broker.config, &cluster.kafka, http);
+    listeners::log_addresses(&broker.config, &cluster.kafka, http, registry);
 
     let publisher = metadata_publisher::publish(
         cluster.raft.subscribe(),
         Arc::clone(&broker.replicas),
         Arc::clone(&broker.groups),
         Arc::clone(&broker.transactions),
+        broker.registry.clone(),
         Arc::clone(&broker.peers),
         image,
     );
@@ -110,6 +115,7 @@ pub(super) async fn node(
         previous_run,
         kafka: cluster.kafka,
         http,
+        registry,
         tasks,
     })
 }
@@ -159,6 +165,20 @@ impl Setup {
         };
         let tls = self.security.tls.listener(HTTP_LISTENER);
         let address = http::serve(endpoint, tls, pages.clone(), console, tasks).await;
+        address.map(Some).map_err(StartError::Bind)
+    }
+
+    /// Opens the schema registry's listener, which responds with 503 until the node is constructed.
+    async fn serve_registry(
+        &self,
+        pages: &Pages,
+        tasks: &mut Owners,
+    ) -> Result<Option<SocketAddr>, StartError> {
+        let Some(endpoint) = &self.config.registry else {
+            return Ok(None);
+        };
+        let tls = self.security.tls.listener(HTTP_LISTENER);
+        let address = http::registry::serve(endpoint, tls, pages.clone(), tasks).await;
         address.map(Some).map_err(StartError::Bind)
     }
 }
@@ -311,6 +331,7 @@ fn broker(
     storage: &Storage,
     cluster: &Cluster,
     image: watch::Receiver<Arc<MetadataImage>>,
+    schemas: Option<Arc<dyn SchemaRegistry>>,
 ) -> Broker {
     let Setup { env, config, .. } = &setup;
     let Cluster {
@@ -323,6 +344,9 @@ fn broker(
     let groups = GroupCoordinator::new(env, config, Arc::clone(replicas), budgets.groups);
     let transactions =
         TransactionCoordinator::new(env, config, Arc::clone(replicas), budgets.transactions);
+    let registry = schemas.map(|schemas| {
+        RegistryCoordinator::new(env, config, Arc::clone(replicas), schemas, budgets.schemas)
+    });
     let recovery = Recovery::new(env.clock.clone(), raft.clone(), Arc::clone(peers));
     let cold_reads = ColdReadThrottle::new(config.old_reads_bytes_per_second);
     let derived = Derived {
@@ -349,6 +373,7 @@ fn broker(
         shares: Arc::default(),
         groups: Arc::new(groups),
         transactions: Arc::new(transactions),
+        registry: registry.map(Arc::new),
         image,
         broker_epoch: cluster.broker_epoch.clone(),
         read_barrier: ReadBarrier::new(env.clock.clone()),

@@ -66,13 +66,21 @@ pub(super) fn advertised(config: &NodeConfig, bound: &[SocketAddr]) -> Vec<Endpo
         .collect()
 }
 
-pub(super) fn log_addresses(config: &NodeConfig, kafka: &[SocketAddr], http: Option<SocketAddr>) {
+pub(super) fn log_addresses(
+    config: &NodeConfig,
+    kafka: &[SocketAddr],
+    http: Option<SocketAddr>,
+    registry: Option<SocketAddr>,
+) {
     for (listener, address) in config.listeners.iter().zip(kafka) {
         let protocol = config.protocol_of(&listener.name);
         tracing::info!(event = "listening", kafka = %address, listener = %listener.name, %protocol, "listening for Kafka clients");
         if !address.ip().is_loopback() && config.is_anonymous(&listener.name) {
             tracing::warn!(event = "open_listener", kafka = %address, listener = %listener.name, %protocol, "a listener that other machines can reach accepts clients without authentication; see docs/security.md");
         }
+    }
+    if let Some(address) = registry {
+        tracing::info!(event = "listening", registry = %address, "listening for schema registry clients");
     }
     if let Some(address) = http {
         tracing::info!(event = "listening", http = %address, "listening for health checks");

@@ -17,7 +17,7 @@ pub(crate) enum Channel {
     Verification,
     /// Transaction markers. A check may wait for a marker, so they share no connection.
     Markers,
-    /// Requests of the console, whose large responses must not delay heartbeats.
+    /// Requests of the console and the schema registry, whose large responses must not delay heartbeats.
     Console,
     /// The state and the dead letters of share groups.
     Share,

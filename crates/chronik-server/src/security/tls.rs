@@ -99,7 +99,7 @@ impl NodeTls {
             .filter(|name| config.protocol_of(name).has_tls())
             .collect();
         names.extend((config.internal_tls != InternalTls::Off).then_some(INTERNAL_LISTENER));
-        names.extend((config.http_tls && config.http.is_some()).then_some(HTTP_LISTENER));
+        names.extend(config.has_tls(HTTP_LISTENER).then_some(HTTP_LISTENER));
         let listeners = names.into_iter().map(|name| {
             let listener = TlsListener::load(config, name).map(Arc::new);
             listener.map_err(|why| format!("cannot set up TLS for the listener {name}: {why}"))

@@ -10,6 +10,7 @@ use chronik_controller::MetadataImage;
 use chronik_raft::MetadataFeed;
 use tokio::sync::watch;
 
+use crate::coordinator::registry::RegistryCoordinator;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::peer::Peers;
 use crate::replica::manager::ReplicaManager;
@@ -23,6 +24,7 @@ pub(crate) async fn publish(
     replicas: Arc<ReplicaManager>,
     groups: Arc<GroupCoordinator>,
     transactions: Arc<TransactionCoordinator>,
+    registry: Option<Arc<RegistryCoordinator>>,
     peers: Arc<Peers>,
     image: watch::Sender<Arc<MetadataImage>>,
 ) {
@@ -52,6 +54,9 @@ pub(crate) async fn publish(
         }
         groups.apply(&update.image, &update.delta);
         transactions.apply(&update.image, &update.delta);
+        if let Some(registry) = &registry {
+            registry.apply(&update.image);
+        }
         tracing::trace!(
             target: "chronik::metadata",
             index = update.image.applied().map(chronik_types::LogIndex::get),

@@ -7,7 +7,9 @@
 
 use std::sync::Arc;
 
-use chronik_controller::{ControllerRequest, ControllerResponse, MetadataImage, WantedReplicas};
+use chronik_controller::{
+    ControllerRequest, ControllerResponse, MetadataImage, WantedReplicas, registry_topic,
+};
 use chronik_raft::RaftNode;
 use chronik_settings::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
@@ -21,6 +23,7 @@ pub(crate) async fn run(node: Arc<Broker>, raft: RaftNode) {
         balance(&node, &raft),
         raise(&node, &raft, CONSUMER_OFFSETS, offsets),
         raise(&node, &raft, TRANSACTION_STATE, transactions),
+        raise(&node, &raft, registry_topic::TOPIC, offsets),
     );
 }
 
@@ -93,7 +96,11 @@ async fn raise(node: &Broker, raft: &RaftNode, topic: &str, factor: i16) {
 
 fn lacks_replicas(image: &MetadataImage, topic: &str, factor: usize) -> bool {
     let wanted = factor.min(image.brokers_for_replicas().count());
-    let topic = image.topic(topic);
+    // Another registry's `_schemas` keeps the replicas that it was given.
+    let topic = match topic {
+        registry_topic::TOPIC => image.registry_topic(),
+        _ => image.topic(topic),
+    };
     topic.is_some_and(|topic| {
         topic
             .partitions()

@@ -177,7 +177,8 @@ fn hosts(broker: &Broker, listener: &TlsListener) -> Vec<String> {
         let registered = registration.and_then(|own| own.listener(&endpoint.name));
         registered.map_or(&endpoint.host, |registered| &registered.host)
     });
-    let http = broker.config.http.iter().filter(|_| is_http);
+    let http = broker.config.http.iter().chain(&broker.config.registry);
+    let http = http.filter(|_| is_http);
     let hosts = advertised.chain(http.map(|endpoint| &endpoint.host));
     hosts.cloned().collect()
 }

@@ -52,7 +52,8 @@ async fn serve(config: NodeConfig, levels: Arc<logging::Levels>, summary: &Summa
     let mut terminate = signals(SignalKind::terminate())?;
     let mut interrupt = signals(SignalKind::interrupt())?;
     let console = crate::console::of(&config);
-    let node = Node::start_with(env, config, levels.clone(), console).await;
+    let registry = Arc::new(crate::registry::Registry);
+    let node = Node::start_with(env, config, levels.clone(), console, Some(registry)).await;
     let node = node.map_err(|error| {
         let code = match error {
             StartError::DataDir(_)
@@ -71,7 +72,7 @@ async fn serve(config: NodeConfig, levels: Arc<logging::Levels>, summary: &Summa
     tokio::select! {
         () = node.until_ready() => {
             os::notify("READY=1");
-            summary.print(node.kafka_addresses(), node.http_address());
+            summary.print(node.kafka_addresses(), node.http_address(), node.registry_address());
         }
         _ = terminate.recv() => return stop(node, &levels, terminate, interrupt).await,
         _ = interrupt.recv() => return stop(node, &levels, terminate, interrupt).await,

@@ -20,6 +20,7 @@ mod moving;
 mod operations;
 mod page;
 mod pending_offsets;
+mod registry;
 mod scenarios;
 mod scripts;
 mod status;

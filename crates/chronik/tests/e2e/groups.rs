@@ -29,7 +29,7 @@ fn start(dir: &tempfile::TempDir) -> Node {
     )
 }
 
-async fn connect(node: &Node) -> Connection {
+pub(crate) async fn connect(node: &Node) -> Connection {
     let connection = Connection::connect(&node.kafka).await.unwrap();
     find(&connection).await;
     connection
@@ -123,7 +123,7 @@ fn join_request(group: &str, member: &str, metadata: Bytes) -> m::JoinGroupReque
 }
 
 /// Joins as the only member and assigns nothing to itself; its id and generation.
-async fn join_alone(connection: &Connection, group: &str) -> (String, i32) {
+pub(crate) async fn join_alone(connection: &Connection, group: &str) -> (String, i32) {
     join_and_take(connection, group, Bytes::new()).await
 }
 

@@ -32,6 +32,7 @@ mod node;
 mod quotas;
 mod read_committed;
 mod readme;
+mod registry;
 mod retention;
 mod sample;
 mod sasl;

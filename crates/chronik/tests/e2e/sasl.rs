@@ -5,6 +5,7 @@ mod client;
 mod http;
 mod members;
 mod oauth;
+mod registry;
 mod revocation;
 mod tokens;
 

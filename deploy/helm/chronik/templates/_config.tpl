@@ -34,6 +34,9 @@
   "chronik.node.id.from.hostname" true
   "chronik.voters" $voters
   "chronik.create.topics" (include "chronik.texts" .Values.topics | fromJsonArray | join ",") }}
+{{- if include "chronik.isTrue" (.Values.schemaRegistry).enabled }}
+{{- $_ := set $settings "chronik.registry.listener" ":8081" }}
+{{- end }}
 {{- if .Values.tls.existingSecret }}
 {{- $settings = merge $settings (dict
   "ssl.keystore.location" "/etc/chronik-tls/tls.crt"

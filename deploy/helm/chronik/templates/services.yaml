@@ -24,3 +24,6 @@ spec:
   ports:
     - {name: kafka, port: 9092}
     - {name: http, port: 9080}
+    {{- if include "chronik.isTrue" (.Values.schemaRegistry).enabled }}
+    - {name: registry, port: 8081}
+    {{- end }}

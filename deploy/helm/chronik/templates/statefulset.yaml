@@ -131,6 +131,9 @@ spec:
             - {name: kafka, containerPort: 9092}
             - {name: internal, containerPort: 9192}
             - {name: http, containerPort: 9080}
+            {{- if include "chronik.isTrue" (.Values.schemaRegistry).enabled }}
+            - {name: registry, containerPort: 8081}
+            {{- end }}
             {{- if $external }}
             - {name: external, containerPort: 9094}
             {{- end }}

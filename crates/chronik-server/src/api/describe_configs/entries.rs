@@ -115,6 +115,8 @@ impl Entries<'_> {
         let replicas = self.in_force.replicas_of(topic.as_str()).unwrap_or(1);
         let own = ConfigResource::Topic(topic.clone());
         let rows = TOPIC_CONFIGS.iter().filter(|row| wanted.has(row.name));
+        let rows = rows
+            .filter(|row| row.applies_to_all_topics() || image.config(&own, row.name).is_some());
         let rows = rows.map(|row| {
             let set = image.config(&own, row.name).map(|value| Effective {
                 value,

@@ -121,7 +121,8 @@ fn resolve(
         let found = context.resolve_topic(&image, TopicKey::Name(&topic.name));
         resolved.extend(topic.partitions.iter().map(|index| {
             let (found, partition) = (found?, PartitionId::new(*index));
-            if found.name.is_internal() && context.version < FOR_BROKERS {
+            let is_internal = found.name.is_internal() && context.version < FOR_BROKERS;
+            if is_internal || image.is_registry_topic(found) {
                 return Err(ErrorCode::TopicAuthorizationFailed);
             }
             let known = found.partition(partition).map(|_| TopicPartition {

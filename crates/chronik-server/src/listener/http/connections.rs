@@ -1,7 +1,7 @@
 //! The HTTP listener's connections: limited in number, in memory and in time. Keeps I14.
 //!
-//! A connection serves one request. When all slots are taken, the oldest connection makes way, first
-//! among those that have sent no request, so that stalled clients cannot fail a health check.
+//! A connection serves one request, or several for the schema registry. When all slots are taken, the oldest
+//! connection makes way, first among those without a request, so that stalled clients cannot fail a health check.
 
 use std::collections::VecDeque;
 use std::io;
@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use axum::http::HeaderValue;
+use axum::http::header::CONNECTION;
 use axum::{Extension, Router};
 use chronik_io::net::real::TcpListener;
 use chronik_io::task;
@@ -26,12 +28,21 @@ use crate::security::tls::TlsListener;
 
 const UNEXPECTED_TLS: &str = "the client uses HTTPS, and chronik.http.tls is false";
 const CONNECTIONS_MAX: usize = 128;
+const KEPT_CONNECTIONS_MAX: usize = 1024;
 /// The size of a request's line and headers.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// The time for a client to send them.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time until the client must have read the response too.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Whether a connection serves further requests.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reuse {
+    Never,
+    /// Until it has been idle for [`CONNECTION_TIMEOUT`], or a response finds it older than that.
+    KeepAlive,
+}
 
 /// An open connection; closed when dropped.
 struct Connection {
@@ -46,7 +57,16 @@ impl Drop for Connection {
 }
 
 /// Accepts and serves connections until it is aborted.
-pub(super) async fn accept(listener: TcpListener, tls: Option<Arc<TlsListener>>, router: Router) {
+pub(super) async fn accept(
+    listener: TcpListener,
+    tls: Option<Arc<TlsListener>>,
+    router: Router,
+    reuse: Reuse,
+) {
+    let connections_max = match reuse {
+        Reuse::Never => CONNECTIONS_MAX,
+        Reuse::KeepAlive => KEPT_CONNECTIONS_MAX,
+    };
     let mut open: VecDeque<Connection> = VecDeque::new();
     loop {
         let (socket, peer) = match listener.accept().await {
@@ -63,7 +83,7 @@ pub(super) async fn accept(listener: TcpListener, tls: Option<Arc<TlsListener>>,
             }
         };
         open.retain(|connection| !connection.task.is_finished());
-        if open.len() >= CONNECTIONS_MAX {
+        if open.len() >= connections_max {
             let is_silent = |one: &Connection| !one.has_request.load(Ordering::Relaxed);
             let oldest = open.iter().position(is_silent).unwrap_or(0);
             open.remove(oldest);
@@ -71,6 +91,7 @@ pub(super) async fn accept(listener: TcpListener, tls: Option<Arc<TlsListener>>,
         let has_request = Arc::new(AtomicBool::new(false));
         let (tls, router, flag) = (tls.clone(), router.clone(), Arc::clone(&has_request));
         let served = async move {
+            let _ = socket.set_nodelay(true);
             let (mut read, write) = socket.into_split();
             let halves = match tls {
                 Some(tls) => match tls.context.accept(read, write).await {
@@ -93,7 +114,7 @@ pub(super) async fn accept(listener: TcpListener, tls: Option<Arc<TlsListener>>,
             match halves {
                 Ok((read, write, certificate)) => {
                     let router = router.layer(Extension(Client::new(peer, certificate)));
-                    serve(tokio::io::join(read, write), router, flag).await;
+                    serve(tokio::io::join(read, write), router, flag, reuse).await;
                 }
                 Err(error) => {
                     tracing::warn!(event = "tls_handshake_failed", %peer, listener = HTTP_LISTENER, error, "closing a connection: the TLS handshake failed");
@@ -113,22 +134,48 @@ async fn serve(
     socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     router: Router,
     has_request: Arc<AtomicBool>,
+    reuse: Reuse,
 ) {
+    let is_kept = reuse == Reuse::KeepAlive;
+    let head_timeout = match reuse {
+        Reuse::Never => REQUEST_TIMEOUT,
+        Reuse::KeepAlive => CONNECTION_TIMEOUT,
+    };
+    let is_old = Arc::new(AtomicBool::new(false));
+    let must_close = Arc::clone(&is_old);
     let pages = TowerToHyperService::new(router);
     let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
         has_request.store(true, Ordering::Relaxed);
-        pages.call(request)
+        let (response, has_request) = (pages.call(request), Arc::clone(&has_request));
+        let must_close = Arc::clone(&must_close);
+        async move {
+            let mut response = response.await;
+            has_request.store(!is_kept, Ordering::Relaxed);
+            if let Ok(response) = &mut response
+                && must_close.load(Ordering::Relaxed)
+            {
+                let close = HeaderValue::from_static("close");
+                response.headers_mut().insert(CONNECTION, close);
+            }
+            response
+        }
     });
     let connection = http1::Builder::new()
-        .keep_alive(false)
+        .keep_alive(is_kept)
         // A body is kept, not copied, until it is sent: the console counts its memory that long.
         .writev(true)
         .max_buf_size(REQUEST_BYTES_MAX)
         .timer(TokioTimer::new())
-        .header_read_timeout(REQUEST_TIMEOUT)
+        .header_read_timeout(head_timeout)
         .serve_connection(TokioIo::new(socket), service);
     // A client's failure or timeout concerns only that client.
-    let _ = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
+    let mut connection = std::pin::pin!(connection);
+    let ended = tokio::time::timeout(CONNECTION_TIMEOUT, &mut connection).await;
+    if ended.is_err() && is_kept {
+        // Closing it now could cut off a request that is on its way, so the next response announces the end.
+        is_old.store(true, Ordering::Relaxed);
+        let _ = tokio::time::timeout(CONNECTION_TIMEOUT * 2, connection).await;
+    }
 }
 
 #[cfg(test)]
@@ -147,7 +194,7 @@ mod tests {
         ] {
             let (mut client, server) = tokio::io::duplex(1024);
             client.write_all(sent.as_bytes()).await.unwrap();
-            let mut served = Box::pin(serve(server, router.clone(), Arc::default()));
+            let mut served = Box::pin(serve(server, router.clone(), Arc::default(), Reuse::Never));
             let early = tokio::time::timeout(limit / 2, &mut served).await;
             assert!(early.is_err(), "{sent}");
             assert!(tokio::time::timeout(limit, served).await.is_ok(), "{sent}");

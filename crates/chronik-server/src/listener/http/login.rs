@@ -9,12 +9,14 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, RETRY_AFTER, WWW_AUTHENTICATE};
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{AppendHeaders, IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use chronik_controller::Credentials;
 use chronik_controller::acl::{AclOperation, Resource};
+use chronik_io::sync::Mutex;
 use chronik_settings::broker::BrokerSettings;
 use chronik_settings::{HTTP_LISTENER, HttpClient, HttpLogin};
 use chronik_types::{Principal, Timestamp};
@@ -38,6 +40,15 @@ pub(super) struct Client {
     pub(super) certified: Option<Principal>,
     /// When that certificate expires.
     pub(super) certificate_expiry: Option<Timestamp>,
+    /// The connection's latest login.
+    login: Arc<Mutex<Option<Login>>>,
+}
+
+/// A successful login, which holds until it expires or any stored credential changes.
+struct Login {
+    header: HeaderValue,
+    identity: Identity,
+    credentials: Credentials,
 }
 
 impl Client {
@@ -51,7 +62,39 @@ impl Client {
             peer,
             certified,
             certificate_expiry: millis.map(Timestamp::from_millis),
+            login: Arc::default(),
         }
+    }
+
+    /// Like [`log_in`], but a connection that repeats its header is not checked and audited again.
+    pub(super) async fn log_in_once(
+        &self,
+        node: &Arc<Broker>,
+        header: &HeaderValue,
+    ) -> Result<Principal, Failure> {
+        let (credentials, now) = (node.image().credentials().clone(), node.env.clock.wall());
+        if let Some(login) = &*self.login.lock()
+            && login.header == header
+            && login.credentials.is_shared_with(&credentials)
+            && login.identity.expiry.is_none_or(|expiry| now < expiry)
+        {
+            return Ok(login.identity.principal.clone());
+        }
+        let identity = Box::pin(log_in(node, self, header)).await?;
+        let principal = identity.principal.clone();
+        *self.login.lock() = Some(Login {
+            header: header.clone(),
+            identity,
+            credentials,
+        });
+        Ok(principal)
+    }
+
+    /// Whether `max.connections.per.ip` allows its address no connection.
+    pub(super) fn is_excluded(&self, node: &Broker) -> bool {
+        let (image, config) = (&node.image(), &node.config);
+        let limits = BrokerSettings { image, config }.connection_limits(HTTP_LISTENER);
+        limits.of_address(self.peer.ip()) == Some(0)
     }
 
     /// The principal of its certificate, if that alone is a login.
@@ -119,11 +162,7 @@ pub(super) async fn check_address(
     request: Request,
     next: Next,
 ) -> Response {
-    let is_excluded = |(node, client): (&Arc<Broker>, &Client)| {
-        let (image, config) = (&node.image(), &node.config);
-        let limits = BrokerSettings { image, config }.connection_limits(HTTP_LISTENER);
-        limits.of_address(client.peer.ip()) == Some(0)
-    };
+    let is_excluded = |(node, client): (&Arc<Broker>, &Client)| client.is_excluded(node);
     if matches!(route(&request), "groups" | "api")
         && (pages.node.get().zip(request.extensions().get())).is_some_and(is_excluded)
     {
@@ -240,13 +279,18 @@ async fn check_bearer(node: &Broker, listeners: &[&str], token: &str) -> Result<
     Err(failure)
 }
 
-fn unauthorized(node: &Broker) -> Response {
+/// The headers of a 401 response.
+pub(super) fn challenges(node: &Broker) -> AppendHeaders<Vec<(HeaderName, &'static str)>> {
     let bearer = (!node.security.sasl.jwks.is_empty()).then_some(r#"Bearer realm="chronik""#);
     let schemes = [r#"Basic realm="chronik", charset="UTF-8""#].into_iter();
-    let headers = AppendHeaders(schemes.chain(bearer).map(|text| (WWW_AUTHENTICATE, text)));
+    let headers = schemes.chain(bearer).map(|text| (WWW_AUTHENTICATE, text));
+    AppendHeaders(headers.collect())
+}
+
+fn unauthorized(node: &Broker) -> Response {
     (
         StatusCode::UNAUTHORIZED,
-        headers,
+        challenges(node),
         "this page needs a login\n",
     )
         .into_response()

@@ -1,0 +1,93 @@
+//! Whether the built-in schema registry owns `_schemas`, and what that forbids.
+//!
+//! Without the topic configuration [`OWNED`], `_schemas` is an ordinary topic that another registry may use.
+//! With it, the topic keeps one partition and the configurations that no schema id is lost under.
+//! Absent: the check for a running registry, which needs the group coordinator.
+
+use std::collections::BTreeMap;
+
+use chronik_types::ErrorCode;
+
+use crate::image::{Capability, MetadataImage, TopicImage};
+use crate::response::{ApiError, ItemResult};
+
+/// The topic that holds the registry's records.
+pub const TOPIC: &str = "_schemas";
+/// The topic configuration that gives [`TOPIC`] to the built-in registry.
+pub const OWNED: &str = "chronik.registry.owned";
+
+/// Set when the registry gets the topic, and unchangeable while it has it.
+const FIXED: [(&str, &str); 4] = [
+    ("chronik.durability", "quorum-fsync"),
+    ("cleanup.policy", "compact"),
+    ("max.message.bytes", "1048588"),
+    ("unclean.leader.election.enable", "false"),
+];
+
+type Configs = BTreeMap<String, String>;
+
+impl MetadataImage {
+    /// `_schemas`, if the built-in registry owns it.
+    #[must_use]
+    pub fn registry_topic(&self) -> Option<&TopicImage> {
+        let topic = self.topic(TOPIC)?;
+        let resource = crate::ConfigResource::Topic(topic.name.clone());
+        self.config(&resource, OWNED)
+            .is_some_and(is_true)
+            .then_some(topic)
+    }
+
+    /// Whether the built-in registry owns this topic, so that clients may only read it.
+    #[must_use]
+    pub fn is_registry_topic(&self, topic: &TopicImage) -> bool {
+        topic.name.as_str() == TOPIC && self.registry_topic().is_some()
+    }
+}
+
+/// Whether a value of [`OWNED`] gives the topic to the registry.
+#[must_use]
+pub fn is_true(value: &str) -> bool {
+    value.trim().eq_ignore_ascii_case("true")
+}
+
+pub(crate) fn is_owned(configs: &Configs) -> bool {
+    configs.get(OWNED).is_some_and(|value| is_true(value))
+}
+
+/// Checks the new configurations of a topic, and adds the fixed ones if the registry gets it now.
+pub(crate) fn complete(
+    image: &MetadataImage,
+    topic: &str,
+    partitions: usize,
+    configs: &mut Configs,
+) -> ItemResult<()> {
+    if !is_owned(configs) {
+        return Ok(());
+    }
+    let invalid = |text: String| Err(ApiError::new(ErrorCode::InvalidConfig, text));
+    if topic != TOPIC {
+        return invalid(format!("{OWNED} applies only to the topic {TOPIC}."));
+    }
+    image.check_level(Capability::Registry)?;
+    if partitions != 1 {
+        return invalid(format!(
+            "The schema registry needs {TOPIC} with one partition, not {partitions}."
+        ));
+    }
+    let was_owned = image.registry_topic().is_some();
+    for (name, value) in FIXED {
+        let wanted = configs.insert(name.to_owned(), value.to_owned());
+        if was_owned && wanted.as_deref().map(str::trim) != Some(value) {
+            return Err(refusal(&format!("{name} must stay {value}")));
+        }
+    }
+    Ok(())
+}
+
+/// The error of a change that the registry's topic does not allow.
+pub(crate) fn refusal(consequence: &str) -> ApiError {
+    let text = format!(
+        "The built-in schema registry owns {TOPIC}, so {consequence}. Set {OWNED}=false on the topic to release it."
+    );
+    ApiError::new(ErrorCode::PolicyViolation, text)
+}

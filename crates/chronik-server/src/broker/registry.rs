@@ -1,0 +1,209 @@
+//! A user's request to the schema registry: its ACLs, its way to the leader of `_schemas`, and the audit log.
+//!
+//! Keeps I12: a request waits for a leader only until its deadline, and then gets a 5xx response.
+//! A 404 is sent only by a leader that has confirmed its leadership, because clients take it as final.
+
+mod ownership;
+mod wire;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_controller::MetadataImage;
+use chronik_controller::acl::{AclOperation, Resource};
+use chronik_io::task;
+use chronik_settings::REGISTRY_LISTENER;
+use chronik_types::{LeaderEpoch, NodeId, Principal};
+
+use super::Broker;
+use crate::coordinator::registry::interface::{
+    RegistryAccess, RegistryRequest, RegistryResponse, RegistryRight,
+};
+use crate::coordinator::registry::{PARTITION, RegistryCoordinator, Unserved};
+use crate::peer::{Channel, PeerApiKey};
+use crate::security::audit::Caller;
+
+const PEER: (Channel, PeerApiKey) = (Channel::Console, PeerApiKey::Registry);
+/// How long a request waits for a leader, and between two attempts.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(50);
+/// The longest that an attempt on this node takes; `call_peer` limits the others.
+const ATTEMPT_MAX: Duration = Duration::from_secs(6);
+
+/// A request with the user that has sent it.
+#[derive(Clone, Debug)]
+pub(crate) struct RegistryCall {
+    pub(crate) principal: Principal,
+    pub(crate) peer: SocketAddr,
+    pub(crate) request: RegistryRequest,
+}
+
+impl RegistryCall {
+    const fn caller(&self) -> Caller<'_> {
+        Caller {
+            principal: &self.principal,
+            peer: self.peer,
+            listener: REGISTRY_LISTENER,
+        }
+    }
+}
+
+impl Broker {
+    /// Serves the request of a user that has logged in on this node.
+    pub(crate) async fn call_registry(self: &Arc<Self>, call: RegistryCall) -> RegistryResponse {
+        let access = match self.admit_to_registry(&call).await {
+            Ok((_, access)) => access,
+            Err(refusal) => return refusal,
+        };
+        let is_audited =
+            self.config.authorizer.is_some() || call.principal != Principal::anonymous();
+        if !(access.writes && is_audited) {
+            return self.send_to_registry(&call, access.writes).await;
+        }
+        // The change is logged even if the client disconnects.
+        let node = Arc::clone(self);
+        task::detached(async move {
+            let response = node.send_to_registry(&call, true).await;
+            let RegistryRequest { path, query, .. } = &call.request;
+            let change = format!("{} {path}?{query}", call.request.method);
+            let outcome = match response.status {
+                200..300 => "ok",
+                400..500 => "refused",
+                _ => "failed",
+            };
+            let (audit, change) = (&node.security.audit, change.trim_end_matches('?'));
+            audit.change(call.caller(), access.action, change, outcome);
+            response
+        })
+        .await
+    }
+
+    /// Serves the request of another node.
+    pub(crate) async fn serve_registry(self: &Arc<Self>, body: &Bytes) -> Result<Bytes, String> {
+        let Some(call) = wire::decode_call(body).map_err(|error| error.to_string())? else {
+            return self.serve_group_check().await;
+        };
+        Ok(wire::encode_outcome(&self.lead_registry(&call).await))
+    }
+
+    /// Checks the user's permission. Both the receiving node and the leader do, since their settings may differ.
+    async fn admit_to_registry(
+        &self,
+        call: &RegistryCall,
+    ) -> Result<(&Arc<RegistryCoordinator>, RegistryAccess), RegistryResponse> {
+        let unavailable = |text| RegistryResponse::error(503, 50301, text);
+        let registry = self.registry.as_ref();
+        let registry = registry.ok_or_else(|| unavailable("The node has no schema registry"))?;
+        if self.config.sasl.is_http_login_required && call.principal == Principal::anonymous() {
+            let text = "The leader of _schemas requires a login";
+            return Err(RegistryResponse::error(401, 40101, text));
+        }
+        if !self.wait_for_acls(&call.principal).await {
+            return Err(unavailable("The node has not loaded the ACLs yet"));
+        }
+        let access = registry.access(&call.request);
+        let (operation, resource) = match &access.right {
+            RegistryRight::Login => return Ok((registry, access)),
+            RegistryRight::ReadTopic(topic) if self.may_read_subjects(call.caller(), topic) => {
+                return Ok((registry, access));
+            }
+            RegistryRight::ReadTopic(topic) => (AclOperation::Read, Resource::topic(topic)),
+            RegistryRight::Topic(topic, operation) => (*operation, Resource::topic(topic)),
+            RegistryRight::Cluster(operation) => (*operation, Resource::CLUSTER),
+        };
+        if self
+            .authorize(call.caller(), access.action, operation, resource)
+            .is_ok()
+        {
+            return Ok((registry, access));
+        }
+        let text = format!(
+            "{} lacks the permission {} on {} {}",
+            call.principal.as_str(),
+            operation.name(),
+            resource.resource_type.name(),
+            resource.name
+        );
+        Err(RegistryResponse::error(403, 40301, &text))
+    }
+
+    fn may_read_subjects(&self, caller: Caller<'_>, topic: &str) -> bool {
+        let may = |operation| self.may(caller, operation, Resource::topic(topic));
+        may(AclOperation::Read) || may(AclOperation::Write)
+    }
+
+    async fn send_to_registry(
+        self: &Arc<Self>,
+        call: &RegistryCall,
+        writes: bool,
+    ) -> RegistryResponse {
+        let clock = &self.env.clock;
+        let deadline = clock.now() + LEADER_WAIT_MAX;
+        // A second DELETE of `latest` would remove another version; the other requests are idempotent.
+        let may_repeat = call.request.method != "DELETE";
+        let mut may_be_written = false;
+        loop {
+            if let Err(refusal) = Box::pin(self.ensure_registry_topic()).await {
+                return refusal;
+            }
+            match self.attempt_registry(call).await {
+                Ok(response) => return response,
+                Err(Unserved::NotLeader) => {}
+                Err(Unserved::UnknownOutcome) => may_be_written = writes,
+            }
+            if clock.now() >= deadline || (may_be_written && !may_repeat) {
+                break;
+            }
+            clock.sleep_until(clock.now() + RETRY).await;
+        }
+        if may_be_written {
+            let text = "The change was not confirmed in time, and may still take effect";
+            return RegistryResponse::error(500, 50002, text);
+        }
+        let text = "The topic _schemas has no leader, or its leader is loading or overloaded";
+        RegistryResponse::error(500, 50004, text)
+    }
+
+    async fn attempt_registry(
+        self: &Arc<Self>,
+        call: &RegistryCall,
+    ) -> Result<RegistryResponse, Unserved> {
+        let (leader, _) = registry_leader(&self.image()).ok_or(Unserved::NotLeader)?;
+        if leader == self.config.node_id {
+            let served = tokio::time::timeout(ATTEMPT_MAX, self.lead_registry(call)).await;
+            return served.unwrap_or(Err(Unserved::UnknownOutcome));
+        }
+        let response = self.call_peer(leader, PEER, wire::encode_call(call)).await;
+        wire::decode_outcome(&response.map_err(|_| Unserved::UnknownOutcome)?)
+    }
+
+    async fn lead_registry(
+        self: &Arc<Self>,
+        call: &RegistryCall,
+    ) -> Result<RegistryResponse, Unserved> {
+        let registry = match self.admit_to_registry(call).await {
+            Ok((registry, _)) => registry,
+            Err(refusal) => return Ok(refusal),
+        };
+        let (node, user, image) = (Arc::clone(self), call.clone(), self.image());
+        let may_read = Box::new(move |topic: &str| node.may_read_subjects(user.caller(), topic));
+        let leader = registry_leader(&image);
+        let response = registry
+            .serve(image, call.request.clone(), may_read)
+            .await?;
+        // A leader that was replaced unawares lacks the schemas that its successor has registered.
+        if response.status == 404
+            && !(self.confirm_metadata().await && registry_leader(&self.image()) == leader)
+        {
+            return Err(Unserved::NotLeader);
+        }
+        Ok(response)
+    }
+}
+
+fn registry_leader(image: &MetadataImage) -> Option<(NodeId, LeaderEpoch)> {
+    let partition = image.registry_topic()?.partition(PARTITION)?;
+    Some((partition.leader?, partition.leader_epoch))
+}

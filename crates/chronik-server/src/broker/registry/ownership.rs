@@ -1,0 +1,108 @@
+//! How the registry gets `_schemas`: it creates a missing topic, and an operator hands over an existing one.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_controller::registry_topic::{OWNED, TOPIC};
+use chronik_controller::{
+    ApiError, Capability, ControllerRequest, ControllerResponse, CreatableTopic, CreateTopics,
+    ItemResult,
+};
+use chronik_coordinator::{Reply, Request};
+use chronik_types::{CONSUMER_OFFSETS, ErrorCode};
+
+use super::{PEER, wire};
+use crate::broker::Broker;
+use crate::coordinator::registry::interface::RegistryResponse;
+
+/// The group in which the instances of other registries elect their leader, unless it was renamed.
+const GROUP: &str = "schema-registry";
+const CREATE_TIMEOUT_MS: i32 = 5_000;
+
+impl Broker {
+    /// Returns once the registry owns `_schemas`, which is created if it does not exist.
+    pub(super) async fn ensure_registry_topic(self: &Arc<Self>) -> Result<(), RegistryResponse> {
+        if self.image().registry_topic().is_some() {
+            return Ok(());
+        }
+        let failed = |text: &str| RegistryResponse::error(500, 50001, text);
+        let refused = |error: ApiError| failed(&format!("Cannot create {TOPIC}: {error}"));
+        self.knows_its_cluster().await;
+        self.wait_for_read_barrier().await;
+        if self.image().topic(TOPIC).is_none() {
+            let level = self.image().check_level(Capability::Registry);
+            level.map_err(refused)?;
+            self.create_registry_topic().await.map_err(refused)?;
+        }
+        match self.image().registry_topic() {
+            Some(_) => Ok(()),
+            None => Err(failed(&format!(
+                "The topic {TOPIC} exists and may belong to another schema registry. Stop that one, then run `chronik config set --topic {TOPIC} {OWNED}=true`"
+            ))),
+        }
+    }
+
+    async fn create_registry_topic(self: &Arc<Self>) -> ItemResult<()> {
+        let request = ControllerRequest::CreateTopics(CreateTopics {
+            topics: vec![CreatableTopic {
+                name: TOPIC.to_owned(),
+                partitions: 1,
+                replication_factor: -1,
+                configs: vec![(OWNED.to_owned(), Some("true".to_owned()))],
+                ..CreatableTopic::default()
+            }],
+            validate_only: false,
+        });
+        let response = self.submit(request, CREATE_TIMEOUT_MS).await?;
+        let ControllerResponse::CreateTopics(mut results) = response else {
+            unreachable!("the controller's response has the type of its request");
+        };
+        match results.pop().and_then(|(_, result)| result.err()) {
+            // Another request was faster.
+            Some(error) if error.code == ErrorCode::TopicAlreadyExists => {
+                self.wait_for_read_barrier().await;
+                Ok(())
+            }
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses to hand `_schemas` over while another registry is running on it.
+    pub(crate) async fn check_no_other_registry(self: &Arc<Self>) -> ItemResult<()> {
+        self.wait_for_level(Capability::Registry).await?;
+        let image = self.image();
+        let offsets = image.topic(CONSUMER_OFFSETS);
+        let Some(offsets) = offsets.filter(|_| image.registry_topic().is_none()) else {
+            return Ok(());
+        };
+        let shard = self.groups.place(&image, GROUP).ok();
+        let response = match shard.and_then(|shard| offsets.partition(shard)?.leader) {
+            Some(leader) if leader == self.config.node_id => self.serve_group_check().await.ok(),
+            Some(leader) => self.call_peer(leader, PEER, wire::GROUP_CHECK).await.ok(),
+            None => None,
+        };
+        let text = match response.as_deref() {
+            Some([0]) => return Ok(()),
+            Some(_) => format!(
+                "Another schema registry uses {TOPIC}: the group {GROUP} has members. Stop it first."
+            ),
+            None => format!(
+                "Cannot check whether another schema registry uses {TOPIC}: the coordinator of the group {GROUP} is not available. Try again."
+            ),
+        };
+        Err(ApiError::new(ErrorCode::PolicyViolation, text))
+    }
+
+    /// On the group's coordinator: one byte that says whether it has members.
+    pub(super) async fn serve_group_check(&self) -> Result<Bytes, String> {
+        let request = Request::DescribeGroups(vec![GROUP.into()]);
+        match self.groups.ask(&self.image(), GROUP, request, None).await {
+            Ok(Reply::DescribeGroups(groups)) => {
+                let has_members = groups.iter().any(|group| !group.members.is_empty());
+                Ok(vec![u8::from(has_members)].into())
+            }
+            Ok(_) | Err(_) => Err("this node does not coordinate the group".to_owned()),
+        }
+    }
+}

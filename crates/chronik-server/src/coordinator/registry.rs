@@ -1,0 +1,243 @@
+//! The schema registry on the leader of `_schemas`.
+//!
+//! ```text
+//! permit ─► committed snapshot ─► decide on a blocking thread ─► append, if the log has not grown ─► commit
+//! ```
+//! One write runs at a time. Nothing is loaded unless the registry owns the topic.
+//! Absent: the REST API (`chronik-registry`), HTTP (`listener/http/registry`) and forwarding (`broker/registry`).
+
+pub(crate) mod interface;
+mod shard;
+
+use std::sync::Arc;
+
+use chronik_controller::MetadataImage;
+use chronik_coordinator::{AppendFailed, Record};
+use chronik_io::sync::Mutex;
+use chronik_io::{Env, task};
+use chronik_settings::NodeConfig;
+use chronik_types::{Offset, PartitionId, TopicId};
+use tokio::sync::Semaphore;
+
+use self::interface::{
+    RegistryAccess, RegistryRequest, RegistryResponse, RegistryState, SchemaRegistry,
+};
+use self::shard::{RegistryShard, Reply, Request};
+use super::CoordinatorRuntime;
+use crate::replica::manager::ReplicaManager;
+
+/// The only partition of `_schemas`.
+pub(crate) const PARTITION: PartitionId = PartitionId::new(0);
+
+/// GET requests that are decided at once.
+const READS_MAX: usize = 4;
+/// The records of a batch; with its header it fits the topic's `max.message.bytes`.
+const BATCH_BYTES_MAX: usize = (1 << 20) - 128;
+/// More than a record takes in a batch besides its key and value.
+const RECORD_OVERHEAD_BYTES: usize = 32;
+
+/// Why a request has no response.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Unserved {
+    /// The node does not lead `_schemas`, or is still loading it. Nothing was written.
+    NotLeader,
+    /// The request's records may or may not be committed.
+    UnknownOutcome,
+}
+
+/// Whether the user may read the subjects of a topic.
+pub(crate) type MayRead = Box<dyn Fn(&str) -> bool + Send>;
+
+/// Serves the registry's requests while this node leads `_schemas`.
+pub(crate) struct RegistryCoordinator {
+    runtime: CoordinatorRuntime<RegistryShard>,
+    /// The topic that the registry owns. Locked while the shard is started or ended.
+    topic: Mutex<Option<TopicId>>,
+    /// The state may not grow beyond this.
+    bytes_max: usize,
+    writes: Arc<Semaphore>,
+    /// Lookups and compatibility checks parse schemas, and must not delay the reads of consumers.
+    checks: Arc<Semaphore>,
+    reads: Arc<Semaphore>,
+}
+
+impl RegistryCoordinator {
+    pub(crate) fn new(
+        env: &Env,
+        config: &NodeConfig,
+        replicas: Arc<ReplicaManager>,
+        registry: Arc<dyn SchemaRegistry>,
+        bytes_max: usize,
+    ) -> Self {
+        Self {
+            runtime: CoordinatorRuntime::new(env, config.node_id, replicas, registry),
+            topic: Mutex::default(),
+            bytes_max,
+            writes: Arc::new(Semaphore::new(1)),
+            checks: Arc::new(Semaphore::new(1)),
+            reads: Arc::new(Semaphore::new(READS_MAX)),
+        }
+    }
+
+    /// What a request does and needs.
+    pub(crate) fn access(&self, request: &RegistryRequest) -> RegistryAccess {
+        self.runtime.settings.access(request)
+    }
+
+    /// Applies a metadata change, after the partitions have. Called in the order of the metadata log.
+    pub(crate) fn apply(&self, image: &MetadataImage) {
+        let owned = image.registry_topic().map(|topic| topic.id);
+        let mut topic = self.topic.lock();
+        if std::mem::replace(&mut *topic, owned) != owned {
+            self.runtime.shards.write().clear();
+            self.runtime.lock_warm().clear();
+        }
+        if let Some(id) = owned {
+            self.runtime.apply_partition(image, id, PARTITION);
+        }
+    }
+
+    /// Serves a request whose permission the caller has checked. A caller that gives up leaves the queue,
+    /// but a decision that has begun keeps its permit until it ends.
+    pub(crate) async fn serve(
+        self: &Arc<Self>,
+        image: Arc<MetadataImage>,
+        request: RegistryRequest,
+        may_read: MayRead,
+    ) -> Result<RegistryResponse, Unserved> {
+        let writes = self.access(&request).writes;
+        let permits = match (writes, request.method.as_str()) {
+            (true, _) => &self.writes,
+            (false, "GET") => &self.reads,
+            (false, _) => &self.checks,
+        };
+        let (permit, this) = (Arc::clone(permits).acquire_owned().await, Arc::clone(self));
+        task::detached(async move {
+            let _permit = permit;
+            this.decide(&image, request, may_read, writes).await
+        })
+        .await
+    }
+
+    async fn decide(
+        &self,
+        image: &MetadataImage,
+        request: RegistryRequest,
+        may_read: MayRead,
+        writes: bool,
+    ) -> Result<RegistryResponse, Unserved> {
+        let (state, end) = self.snapshot().await?;
+        if writes && self.reload_if_behind(image, end) {
+            return Err(Unserved::NotLeader);
+        }
+        let is_full = state.bytes() > self.bytes_max && request.method != "DELETE";
+        let now = self.runtime.env.clock.wall();
+        let (response, records) =
+            task::blocking(move || state.handle(&request, now, &*may_read)).await;
+        if records.is_empty() {
+            return Ok(response);
+        }
+        assert!(writes, "a request that only reads has produced records");
+        if is_full {
+            let text = "The registry's memory is used up; delete schemas permanently, or raise chronik.memory.budget.bytes";
+            return Ok(RegistryResponse::error(500, 50001, text));
+        }
+        self.append(end, records, response).await
+    }
+
+    async fn snapshot(&self) -> Result<(Box<dyn RegistryState>, Offset), Unserved> {
+        match self.runtime.ask(PARTITION, Request::Snapshot, None).await {
+            Ok(Reply::Snapshot(state, end)) => Ok((state, end)),
+            Ok(_) | Err(_) => Err(Unserved::NotLeader),
+        }
+    }
+
+    /// Loads the log again if it has records that the state lacks: a produce request or a transaction
+    /// marker can still arrive just after the registry has got the topic.
+    fn reload_if_behind(&self, image: &MetadataImage, end: Offset) -> bool {
+        let topic = self.topic.lock();
+        let Some(id) = *topic else { return true };
+        let held = self.runtime.replicas.get(id, PARTITION);
+        if held.is_ok_and(|held| held.log_offsets().log_end == end) {
+            return false;
+        }
+        if self.runtime.shards.write().remove(&PARTITION).is_some() {
+            self.runtime.apply_partition(image, id, PARTITION);
+        }
+        true
+    }
+
+    /// Returns `response` once all records are committed.
+    async fn append(
+        &self,
+        mut end: Offset,
+        records: Vec<Record>,
+        response: RegistryResponse,
+    ) -> Result<RegistryResponse, Unserved> {
+        let mut unserved = Unserved::NotLeader;
+        for batch in batches(records) {
+            let request = Request::Append(end, batch);
+            match self.runtime.ask(PARTITION, request, None).await {
+                Ok(Reply::Appended(next)) => end = next,
+                Ok(Reply::Stale | Reply::Failed(AppendFailed::NotLeader)) => return Err(unserved),
+                Ok(Reply::Failed(failed)) => {
+                    let text = format!("Cannot write to _schemas: {}", cause(failed));
+                    return Ok(RegistryResponse::error(500, 50001, &text));
+                }
+                Ok(Reply::Snapshot(..)) | Err(_) => return Err(Unserved::UnknownOutcome),
+            }
+            unserved = Unserved::UnknownOutcome;
+        }
+        Ok(response)
+    }
+}
+
+fn batches(records: Vec<Record>) -> Vec<Vec<Record>> {
+    let (mut batches, mut free) = (Vec::<Vec<Record>>::new(), 0);
+    for record in records {
+        let value = record.value.as_ref().map_or(0, bytes::Bytes::len);
+        let size = RECORD_OVERHEAD_BYTES + record.key.len() + value;
+        match batches.last_mut() {
+            Some(batch) if size <= free => batch.push(record),
+            _ => {
+                batches.push(vec![record]);
+                free = BATCH_BYTES_MAX;
+            }
+        }
+        free = free.saturating_sub(size);
+    }
+    batches
+}
+
+const fn cause(failed: AppendFailed) -> &'static str {
+    match failed {
+        AppendFailed::NotEnoughReplicas => "fewer replicas are in sync than min.insync.replicas",
+        AppendFailed::Storage => "the leader's disk is full or has failed",
+        AppendFailed::TooLarge => "the record is too large",
+        AppendFailed::UnknownTopicOrPartition
+        | AppendFailed::TimedOut
+        | AppendFailed::NotLeader
+        | AppendFailed::Rejected(_)
+        | AppendFailed::Other => "the log of its leader has the cause",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_that_exceed_a_batch_are_split_in_order() {
+        let record = |bytes: usize| Record {
+            key: vec![0; bytes].into(),
+            value: None,
+        };
+        let records = [600_000, 400_000, 100_000, 1, 1_040_000].map(record);
+        let sizes = |batch: Vec<Record>| batch.iter().map(|one| one.key.len()).collect();
+        let split: Vec<Vec<_>> = batches(records.to_vec()).into_iter().map(sizes).collect();
+        assert_eq!(
+            split,
+            [vec![600_000, 400_000], vec![100_000, 1], vec![1_040_000]]
+        );
+    }
+}

@@ -1,0 +1,237 @@
+//! The registry's state as a coordinator shard: it hands out snapshots, and appends records that were
+//! decided on the latest one.
+//!
+//! Keeps I9: both responses wait until all that the state holds is committed, so no client learns an id
+//! that a failover could give to another schema.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_controller::registry_topic::TOPIC;
+use chronik_coordinator::{
+    After, Answer, AppendFailed, CoordinatorShard, Decision, Now, Record, ReplayError, Ticket,
+};
+use chronik_types::{Instant, Offset, PartitionId, ProducerId, TransactionResult};
+
+use super::super::served_shard::{ServedShard, ShardEvent};
+use super::interface::{RegistryState, SchemaRegistry};
+
+/// The state of `_schemas` on its leader, or on a follower.
+pub(super) struct RegistryShard {
+    state: Box<dyn RegistryState>,
+    /// The offset of the next record; once loaded, the log end offset.
+    next: Offset,
+    /// Records of open transactions, which a tool that copied the topic may have used.
+    pending: BTreeMap<ProducerId, Vec<Pending>>,
+    /// Batches that a new leader appends by itself. After a failure the next leader tries again.
+    due: Vec<Vec<Record>>,
+}
+
+struct Pending {
+    offset: Offset,
+    key: Option<Bytes>,
+    value: Option<Bytes>,
+}
+
+pub(super) enum Request {
+    Snapshot,
+    /// Appends one batch, if the log still ends at this offset.
+    Append(Offset, Vec<Record>),
+}
+
+pub(super) enum Reply {
+    /// The state, and the offset that it ends at.
+    Snapshot(Box<dyn RegistryState>, Offset),
+    /// The new log end offset.
+    Appended(Offset),
+    /// The log has grown since the snapshot.
+    Stale,
+    Failed(AppendFailed),
+}
+
+impl CoordinatorShard for RegistryShard {
+    type Settings = Arc<dyn SchemaRegistry>;
+    type Request = Request;
+    type Reply = Reply;
+    /// The request, if there is one. Without a reply, the append decides it.
+    type FollowUp = Option<(Ticket, Option<Reply>)>;
+
+    fn new(registry: Self::Settings) -> Self {
+        Self {
+            state: registry.empty_state(),
+            next: Offset::new(0),
+            pending: BTreeMap::new(),
+            due: Vec::new(),
+        }
+    }
+
+    fn replay(&mut self, key: Option<&Bytes>, value: Option<&Bytes>) -> Result<(), ReplayError> {
+        let (key, value) = (key.map(Bytes::as_ref), value.map(Bytes::as_ref));
+        self.state.apply(self.next.get(), key, value);
+        self.next = self.next.next();
+        Ok(())
+    }
+
+    fn replay_transactional(
+        &mut self,
+        producer: ProducerId,
+        key: Option<&Bytes>,
+        value: Option<&Bytes>,
+    ) -> Result<(), ReplayError> {
+        self.pending.entry(producer).or_default().push(Pending {
+            offset: self.next,
+            key: key.cloned(),
+            value: value.cloned(),
+        });
+        Ok(())
+    }
+
+    fn replay_marker(&mut self, producer: ProducerId, result: TransactionResult) {
+        let records = self.pending.remove(&producer).into_iter().flatten();
+        for record in records.filter(|_| result == TransactionResult::Commit) {
+            let (key, value) = (record.key.as_deref(), record.value.as_deref());
+            self.state.apply(record.offset.get(), key, value);
+        }
+    }
+
+    fn loaded(&mut self, _now: Now) {
+        if let Some(open) = self.pending.values().flatten().next() {
+            let reason = "a transaction is still open";
+            self.state.mark_damaged(open.offset.get(), reason);
+        }
+        if let Some(reason) = self.state.write_block() {
+            tracing::error!(
+                event = "registry_read_only",
+                reason,
+                "the schema registry refuses changes, because it could give out an id twice; see docs/schema-registry.md"
+            );
+        } else {
+            self.due = super::batches(self.state.missing_id_records());
+        }
+    }
+
+    fn handle(&mut self, _now: Now, request: Request, ticket: Ticket) -> Decision<Self::FollowUp> {
+        let (records, reply) = match request {
+            Request::Snapshot => {
+                let snapshot = Reply::Snapshot(self.state.snapshot(), self.next);
+                (Vec::new(), Some(snapshot))
+            }
+            Request::Append(end, records) if end == self.next => (records, None),
+            Request::Append(..) => (Vec::new(), Some(Reply::Stale)),
+        };
+        Decision {
+            records,
+            follow_up: Some((ticket, reply)),
+        }
+    }
+
+    fn next_deadline(&self) -> Option<Instant> {
+        (!self.due.is_empty()).then(Instant::default)
+    }
+
+    fn due(&mut self, _now: Now) -> Option<Decision<Self::FollowUp>> {
+        Some(Decision {
+            records: self.due.pop()?,
+            follow_up: None,
+        })
+    }
+
+    fn finish(
+        &mut self,
+        _now: Now,
+        decision: Decision<Self::FollowUp>,
+        appended: Result<(), AppendFailed>,
+    ) -> Vec<Answer<Reply>> {
+        for Record { key, value } in decision.records.iter().filter(|_| appended.is_ok()) {
+            self.state
+                .apply(self.next.get(), Some(key), value.as_deref());
+            self.next = self.next.next();
+        }
+        let Some((ticket, reply)) = decision.follow_up else {
+            return Vec::new();
+        };
+        let (reply, after) = match appended {
+            Ok(()) => (
+                reply.unwrap_or(Reply::Appended(self.next)),
+                After::AfterAppended,
+            ),
+            Err(failed) => (Reply::Failed(failed), After::Now),
+        };
+        vec![Answer {
+            ticket,
+            reply,
+            after,
+        }]
+    }
+
+    fn may_stay_warm(&self) -> bool {
+        true
+    }
+
+    fn unload(self) -> Vec<Answer<Reply>> {
+        Vec::new()
+    }
+
+    fn check_invariants(&self) {
+        let mut pending = self.pending.values().flatten();
+        assert!(pending.all(|record| record.offset < self.next));
+    }
+}
+
+impl ServedShard for RegistryShard {
+    const TOPIC: &'static str = TOPIC;
+
+    fn advance_to(&mut self, offset: Offset) {
+        self.next = offset;
+    }
+
+    fn records_skipped(&mut self, offset: Offset) {
+        self.state
+            .mark_damaged(offset.get(), "a batch is corrupt or unreadable");
+    }
+
+    fn log_event(_partition: PartitionId, event: ShardEvent<'_, Self>) {
+        match event {
+            ShardEvent::Loaded {
+                records,
+                known,
+                took,
+                ..
+            } => {
+                tracing::info!(
+                    event = "registry_loaded",
+                    records,
+                    known,
+                    ms = took.as_millis(),
+                    "the schema registry loaded _schemas"
+                );
+            }
+            ShardEvent::Abandoned => {
+                tracing::info!(
+                    event = "registry_abandoned",
+                    "this node no longer leads _schemas"
+                );
+            }
+            ShardEvent::Unusable { offset } => {
+                tracing::error!(event = "registry_unusable", %offset, "this replica of _schemas is corrupt; an intact replica will take over the schema registry");
+            }
+            ShardEvent::Unread { offset, error } => {
+                tracing::error!(event = "registry_unread", %offset, %error, "cannot read _schemas; retrying");
+            }
+            ShardEvent::Damaged { offset, next } => {
+                tracing::error!(event = "registry_damaged", %offset, %next, "skipped a corrupt range of _schemas");
+            }
+            ShardEvent::Unreadable { error } => {
+                tracing::error!(event = "registry_record_unreadable", %error, "skipped an unreadable batch of _schemas");
+            }
+            ShardEvent::AppendFailed { reason } => {
+                tracing::warn!(
+                    event = "registry_append_failed",
+                    ?reason,
+                    "cannot append to _schemas"
+                );
+            }
+        }
+    }
+}

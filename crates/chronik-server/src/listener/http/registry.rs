@@ -1,0 +1,199 @@
+//! The schema registry's listener: the login, and the limits of requests and responses. Keeps I14.
+//!
+//! It has the HTTP listener's TLS settings and logins. Every error has the registry's JSON form.
+//! Absent: ACLs and forwarding (`broker/registry`), and the routes (`chronik-registry`).
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::{Body, HttpBody, to_bytes};
+use axum::extract::{Request, State};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, ORIGIN, X_CONTENT_TYPE_OPTIONS};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use chronik_io::task::Owners;
+use chronik_settings::Endpoint;
+use chronik_types::Principal;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::connections::{self, Reuse};
+use super::login::{self, Client};
+use crate::broker::Broker;
+use crate::broker::registry::RegistryCall;
+use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse};
+use crate::net::bind::{BindError, bind_http};
+use crate::resources::memory_budget::{Budget, Reservation};
+use crate::security::sasl::failure::Failure;
+
+const JSON: &str = "application/vnd.schemaregistry.v1+json";
+/// A request's body, and all bodies together.
+const BODY_BYTES_MAX: usize = 4 << 20;
+const BODIES_BYTES_MAX: usize = 32 << 20;
+/// Requests that are served at once.
+const REQUESTS_MAX: usize = 64;
+/// The time for a body to arrive, and for each wait for memory or a permit.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+
+struct Listener {
+    pages: super::Pages,
+    bodies: Budget,
+    requests: Semaphore,
+}
+
+/// Listens and serves until the tasks are stopped.
+pub(crate) async fn serve(
+    endpoint: &Endpoint,
+    tls: Option<Arc<crate::security::tls::TlsListener>>,
+    pages: super::Pages,
+    tasks: &mut Owners,
+) -> Result<SocketAddr, BindError> {
+    let (socket, address) = bind_http(endpoint).await?;
+    let router = Router::new()
+        .fallback(handle)
+        .with_state(Arc::new(Listener {
+            pages,
+            bodies: Budget::new(BODIES_BYTES_MAX),
+            requests: Semaphore::new(REQUESTS_MAX),
+        }));
+    let accept = connections::accept(socket, tls, router, Reuse::KeepAlive);
+    tasks.spawn("registry listener", accept);
+    Ok(address)
+}
+
+async fn handle(State(listener): State<Arc<Listener>>, request: Request) -> Response {
+    let (head, body) = request.into_parts();
+    let served = Box::pin(listener.serve(&head, body)).await;
+    let RegistryResponse { status, body } = served.unwrap_or_else(|refusal| refusal);
+    let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let headers = [(CONTENT_TYPE, JSON), (X_CONTENT_TYPE_OPTIONS, "nosniff")];
+    match listener.pages.node.get() {
+        Some(node) if status == StatusCode::UNAUTHORIZED => {
+            (status, headers, login::challenges(node), body).into_response()
+        }
+        _ => (status, headers, body).into_response(),
+    }
+}
+
+impl Listener {
+    async fn serve(&self, head: &Parts, body: Body) -> Result<RegistryResponse, RegistryResponse> {
+        let started = self.pages.node.get().zip(head.extensions.get::<Client>());
+        let (node, client) = started.ok_or_else(|| unavailable("The node is starting"))?;
+        if client.is_excluded(node) {
+            let text = "max.connections.per.ip allows this address no connection";
+            return Err(RegistryResponse::error(403, 40301, text));
+        }
+        if is_cross_origin(head) {
+            let text = "The request comes from a web page of another origin";
+            return Err(RegistryResponse::error(403, 40301, text));
+        }
+        let principal = identify(node, client, head.headers.get(AUTHORIZATION)).await?;
+        let (body, _memory) = self.read(body).await?;
+        let permit = timeout(WAIT_MAX, self.requests.acquire()).await;
+        let _permit = permit.map_err(|_| unavailable("Too many requests are waiting"))?;
+        let call = RegistryCall {
+            principal,
+            peer: client.peer,
+            request: RegistryRequest {
+                method: head.method.to_string(),
+                path: head.uri.path().to_owned(),
+                query: head.uri.query().unwrap_or_default().to_owned(),
+                body,
+            },
+        };
+        charge(node, node.call_registry(call).await).await
+    }
+
+    async fn read(&self, body: Body) -> Result<(Bytes, Reservation), RegistryResponse> {
+        let too_large = || {
+            let text = format!("The request is incomplete or larger than {BODY_BYTES_MAX} bytes");
+            RegistryResponse::error(413, 413, &text)
+        };
+        let announced = body.size_hint().upper();
+        let size = announced.map_or(Ok(BODY_BYTES_MAX), usize::try_from).ok();
+        let size = size.filter(|size| *size <= BODY_BYTES_MAX);
+        let size = size.ok_or_else(too_large)?;
+        let Ok(Ok(mut memory)) = timeout(WAIT_MAX, self.bodies.reserve(size)).await else {
+            return Err(unavailable("Too many large requests are waiting"));
+        };
+        let Ok(body) = timeout(WAIT_MAX, to_bytes(body, size)).await else {
+            let text = "The request's body did not arrive in time";
+            return Err(RegistryResponse::error(408, 408, text));
+        };
+        let body = body.map_err(|_| too_large())?;
+        memory.shrink_to(body.len());
+        Ok((body, memory))
+    }
+}
+
+async fn identify(
+    node: &Arc<Broker>,
+    client: &Client,
+    header: Option<&HeaderValue>,
+) -> Result<Principal, RegistryResponse> {
+    let is_required = node.config.sasl.is_http_login_required;
+    let unauthorized = |text| RegistryResponse::error(401, 40101, text);
+    match (
+        header.filter(|_| is_required),
+        client.certificate_login(node),
+    ) {
+        (Some(header), _) => match client.log_in_once(node, header).await {
+            Ok(principal) => Ok(principal),
+            Err(Failure::Unavailable(_)) => Err(unavailable("The node cannot check the login now")),
+            Err(_) => Err(unauthorized("The credentials are not valid")),
+        },
+        (None, Some(principal)) => Ok(principal),
+        (None, None) if is_required => Err(unauthorized("The schema registry needs a login")),
+        (None, None) => Ok(Principal::anonymous()),
+    }
+}
+
+/// A browser would otherwise let any web page register schemas on a node that it can reach.
+fn is_cross_origin(head: &Parts) -> bool {
+    let host = head.headers.get(HOST).and_then(|host| host.to_str().ok());
+    head.headers.get(ORIGIN).is_some_and(|origin| {
+        let origin = origin.to_str().ok().and_then(|text| text.split_once("://"));
+        let both = origin.zip(host);
+        both.is_none_or(|((_, origin), host)| !origin.eq_ignore_ascii_case(host))
+    })
+}
+
+/// Counts a large response in the memory for replies until the client has read it. Small ones are
+/// bounded by the number of connections.
+async fn charge(
+    node: &Broker,
+    response: RegistryResponse,
+) -> Result<RegistryResponse, RegistryResponse> {
+    const FREE_BYTES_MAX: usize = 16 << 10;
+    struct Charged {
+        body: Bytes,
+        _memory: Reservation,
+    }
+    impl AsRef<[u8]> for Charged {
+        fn as_ref(&self) -> &[u8] {
+            &self.body
+        }
+    }
+    let RegistryResponse { status, body } = response;
+    if body.len() <= FREE_BYTES_MAX {
+        return Ok(RegistryResponse { status, body });
+    }
+    let replies = &node.budgets.replies;
+    // A schema waits its turn among the fetches; a long list must leave them half of the pool.
+    let memory = match body.len() <= BODY_BYTES_MAX {
+        true => (timeout(WAIT_MAX, replies.reserve(body.len())).await.ok()).and_then(Result::ok),
+        false => replies.try_reserve_spare(body.len()),
+    };
+    let text = "The node has no memory for this response; retry, or page with offset and limit";
+    let _memory = memory.ok_or_else(|| unavailable(text))?;
+    let body = Bytes::from_owner(Charged { body, _memory });
+    Ok(RegistryResponse { status, body })
+}
+
+fn unavailable(text: &str) -> RegistryResponse {
+    RegistryResponse::error(503, 50301, text)
+}
