@@ -307,16 +307,32 @@ fn check_patterns(value: &str) -> Result<(), ApiError> {
     for pattern in crate::config_def::list(value) {
         let mut halves = pattern.split('=').map(str::trim);
         let known = halves.next().is_some_and(|name| SELECTORS.contains(&name));
-        if !known || halves.next().is_none() || halves.next().is_some() {
+        let is_valid = halves.next().is_some_and(is_regex);
+        if !known || !is_valid || halves.next().is_some() {
             return invalid(format!("Illegal client matching pattern: {pattern}"));
         }
     }
     Ok(())
 }
 
+/// In the syntax in which the nodes compile a pattern.
+fn is_regex(pattern: &str) -> bool {
+    let mut builder = regex_syntax::ParserBuilder::new();
+    let mut parser = builder.unicode(false).utf8(false).build();
+    parser.parse(pattern).is_ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_subscription_needs_valid_regular_expressions() {
+        let is_legal = |value| validate_client_metrics([("match", value)].into_iter()).is_ok();
+        assert!(is_legal(r"client_id=(?i)app-\d+,client_software_name=.*"));
+        assert!(!is_legal("client_id=app-["));
+        assert!(!is_legal("client_id=a)(b"));
+    }
 
     #[test]
     fn the_tables_are_sorted_and_their_defaults_are_legal() {
