@@ -177,6 +177,7 @@ fn run_stage(stage: &Stage, args: &Args) -> (Counts, Result<(), String>) {
         deadline: Duration::from_secs(stage.minutes_max * 60),
         against_kafka: args.against_kafka,
         is_full: args.full,
+        is_quick: args.quick,
         since: args.since.clone(),
     };
     let _ = std::fs::remove_file(&log);

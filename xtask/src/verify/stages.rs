@@ -291,6 +291,7 @@ pub(super) struct Run {
     pub(super) deadline: Duration,
     pub(super) against_kafka: bool,
     pub(super) is_full: bool,
+    pub(super) is_quick: bool,
     /// The commit that `--quick` compares with.
     pub(super) since: Option<String>,
 }
@@ -342,12 +343,17 @@ fn beside_tests(subcommand: &str, packages: &[&str]) -> Command {
     command
 }
 
-fn sim_tests(mode: &str) -> Command {
-    on_simulator(cargo_in_background(["test", mode]))
+/// The gate runs few seeds, for which optimising our crates costs more time than it saves.
+fn sim_tests(run: &Run, mode: &str) -> Command {
+    let mut command = on_simulator(cargo_in_background(["test", mode]));
+    if !run.is_full && !run.is_quick {
+        command.args(["--config", "profile.sim.opt-level=0"]);
+    }
+    command
 }
 
 fn sim(run: &Run, mode: &str) -> Result<(), String> {
-    let mut test = sim_tests(mode);
+    let mut test = sim_tests(run, mode);
     test.envs(run.is_full.then_some(("SIM_ALL_SEEDS", "1")));
     run.cargo(test)
 }
@@ -364,7 +370,7 @@ fn clippy(run: &Run) -> Result<(), String> {
     featured.args(["--features=sim", "--all-targets", "--", "-D", "warnings"]);
     all([
         warnings::check(run, || Ok(build_tested())),
-        warnings::check(run, || Ok(sim_tests("--no-run"))),
+        warnings::check(run, || Ok(sim_tests(run, "--no-run"))),
         warnings::check(run, rdkafka_build),
         run.cargo(featured),
     ])
