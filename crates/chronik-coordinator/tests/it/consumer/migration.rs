@@ -181,6 +181,34 @@ fn a_group_that_cannot_be_upgraded_stays_as_it_is() {
 }
 
 #[test]
+fn user_data_in_an_assignment_prevents_an_upgrade_except_with_cooperative_sticky() {
+    for (assignor, expected) in [
+        ("cooperative-sticky", ErrorCode::None),
+        ("custom", ErrorCode::GroupIdNotFound),
+    ] {
+        let mut bench = start(Settings::default());
+        let mut member = classic_join(None, &["orders"], &orders(&[]));
+        member.protocols[0].name = assignor.into();
+        let ticket = bench.send_join(member);
+        bench.pass(seconds(6));
+        let joined = bench.join_reply(ticket);
+        // Version 0, no partitions, and one byte of user data.
+        let assignment = Bytes::from_static(b"\0\0\0\0\0\0\0\0\0\x01x");
+        let ticket = bench.ask(Request::SyncGroup(SyncGroup {
+            group: "g".into(),
+            generation: joined.generation_id,
+            member: joined.member_id.clone(),
+            instance: None,
+            protocol_type: None,
+            protocol: None,
+            assignments: [(joined.member_id, assignment)].into(),
+        }));
+        assert_eq!(error(bench.sync_reply(ticket).error_code), ErrorCode::None);
+        assert_eq!(error(bench.send_beat(join("new")).error_code), expected);
+    }
+}
+
+#[test]
 fn an_empty_group_changes_its_protocol_under_any_policy_and_keeps_its_offsets() {
     let mut bench = start(Settings {
         may_upgrade: false,
