@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use chronik_client::ClientOptions;
 use chronik_types::TransactionVersion;
+use chronik_verify::group::Protocol;
 use chronik_verify::run::{Options, Run, Status, Transactions, Verdict};
 use chronik_verify::{History, TemporaryTopic};
 use clap::{ArgMatches, Command, value_parser};
@@ -43,6 +44,12 @@ pub(crate) fn command() -> Command {
             option("groups", "N", "Number of consumer groups")
                 .default_value("2")
                 .value_parser(count(0..=100)),
+            option("group-protocol", "PROTOCOL", "Protocol of the consumer groups; consumer is that of KIP-848")
+                .default_value("classic")
+                .value_parser(["classic", "consumer"]),
+            option("share-groups", "N", "Number of share groups (KIP-932)")
+                .default_value("0")
+                .value_parser(count(0..=100)),
             option("consumers", "N", "Members of each group; all but one leave and rejoin regularly")
                 .default_value("2")
                 .value_parser(count(1..=100)),
@@ -70,6 +77,11 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         rate: value(args, "rate"),
         producers: value(args, "producers"),
         groups: value(args, "groups"),
+        protocol: match value::<String>(args, "group-protocol").as_str() {
+            "consumer" => Protocol::Consumer,
+            _ => Protocol::Classic,
+        },
+        share_groups: value(args, "share-groups"),
         consumers: value(args, "consumers"),
         recovery_timeout: value(args, "recovery-timeout"),
         security: target.security.clone(),
@@ -80,9 +92,17 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
                 .map(TransactionVersion::from_level),
         }),
     };
+    if options.transactions.is_some()
+        && (options.protocol != Protocol::Classic || options.share_groups > 0)
+    {
+        return Err(usage(
+            "--transactions runs only classic groups: drop --group-protocol and --share-groups",
+        ));
+    }
     // A group that processes a record also records its output, the output's send and its read.
     let per_group = if options.transactions.is_some() { 5 } else { 1 };
-    let per_second = f64::from(options.rate) * f64::from(options.groups * per_group + 2)
+    let per_second = f64::from(options.rate)
+        * f64::from(options.groups * per_group + options.share_groups * 3 + 2)
         + f64::from(options.groups * Options::COMMITS_PER_SECOND)
             * f64::from(value::<i32>(args, "partitions"));
     if per_second * options.duration.as_secs_f64() > OPERATIONS_MAX {
@@ -204,6 +224,9 @@ fn print(out: &mut Output, verdict: &Verdict) -> Outcome {
             counts.commits, counts.assignments
         ),
     })?;
+    if let Some(accepted) = counts.accepted {
+        out.line(&format!("shares    {accepted} records accepted"))?;
+    }
     for finding in &verdict.anomalies {
         out.line(&format!(
             "\n{} ({}): {}",

@@ -46,7 +46,7 @@ pub use error::ClientError;
 pub use fetcher::{
     FetchedRecord, Fetcher, FetcherOptions, PartitionRange, Start, Stop, TransactionalBatch,
 };
-pub use membership::{Assignor, Generation, Membership, MembershipOptions};
+pub use membership::{Assignor, Generation, Membership, MembershipOptions, Owned, Reconciliation};
 pub use metadata::{Broker, Cluster, Partition, Topic};
 pub use producer::{
     Acks, Delivered, Delivery, Producer, ProducerOptions, ProducerRecord, SendError,

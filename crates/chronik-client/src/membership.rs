@@ -1,4 +1,4 @@
-//! The requests of one member of a consumer group, in the classic protocol.
+//! The requests of one member of a consumer group. `consumer` has those of KIP-848; the classic protocol is:
 //!
 //! ```text
 //! FindCoordinator ─► JoinGroup ─► SyncGroup ─► OffsetFetch ─► OffsetCommit, Heartbeat ─► LeaveGroup
@@ -7,6 +7,7 @@
 //! Absent: static membership and cooperative rebalancing.
 
 mod assignor;
+mod consumer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,6 +20,7 @@ use chronik_protocol::{
 use chronik_types::{CollectBTree, ErrorCode, Offset, PartitionId};
 
 pub use self::assignor::Assignor;
+pub use self::consumer::{Owned, Reconciliation};
 use crate::client::coordinator::{CoordinatorKey, coordinator_address};
 use crate::client::first;
 use crate::{Client, ClientError, Connection, GroupOffsets};
@@ -40,6 +42,7 @@ pub struct Membership {
     options: MembershipOptions,
     /// Empty until the coordinator has issued one.
     member_id: String,
+    commit_version: i16,
 }
 
 /// What a member joins with.
@@ -89,6 +92,7 @@ impl Membership {
             group: group.to_owned(),
             options,
             member_id: String::new(),
+            commit_version: OFFSET_COMMIT,
         }
     }
 
@@ -313,7 +317,11 @@ impl Membership {
                 topics: topics.collect(),
                 ..Default::default()
             };
-            for topic in coordinator.call(&request, OFFSET_COMMIT).await?.topics {
+            for topic in coordinator
+                .call(&request, self.commit_version)
+                .await?
+                .topics
+            {
                 for committed in topic.partitions {
                     let subject = format!("{}-{}", topic.name, committed.partition_index);
                     ClientError::check(ApiKey::OffsetCommit, &subject, committed.error_code, None)?;

@@ -25,6 +25,7 @@ use chronik_types::{PartitionId, Uuid};
 
 use self::acquired::Acquired;
 use self::heartbeat::Heartbeat;
+pub(crate) use self::heartbeat::new_member_id;
 use self::session::{Flight, Session};
 use crate::backoff::Retry;
 use crate::{Client, ClientError, FetchedRecord};
@@ -79,7 +80,7 @@ impl ShareConsumer {
     pub fn join(client: Client, group: &str, topics: Vec<String>) -> Self {
         let identity = Identity {
             group: group.into(),
-            member: heartbeat::new_member_id(),
+            member: new_member_id(),
         };
         Self {
             heartbeat: Heartbeat::start(client.clone(), identity.clone(), topics),
@@ -142,6 +143,23 @@ impl ShareConsumer {
         if let Some(session) = polled.and_then(|leader| self.idle.get_mut(leader)) {
             session.acquired.accepted = count;
         }
+    }
+
+    /// Sends the acknowledgements of the last poll now. Fails if accepted records may be delivered again.
+    pub fn commit(&mut self) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let polled = self.polled.take();
+            let Some(session) = polled.and_then(|leader| self.idle.remove(&leader)) else {
+                return Ok(());
+            };
+            // `receive` takes the next response of any leader, so the other requests wait aside.
+            let others = std::mem::take(&mut self.flights);
+            self.flights.push_back(session.acknowledge(&self.identity));
+            let received = self.receive().await;
+            self.flights.extend(others);
+            let error = self.acknowledgement_error.take();
+            error.or_else(|| received.err()).map_or(Ok(()), Err)
+        })
     }
 
     /// Why accepted records may be delivered again, if that has happened since the last call.

@@ -210,5 +210,8 @@ fn describe(outcome: Outcome, operation: &Operation) -> String {
             format!("{member} owned {partitions} of {group} in {generation} from {from_ns}")
         }
         Operation::GroupLives { group, .. } => format!("{group} lives"),
+        other @ (Operation::Assign { .. }
+        | Operation::Acquire { .. }
+        | Operation::Accept { .. }) => format!("{other:?}"),
     }
 }

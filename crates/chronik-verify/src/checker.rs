@@ -15,6 +15,8 @@
 //! | stale commits | I9 | a commit in a generation that has ended |
 //! | owners | I10 | a partition with two owners in a generation, a generation that goes back |
 //! | live groups | I10 | a group that nothing disturbs and that does not become stable |
+//! | assignments | I10 | two members of the consumer protocol that commit one partition in the same period |
+//! | deliveries | | a record that a share group acquires after it accepted it |
 //! | transactions | I8, I9 | see `transactions` |
 //!
 //! What it takes for granted: order between sends of one process is promised only when its producer
@@ -24,6 +26,8 @@
 //! Absent: no cycles between transactions; no I/O and no clock.
 
 mod anomaly;
+mod assignments;
+mod deliveries;
 mod groups;
 #[cfg(test)]
 mod property_tests;
@@ -52,6 +56,8 @@ pub fn check(history: &History) -> Vec<Anomaly> {
     check_send_order(&facts, &mut found);
     check_log_ends(&facts, &mut found);
     groups::check(&history.entries, &mut found);
+    assignments::check(&history.entries, &mut found);
+    deliveries::check(&history.entries, &mut found);
     transactions::check(&facts, &mut found);
     found
 }

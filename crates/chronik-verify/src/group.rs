@@ -43,6 +43,17 @@ pub struct GroupOptions {
     pub commit_interval: Duration,
     /// Whether consumers record their assignments, for the checker's rules on generations.
     pub records_assignments: bool,
+    /// The protocol of its [`Member`]s.
+    pub protocol: Protocol,
+}
+
+/// How a group assigns its partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// JoinGroup and SyncGroup, in generations.
+    Classic,
+    /// ConsumerGroupHeartbeat (KIP-848).
+    Consumer,
 }
 
 impl Group {
@@ -51,6 +62,7 @@ impl Group {
         let options = GroupOptions {
             commit_interval: Duration::from_millis(20),
             records_assignments: false,
+            protocol: Protocol::Classic,
         };
         Self::with_options(name, topic, partitions, options)
     }

@@ -178,6 +178,25 @@ pub enum Operation {
         from_ns: u64,
         partitions: Vec<TopicPartition>,
     },
+    /// A member of the consumer protocol (KIP-848) was assigned a partition. It owns the partition at
+    /// least until the last commit that it sends before its next such entry.
+    Assign {
+        group: String,
+        at: TopicPartition,
+        member_epoch: u32,
+    },
+    /// A member of a share group acquired records. Their content is in polls.
+    Acquire {
+        group: String,
+        at: TopicPartition,
+        offsets: Vec<u64>,
+    },
+    /// A member of a share group accepted records.
+    Accept {
+        group: String,
+        at: TopicPartition,
+        offsets: Vec<u64>,
+    },
     /// From `invoked` to `returned` nothing stood in the way of a group whose live members
     /// subscribe to these partitions, and that was long enough for it to become stable.
     GroupLives {

@@ -17,6 +17,7 @@ pub mod group;
 pub mod history;
 mod recorder;
 pub mod run;
+mod share;
 mod topic;
 pub mod transactions;
 pub mod workload;

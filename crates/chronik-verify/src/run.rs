@@ -11,6 +11,7 @@ mod transactions;
 mod verdict;
 
 use std::collections::BTreeMap;
+use std::ops::RangeFrom;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,8 +26,9 @@ use tokio::time::{sleep, timeout};
 
 pub use self::transactions::Transactions;
 pub use self::verdict::{Counts, Evidence, Finding, Status, TransactionCounts, Verdict};
-use crate::group::{Consumer, Group, GroupOptions, Member};
+use crate::group::{Consumer, Group, GroupOptions, Member, Protocol};
 use crate::history::Process;
+use crate::share::ShareGroup;
 use crate::{History, Operation, Outcome, Reader, TemporaryTopic, Workload, Writer};
 
 /// Processes of the history. Producers count from 1.
@@ -51,6 +53,10 @@ pub struct Options {
     pub producers: u32,
     /// The number of consumer groups.
     pub groups: u32,
+    /// Their protocol. With transactions it is the classic one.
+    pub protocol: Protocol,
+    /// The number of share groups; none with transactions.
+    pub share_groups: u32,
     /// The number of members in each group, at least 1.
     pub consumers: u32,
     /// How long each step after the duration may take.
@@ -73,6 +79,7 @@ pub struct Run {
     addresses: Vec<String>,
     workload: Workload,
     groups: Vec<Arc<Group>>,
+    share_groups: Vec<Arc<ShareGroup>>,
 }
 
 impl Run {
@@ -83,11 +90,19 @@ impl Run {
             let options = GroupOptions {
                 commit_interval: COMMIT_INTERVAL,
                 records_assignments: true,
+                protocol: options.protocol,
             };
             let name = format!("{}-group-{number}", topic.name);
             Group::with_options(&name, &topic.name, partitions, options)
         };
+        let share_group = |number| {
+            Arc::new(ShareGroup::new(format!(
+                "{}-group-share-{number}",
+                topic.name
+            )))
+        };
         Self {
+            share_groups: (1..=options.share_groups).map(share_group).collect(),
             groups: (1..=options.groups).map(group).collect(),
             workload: Workload::new(&topic.name, topic.partitions),
             addresses,
@@ -109,6 +124,12 @@ impl Run {
         let client = self.connect().await?;
         self.check_api_versions(&client).await?;
         self.check_group_access(&client).await?;
+        if let (Protocol::Consumer, Some(group)) = (self.options.protocol, self.groups.first()) {
+            client.check_consumer_protocol(group.name()).await?;
+        }
+        for group in &self.share_groups {
+            group.create(&client, &self.workload).await?;
+        }
         let finished = match &self.options.transactions {
             Some(options) => Box::pin(self.run_transactions(&client, options, end_early)).await?,
             None => Box::pin(self.run_clients(&client, end_early)).await?,
@@ -138,8 +159,14 @@ impl Run {
 
     /// Deletes the groups; their members must have left.
     pub async fn delete_groups(&self, client: &Client) -> Result<(), ClientError> {
-        for group in &self.groups {
-            match client.delete_group(group.name()).await {
+        let share_groups = self.share_groups.iter().map(|group| group.name());
+        for name in self
+            .groups
+            .iter()
+            .map(|group| group.name())
+            .chain(share_groups)
+        {
+            match client.delete_group(name).await {
                 Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
                 other => other?,
             }
@@ -239,19 +266,9 @@ impl Run {
 
     async fn start_members(&self, stop: &watch::Sender<bool>) -> Result<JoinSet<()>, ClientError> {
         let mut members = JoinSet::new();
-        let mut process = FIRST_MEMBER;
+        let mut processes = FIRST_MEMBER..;
         for group in &self.groups {
-            for index in 0..self.options.consumers {
-                let consumer = Consumer {
-                    client: self.connect().await?,
-                    workload: self.workload.clone(),
-                    process,
-                };
-                process += 1;
-                let lifetime = match index {
-                    0 => Duration::MAX,
-                    _ => REBALANCE_INTERVAL * index,
-                };
+            for (consumer, lifetime) in self.connect_members(&mut processes).await? {
                 let (group, addresses) = (Arc::clone(group), self.addresses.clone());
                 members.spawn(run_member(
                     group,
@@ -262,6 +279,33 @@ impl Run {
                     stop.subscribe(),
                 ));
             }
+        }
+        for group in &self.share_groups {
+            for (consumer, lifetime) in self.connect_members(&mut processes).await? {
+                let (group, stop) = (Arc::clone(group), stop.subscribe());
+                members.spawn(async move { group.run_member(consumer, lifetime, stop).await });
+            }
+        }
+        Ok(members)
+    }
+
+    /// The members of one group, each with the time after which it leaves and joins again.
+    async fn connect_members(
+        &self,
+        processes: &mut RangeFrom<u32>,
+    ) -> Result<Vec<(Consumer, Duration)>, ClientError> {
+        let mut members = Vec::new();
+        for (index, process) in (0..self.options.consumers).zip(processes) {
+            let consumer = Consumer {
+                client: self.connect().await?,
+                workload: self.workload.clone(),
+                process,
+            };
+            let lifetime = match index {
+                0 => Duration::MAX,
+                _ => REBALANCE_INTERVAL * index,
+            };
+            members.push((consumer, lifetime));
         }
         Ok(members)
     }
@@ -281,12 +325,31 @@ impl Run {
             .await?;
         let (recorder, limit) = (&self.workload.recorder, self.options.recovery_timeout);
         Group::wait_for_all(&self.groups, &ends, recorder, limit).await;
+        self.wait_for_share_groups(&ends).await;
         let offsets = self.fetch_offsets(client);
         self.step("the committed offsets could not be fetched", offsets)
             .await?;
         match failures.into_iter().flatten().next() {
             Some(cause) => Err(format!("a producer failed: {cause}")),
             None => Ok(()),
+        }
+    }
+
+    /// A share group that does not accept every record in time is a violation.
+    async fn wait_for_share_groups(&self, ends: &BTreeMap<u8, i64>) {
+        let (recorder, limit) = (&self.workload.recorder, self.options.recovery_timeout);
+        // As for consumer groups, an anomaly may keep a group from going on.
+        if self.share_groups.is_empty() || !recorder.check().is_empty() {
+            return;
+        }
+        for group in &self.share_groups {
+            if timeout(limit, group.wait_for_offsets(ends)).await.is_err() {
+                let text = format!(
+                    "{} did not receive every record within {limit:?}",
+                    group.name()
+                );
+                return recorder.named_violation("stalled group", text);
+            }
         }
     }
 

@@ -17,7 +17,7 @@ pub(crate) enum CoordinatorKey<'a> {
 impl Client {
     /// Sends a request to a coordinator, and retries while the failure is retriable. Returns the
     /// coordinator's address and the result of `check`.
-    pub(super) async fn coordinated<R: Request + 'static, T>(
+    pub(crate) async fn coordinated<R: Request + 'static, T>(
         &self,
         key: CoordinatorKey<'_>,
         request: &R,

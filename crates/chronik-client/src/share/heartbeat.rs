@@ -75,7 +75,7 @@ impl Drop for Heartbeat {
 }
 
 /// A UUID, which Kafka 4.1 requires.
-pub(super) fn new_member_id() -> Str {
+pub(crate) fn new_member_id() -> Str {
     let rng = Rng::from_entropy();
     let bytes = std::array::from_fn(|_| rng.below(256) as u8);
     Uuid::from_random(bytes).to_string().as_str().into()

@@ -98,7 +98,7 @@ pub enum Anomaly {
         later: usize,
         later_generation: u32,
     },
-    /// Two members owned a partition in one generation.
+    /// Two members owned a partition in one generation, or at one time in the consumer protocol.
     DoubleOwner {
         group: String,
         at: TopicPartition,
@@ -116,6 +116,14 @@ pub enum Anomaly {
     },
     /// In all the time in which nothing disturbed a live group, no generation owned everything.
     StalledGroup { group: String, entry: usize },
+    /// A share group acquired a record after the broker had confirmed its acceptance.
+    Redelivered {
+        group: String,
+        at: TopicPartition,
+        offset: u64,
+        accepted: usize,
+        acquired: usize,
+    },
     /// A guarantee of transactions was broken.
     Transaction(TransactionAnomaly),
 }
@@ -140,6 +148,9 @@ impl Anomaly {
             | Self::StaleCommit { commit: entry, .. }
             | Self::DoubleOwner { second: entry, .. }
             | Self::GenerationWentBack { later: entry, .. }
+            | Self::Redelivered {
+                acquired: entry, ..
+            }
             | Self::StalledGroup { entry, .. } => *entry,
             Self::Transaction(anomaly) => anomaly.entry,
         }
@@ -161,6 +172,9 @@ impl Anomaly {
             | Self::CommitWentBack { known: entry, .. }
             | Self::StaleCommit { later: entry, .. }
             | Self::DoubleOwner { first: entry, .. }
+            | Self::Redelivered {
+                accepted: entry, ..
+            }
             | Self::GenerationWentBack { earlier: entry, .. } => *entry,
             Self::Unseen { .. }
             | Self::PollWentBack { .. }
@@ -194,6 +208,7 @@ impl Anomaly {
             Self::DoubleOwner { .. } => "double owner",
             Self::GenerationWentBack { .. } => "generation went back",
             Self::StalledGroup { .. } => "stalled group",
+            Self::Redelivered { .. } => "accepted record delivered again",
             Self::Transaction(anomaly) => anomaly.name,
         }
     }
@@ -338,6 +353,16 @@ impl fmt::Display for Anomaly {
             Self::StalledGroup { group, entry } => {
                 write!(f, "{group} did not become stable (entry {entry})")
             }
+            Self::Redelivered {
+                group,
+                at,
+                offset,
+                accepted,
+                acquired,
+            } => write!(
+                f,
+                "{group} accepted offset {offset} of {at} (entry {accepted}) and acquired it again (entry {acquired})"
+            ),
             Self::Transaction(anomaly) => f.write_str(&anomaly.details),
         }
     }

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::{
-    Assignor, ClientError, Connection, ConnectionOptions, Generation, MembershipOptions,
+    Assignor, ClientError, Connection, ConnectionOptions, Generation, MembershipOptions, Owned,
+    Reconciliation,
 };
 use chronik_types::{CollectBTree, ErrorCode, Offset, PartitionId};
 
-use super::Group;
+use super::{Group, Protocol};
 
 #[derive(Clone)]
 pub(super) struct Membership {
@@ -64,7 +65,12 @@ impl Membership {
             group: Arc::clone(group),
             addresses,
             options,
-            member: chronik_client::Membership::new(&group.name, member),
+            member: match group.options.protocol {
+                Protocol::Classic => chronik_client::Membership::new(&group.name, member),
+                Protocol::Consumer => {
+                    chronik_client::Membership::in_consumer_protocol(&group.name, member)
+                }
+            },
         }
     }
 
@@ -106,6 +112,17 @@ impl Membership {
         let own = own.map_err(interrupt)?.into_iter();
         let own: Result<_, _> = own.map(|(_, id)| u8::try_from(id.get())).collect();
         own.map_err(|_| Interrupt::Fatal("an unknown partition was assigned".to_owned()))
+    }
+
+    /// Sends a heartbeat of the consumer protocol.
+    pub(super) async fn reconcile(
+        &self,
+        coordinator: &Connection,
+        epoch: i32,
+        owned: &Owned,
+    ) -> Result<Reconciliation, Interrupt> {
+        let sent = self.member.reconcile(coordinator, epoch, owned);
+        sent.await.map_err(interrupt)
     }
 
     /// The stable committed offsets; -1 where there is none.

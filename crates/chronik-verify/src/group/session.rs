@@ -1,5 +1,7 @@
 //! A member that commits offsets without transactions: it joins, fetches offsets, then commits and
-//! sends heartbeats until the next rebalance.
+//! sends heartbeats until the next rebalance. `reconcile` has the loop of the consumer protocol.
+
+mod reconcile;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -10,8 +12,9 @@ use chronik_client::{Connection, Stop};
 use chronik_types::{ErrorCode, Offset, PartitionId};
 use tokio::sync::watch;
 
+use self::reconcile::Reconciled;
 use super::membership::{Interrupt, Membership};
-use super::{Assignment, Consumer, Group};
+use super::{Assignment, Consumer, Group, Protocol};
 use crate::Reader;
 use crate::history::{Operation, Outcome, TopicPartition};
 
@@ -41,11 +44,23 @@ impl Session {
     }
 
     async fn retry(&mut self) -> Result<(), String> {
+        let (protocol, mut reconciled) = (self.group.options.protocol, Reconciled::default());
         while !*self.stop.borrow() {
-            let ended = self.serve().await;
+            let ended = match protocol {
+                Protocol::Classic => self.serve().await,
+                Protocol::Consumer => self.reconcile(&mut reconciled).await,
+            };
             self.assignment.send_modify(|own| own.partitions.clear());
             match ended {
                 Ok(()) => break,
+                Err(Interrupt::Code(
+                    ErrorCode::UnknownMemberId
+                    | ErrorCode::FencedMemberEpoch
+                    | ErrorCode::GroupIdNotFound,
+                )) if protocol == Protocol::Consumer => reconciled = Reconciled::default(),
+                // The next heartbeat returns the current epoch, or fences the member.
+                Err(Interrupt::Code(ErrorCode::StaleMemberEpoch))
+                    if protocol == Protocol::Consumer => {}
                 Err(Interrupt::Code(ErrorCode::UnknownMemberId)) => {
                     self.membership.forget_member_id()
                 }
@@ -111,16 +126,26 @@ impl Session {
         positions: &watch::Sender<Positions>,
     ) -> Result<(), Interrupt> {
         while !*self.stop.borrow() {
-            if self.consumer.is_none() {
-                positions.send_modify(|all| all.values_mut().for_each(|position| *position += 1));
-            }
-            let current = positions.borrow().clone();
-            for (partition, position) in current {
-                self.commit(coordinator, generation, partition, position)
-                    .await?;
-            }
+            self.commit_all(coordinator, generation, positions).await?;
             self.membership.heartbeat(coordinator, generation).await?;
             tokio::time::sleep(self.group.options.commit_interval).await;
+        }
+        Ok(())
+    }
+
+    async fn commit_all(
+        &self,
+        coordinator: &Connection,
+        generation: i32,
+        positions: &watch::Sender<Positions>,
+    ) -> Result<(), Interrupt> {
+        if self.consumer.is_none() {
+            positions.send_modify(|all| all.values_mut().for_each(|position| *position += 1));
+        }
+        let current = positions.borrow().clone();
+        for (partition, position) in current {
+            self.commit(coordinator, generation, partition, position)
+                .await?;
         }
         Ok(())
     }
@@ -158,7 +183,7 @@ impl Session {
                 Operation::FetchOffset {
                     group: self.group.name.clone(),
                     at,
-                    generation: Some(generation.unsigned_abs()),
+                    generation: self.in_history(generation),
                     offset: u64::try_from(offset).ok(),
                 }
             });
@@ -187,12 +212,17 @@ impl Session {
             group: self.group.name.clone(),
             at,
             offset: position.unsigned_abs(),
-            generation: Some(generation.unsigned_abs()),
+            generation: self.in_history(generation),
             reset: false,
         });
         result?;
         self.group.note_commit(partition, position);
         Ok(())
+    }
+
+    /// Member epochs are not generations: members commit in different epochs at the same time.
+    fn in_history(&self, generation: i32) -> Option<u32> {
+        (self.group.options.protocol == Protocol::Classic).then(|| generation.unsigned_abs())
     }
 
     /// The start of an operation in a consumer's history.

@@ -53,6 +53,9 @@ pub struct Counts {
     pub commits: u64,
     /// Assignments that group members received.
     pub assignments: u64,
+    /// Records whose acceptance by a share group was confirmed; present if there were any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accepted: Option<u64>,
     /// Present if the run had transactions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transactions: Option<TransactionCounts>,
@@ -221,7 +224,10 @@ impl Counts {
                 (Operation::Produce { .. }, Outcome::Unknown) => counts.unknown += 1,
                 (Operation::Poll { reads, .. }, _) => counts.read += reads.len() as u64,
                 (Operation::CommitOffset { .. }, Outcome::Ok) => counts.commits += 1,
-                (Operation::Own { .. }, _) => counts.assignments += 1,
+                (Operation::Own { .. } | Operation::Assign { .. }, _) => counts.assignments += 1,
+                (Operation::Accept { offsets, .. }, Outcome::Ok) => {
+                    *counts.accepted.get_or_insert(0) += offsets.len() as u64;
+                }
                 _ => {}
             }
         }
@@ -299,6 +305,15 @@ impl fmt::Display for Evidence {
                     f,
                     "was assigned partitions {ids:?} in generation {generation}"
                 )
+            }
+            Operation::Assign {
+                at, member_epoch, ..
+            } => write!(f, "was assigned {at} in member epoch {member_epoch}"),
+            Operation::Acquire { at, offsets, .. } => {
+                write!(f, "acquired offsets {offsets:?} of {at}")
+            }
+            Operation::Accept { at, offsets, .. } => {
+                write!(f, "accepted offsets {offsets:?} of {at}: {outcome}")
             }
             other @ (Operation::LogEnd { .. }
             | Operation::Transform { .. }

@@ -113,18 +113,31 @@ impl Reader {
     }
 
     fn record(&mut self, invoked: u64, record: &FetchedRecord) {
-        let recorder = &self.workload.recorder;
-        let at = self.workload.at(record.partition);
+        let sought = self.starts.remove(&record.partition);
+        self.workload
+            .record_read(self.process, invoked, record, sought);
+    }
+}
+
+impl Workload {
+    /// Records that `reader` has read a record, after a seek to `sought`.
+    pub(crate) fn record_read(
+        &self,
+        reader: u32,
+        invoked: u64,
+        record: &FetchedRecord,
+        sought: Option<Offset>,
+    ) {
+        let (recorder, at) = (&self.recorder, self.at(record.partition));
         let offset = record.offset.get().unsigned_abs();
         let Some((process, number)) = record.value.as_deref().and_then(identify) else {
             let text = format!("the record at {at} offset {offset} is corrupt");
             return recorder.named_violation("corrupt record", text);
         };
-        let start = self.starts.remove(&record.partition);
         let poll = Operation::Poll {
             at,
-            sought: start.map(|start| start.get().unsigned_abs()),
-            isolation: match self.workload.isolation {
+            sought: sought.map(|offset| offset.get().unsigned_abs()),
+            isolation: match self.isolation {
                 IsolationLevel::ReadUncommitted => Isolation::ReadUncommitted,
                 IsolationLevel::ReadCommitted => Isolation::ReadCommitted,
             },
@@ -133,6 +146,6 @@ impl Reader {
                 value: value(process, number),
             }],
         };
-        recorder.ended(self.process, invoked, Outcome::Ok, poll);
+        recorder.ended(reader, invoked, Outcome::Ok, poll);
     }
 }

@@ -102,6 +102,31 @@ async fn verify_finds_the_acknowledged_tail_that_a_broker_lost() {
 }
 
 #[tokio::test]
+async fn verify_passes_with_the_consumer_protocol_and_a_share_group_when_a_broker_is_killed() {
+    let (data, dir, address) = (data_dir(), data_dir(), Reserved::new().unwrap());
+    let node = start(&address, data.path());
+    let client = connect(&node).await;
+    let command = format!("{VERIFY} --group-protocol consumer --groups 1 --share-groups 1");
+    let running = Running::start(dir.path(), &command, &["--bootstrap", &node.kafka]);
+    wait_for_offset(&client, 100).await;
+    node.kill();
+    let _node = start(&address, data.path());
+    let (_, end) = wait_for_offset(&client, 0).await;
+    wait_for_offset(&client, end + 10).await;
+    running.interrupt();
+
+    let verdict = running.wait().json(0);
+    assert_eq!(verdict["verdict"], "passed", "{verdict}");
+    let count = |name: &str| verdict["operations"][name].as_u64().unwrap();
+    assert!(count("read") >= 3 * count("acknowledged"), "{verdict}");
+    assert!(
+        count("assignments") >= 2 && count("accepted") > 0,
+        "{verdict}"
+    );
+    assert_eq!(client.list_groups().await.unwrap(), []);
+}
+
+#[tokio::test]
 async fn verify_passes_with_transactions_when_a_broker_is_killed() {
     let (data, dir, address) = (data_dir(), data_dir(), Reserved::new().unwrap());
     let node = start(&address, data.path());

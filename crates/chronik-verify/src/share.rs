@@ -1,0 +1,180 @@
+//! Members of a share group (KIP-932) that accept the records of a [`Workload`].
+//!
+//! Some records are released once, and must be delivered again. Each poll is acknowledged before the
+//! next begins, so no fetch is older than the poll that returns its records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use chronik_client::{Acquire, Client, ClientError, FetchedRecord, ShareConsumer};
+use chronik_types::{CollectBTree, Offset, PartitionId};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use crate::group::Consumer;
+use crate::history::TopicPartition;
+use crate::{Operation, Outcome, Workload};
+
+const RECORDS_PER_POLL: u32 = 100;
+/// The last record of a poll is released if its offset is a multiple of this.
+const RELEASE_EVERY: i64 = 10;
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A share group on the topic of a workload.
+#[derive(Debug)]
+pub(crate) struct ShareGroup {
+    name: String,
+    progress: watch::Sender<BTreeMap<PartitionId, Progress>>,
+}
+
+/// The records of one partition whose acceptance was sent. Its outcome may be unknown.
+#[derive(Debug, Default)]
+struct Progress {
+    /// All below this offset.
+    start: i64,
+    above_start: BTreeSet<i64>,
+    last_released: Option<i64>,
+}
+
+impl Progress {
+    fn accept(&mut self, offset: i64) {
+        if offset >= self.start {
+            self.above_start.insert(offset);
+        }
+        while self.above_start.remove(&self.start) {
+            self.start += 1;
+        }
+    }
+
+    /// Selects a record for release at most once, because deliveries are limited.
+    fn release(&mut self, offset: i64) -> bool {
+        let is_selected = offset % RELEASE_EVERY == 0 && self.last_released < Some(offset);
+        if is_selected {
+            self.last_released = Some(offset);
+        }
+        is_selected
+    }
+}
+
+impl ShareGroup {
+    pub(crate) fn new(name: String) -> Self {
+        let progress = watch::Sender::default();
+        Self { name, progress }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Creates the group at offset 0. By default it would begin at the end of each partition.
+    pub(crate) async fn create(
+        &self,
+        client: &Client,
+        workload: &Workload,
+    ) -> Result<(), ClientError> {
+        let start = |id| ((workload.topic.clone(), id), Offset::ZERO);
+        let offsets = workload.partitions().map(start).collect_btree();
+        client.set_share_group_offsets(&self.name, &offsets).await
+    }
+
+    /// Waits until every record below these offsets was accepted.
+    pub(crate) async fn wait_for_offsets(&self, ends: &BTreeMap<u8, i64>) {
+        let has_reached = |all: &BTreeMap<PartitionId, Progress>| {
+            ends.iter().all(|(id, end)| {
+                let progress = all.get(&PartitionId::new((*id).into()));
+                progress.is_some_and(|progress| progress.start >= *end)
+            })
+        };
+        // The sender is in `self`, so the channel stays open.
+        let _ = self.progress.subscribe().wait_for(has_reached).await;
+    }
+
+    /// Keeps one member in the group until `stop`; it leaves and joins again after each `lifetime`.
+    pub(crate) async fn run_member(
+        &self,
+        consumer: Consumer,
+        lifetime: Duration,
+        mut stop: watch::Receiver<bool>,
+    ) {
+        let workload = &consumer.workload;
+        while !*stop.borrow() {
+            let topics = vec![workload.topic.clone()];
+            let mut member = ShareConsumer::join(consumer.client.clone(), &self.name, topics);
+            let joined = Instant::now();
+            while let Some(left) = lifetime.checked_sub(joined.elapsed()) {
+                let invoked = workload.recorder.stamp();
+                let polled = tokio::select! {
+                    biased;
+                    _ = timeout(left, stop.wait_for(|stop| *stop)) => break,
+                    polled = member.poll(Acquire::AtMost(RECORDS_PER_POLL)) => polled,
+                };
+                match polled {
+                    Ok(records) => self.accept(&mut member, &consumer, invoked, &records).await,
+                    Err(error) => {
+                        return workload
+                            .recorder
+                            .named_violation("group member failed", error);
+                    }
+                }
+            }
+            // Every acceptance has been sent, and a member that cannot leave expires.
+            let _ = member.close(CLOSE_TIMEOUT).await;
+        }
+    }
+
+    async fn accept(
+        &self,
+        member: &mut ShareConsumer,
+        consumer: &Consumer,
+        invoked: u64,
+        records: &[FetchedRecord],
+    ) {
+        let (workload, process) = (&consumer.workload, consumer.process);
+        let recorder = &workload.recorder;
+        for record in records {
+            workload.record_read(process, invoked, record, Some(record.offset));
+        }
+        for (at, offsets) in by_partition(workload, records) {
+            let group = self.name.clone();
+            let acquire = Operation::Acquire { group, at, offsets };
+            recorder.ended(process, invoked, Outcome::Ok, acquire);
+        }
+        let mut accepted = records;
+        self.progress.send_modify(|all| {
+            if let Some((last, others)) = records.split_last()
+                && all
+                    .entry(last.partition)
+                    .or_default()
+                    .release(last.offset.get())
+            {
+                accepted = others;
+            }
+        });
+        member.accept(accepted.len());
+        let invoked = recorder.stamp();
+        let committed = member.commit().await;
+        let outcome = committed.map_or(Outcome::Unknown, |()| Outcome::Ok);
+        for (at, offsets) in by_partition(workload, accepted) {
+            let group = self.name.clone();
+            let accept = Operation::Accept { group, at, offsets };
+            recorder.ended(process, invoked, outcome, accept);
+        }
+        self.progress.send_modify(|all| {
+            for record in accepted {
+                all.entry(record.partition)
+                    .or_default()
+                    .accept(record.offset.get());
+            }
+        });
+    }
+}
+
+fn by_partition(workload: &Workload, records: &[FetchedRecord]) -> Vec<(TopicPartition, Vec<u64>)> {
+    let runs = records
+        .chunk_by(|a, b| a.partition == b.partition)
+        .map(|run| {
+            let offsets = run.iter().map(|record| record.offset.get().unsigned_abs());
+            (workload.at(run[0].partition), offsets.collect())
+        });
+    runs.collect()
+}
