@@ -17,6 +17,24 @@ impl Parsed {
         self.0.clone()
     }
 
+    pub(crate) fn decode(&self, _payload: &[u8]) -> Result<String, Invalid> {
+        Err(Invalid::new(format!(
+            "cannot decode with {}",
+            self.canonical()
+        )))
+    }
+
+    pub(crate) fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {
+        self.decode(payload).map(drop)
+    }
+
+    pub(crate) fn encode(&self, json: &crate::json::Json) -> Result<Vec<u8>, Invalid> {
+        Err(Invalid::new(format!(
+            "cannot encode {json} with {}",
+            self.canonical()
+        )))
+    }
+
     pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
         self.0 == other.0
     }

@@ -1,4 +1,4 @@
-//! Avro, Protobuf and JSON schemas: parsing, canonical text and compatibility.
+//! Avro, Protobuf and JSON schemas: parsing, canonical text, compatibility and payloads.
 //!
 //! A [`Schema`] is parsed from its text and the texts of the schemas that it refers to. The size,
 //! the depth and the steps of every operation have a limit, and recursive schemas terminate.
@@ -7,9 +7,12 @@
 mod avro;
 mod incompatibility;
 mod invalid;
+pub mod json;
 mod json_schema;
 mod limits;
+mod payload;
 mod protobuf;
+pub mod wire;
 
 pub use incompatibility::Incompatibility;
 pub use invalid::Invalid;

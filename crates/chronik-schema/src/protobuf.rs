@@ -1,31 +1,145 @@
-//! Protobuf schemas. Absent: a parser, so every schema is refused.
+//! Protobuf schemas, given as text or as a `FileDescriptorProto` in base64.
+//!
+//! Both forms become a [`File`], whose type names are then linked to the file itself, its
+//! references and the built-in files. Absent: editions, and any import from a file or the network.
 
-use crate::{Budget, Import, Incompatibility, Invalid};
+mod builtin;
+mod compatibility;
+mod decode;
+mod descriptor;
+mod encode;
+mod known_options;
+mod link;
+mod model;
+mod normalize;
+mod option_text;
+mod print;
+#[cfg(test)]
+mod tests;
+mod text;
+mod tokens;
 
-pub(crate) struct Parsed(String);
+use self::model::File;
+use self::normalize::CustomOptions;
+use crate::{Import, Incompatibility, Invalid};
+
+pub(crate) struct Parsed {
+    /// Linked, with names and order as they were written.
+    file: File,
+    /// The references by name, linked and resolved.
+    imports: Vec<(String, File)>,
+    canonical: String,
+    /// Custom options are lost when a descriptor is read.
+    is_from_descriptor: bool,
+}
 
 impl Parsed {
-    pub(crate) fn parse(_text: &str, _imports: &[Import]) -> Result<Self, Invalid> {
-        Err(Invalid::new("Protobuf schemas are not supported"))
+    pub(crate) fn parse(text: &str, imports: &[Import]) -> Result<Self, Invalid> {
+        let mut file = read(text)?;
+        let mut files = Vec::with_capacity(imports.len());
+        for Import { name, text } in imports {
+            let import = read(text).map_err(|cause| in_reference(name, &cause))?;
+            files.push((name.clone(), import));
+        }
+        link::link(&mut file, &mut files)?;
+        for (_, import) in &mut files {
+            normalize::resolve(import);
+        }
+        Ok(Self {
+            canonical: print::print(&file),
+            file,
+            imports: files,
+            is_from_descriptor: decode::is_base64(text),
+        })
     }
 
     pub(crate) fn canonical(&self) -> &str {
-        &self.0
+        &self.canonical
     }
 
     pub(crate) fn normalized(&self) -> String {
-        self.0.clone()
+        let mut file = self.resolved();
+        normalize::sort(&mut file);
+        print::print(&file)
+    }
+
+    pub(crate) fn decode(&self, _payload: &[u8]) -> Result<String, Invalid> {
+        Err(Invalid::new(format!(
+            "cannot decode with {}",
+            self.canonical()
+        )))
+    }
+
+    pub(crate) fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {
+        self.decode(payload).map(drop)
+    }
+
+    pub(crate) fn encode(
+        &self,
+        json: &crate::json::Json,
+        _message: Option<&str>,
+    ) -> Result<Vec<u8>, Invalid> {
+        Err(Invalid::new(format!(
+            "cannot encode {json} with {}",
+            self.canonical()
+        )))
     }
 
     pub(crate) fn serialized(&self) -> Option<String> {
-        None
+        Some(encode::encode(&self.file, &self.imports))
     }
 
+    /// Ignores what differs between a file and the descriptor that `protoc` makes of it.
     pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
-        self.0 == other.0
+        let custom = if self.is_from_descriptor || other.is_from_descriptor {
+            CustomOptions::Ignore
+        } else {
+            CustomOptions::Compare
+        };
+        normalize::essence(self.resolved(), custom) == normalize::essence(other.resolved(), custom)
+            && self.essence_of_imports() == other.essence_of_imports()
     }
 
-    pub(crate) fn incompatibilities(&self, _: &Self) -> Result<Vec<Incompatibility>, Invalid> {
-        Budget::default().spend().map(|()| Vec::new())
+    pub(crate) fn incompatibilities(&self, writer: &Self) -> Result<Vec<Incompatibility>, Invalid> {
+        compatibility::compare(
+            &compatibility::Side::new(&self.resolved(), &self.imports),
+            &compatibility::Side::new(&writer.resolved(), &writer.imports),
+        )
     }
+
+    fn resolved(&self) -> File {
+        let mut file = self.file.clone();
+        normalize::resolve(&mut file);
+        file
+    }
+
+    /// Serializers differ in whether they register built-in files as references.
+    fn essence_of_imports(&self) -> std::collections::BTreeSet<String> {
+        let imports = self.imports.iter();
+        imports
+            .filter(|(name, _)| !builtin::exists(name))
+            .map(|(_, file)| normalize::essence(file.clone(), CustomOptions::Ignore))
+            .collect()
+    }
+}
+
+fn read(text: &str) -> Result<File, Invalid> {
+    if text.trim().is_empty() {
+        return Err(Invalid::new("the schema is empty"));
+    }
+    if !decode::is_base64(text) {
+        return text::parse(text);
+    }
+    // The registry stores the printed text, so a descriptor is valid only if that text is.
+    let printed = print::print(&decode::decode(text)?);
+    let invalid = |cause: &str| Invalid::new(format!("the descriptor is not valid: {cause}"));
+    let file = text::parse(&printed).map_err(|cause| invalid(&cause.to_string()))?;
+    if print::print(&file) != printed {
+        return Err(invalid("one of its names is not an identifier"));
+    }
+    Ok(file)
+}
+
+fn in_reference(name: &str, cause: &Invalid) -> Invalid {
+    Invalid::new(format!("in the reference \"{name}\": {cause}"))
 }

@@ -21,6 +21,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("chronik-schema", &[]),
     ("chronik-registry", &["chronik-schema"]),
     (
+        "chronik-registry-client",
+        &[
+            "chronik-io",
+            "chronik-http",
+            "chronik-records",
+            "chronik-schema",
+        ],
+    ),
+    (
         "chronik-log",
         &["chronik-types", "chronik-protocol", "chronik-io", VARIANTS],
     ),

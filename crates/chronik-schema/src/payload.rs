@@ -1,0 +1,38 @@
+//! A record's payload, which follows the schema id, as JSON text and back.
+
+use crate::json::Json;
+use crate::{Invalid, Parsed, Schema};
+
+impl Schema {
+    /// The payload as JSON on one line, with exact values and the fields in the schema's order.
+    /// A Protobuf payload begins with its message indexes.
+    pub fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.decode(payload),
+            Parsed::Protobuf(schema) => schema.decode(payload),
+            Parsed::Json(schema) => schema.decode(payload),
+        }
+    }
+
+    /// Checks that the payload conforms to the schema.
+    pub fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.validate(payload),
+            Parsed::Protobuf(schema) => schema.validate(payload),
+            Parsed::Json(schema) => schema.validate(payload),
+        }
+    }
+
+    /// The inverse of [`Schema::decode`]. `message` names a Protobuf message; the default is the first.
+    pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Invalid> {
+        let json = &Json::parse(json)?;
+        match (&self.0, message) {
+            (Parsed::Protobuf(schema), _) => schema.encode(json, message),
+            (Parsed::Avro(schema), None) => schema.encode(json),
+            (Parsed::Json(schema), None) => schema.encode(json),
+            (Parsed::Avro(_) | Parsed::Json(_), Some(_)) => Err(Invalid::new(
+                "only a Protobuf schema has messages to choose from",
+            )),
+        }
+    }
+}

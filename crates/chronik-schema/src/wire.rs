@@ -1,0 +1,112 @@
+//! Where a serializer puts the schema's id: in a header, or else before the payload.
+
+use crate::Invalid;
+
+pub const KEY_HEADER: &str = "__key_schema_id";
+pub const VALUE_HEADER: &str = "__value_schema_id";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum SchemaId {
+    Id(i32),
+    Guid([u8; 16]),
+}
+
+/// A key or value, split at the end of its schema id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Framed<'a> {
+    pub id: SchemaId,
+    /// Protobuf's message indexes, if the id is in a header.
+    indexes: &'a [u8],
+    data: &'a [u8],
+}
+
+impl<'a> Framed<'a> {
+    /// `header` is the value of the record's last [`KEY_HEADER`] or [`VALUE_HEADER`].
+    pub fn split(header: Option<&'a [u8]>, data: &'a [u8]) -> Result<Self, Invalid> {
+        let (id, rest) = read_id(header.unwrap_or(data))?;
+        let (indexes, data) = match header {
+            Some(_) => (rest, data),
+            None => (&[][..], rest),
+        };
+        Ok(Self { id, indexes, data })
+    }
+
+    /// The argument for [`crate::Schema::decode`].
+    pub fn payload(&self) -> std::borrow::Cow<'a, [u8]> {
+        match self.indexes {
+            [] => self.data.into(),
+            indexes => [indexes, self.data].concat().into(),
+        }
+    }
+}
+
+/// A key or value as a serializer writes it by default.
+pub fn frame(id: i32, payload: &[u8]) -> Vec<u8> {
+    [&[0][..], &id.to_be_bytes(), payload].concat()
+}
+
+fn read_id(bytes: &[u8]) -> Result<(SchemaId, &[u8]), Invalid> {
+    let id = match bytes.split_first() {
+        Some((0, rest)) => rest
+            .split_first_chunk()
+            .map(|(id, rest)| (SchemaId::Id(i32::from_be_bytes(*id)), rest)),
+        Some((1, rest)) => rest
+            .split_first_chunk()
+            .map(|(guid, rest)| (SchemaId::Guid(*guid), rest)),
+        Some((other, _)) => {
+            return Err(Invalid::new(format!(
+                "it has no schema id: the magic byte is {other:#04x}, not 0 or 1"
+            )));
+        }
+        None => None,
+    };
+    id.ok_or_else(|| Invalid::new("it is too short to have a schema id"))
+}
+
+/// The number, or the GUID as the REST API spells it.
+impl std::fmt::Display for SchemaId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Id(id) => write!(f, "{id}"),
+            Self::Guid(guid) => guid.iter().enumerate().try_for_each(|(index, byte)| {
+                let dash = if matches!(index, 4 | 6 | 8 | 10) {
+                    "-"
+                } else {
+                    ""
+                };
+                write!(f, "{dash}{byte:02x}")
+            }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_id_comes_from_the_header_or_the_prefix() {
+        let data = frame(258, b"x");
+        let framed = Framed::split(None, &data).unwrap();
+        assert_eq!(
+            (framed.id, &*framed.payload()),
+            (SchemaId::Id(258), &b"x"[..])
+        );
+
+        let header = [&[1][..], &[0xab; 16], &[0]].concat();
+        let framed = Framed::split(Some(&header), b"x").unwrap();
+        assert_eq!(
+            framed.id.to_string(),
+            "abababab-abab-abab-abab-abababababab"
+        );
+        assert_eq!(&*framed.payload(), b"\0x");
+    }
+
+    #[test]
+    fn bytes_without_an_id_are_refused_with_the_cause() {
+        let cause = |data| Framed::split(None, data).unwrap_err().to_string();
+        assert!(cause(b"{}").contains("0x7b"));
+        assert!(cause(b"\0\0\0").contains("too short"));
+        assert!(cause(b"").contains("too short"));
+    }
+}
