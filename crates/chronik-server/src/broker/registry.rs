@@ -3,6 +3,7 @@
 //! Keeps I12: a request waits for a leader only until its deadline, and then gets a 5xx response.
 //! A 404 is sent only by a leader that has confirmed its leadership, because clients take it as final.
 
+mod console;
 mod ownership;
 mod wire;
 
@@ -14,7 +15,6 @@ use bytes::Bytes;
 use chronik_controller::MetadataImage;
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_io::task;
-use chronik_settings::REGISTRY_LISTENER;
 use chronik_types::{LeaderEpoch, NodeId, Principal};
 
 use super::Broker;
@@ -37,6 +37,8 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(6);
 pub(crate) struct RegistryCall {
     pub(crate) principal: Principal,
     pub(crate) peer: SocketAddr,
+    /// The name of the listener in the audit log.
+    pub(crate) listener: &'static str,
     pub(crate) request: RegistryRequest,
 }
 
@@ -45,7 +47,7 @@ impl RegistryCall {
         Caller {
             principal: &self.principal,
             peer: self.peer,
-            listener: REGISTRY_LISTENER,
+            listener: self.listener,
         }
     }
 }

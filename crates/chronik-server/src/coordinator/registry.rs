@@ -84,6 +84,18 @@ impl RegistryCoordinator {
         self.runtime.settings.access(request)
     }
 
+    /// The response of a registry without schemas to a request that only reads.
+    pub(crate) async fn serve_empty(&self, request: RegistryRequest) -> RegistryResponse {
+        let permit = Arc::clone(&self.checks).acquire_owned().await;
+        let state = self.runtime.settings.empty_state();
+        let now = self.runtime.env.clock.wall();
+        task::blocking(move || {
+            let _permit = permit;
+            state.handle(&request, now, &|_| true).0
+        })
+        .await
+    }
+
     /// Applies a metadata change, after the partitions have. Called in the order of the metadata log.
     pub(crate) fn apply(&self, image: &MetadataImage) {
         let owned = image.registry_topic().map(|topic| topic.id);

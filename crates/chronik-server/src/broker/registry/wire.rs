@@ -9,6 +9,7 @@
 
 use bytes::Bytes;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_settings::REGISTRY_LISTENER;
 use chronik_types::Principal;
 
 use super::RegistryCall;
@@ -40,6 +41,7 @@ pub(super) fn decode_call(bytes: &Bytes) -> Result<Option<RegistryCall>, DecodeE
         (VERSION, 0) => Ok(Some(RegistryCall {
             principal: Principal::parse(&r.str()?).ok_or(DecodeError::Invalid { what })?,
             peer: r.str()?.parse().ok().ok_or(DecodeError::Invalid { what })?,
+            listener: REGISTRY_LISTENER,
             request: RegistryRequest {
                 method: r.str()?,
                 path: r.str()?,

@@ -18,7 +18,9 @@ use chronik_types::{CollectBTree, NodeId, Principal};
 use super::super::sessions::{self, Refusal, Token};
 use super::Pages;
 use super::login::{Client, log_in};
+use crate::broker::registry::RegistryCall;
 use crate::broker::{Broker, CONSOLE_LISTENER};
+use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse};
 use crate::listener::forwarded::{ConsoleRequest, Forwarded};
 use crate::security::audit::Caller;
 use crate::security::sasl::failure::Failure;
@@ -229,6 +231,27 @@ impl ConsoleUser {
             Some((broker.node, address))
         });
         addresses.collect_btree()
+    }
+
+    /// Whether the built-in schema registry is in use: it owns `_schemas`, or this node has its
+    /// listener and the topic does not exist yet.
+    #[must_use]
+    pub fn has_registry(&self) -> bool {
+        self.node.has_registry()
+    }
+
+    /// Has the built-in schema registry serve a request of this user, with its ACLs and audit log.
+    /// Only a change creates `_schemas`. Without [`Self::has_registry`] the response is a 503.
+    #[must_use]
+    pub fn call_registry(&self, request: RegistryRequest) -> BoxFuture<'static, RegistryResponse> {
+        let node = Arc::clone(&self.node);
+        let call = RegistryCall {
+            principal: self.identity.principal.clone(),
+            peer: self.peer,
+            listener: CONSOLE_LISTENER,
+            request,
+        };
+        Box::pin(async move { node.call_registry_for_console(call).await })
     }
 
     /// Has a node serve a request of this user. The error is the reason why there is no response.

@@ -16,7 +16,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use chronik_io::task::Owners;
-use chronik_settings::Endpoint;
+use chronik_settings::{Endpoint, REGISTRY_LISTENER};
 use chronik_types::Principal;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -98,6 +98,7 @@ impl Listener {
         let call = RegistryCall {
             principal,
             peer: client.peer,
+            listener: REGISTRY_LISTENER,
             request: RegistryRequest {
                 method: head.method.to_string(),
                 path: head.uri.path().to_owned(),
