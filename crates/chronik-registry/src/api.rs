@@ -162,14 +162,9 @@ impl Call<'_> {
 
     /// Follows the subject's alias, once.
     fn resolve(&self, subject: Subject) -> Result<Subject, Error> {
-        let config = self
-            .state
-            .own_config(&subject)
-            .filter(|_| !subject.is_context());
-        let Some(alias) = config.and_then(|config| config.text("alias")) else {
+        let Some(target) = self.state.alias(&subject) else {
             return Ok(subject);
         };
-        let target = Subject::parse_in(&subject.context, alias);
         self.require_read(&target)?;
         Ok(target)
     }

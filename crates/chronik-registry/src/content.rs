@@ -121,6 +121,10 @@ pub(crate) fn merge_rule_sets(earlier: Value, later: Value) -> Value {
 pub(crate) struct Guid(u128);
 
 impl Guid {
+    pub(crate) fn from_bytes(bytes: [u8; 16]) -> Self {
+        Self(u128::from_be_bytes(bytes))
+    }
+
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let groups = text.split('-').map(str::len);
         let digits = text.replace('-', "");

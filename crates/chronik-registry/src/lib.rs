@@ -18,12 +18,14 @@ mod route;
 mod settings;
 mod state;
 mod subject;
+mod validation;
 
 pub use access::{Access, Operation, Right, access};
 pub use api::{Outcome, handle};
 pub use record::Record;
 pub use request::Request;
 pub use state::State;
+pub use validation::{Source, Strategy, Usage};
 
 /// The topic that holds the registry's records.
 pub const TOPIC: &str = "_schemas";

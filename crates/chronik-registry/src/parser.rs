@@ -9,6 +9,7 @@ use crate::content::{AVRO, Content, JSON, PROTOBUF, Reference};
 use crate::error::{Code, Error};
 use crate::state::{State, Version};
 use crate::subject::{Subject, VersionKey};
+use crate::validation::Source;
 
 /// Direct and indirect references of one schema.
 const REFERENCES_MAX: usize = 1000;
@@ -38,6 +39,10 @@ impl<'a> Parser<'a> {
     }
 
     pub(crate) fn parse(&self, context: &str, content: &Content) -> Result<Schema, Error> {
+        Ok(self.source(context, content)?.parse()?)
+    }
+
+    pub(crate) fn source(&self, context: &str, content: &Content) -> Result<Source, Error> {
         let format = match content.schema_type.as_str() {
             AVRO => Format::Avro,
             JSON => Format::Json,
@@ -49,8 +54,11 @@ impl<'a> Parser<'a> {
             }
         };
         self.charge(content.text.len())?;
-        let imports = self.imports(context, &content.references)?;
-        Ok(Schema::parse(format, &content.text, &imports)?)
+        Ok(Source {
+            format,
+            text: content.text.clone(),
+            imports: self.imports(context, &content.references)?,
+        })
     }
 
     /// The version that a reference names, even if it is soft-deleted.

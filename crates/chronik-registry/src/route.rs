@@ -128,7 +128,7 @@ fn endpoint(method: &str, segments: &[&str], context: &str) -> Result<Option<End
 }
 
 /// Accepts `name`, `.name` and `:.name:`.
-fn context_name(text: &str) -> Result<String, Error> {
+pub(crate) fn context_name(text: &str) -> Result<String, Error> {
     let name = text.trim_matches(':');
     if name.contains(':') {
         return Err(Code::InvalidSubject.with("The name of a context cannot contain a colon."));

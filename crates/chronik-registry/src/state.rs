@@ -145,7 +145,11 @@ impl State {
             .filter(move |version| *version.content == *content)
     }
 
-    fn with_guid_from(&self, guid: Guid, from: VersionKey) -> impl Iterator<Item = &Version> {
+    pub(crate) fn with_guid_from(
+        &self,
+        guid: Guid,
+        from: VersionKey,
+    ) -> impl Iterator<Item = &Version> {
         let entries = self.by_guid.range((guid, from)..);
         entries
             .take_while(move |(other, _)| *other == guid)
@@ -177,6 +181,12 @@ impl State {
 
     pub(crate) fn own_config(&self, scope: &Subject) -> Option<&Config> {
         self.configs.get(scope).map(|config| &**config)
+    }
+
+    /// The subject that this one is an alias of. An alias is followed once.
+    pub(crate) fn alias(&self, subject: &Subject) -> Option<Subject> {
+        let config = self.own_config(subject).filter(|_| !subject.is_context())?;
+        Some(Subject::parse_in(&subject.context, config.text("alias")?))
     }
 
     /// Each field comes from the narrowest scope that sets it. The result has a level.

@@ -6,3 +6,4 @@ mod harness;
 mod limits;
 mod model;
 mod records;
+mod validation;

@@ -1,0 +1,185 @@
+//! Decides whether the schema id of a produced record belongs to the subject of its topic.
+//!
+//! A soft-deleted version still belongs to its subject, because consumers can still read it by id.
+//! Absent: the reading of ids from records, and caching, which are the broker's.
+
+use chronik_schema::json::Json;
+use chronik_schema::wire::SchemaId;
+use chronik_schema::{Format, Import, Invalid, Schema};
+
+use crate::content::Guid;
+use crate::parser::Parser;
+use crate::route::context_name;
+use crate::state::{State, Version};
+use crate::subject::{DEFAULT_CONTEXT, Subject};
+
+/// The key or the value of a topic's records.
+#[derive(Clone, Copy, Debug)]
+pub struct Usage<'a> {
+    pub topic: &'a str,
+    pub is_key: bool,
+    pub strategy: Strategy,
+    /// Without a context, the default one is tried first and then all others, as for a read by id.
+    pub context: Option<&'a str>,
+}
+
+/// How a serializer derives the subject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Strategy {
+    /// `TOPIC-key` or `TOPIC-value`.
+    TopicName,
+    /// The full name of the Avro record or of a Protobuf message, or the `title` of the JSON Schema.
+    RecordName,
+    /// `TOPIC-` and that name.
+    TopicRecordName,
+}
+
+/// All that is needed to parse a stored schema.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Source {
+    pub format: Format,
+    pub text: String,
+    /// The direct and indirect references, dependencies first.
+    pub imports: Vec<Import>,
+}
+
+impl Source {
+    pub fn parse(&self) -> Result<Schema, Invalid> {
+        Schema::parse(self.format, &self.text, &self.imports)
+    }
+}
+
+impl State {
+    /// Checks that the id belongs to the subject. The error is a reason for the producer, and names no
+    /// subject of another topic. The record name strategies parse the schema, which can take long.
+    pub fn check_id(&self, id: SchemaId, usage: Usage<'_>) -> Result<(), String> {
+        self.member(id, usage).map(drop)
+    }
+
+    /// As [`State::check_id`], and returns the schema.
+    pub fn source(&self, id: SchemaId, usage: Usage<'_>) -> Result<Source, String> {
+        let version = self.member(id, usage)?;
+        let source = Parser::new(self).source(&version.key.subject.context, &version.content);
+        source.map_err(|error| format!("schema {id} cannot be used: {}", error.message))
+    }
+
+    fn member(&self, id: SchemaId, usage: Usage<'_>) -> Result<&Version, String> {
+        let context = usage.context.map(context_name).transpose();
+        let context = context.map_err(|error| error.message)?;
+        let contexts = self.used_contexts().map(|other| &**other);
+        let contexts = contexts.filter(|other| context.as_deref().is_none_or(|c| c == *other));
+        let parser = Parser::new(self);
+        let mut refusal = None;
+        for other in contexts {
+            let Some(holder) = self.holder(id, &Subject::new(other, "")) else {
+                continue;
+            };
+            let names = subject_names(&parser, holder, usage);
+            for name in names.iter().flatten() {
+                let subject = Subject::new(other, name);
+                let subject = self.alias(&subject).unwrap_or(subject);
+                let found = self.holder(id, &subject);
+                if let Some(version) = found.filter(|_| !subject.is_context()) {
+                    return Ok(version);
+                }
+            }
+            refusal.get_or_insert(names);
+        }
+        let within = context.as_deref().unwrap_or(DEFAULT_CONTEXT);
+        if usage.strategy == Strategy::TopicName {
+            // An alias can name a subject in a context that has no other use of this id.
+            let subject = Subject::new(within, &topic_subject(usage));
+            let target = self.alias(&subject).filter(|target| !target.is_context());
+            return target
+                .and_then(|target| self.holder(id, &target))
+                .ok_or_else(|| not_under(id, &subject));
+        }
+        Err(match refusal {
+            None => format!("schema {id} is not registered"),
+            Some(Err(cause)) => format!("schema {id} cannot be used: {cause}"),
+            Some(Ok(names)) => match names.first() {
+                Some(name) => not_under(id, &Subject::new(within, name)),
+                None => format!("schema {id} has no record name to derive a subject from"),
+            },
+        })
+    }
+
+    /// The first version with this id in a subject or context.
+    fn holder(&self, id: SchemaId, scope: &Subject) -> Option<&Version> {
+        let first = match id {
+            SchemaId::Id(id) => self.with_id(id, scope.clone()).next(),
+            SchemaId::Guid(guid) => self
+                .with_guid_from(Guid::from_bytes(guid), scope.at(i32::MIN))
+                .next(),
+        };
+        first.filter(|version| scope.covers(&version.key.subject))
+    }
+}
+
+fn not_under(id: SchemaId, subject: &Subject) -> String {
+    format!("schema {id} is not registered under the subject '{subject}'")
+}
+
+fn topic_subject(usage: Usage<'_>) -> String {
+    let part = if usage.is_key { "key" } else { "value" };
+    format!("{}-{part}", usage.topic)
+}
+
+/// The subjects under which a serializer can have registered the schema.
+fn subject_names(
+    parser: &Parser<'_>,
+    version: &Version,
+    usage: Usage<'_>,
+) -> Result<Vec<String>, String> {
+    let prefix = match usage.strategy {
+        Strategy::TopicName => return Ok(vec![topic_subject(usage)]),
+        Strategy::RecordName => String::new(),
+        Strategy::TopicRecordName => format!("{}-", usage.topic),
+    };
+    // The parser's own errors would name the subject, which the producer may have no right to read.
+    let schema = parser.parse(&version.key.subject.context, &version.content);
+    let schema = schema.map_err(|error| error.message)?;
+    let names = match schema.format() {
+        Format::Protobuf => message_names(schema.canonical()),
+        format => Vec::from_iter(json_name(format, schema.canonical())),
+    };
+    Ok(names.iter().map(|name| format!("{prefix}{name}")).collect())
+}
+
+fn json_name(format: Format, canonical: &str) -> Option<String> {
+    let json = Json::parse(canonical).ok()?;
+    let text = |key| json.get(key).and_then(Json::as_str);
+    match (format, text("namespace"), text("name")) {
+        (Format::Json, ..) => text("title").map(str::to_owned),
+        (_, Some(namespace), Some(name)) if !namespace.is_empty() => {
+            Some(format!("{namespace}.{name}"))
+        }
+        (_, _, name) => name
+            .or_else(|| text("type"))
+            .or_else(|| json.as_str())
+            .map(str::to_owned),
+    }
+}
+
+/// Canonical text has one declaration a line, indented by two spaces for each enclosing one.
+fn message_names(canonical: &str) -> Vec<String> {
+    let mut package = None;
+    let mut path = Vec::new();
+    let mut names = Vec::new();
+    for line in canonical.lines() {
+        let declaration = line.trim_start();
+        let depth = (line.len() - declaration.len()) / 2;
+        let mut words = declaration.split([' ', ';']);
+        match (words.next(), words.next(), words.next()) {
+            (Some("package"), name, _) if depth == 0 => package = name,
+            (Some("message"), Some(name), Some("{" | "{}")) => {
+                path.truncate(depth);
+                path.push(name);
+                let parts: Vec<_> = package.iter().chain(&path).copied().collect();
+                names.push(parts.join("."));
+            }
+            _ => {}
+        }
+    }
+    names
+}
