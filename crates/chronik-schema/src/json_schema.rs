@@ -1,45 +1,99 @@
-//! JSON schemas. Absent: a parser, so every schema is refused.
+//! JSON Schema, drafts 4 to 2020-12.
+//!
+//! Parsing resolves every `$ref` and yields one graph that no longer depends on the draft. The
+//! compatibility rules and the validator both start from that graph. Absent: meta-schemas and custom
+//! vocabularies; a keyword is checked for its type only, as Confluent's server does.
 
-use crate::{Budget, Import, Incompatibility, Invalid};
+mod compatibility;
+mod decimal;
+mod instance;
+mod load;
+mod matching;
+mod meter;
+mod model;
+mod pattern;
+mod resolve;
+#[cfg(test)]
+mod tests;
+mod text;
+mod translate;
+mod validator;
 
-pub(crate) struct Parsed(String);
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+
+use crate::json::Json;
+use crate::{Import, Incompatibility, Invalid};
+use model::Graph;
+use resolve::Resolver;
+use text::Style;
+use validator::Validator;
+
+pub(crate) struct Parsed {
+    canonical: String,
+    /// The canonical text of each referenced schema, by its name.
+    imports: BTreeMap<String, String>,
+    graph: Graph,
+    /// Built for the first payload. A schema that has no validator can still be registered.
+    validator: OnceLock<Result<Validator, Invalid>>,
+}
 
 impl Parsed {
-    pub(crate) fn parse(_text: &str, _imports: &[Import]) -> Result<Self, Invalid> {
-        Err(Invalid::new("JSON schemas are not supported"))
+    pub(crate) fn parse(text: &str, imports: &[Import]) -> Result<Self, Invalid> {
+        let root = Json::parse(text)?;
+        let mut documents = Vec::new();
+        for Import { name, text } in imports {
+            let json = Json::parse(text).map_err(|cause| {
+                Invalid::new(format!("the reference {} is {cause}", text::quote(name)))
+            })?;
+            documents.push((name.as_str(), json));
+        }
+        let print = |json| text::print(json, Style::Canonical);
+        let imports = documents.iter();
+        let imports = imports.map(|(name, json)| ((*name).to_owned(), print(json)));
+        Ok(Self {
+            graph: load::load(&Resolver::new(&root, &documents))?,
+            canonical: print(&root),
+            imports: imports.collect(),
+            validator: OnceLock::new(),
+        })
     }
 
     pub(crate) fn canonical(&self) -> &str {
-        &self.0
+        &self.canonical
     }
 
     pub(crate) fn normalized(&self) -> String {
-        self.0.clone()
+        match Json::parse(&self.canonical) {
+            Ok(json) => text::print(&json, Style::Sorted),
+            Err(_) => self.canonical.clone(),
+        }
     }
 
-    pub(crate) fn decode(&self, _payload: &[u8]) -> Result<String, Invalid> {
-        Err(Invalid::new(format!(
-            "cannot decode with {}",
-            self.canonical()
-        )))
+    /// Any JSON is shown, also if it does not conform to the schema.
+    pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
+        Ok(Json::parse(instance::text(payload)?)?.to_string())
     }
 
     pub(crate) fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {
-        self.decode(payload).map(drop)
+        let validator = self.validator.get_or_init(|| Validator::new(&self.graph));
+        validator.as_ref().map_err(Clone::clone)?.validate(payload)
     }
 
-    pub(crate) fn encode(&self, json: &crate::json::Json) -> Result<Vec<u8>, Invalid> {
-        Err(Invalid::new(format!(
-            "cannot encode {json} with {}",
-            self.canonical()
-        )))
+    pub(crate) fn encode(&self, json: &Json) -> Result<Vec<u8>, Invalid> {
+        let payload = json.to_string().into_bytes();
+        self.validate(&payload).map(|()| payload)
     }
 
+    /// The order of keys counts, as it does in a lookup on Confluent's server.
     pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
-        self.0 == other.0
+        self.canonical == other.canonical && self.imports == other.imports
     }
 
-    pub(crate) fn incompatibilities(&self, _: &Self) -> Result<Vec<Incompatibility>, Invalid> {
-        Budget::default().spend().map(|()| Vec::new())
+    pub(crate) fn incompatibilities(&self, writer: &Self) -> Result<Vec<Incompatibility>, Invalid> {
+        if self.is_equivalent(writer) {
+            return Ok(Vec::new());
+        }
+        compatibility::compare(&self.graph, &writer.graph)
     }
 }

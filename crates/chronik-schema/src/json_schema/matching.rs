@@ -1,0 +1,57 @@
+//! A maximum matching between the branches of two combined schemas.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::Invalid;
+
+/// The partner of each left branch among `right_count` right ones. `fits` is called as rarely as
+/// possible, and first for the partner that `guesses` gives for each left branch.
+pub(super) fn match_branches(
+    guesses: &[usize],
+    right_count: usize,
+    mut fits: impl FnMut(usize, usize) -> Result<bool, Invalid>,
+) -> Result<Vec<Option<usize>>, Invalid> {
+    let mut partners = vec![None; guesses.len()];
+    let mut owners = vec![None; right_count];
+    for (left, &right) in guesses.iter().enumerate() {
+        if owners.get(right) == Some(&None) && fits(left, right)? {
+            (partners[left], owners[right]) = (Some(right), Some(left));
+        }
+    }
+    let mut free: Vec<_> = (0..right_count)
+        .filter(|right| owners[*right].is_none())
+        .collect();
+    for start in 0..guesses.len() {
+        if partners[start].is_some() {
+            continue;
+        }
+        // A breadth-first search for a free partner, through those that are taken.
+        let mut reached_from = BTreeMap::new();
+        let mut queue = VecDeque::from([start]);
+        let mut end = None;
+        'search: while let Some(left) = queue.pop_front().filter(|_| !free.is_empty()) {
+            for index in 0..free.len() {
+                if fits(left, free[index])? {
+                    end = Some(free.remove(index));
+                    reached_from.extend(end.map(|right| (right, left)));
+                    break 'search;
+                }
+            }
+            for (right, owner) in owners.iter().enumerate() {
+                if let Some(owner) = owner
+                    && fits(left, right)?
+                    && !reached_from.contains_key(&right)
+                {
+                    reached_from.insert(right, left);
+                    queue.push_back(*owner);
+                }
+            }
+        }
+        while let Some(right) = end {
+            let left = reached_from[&right];
+            owners[right] = Some(left);
+            end = partners[left].replace(right);
+        }
+    }
+    Ok(partners)
+}

@@ -1,0 +1,149 @@
+//! A schema as a graph of nodes with one constraint each, the same for every draft.
+//!
+//! A subschema with keywords of several kinds, such as `type` and `enum`, is a conjunction of one node
+//! per kind, and a list of types is a disjunction. Confluent's compatibility rules are defined on that
+//! form. Absent: annotations, `format` among them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::json::Json;
+
+/// An index into [`Graph::nodes`].
+pub(super) type Id = usize;
+
+pub(super) const ROOT: Id = 0;
+
+pub(super) struct Graph {
+    pub(super) nodes: Vec<Node>,
+}
+
+impl Graph {
+    /// The node that `id` stands for, which is no reference.
+    pub(super) fn target(&self, id: Id) -> Id {
+        match self.nodes[id].shape {
+            Shape::Reference(target) => target,
+            _ => id,
+        }
+    }
+
+    pub(super) fn shape(&self, id: Id) -> &Shape {
+        &self.nodes[self.target(id)].shape
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Node {
+    pub(super) shape: Shape,
+    /// The `$ref`, `title` or `const`, by which a branch is recognized in another version.
+    pub(super) label: Option<String>,
+    pub(super) has_default: bool,
+}
+
+#[derive(Default)]
+pub(super) enum Shape {
+    /// An object without constraints.
+    #[default]
+    Any,
+    /// `true` or `false`.
+    Literal(bool),
+    /// Once the graph is loaded, the target is no reference itself.
+    Reference(Id),
+    Null,
+    Boolean,
+    String(Box<Strings>),
+    Number(Box<Numbers>),
+    Array(Box<Arrays>),
+    Object(Box<Objects>),
+    Enum(Values),
+    Const(Values),
+    Combined(Combinator, Vec<Id>),
+    Not(Id),
+    /// `if`, `then` and `else`.
+    Conditional(Box<[Option<Id>; 3]>),
+}
+
+/// By their text in the style `Comparable`.
+pub(super) type Values = BTreeMap<String, Json>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Combinator {
+    AllOf,
+    AnyOf,
+    OneOf,
+    /// The kinds of keywords in one subschema, which all apply.
+    Keywords,
+    /// The entries of a list in `type`, of which one applies.
+    Types,
+}
+
+impl Combinator {
+    /// The keyword with the same meaning.
+    pub(super) fn keyword(self) -> &'static str {
+        match self {
+            Self::AllOf | Self::Keywords => "allOf",
+            Self::AnyOf | Self::Types => "anyOf",
+            Self::OneOf => "oneOf",
+        }
+    }
+
+    pub(super) fn needs_all(self) -> bool {
+        matches!(self, Self::AllOf | Self::Keywords)
+    }
+}
+
+/// A limit, as its text and the nearest double.
+pub(super) struct Bound {
+    pub(super) text: String,
+    pub(super) value: f64,
+}
+
+pub(super) struct Range {
+    pub(super) min: Option<Bound>,
+    pub(super) max: Option<Bound>,
+}
+
+pub(super) struct Strings {
+    /// Whether `type` names this kind. If not, values of other kinds pass.
+    pub(super) is_typed: bool,
+    pub(super) length: Range,
+    pub(super) pattern: Option<String>,
+}
+
+pub(super) struct Numbers {
+    pub(super) is_typed: bool,
+    pub(super) is_integer: bool,
+    pub(super) inclusive: Range,
+    pub(super) exclusive: Range,
+    /// Draft 4's flags that exclude the `minimum` and the `maximum`.
+    pub(super) excludes_limits: [bool; 2],
+    pub(super) multiple_of: Option<Bound>,
+}
+
+pub(super) struct Arrays {
+    pub(super) is_typed: bool,
+    pub(super) size: Range,
+    pub(super) is_unique: bool,
+    /// The schema of every item, if there is no tuple.
+    pub(super) items: Option<Id>,
+    pub(super) tuple: Option<Vec<Id>>,
+    /// The schema of the items after the tuple.
+    pub(super) additional: Option<Id>,
+    pub(super) unevaluated: Option<Id>,
+    pub(super) contains: Option<Id>,
+    pub(super) contains_count: Range,
+    /// The keywords of `tuple` and `additional` in the schema's draft.
+    pub(super) keywords: [&'static str; 2],
+}
+
+pub(super) struct Objects {
+    pub(super) is_typed: bool,
+    pub(super) size: Range,
+    pub(super) properties: BTreeMap<String, Id>,
+    pub(super) patterns: Vec<(String, Id)>,
+    pub(super) additional: Option<Id>,
+    pub(super) unevaluated: Option<Id>,
+    pub(super) names: Option<Id>,
+    pub(super) required: BTreeSet<String>,
+    pub(super) dependent_required: BTreeMap<String, BTreeSet<String>>,
+    pub(super) dependent_schemas: BTreeMap<String, Id>,
+}

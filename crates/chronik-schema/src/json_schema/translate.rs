@@ -1,0 +1,421 @@
+//! Writes a [`Graph`] as the draft 2020-12 document that the jsonschema crate compiles.
+//!
+//! Each subschema is one entry of `$defs`, so the document is shallow and refers only to itself. Each
+//! entry begins with a charge to the meter. `anyOf`, `oneOf` and `not` become conditions of an `if`,
+//! because the crate explains their failure with every error of every branch and a copy of the value
+//! for each.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Map, Value, json};
+
+use super::meter::{Check, Cost, KEYWORD, STEP_BYTES};
+use super::model::{
+    Arrays, Bound, Combinator, Graph, Id, Numbers, Objects, ROOT, Range, Shape, Values,
+};
+use super::pattern::{self, Engine, PATTERNS_MAX};
+use super::text::quote;
+use crate::Invalid;
+
+/// The most entries of `$defs`. Plain types need none.
+const DEFINITIONS_MAX: usize = 20_000;
+
+/// The crate divides exactly, with integers of any size.
+const MULTIPLE_OF_STEPS: usize = 16;
+
+pub(super) struct Translation {
+    pub(super) document: Value,
+    pub(super) engine: Engine,
+    pub(super) definitions: Vec<Definition>,
+}
+
+/// An entry of `$defs`, with the indexes of the entries that it refers to.
+#[derive(Default)]
+pub(super) struct Definition {
+    /// Those that apply to the same value.
+    pub(super) in_place: Vec<usize>,
+    /// Those that apply to its items or members.
+    pub(super) below: Vec<usize>,
+    /// The number of its subschemas, with those that have no entry.
+    pub(super) width: usize,
+    pub(super) has_unevaluated: bool,
+}
+
+pub(super) fn translate(graph: &Graph) -> Result<Translation, Invalid> {
+    let (engine, supported) = compile_patterns(graph)?;
+    let root = graph.target(ROOT);
+    let (mut queue, mut indexes) = (vec![root], BTreeMap::from([(root, 0)]));
+    let (mut entries, mut definitions) = (Map::new(), Vec::new());
+    while let Some(&id) = queue.get(definitions.len()) {
+        if queue.len() > DEFINITIONS_MAX {
+            return Err(Invalid::new(format!(
+                "it has more than {DEFINITIONS_MAX} subschemas with constraints"
+            )));
+        }
+        let mut entry = Entry {
+            graph,
+            supported: &supported,
+            queue: &mut queue,
+            indexes: &mut indexes,
+            keywords: Map::new(),
+            cost: Cost::default(),
+            definition: Definition::default(),
+        };
+        entry.add(graph.shape(id))?;
+        let guarded = json!({"if": check(Check::Charge(entry.cost)), "then": entry.keywords});
+        entries.insert(definitions.len().to_string(), guarded);
+        definitions.push(entry.definition);
+    }
+    let mut document = json!({"$ref": "#/$defs/0"});
+    document["$defs"] = entries.into();
+    Ok(Translation {
+        document,
+        engine,
+        definitions,
+    })
+}
+
+/// The engine for the graph's patterns, and those that it can run.
+fn compile_patterns(graph: &Graph) -> Result<(Engine, BTreeSet<String>), Invalid> {
+    let mut patterns = BTreeSet::new();
+    for node in &graph.nodes {
+        match &node.shape {
+            Shape::String(strings) => {
+                let parts = strings.pattern.iter().flat_map(|text| pattern::split(text));
+                patterns.extend(parts.map(|(part, _)| part));
+            }
+            Shape::Object(objects) => {
+                patterns.extend(objects.patterns.iter().map(|(text, _)| text.clone()))
+            }
+            _ => {}
+        }
+    }
+    if patterns.len() > PATTERNS_MAX {
+        return Err(Invalid::new(format!(
+            "it has more than {PATTERNS_MAX} different patterns"
+        )));
+    }
+    let engine = Engine::new(patterns.len());
+    patterns.retain(|text| engine.compile(text).is_some());
+    Ok((engine, patterns))
+}
+
+/// The entry being written.
+struct Entry<'a> {
+    graph: &'a Graph,
+    supported: &'a BTreeSet<String>,
+    /// The node of each entry, and the entry of each of those nodes.
+    queue: &'a mut Vec<Id>,
+    indexes: &'a mut BTreeMap<Id, usize>,
+    keywords: Map<String, Value>,
+    cost: Cost,
+    definition: Definition,
+}
+
+impl Entry<'_> {
+    /// Recurses only into the parts of one subschema, which are at most two levels deep.
+    fn add(&mut self, shape: &Shape) -> Result<(), Invalid> {
+        if let Some(name) = type_name(shape) {
+            self.push("type", name.into());
+        }
+        match shape {
+            Shape::Any | Shape::Literal(true) | Shape::Null | Shape::Boolean => {}
+            Shape::Literal(false) => self.push("allOf", false.into()),
+            Shape::Reference(target) => self.require(*target),
+            Shape::String(strings) => {
+                self.counts(["minLength", "maxLength"], &strings.length);
+                strings.pattern.iter().for_each(|text| self.pattern(text));
+            }
+            Shape::Number(numbers) => self.numbers(numbers)?,
+            Shape::Array(arrays) => self.arrays(arrays),
+            Shape::Object(objects) => self.objects(objects),
+            Shape::Enum(values) | Shape::Const(values) => self.values(values)?,
+            Shape::Combined(Combinator::Types, parts) if parts.is_empty() => {
+                self.push("allOf", false.into())
+            }
+            Shape::Combined(Combinator::Keywords | Combinator::Types, parts) => {
+                let nodes = &self.graph.nodes;
+                parts
+                    .iter()
+                    .try_for_each(|part| self.add(&nodes[*part].shape))?;
+            }
+            Shape::Combined(Combinator::AllOf, branches) => {
+                branches.iter().for_each(|branch| self.require(*branch))
+            }
+            Shape::Combined(combinator, branches) => self.alternatives(*combinator, branches),
+            Shape::Not(schema) => {
+                let failure = fail("the value matches the schema under 'not'");
+                let condition = json!({"if": self.in_place(*schema), "then": failure});
+                self.push("allOf", condition);
+            }
+            Shape::Conditional(parts) if parts[0].is_none() => {}
+            Shape::Conditional(parts) => {
+                let [condition, then, otherwise] =
+                    parts.map(|part| part.map_or(Value::Bool(true), |part| self.in_place(part)));
+                self.push(
+                    "allOf",
+                    json!({"if": condition, "then": then, "else": otherwise}),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn alternatives(&mut self, combinator: Combinator, branches: &[Id]) {
+        let is_null = |id| matches!(self.graph.shape(id), Shape::Null);
+        let nullable = match *branches {
+            [null, other] | [other, null] if is_null(null) => Some(other),
+            _ => None,
+        };
+        let failure = fail(match combinator {
+            Combinator::OneOf => "the value does not match exactly one schema of 'oneOf'",
+            _ => "the value matches no schema of 'anyOf'",
+        });
+        let keyword = combinator.keyword();
+        let list: Vec<_> = branches.iter().map(|id| self.in_place(*id)).collect();
+        let mut schema = match list.is_empty() {
+            true => failure,
+            false => json!({"if": {keyword: list}, "else": failure}),
+        };
+        // The error for an optional value is then the one of its schema.
+        if let Some(other) = nullable {
+            schema = json!({"if": {"type": "null"}, "then": schema, "else": self.in_place(other)});
+        }
+        self.push("allOf", schema);
+    }
+
+    fn pattern(&mut self, text: &str) {
+        let parts = pattern::split(text);
+        if !parts.iter().all(|(part, _)| self.supported.contains(part)) {
+            return self.refuse_pattern(json!({"type": "string"}), text);
+        }
+        self.cost.steps += parts.len();
+        let states = parts.iter().map(|(part, _)| states(part));
+        self.cost.string_states = states.fold(0, usize::saturating_add);
+        if parts.len() == 1 {
+            return self.set("pattern", text.into());
+        }
+        let parts = parts.iter().map(|(part, must_match)| match must_match {
+            true => json!({"pattern": part}),
+            false => json!({"not": {"type": "string", "pattern": part}}),
+        });
+        let failure = fail(&format!("the value does not match {}", quote(text)));
+        self.push(
+            "allOf",
+            json!({"if": {"allOf": parts.collect::<Vec<_>>()}, "else": failure}),
+        );
+    }
+
+    /// Stops the validation of the values that meet `condition`, which need the pattern.
+    fn refuse_pattern(&mut self, condition: Value, text: &str) {
+        let cause = format!("the pattern {} {}", quote(text), pattern::UNSUPPORTED);
+        self.push(
+            "allOf",
+            json!({"if": condition, "then": check(Check::Refuse(cause))}),
+        );
+    }
+
+    fn numbers(&mut self, numbers: &Numbers) -> Result<(), Invalid> {
+        let (inclusive, exclusive) = (&numbers.inclusive, &numbers.exclusive);
+        let [min, max] = ["exclusiveMinimum", "exclusiveMaximum"];
+        let [excludes_min, excludes_max] = numbers.excludes_limits;
+        for (keyword, bound) in [
+            (if excludes_min { min } else { "minimum" }, &inclusive.min),
+            (if excludes_max { max } else { "maximum" }, &inclusive.max),
+            (min, &exclusive.min),
+            (max, &exclusive.max),
+            ("multipleOf", &numbers.multiple_of),
+        ] {
+            if let Some(Bound { text, value }) = bound {
+                self.set(
+                    keyword,
+                    text.parse().map_or_else(|_| json!(value), Value::Number),
+                );
+            }
+        }
+        match &numbers.multiple_of {
+            Some(divisor) if divisor.value <= 0.0 => {
+                return Err(Invalid::new("it has a 'multipleOf' that is not positive"));
+            }
+            Some(_) => self.cost.steps += MULTIPLE_OF_STEPS,
+            None => {}
+        }
+        Ok(())
+    }
+
+    fn values(&mut self, values: &Values) -> Result<(), Invalid> {
+        let list = values
+            .values()
+            .map(|value| super::instance::parse(value.to_string().as_bytes()));
+        let list = list.collect::<Result<Vec<_>, _>>()?;
+        // The crate hashes strings, and compares other values one by one.
+        if !list.iter().all(Value::is_string) {
+            self.cost.steps += values.keys().map(String::len).sum::<usize>() / 16;
+        }
+        self.push(
+            "allOf",
+            match &list[..] {
+                [] => false.into(),
+                [value] => json!({"const": value}),
+                _ => json!({"enum": list}),
+            },
+        );
+        Ok(())
+    }
+
+    fn arrays(&mut self, arrays: &Arrays) {
+        self.cost.item_steps = 1;
+        self.counts(["minItems", "maxItems"], &arrays.size);
+        self.counts(["minContains", "maxContains"], &arrays.contains_count);
+        if arrays.is_unique {
+            self.push("allOf", check(Check::Unique));
+        }
+        for item in arrays.tuple.iter().flatten() {
+            let schema = self.below(*item);
+            self.push("prefixItems", schema);
+        }
+        let rest = arrays.additional.filter(|_| arrays.tuple.is_some());
+        self.set_below("items", arrays.items.or(rest));
+        self.set_below("contains", arrays.contains);
+        self.set_below("unevaluatedItems", arrays.unevaluated);
+        self.definition.has_unevaluated |= arrays.unevaluated.is_some();
+    }
+
+    fn objects(&mut self, objects: &Objects) {
+        self.cost.member_steps = 1 + objects.patterns.len();
+        self.counts(["minProperties", "maxProperties"], &objects.size);
+        for (name, id) in &objects.properties {
+            let schema = self.below(*id);
+            self.insert("properties", name, schema);
+        }
+        for (text, id) in &objects.patterns {
+            if self.supported.contains(text) {
+                let schema = self.below(*id);
+                self.insert("patternProperties", text, schema);
+                self.cost.name_states = self.cost.name_states.saturating_add(states(text));
+            } else {
+                self.refuse_pattern(json!({"type": "object", "minProperties": 1}), text);
+            }
+        }
+        self.set_below("additionalProperties", objects.additional);
+        self.set_below("propertyNames", objects.names);
+        self.set_below("unevaluatedProperties", objects.unevaluated);
+        self.definition.has_unevaluated |= objects.unevaluated.is_some();
+
+        // The check of `required` ends at the first missing name, so the members pay for it.
+        if !objects.required.is_empty() {
+            self.set("required", json!(objects.required));
+        }
+        for (name, names) in &objects.dependent_required {
+            self.cost.steps += 1 + names.len() + name.len() / STEP_BYTES;
+            self.insert("dependentRequired", name, json!(names));
+        }
+        for (name, id) in &objects.dependent_schemas {
+            let schema = self.in_place(*id);
+            self.insert("dependentSchemas", name, schema);
+        }
+    }
+
+    fn counts(&mut self, keywords: [&str; 2], range: &Range) {
+        for (keyword, bound) in keywords.into_iter().zip([&range.min, &range.max]) {
+            if let Some(bound) = bound {
+                self.set(keyword, (bound.value as u64).into());
+            }
+        }
+    }
+
+    fn require(&mut self, id: Id) {
+        let schema = self.in_place(id);
+        self.push("allOf", schema);
+    }
+
+    fn set_below(&mut self, keyword: &str, id: Option<Id>) {
+        if let Some(id) = id {
+            let schema = self.below(id);
+            self.set(keyword, schema);
+        }
+    }
+
+    fn in_place(&mut self, id: Id) -> Value {
+        let (schema, index) = self.link(id);
+        self.cost.steps += 1;
+        self.definition.in_place.extend(index);
+        schema
+    }
+
+    fn below(&mut self, id: Id) -> Value {
+        let (schema, index) = self.link(id);
+        self.definition.below.extend(index);
+        schema
+    }
+
+    /// A plain type, or else a reference and the index of its entry.
+    fn link(&mut self, id: Id) -> (Value, Option<usize>) {
+        self.definition.width += 1;
+        if let Some(schema) = plain(self.graph.shape(id)) {
+            return (schema, None);
+        }
+        let id = self.graph.target(id);
+        let index = *self.indexes.entry(id).or_insert_with(|| {
+            self.queue.push(id);
+            self.queue.len() - 1
+        });
+        (json!({"$ref": format!("#/$defs/{index}")}), Some(index))
+    }
+
+    fn set(&mut self, keyword: &str, value: Value) {
+        self.keywords.insert(keyword.to_owned(), value);
+    }
+
+    fn push(&mut self, keyword: &str, value: Value) {
+        if let Value::Array(list) = self.keywords.entry(keyword).or_insert_with(|| json!([])) {
+            list.push(value);
+        }
+    }
+
+    fn insert(&mut self, keyword: &str, name: &str, value: Value) {
+        self.keywords.entry(keyword).or_insert_with(|| json!({}))[name] = value;
+    }
+}
+
+/// The schema of a node that checks nothing but the type, which takes constant time.
+fn plain(shape: &Shape) -> Option<Value> {
+    let is_open = |range: &Range| range.min.is_none() && range.max.is_none();
+    let is_plain = match shape {
+        Shape::Literal(value) => return Some((*value).into()),
+        Shape::Any | Shape::Null | Shape::Boolean => true,
+        Shape::String(strings) => is_open(&strings.length) && strings.pattern.is_none(),
+        Shape::Number(numbers) => {
+            is_open(&numbers.inclusive)
+                && is_open(&numbers.exclusive)
+                && numbers.multiple_of.is_none()
+        }
+        _ => false,
+    };
+    is_plain.then(|| type_name(shape).map_or(Value::Bool(true), |name| json!({"type": name})))
+}
+
+fn type_name(shape: &Shape) -> Option<&'static str> {
+    match shape {
+        Shape::Null => Some("null"),
+        Shape::Boolean => Some("boolean"),
+        Shape::String(strings) if strings.is_typed => Some("string"),
+        Shape::Number(numbers) if numbers.is_integer => Some("integer"),
+        Shape::Number(numbers) if numbers.is_typed => Some("number"),
+        Shape::Array(arrays) if arrays.is_typed => Some("array"),
+        Shape::Object(objects) if objects.is_typed => Some("object"),
+        _ => None,
+    }
+}
+
+fn states(text: &str) -> usize {
+    pattern::outline(text).map_or(text.len(), |outline| outline.states)
+}
+
+fn check(check: Check) -> Value {
+    json!({KEYWORD: check})
+}
+
+fn fail(message: &str) -> Value {
+    check(Check::Fail(message.to_owned()))
+}

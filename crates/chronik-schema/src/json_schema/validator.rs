@@ -1,0 +1,145 @@
+//! Validates payloads with the jsonschema crate, in time and stack that are bounded for any schema.
+//!
+//! The meter bounds a validation. This file refuses the schemas that have no meaning, or that would
+//! cost the crate too much to compile or to drop.
+
+use jsonschema::ValidationError;
+use serde::Deserialize;
+
+use super::instance;
+use super::meter::{self, Check, KEYWORD};
+use super::model::Graph;
+use super::text::excerpt;
+use super::translate::{Definition, Translation, translate};
+use crate::{Budget, DEPTH_MAX, Invalid};
+
+/// The longest chain of subschemas and references. The crate drops one by recursion.
+const CHAIN_MAX: usize = 500;
+
+pub(super) struct Validator(jsonschema::Validator);
+
+impl Validator {
+    pub(super) fn new(graph: &Graph) -> Result<Self, Invalid> {
+        compile(graph)
+            .map(Self)
+            .map_err(|cause| Invalid::new(format!("the schema cannot validate payloads: {cause}")))
+    }
+
+    /// An error names the path in the payload, but no value of it.
+    pub(super) fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {
+        let instance = instance::parse(payload)?;
+        if meter::run(payload.len(), || self.0.is_valid(&instance))? {
+            return Ok(());
+        }
+        let Ok(Err(error)) = meter::run(payload.len(), || self.0.validate(&instance)) else {
+            return Err(Invalid::new("the payload does not match the schema"));
+        };
+        let cause = excerpt(&error.masked_with("the value").to_string());
+        Err(Invalid::new(match error.instance_path().as_str() {
+            "" => cause,
+            path => format!("at {}: {cause}", excerpt(path)),
+        }))
+    }
+}
+
+fn compile(graph: &Graph) -> Result<jsonschema::Validator, Invalid> {
+    let Translation {
+        document,
+        engine,
+        definitions,
+    } = translate(graph)?;
+    check_in_place(&definitions)?;
+    check_chains(&definitions)?;
+    let options =
+        engine
+            .options()
+            .with_keyword(KEYWORD, |_, value, _| match Check::deserialize(value) {
+                Ok(check) => Ok(Box::new(check)),
+                Err(cause) => Err(ValidationError::schema(cause.to_string())),
+            });
+    options
+        .build(&document)
+        .map_err(|cause| Invalid::new(excerpt(&cause.to_string())))
+}
+
+/// Checks the subschemas that apply to one and the same value.
+fn check_in_place(definitions: &[Definition]) -> Result<(), Invalid> {
+    let order = post_order(definitions.len(), |index| {
+        definitions[index].in_place.iter()
+    });
+    let mut budget = Budget::default();
+    // The depth of each definition, and its size with the references expanded.
+    let mut measures: Vec<Option<(usize, usize)>> = vec![None; definitions.len()];
+    for index in order {
+        let definition = &definitions[index];
+        let (mut depth, mut size) = (1, 1 + definition.width);
+        for target in &definition.in_place {
+            let (target_depth, target_size) = measures[*target].ok_or_else(|| {
+                Invalid::new(
+                    "a $ref leads back to its own schema without entering a property or an item",
+                )
+            })?;
+            (depth, size) = (
+                depth.max(target_depth + 1),
+                size.saturating_add(target_size),
+            );
+        }
+        if depth > DEPTH_MAX {
+            return Err(Invalid::new(format!(
+                "it nests more than {DEPTH_MAX} subschemas that apply to the same value"
+            )));
+        }
+        // The crate collects what all of these evaluate when it compiles an `unevaluated` keyword.
+        if definition.has_unevaluated {
+            budget.spend_many(size.saturating_mul(depth))?;
+        }
+        measures[index] = Some((depth, size));
+    }
+    Ok(())
+}
+
+fn check_chains(definitions: &[Definition]) -> Result<(), Invalid> {
+    let targets = |index: usize| {
+        definitions[index]
+            .in_place
+            .iter()
+            .chain(&definitions[index].below)
+    };
+    let mut lengths = vec![0; definitions.len()];
+    for index in post_order(definitions.len(), targets) {
+        lengths[index] = 1 + targets(index)
+            .map(|target| lengths[*target])
+            .max()
+            .unwrap_or(0);
+        if lengths[index] > CHAIN_MAX {
+            return Err(Invalid::new(format!(
+                "it has a chain of more than {CHAIN_MAX} subschemas and references"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Every index after its targets, except for a target that closes a cycle.
+fn post_order<'a, I: Iterator<Item = &'a usize>>(
+    count: usize,
+    targets: impl Fn(usize) -> I,
+) -> Vec<usize> {
+    let (mut order, mut is_seen, mut stack) = (Vec::new(), vec![false; count], Vec::new());
+    for start in 0..count {
+        let mut next = Some(start);
+        while let Some(index) = next.take() {
+            if !std::mem::replace(&mut is_seen[index], true) {
+                stack.push((index, targets(index)));
+            }
+            while let (None, Some((index, pending))) = (next, stack.last_mut()) {
+                next = pending.next().copied();
+                if next.is_none() {
+                    order.push(*index);
+                    stack.pop();
+                }
+            }
+        }
+    }
+    order
+}
