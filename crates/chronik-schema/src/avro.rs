@@ -1,45 +1,98 @@
-//! Avro schemas. Absent: a parser, so every schema is refused.
+//! Avro schemas, with the verdicts and the text of Avro's Java library 1.12.
+//!
+//! Absent: reading a payload with another schema than its writer's, and container files.
 
+mod binary;
+mod compatibility;
+mod decode;
+mod default;
+mod encode;
+mod equality;
+mod java_json;
+mod model;
+mod parse;
+mod print;
+mod scalar;
+#[cfg(test)]
+mod tests;
+mod time;
+mod union;
+
+use crate::json::Json;
 use crate::{Budget, Import, Incompatibility, Invalid};
+use equality::Annotations;
+use model::{Id, Types};
+use print::Style;
 
-pub(crate) struct Parsed(String);
+pub(crate) struct Parsed {
+    types: Types,
+    root: Id,
+    /// The top-level types of the references, which the text names without defining them.
+    imported: Vec<Id>,
+    canonical: String,
+    /// The first bad name or default. Registries hold such schemas from before they checked them.
+    flaw: Option<Invalid>,
+}
 
 impl Parsed {
-    pub(crate) fn parse(_text: &str, _imports: &[Import]) -> Result<Self, Invalid> {
-        Err(Invalid::new("Avro schemas are not supported"))
+    pub(crate) fn parse(text: &str, imports: &[Import]) -> Result<Self, Invalid> {
+        let mut parser = parse::Parser::default();
+        let mut imported = Vec::new();
+        for Import { name, text } in imports {
+            let in_import =
+                |cause| Invalid::new(format!("in the reference '{name:.200}': {cause}"));
+            imported.push(parser.parse(text).map_err(in_import)?);
+        }
+        let root = parser.parse(text)?;
+        let (types, flaw) = parser.finish();
+        let canonical = print::print(&types, root, &imported, Style::AsWritten)?;
+        Ok(Self {
+            types,
+            root,
+            imported,
+            canonical,
+            flaw,
+        })
+    }
+
+    pub(crate) fn check_new(&self) -> Result<(), Invalid> {
+        self.flaw.clone().map_or(Ok(()), Err)
     }
 
     pub(crate) fn canonical(&self) -> &str {
-        &self.0
+        &self.canonical
     }
 
     pub(crate) fn normalized(&self) -> String {
-        self.0.clone()
+        // Printing fails only on depth, which the canonical text has passed.
+        print::print(&self.types, self.root, &self.imported, Style::Normalized)
+            .unwrap_or_else(|_| self.canonical.clone())
     }
 
-    pub(crate) fn decode(&self, _payload: &[u8]) -> Result<String, Invalid> {
-        Err(Invalid::new(format!(
-            "cannot decode with {}",
-            self.canonical()
-        )))
+    pub(crate) fn resolved(&self) -> Result<String, Invalid> {
+        print::print(&self.types, self.root, &[], Style::AsWritten)
+    }
+
+    pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
+        decode::decode(&self.types, self.root, payload)
     }
 
     pub(crate) fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {
-        self.decode(payload).map(drop)
+        decode::validate(&self.types, self.root, payload)
     }
 
-    pub(crate) fn encode(&self, json: &crate::json::Json) -> Result<Vec<u8>, Invalid> {
-        Err(Invalid::new(format!(
-            "cannot encode {json} with {}",
-            self.canonical()
-        )))
+    pub(crate) fn encode(&self, json: &Json) -> Result<Vec<u8>, Invalid> {
+        let payload = encode::encode(&self.types, self.root, json)?;
+        // A payload beyond the limits of reading would be refused by the broker.
+        self.validate(&payload).map(|()| payload)
     }
 
     pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
-        self.0 == other.0
+        let (one, other) = ((&self.types, self.root), (&other.types, other.root));
+        equality::are_equal(one, other, Annotations::Compared, &mut Budget::default()) == Ok(true)
     }
 
-    pub(crate) fn incompatibilities(&self, _: &Self) -> Result<Vec<Incompatibility>, Invalid> {
-        Budget::default().spend().map(|()| Vec::new())
+    pub(crate) fn incompatibilities(&self, writer: &Self) -> Result<Vec<Incompatibility>, Invalid> {
+        compatibility::check((&self.types, self.root), (&writer.types, writer.root))
     }
 }

@@ -10,7 +10,10 @@ use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess};
 
 use crate::Invalid;
 
-/// Nested at most 127 deep. `Display` writes it without spaces.
+/// How deep serde_json lets arrays and objects be nested.
+pub const NESTING_MAX: usize = 127;
+
+/// Nested at most [`NESTING_MAX`] deep. `Display` writes it without spaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Json {
     Null,
@@ -27,7 +30,13 @@ impl Json {
         let mut parser = serde_json::Deserializer::from_str(text);
         let json = Reader(&mut Numbers(text)).deserialize(&mut parser);
         json.and_then(|json| parser.end().map(|()| json))
-            .map_err(|cause| Invalid::new(format!("invalid JSON: {cause}")))
+            .map_err(|cause| {
+                let too_deep = format!("nested too deeply (the limit is {NESTING_MAX} levels)");
+                let cause = cause
+                    .to_string()
+                    .replace("recursion limit exceeded", &too_deep);
+                Invalid::new(format!("invalid JSON: {cause}"))
+            })
     }
 
     pub fn get(&self, key: &str) -> Option<&Self> {
@@ -170,6 +179,11 @@ mod tests {
     #[test]
     fn trailing_text_and_deep_nesting_are_refused() {
         assert!(Json::parse("1 2").is_err());
-        assert!(Json::parse(&"[".repeat(100_000)).is_err());
+        let nested = |depth| Json::parse(&("[".repeat(depth) + &"]".repeat(depth)));
+        assert!(nested(NESTING_MAX).is_ok());
+        for depth in [NESTING_MAX + 1, 100_000] {
+            let refusal = nested(depth).unwrap_err().to_string();
+            assert!(refusal.contains("the limit is 127 levels"), "{refusal}");
+        }
     }
 }

@@ -5,6 +5,7 @@
 //! Absent: I/O. No import or `$ref` is read from a file or the network.
 
 mod avro;
+mod decimal;
 mod incompatibility;
 mod invalid;
 pub mod json;
@@ -71,6 +72,15 @@ impl Schema {
         }))
     }
 
+    /// Checks what only a new schema must meet: valid names and defaults in Avro. Stored and
+    /// imported schemas can be older than those rules, and their records must stay readable.
+    pub fn check_new(&self) -> Result<(), Invalid> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.check_new(),
+            Parsed::Protobuf(_) | Parsed::Json(_) => Ok(()),
+        }
+    }
+
     pub fn format(&self) -> Format {
         match self.0 {
             Parsed::Avro(_) => Format::Avro,
@@ -94,6 +104,14 @@ impl Schema {
             Parsed::Avro(schema) => schema.normalized(),
             Parsed::Protobuf(schema) => schema.normalized(),
             Parsed::Json(schema) => schema.normalized(),
+        }
+    }
+
+    /// The text of an Avro schema with the types of its references defined in it.
+    pub fn resolved(&self) -> Result<Option<String>, Invalid> {
+        match &self.0 {
+            Parsed::Avro(schema) => schema.resolved().map(Some),
+            Parsed::Protobuf(_) | Parsed::Json(_) => Ok(None),
         }
     }
 

@@ -10,6 +10,7 @@ pub const IMPORTS_MAX: usize = 1_000;
 /// The size of all of those together.
 pub const IMPORT_BYTES_MAX: usize = 16 << 20;
 const STEPS_MAX: usize = 2_000_000;
+const STEPS_PER_PAYLOAD_BYTE: usize = 64;
 
 /// The steps that one operation has left.
 pub(crate) struct Budget {
@@ -25,6 +26,13 @@ impl Default for Budget {
 }
 
 impl Budget {
+    /// The steps for converting a payload of this size.
+    pub(crate) fn for_payload(bytes: usize) -> Self {
+        Self {
+            steps_left: STEPS_MAX + STEPS_PER_PAYLOAD_BYTE * bytes,
+        }
+    }
+
     pub(crate) fn spend(&mut self) -> Result<(), Invalid> {
         self.spend_many(1)
     }
