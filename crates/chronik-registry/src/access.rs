@@ -40,7 +40,7 @@ pub fn access(request: &Request) -> Access {
         return login("UnknownRegistryRequest");
     };
     match &route.endpoint {
-        Root | Types | Associations => login("DescribeRegistry"),
+        Root | Types | ClusterId | ServerVersion | Associations => login("DescribeRegistry"),
         ListContexts => login("ListContexts"),
         ListSubjects => login("ListSubjects"),
         ListSchemas => login("ListSchemas"),
@@ -53,7 +53,7 @@ pub fn access(request: &Request) -> Access {
         ListVersions(subject) => on(subject, Read, "ListSchemaVersions"),
         Lookup(subject) => on(subject, Read, "LookUpSchema"),
         CheckCompatibility(subject, _) => on(subject, Read, "CheckSchemaCompatibility"),
-        Register(subject) => on(subject, Write, "RegisterSchema"),
+        Register(subject) | TagVersion(subject, _) => on(subject, Write, "RegisterSchema"),
         DeleteSubject(subject) => on(subject, Delete, "DeleteSubject"),
         DeleteVersion(subject, _) => on(subject, Delete, "DeleteSchemaVersion"),
         DeleteContext(context) => on(context, AlterConfigs, "DeleteContext"),

@@ -11,6 +11,8 @@ mod list;
 mod lookup;
 mod mode;
 mod register;
+mod reserved;
+mod tagging;
 mod versions;
 mod view;
 
@@ -70,9 +72,29 @@ impl Outcome {
     }
 }
 
-/// Handles a request whose [`access`](crate::access) the caller has granted. `may_read` says whether the
-/// client may read the subjects of a topic. Parsing can take long, so the caller uses a blocking thread.
+/// What a request needs from the node, apart from the state.
+#[derive(Clone, Copy)]
+pub struct Environment<'a> {
+    pub cluster_id: &'a str,
+    /// Whether the client may read the subjects of a topic.
+    pub may_read: &'a dyn Fn(&str) -> bool,
+    /// Whether the client may register under the subjects of a topic, which an alias leads to.
+    pub may_write: &'a dyn Fn(&str) -> bool,
+}
+
+/// As [`respond`], for a client that may write only where [`access`](crate::access) says.
 pub fn handle(state: &State, request: &Request, may_read: &dyn Fn(&str) -> bool) -> Outcome {
+    let environment = Environment {
+        cluster_id: "",
+        may_read,
+        may_write: &|_| false,
+    };
+    respond(state, request, environment)
+}
+
+/// Handles a request whose [`access`](crate::access) the caller has granted. Parsing can take long, so the
+/// caller uses a blocking thread.
+pub fn respond(state: &State, request: &Request, environment: Environment<'_>) -> Outcome {
     let outcome = Route::parse(request).and_then(|route| {
         let call = Call {
             state,
@@ -80,7 +102,7 @@ pub fn handle(state: &State, request: &Request, may_read: &dyn Fn(&str) -> bool)
             query: Query::parse(&request.query)?,
             context: route.context,
             parser: Parser::new(state),
-            may_read,
+            environment,
         };
         let outcome = call.dispatch(route.endpoint)?;
         check_records(state, &outcome.records)?;
@@ -99,7 +121,7 @@ struct Call<'a> {
     /// The context of the path prefix.
     context: Option<String>,
     parser: Parser<'a>,
-    may_read: &'a dyn Fn(&str) -> bool,
+    environment: Environment<'a>,
 }
 
 impl Call<'_> {
@@ -108,6 +130,17 @@ impl Call<'_> {
         match endpoint {
             Root => Ok(Outcome::json(&json!({}))),
             Types => Ok(Outcome::json(&[JSON, PROTOBUF, AVRO])),
+            ClusterId => {
+                let clusters = json!({
+                    "kafka-cluster": self.environment.cluster_id,
+                    "schema-registry-cluster": "schema-registry",
+                });
+                let scope = json!({ "path": [], "clusters": clusters });
+                Ok(Outcome::json(&json!({ "scope": scope, "id": "" })))
+            }
+            ServerVersion => Ok(Outcome::json(
+                &json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "unknown" }),
+            )),
             // Serializers request a topic's associations first, and fall back to its name without any.
             Associations => Ok(Outcome::json(&json!([]))),
             ListContexts => self.list_contexts(),
@@ -124,7 +157,12 @@ impl Call<'_> {
             LatestWithMetadata(subject) => self.latest_with_metadata(&self.resolve(subject)?),
             DeleteSubject(subject) => self.delete_subject(&subject),
             ListVersions(subject) => self.list_versions(&self.resolve(subject)?),
-            Register(subject) => self.register_through_alias(subject),
+            Register(subject) => self.write_through_alias(subject, |target| {
+                self.register(target, self.request.json()?)
+            }),
+            TagVersion(subject, version) => {
+                self.write_through_alias(subject, |target| self.tag_version(target, version))
+            }
             GetVersion(subject, version) => self.get_version(&self.resolve(subject)?, version),
             GetText(subject, version) => self.get_text(&self.resolve(subject)?, version),
             ReferencedBy(subject, version) => self.referenced_by(&self.resolve(subject)?, version),
@@ -142,7 +180,7 @@ impl Call<'_> {
     }
 
     fn may_read(&self, subject: &Subject) -> bool {
-        (self.may_read)(subject.topic())
+        (self.environment.may_read)(subject.topic())
     }
 
     fn require_read(&self, subject: &Subject) -> Result<(), Error> {
@@ -169,6 +207,26 @@ impl Call<'_> {
         Ok(target)
     }
 
+    /// The caller has checked the right to write for the alias only.
+    fn write_through_alias(
+        &self,
+        subject: Subject,
+        write: impl FnOnce(&Subject) -> Result<Outcome, Error>,
+    ) -> Result<Outcome, Error> {
+        let target = self.resolve(subject.clone())?;
+        let outcome = write(&target)?;
+        let topic = target.topic();
+        if outcome.records.is_empty()
+            || topic == subject.topic()
+            || (self.environment.may_write)(topic)
+        {
+            return Ok(outcome);
+        }
+        Err(Code::Forbidden.with(format!(
+            "Subject '{subject}' is an alias of '{target}', so a new version needs Write on the topic '{topic}'."
+        )))
+    }
+
     /// The subject and, if it names no context, the subjects of its name in other contexts.
     fn with_fallbacks(&self, subject: &Subject) -> impl Iterator<Item = Subject> {
         let falls_back = subject.is_in_default_context() && !subject.is_context();
@@ -185,6 +243,10 @@ impl Call<'_> {
             Mode::ReadOnly | Mode::ReadOnlyOverride => {
                 Err(Code::NotPermitted.with(format!("{} is in read-only mode.", describe(scope))))
             }
+            Mode::Forward => Err(Code::NotPermitted.with(format!(
+                "{} is in FORWARD mode, and Chronik forwards no changes. Set the mode READWRITE.",
+                describe(scope)
+            ))),
             mode @ (Mode::ReadWrite | Mode::Import) => Ok(mode),
         }
     }

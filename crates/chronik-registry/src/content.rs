@@ -54,6 +54,16 @@ impl Content {
         Guid(u128::from_be_bytes(digest.finalize().into()))
     }
 
+    /// An empty rule set only keeps the previous version's rules from being inherited.
+    pub(crate) fn drop_empty_rules(&mut self) {
+        let is_empty =
+            |rules: &Value| rules.is_null() || rules.as_array().is_some_and(Vec::is_empty);
+        self.rule_set.take_if(|set| {
+            set.as_object()
+                .is_some_and(|set| set.values().all(is_empty))
+        });
+    }
+
     pub(crate) fn property(&self, key: &str) -> Option<&str> {
         let metadata = self.metadata.as_ref()?;
         metadata.properties.get(key).map(String::as_str)

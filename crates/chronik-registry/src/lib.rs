@@ -1,7 +1,7 @@
 //! The schema registry without I/O: the records of `_schemas`, the state that they replay into, and
 //! Confluent's REST API as a function from a request to a response and records.
 //!
-//! The caller runs [`handle`] on committed state, lets one write run at a time, and sends a response
+//! The caller runs [`respond`] on committed state, lets one write run at a time, and sends a response
 //! only after its records are committed. An id is then never assigned to a second schema, through any
 //! failover or compaction.
 //!
@@ -11,6 +11,7 @@ mod access;
 mod api;
 mod content;
 mod error;
+mod outline;
 mod parser;
 mod record;
 mod request;
@@ -18,10 +19,11 @@ mod route;
 mod settings;
 mod state;
 mod subject;
+mod tags;
 mod validation;
 
 pub use access::{Access, Operation, Right, access};
-pub use api::{Outcome, handle};
+pub use api::{Environment, Outcome, handle, respond};
 pub use record::Record;
 pub use request::Request;
 pub use state::State;

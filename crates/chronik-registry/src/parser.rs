@@ -54,11 +54,22 @@ impl<'a> Parser<'a> {
             }
         };
         self.charge(content.text.len())?;
+        let imports = self.imports(context, &content.references)?.into_iter();
+        let imports = imports.map(|(name, version)| Import {
+            name: name.to_owned(),
+            text: version.content.text.clone(),
+        });
         Ok(Source {
             format,
             text: content.text.clone(),
-            imports: self.imports(context, &content.references)?,
+            imports: imports.collect(),
         })
+    }
+
+    /// The versions that a version refers to, directly or not.
+    pub(crate) fn targets<'v>(&'v self, version: &'v Version) -> Result<Vec<&'v Version>, Error> {
+        let imports = self.imports(&version.key.subject.context, &version.content.references)?;
+        Ok(imports.into_iter().map(|(_, target)| target).collect())
     }
 
     /// The version that a reference names, even if it is soft-deleted.
@@ -85,7 +96,11 @@ impl<'a> Parser<'a> {
     }
 
     /// All references, dependencies first. The first reference with a name defines that name.
-    fn imports(&self, context: &str, references: &[Reference]) -> Result<Vec<Import>, Error> {
+    fn imports<'r>(
+        &'r self,
+        context: &str,
+        references: &'r [Reference],
+    ) -> Result<Vec<(&'r str, &'r Version)>, Error> {
         let mut imports = Vec::new();
         let mut names = BTreeSet::new();
         let mut path: BTreeSet<&VersionKey> = BTreeSet::new();
@@ -94,10 +109,7 @@ impl<'a> Parser<'a> {
             let Some(reference) = pending.next() else {
                 if let Some((Some((name, version)), _)) = stack.pop() {
                     path.remove(&version.key);
-                    imports.push(Import {
-                        name: name.to_owned(),
-                        text: version.content.text.clone(),
-                    });
+                    imports.push((name, version));
                 }
                 continue;
             };

@@ -6,7 +6,8 @@
 //!                                             metadata, ruleSet, schema, ts, deleted
 //! CONFIG          subject, magic 0            subject, compatibilityLevel, normalize, ...
 //! MODE            subject, magic 0            subject, mode
-//! DELETE_SUBJECT  subject, magic 0            subject, version: soft-deletes the versions up to it
+//! DELETE_SUBJECT  subject, magic 0            subject, version: soft-deletes the versions up to it,
+//!                                             or all without one
 //! CLEAR_SUBJECT   subject, magic 0            subject: drops soft-deleted versions; only read
 //! CONTEXT         tenant, context, magic 0    tenant, context
 //! NOOP            magic 0, chronikMaxId       format 1, maxId: the highest id of the context that
@@ -28,6 +29,15 @@ use crate::subject::{Subject, VersionKey};
 
 const TENANT: &str = "default";
 const MAX_ID_FORMAT: u32 = 1;
+const KEY_TYPES: [&str; 7] = [
+    "SCHEMA",
+    "CONFIG",
+    "MODE",
+    "DELETE_SUBJECT",
+    "CLEAR_SUBJECT",
+    "CONTEXT",
+    "NOOP",
+];
 
 /// A record to append to `_schemas`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,6 +164,9 @@ pub(crate) enum Change {
     ClearSubject(Subject),
     Context(Arc<str>),
     MaxId(Arc<str>, i32),
+    /// The context and id of a schema that lost a race in Redpanda. A copy of the topic can make a good
+    /// record look the same, so the id is not assigned again.
+    Void(Arc<str>, i32),
     Tombstone,
 }
 
@@ -163,32 +176,44 @@ pub(crate) fn decode(
     key: &[u8],
     value: Option<&[u8]>,
 ) -> Result<Option<(Key, Change)>, String> {
-    let KeyType { keytype } = from_json("key", key)?;
-    let fields = || from_json::<KeyFields>("key", key);
-    let make_key: fn(&KeyFields) -> Option<Key> = match &*keytype {
-        "SCHEMA" => |f| {
-            Some(Key::Schema(
-                Subject::parse(f.subject.as_ref()?).at(f.version?),
-            ))
-        },
-        "CONFIG" => |f| Some(Key::Config(f.scope())),
-        "MODE" => |f| Some(Key::Mode(f.scope())),
-        "DELETE_SUBJECT" => |f| Some(Key::DeleteSubject(Subject::parse(f.subject.as_ref()?))),
-        "CLEAR_SUBJECT" => |f| Some(Key::ClearSubject(f.scope())),
-        "CONTEXT" => |f| Some(Key::Context(f.context.as_deref()?.into())),
-        "NOOP" if fields()?.chronik_max_id.is_some() => {
-            |f| Some(Key::MaxId(f.chronik_max_id.as_deref()?.into()))
+    let fields: KeyFields = match from_json("key", key) {
+        Ok(fields) => fields,
+        Err(reason) => {
+            let KeyType { keytype } = from_json("key", key)?;
+            return match KEY_TYPES.contains(&&*keytype) {
+                true => Err(reason),
+                false => Ok(None),
+            };
+        }
+    };
+    let subject = fields.subject.as_deref().map(Subject::parse);
+    let scope = |subject: Option<Subject>| subject.unwrap_or_else(|| Subject::parse(""));
+    let key = match &*fields.keytype {
+        "SCHEMA" => (subject.zip(fields.version))
+            .map(|(subject, version)| Key::Schema(VersionKey { subject, version })),
+        "CONFIG" => Some(Key::Config(scope(subject))),
+        "MODE" => Some(Key::Mode(scope(subject))),
+        "DELETE_SUBJECT" => subject.map(Key::DeleteSubject),
+        "CLEAR_SUBJECT" => Some(Key::ClearSubject(scope(subject))),
+        "CONTEXT" => fields.context.map(|context| Key::Context(context.into())),
+        "NOOP" if fields.chronik_max_id.is_some() => {
+            (fields.chronik_max_id).map(|context| Key::MaxId(context.into()))
         }
         _ => return Ok(None),
     };
-    let fields = fields()?;
-    let key = make_key(&fields).ok_or_else(|| format!("its {keytype} key lacks a field"))?;
-    let change = match value {
-        None => Change::Tombstone,
-        Some(_) if fields.seq.is_some_and(|seq| seq != offset) => return Ok(None),
-        Some(value) => decode_value(key.clone(), value)?,
+    let key = key.ok_or_else(|| format!("its {} key lacks a field", fields.keytype))?;
+    let Some(value) = value else {
+        return Ok(Some((key, Change::Tombstone)));
     };
-    Ok(Some((key, change)))
+    // A write that lost a race is after its expected offset. A copy of a compacted topic moves it before.
+    let has_lost = fields.seq.is_some_and(|seq| seq < offset);
+    Ok(match decode_value(key.clone(), value) {
+        Ok(Change::Schema(lost)) if has_lost => {
+            Some((key, Change::Void(lost.key.subject.context, lost.id)))
+        }
+        _ if has_lost => None,
+        change => Some((key, change?)),
+    })
 }
 
 fn decode_value(key: Key, bytes: &[u8]) -> Result<Change, String> {
@@ -210,7 +235,7 @@ fn decode_value(key: Key, bytes: &[u8]) -> Result<Change, String> {
         }
         Key::DeleteSubject(subject) => {
             let DeleteSubjectValue { version } = from_json("value", bytes)?;
-            Change::DeleteSubject(subject.at(version))
+            Change::DeleteSubject(subject.at(version.unwrap_or(i32::MAX)))
         }
         Key::ClearSubject(scope) => Change::ClearSubject(scope),
         Key::Context(context) => Change::Context(context),
@@ -253,19 +278,15 @@ struct KeyType<'a> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct KeyFields {
+struct KeyFields<'a> {
+    #[serde(borrow)]
+    keytype: Cow<'a, str>,
     subject: Option<String>,
     version: Option<i32>,
     context: Option<String>,
     chronik_max_id: Option<String>,
     /// The offset at which a Redpanda node expected its write.
     seq: Option<i64>,
-}
-
-impl KeyFields {
-    fn scope(&self) -> Subject {
-        Subject::parse(self.subject.as_deref().unwrap_or_default())
-    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -299,7 +320,7 @@ struct ModeValue {
 
 #[derive(Deserialize)]
 struct DeleteSubjectValue {
-    version: i32,
+    version: Option<i32>,
 }
 
 #[derive(Deserialize)]

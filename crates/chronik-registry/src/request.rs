@@ -73,9 +73,9 @@ impl Query {
         }
     }
 
-    /// The filter of `deleted` and `deletedOnly`.
+    /// The filter of `deleted` and `deletedOnly`, which the Python client spells `deleted_only`.
     pub(crate) fn list_filter(&self) -> Filter {
-        match self.flag("deletedOnly") {
+        match self.flag("deletedOnly") || self.flag("deleted_only") {
             true => Filter::Deleted,
             false => self.filter(),
         }

@@ -14,6 +14,8 @@ pub(crate) struct Route {
 pub(crate) enum Endpoint {
     Root,
     Types,
+    ClusterId,
+    ServerVersion,
     Associations,
     ListContexts,
     DeleteContext(Subject),
@@ -34,6 +36,7 @@ pub(crate) enum Endpoint {
     GetText(Subject, Selector),
     ReferencedBy(Subject, Selector),
     DeleteVersion(Subject, Selector),
+    TagVersion(Subject, Selector),
     CheckCompatibility(Subject, Option<Selector>),
     GetConfig(Subject),
     SetConfig(Subject),
@@ -88,7 +91,9 @@ fn endpoint(method: &str, segments: &[&str], context: &str) -> Result<Option<End
     let scope = |rest: &[&str]| subject(rest.first().copied().unwrap_or_default());
     Ok(Some(match (method, segments) {
         ("GET" | "POST", []) => Root,
-        ("GET", ["associations", "resources", ..]) => Associations,
+        ("GET", ["associations", "resources" | "subjects", ..]) => Associations,
+        ("GET", ["v1", "metadata", "id"]) => ClusterId,
+        ("GET", ["v1", "metadata", "version"]) => ServerVersion,
         ("GET", ["contexts"]) => ListContexts,
         ("DELETE", ["contexts", name]) => DeleteContext(Subject::new(&context_name(name)?, "")),
         ("GET", ["schemas"]) => ListSchemas,
@@ -107,6 +112,7 @@ fn endpoint(method: &str, segments: &[&str], context: &str) -> Result<Option<End
         ("POST", ["subjects", s, "versions"]) => Register(subject(s)),
         ("GET", ["subjects", s, "versions", v]) => GetVersion(subject(s), selector(v)?),
         ("DELETE", ["subjects", s, "versions", v]) => DeleteVersion(subject(s), selector(v)?),
+        ("POST", ["subjects", s, "versions", v, "tags"]) => TagVersion(subject(s), selector(v)?),
         ("GET", ["subjects", s, "versions", v, "schema"]) => GetText(subject(s), selector(v)?),
         ("GET", ["subjects", s, "versions", v, "referencedby"]) => {
             ReferencedBy(subject(s), selector(v)?)

@@ -17,8 +17,8 @@ impl Config {
         level.unwrap_or(Level::Backward)
     }
 
-    pub(crate) fn normalizes(&self) -> bool {
-        self.0.get("normalize") == Some(&Value::Bool(true))
+    pub(crate) fn flag(&self, field: &str) -> Option<bool> {
+        self.0.get(field)?.as_bool()
     }
 
     pub(crate) fn text(&self, field: &str) -> Option<&str> {
@@ -105,14 +105,17 @@ pub(crate) enum Mode {
     /// On a context, it also overrides the modes of the context's subjects.
     ReadOnlyOverride,
     Import,
+    /// Confluent's paid server passes changes on to another registry. Chronik refuses them.
+    Forward,
 }
 
 impl Mode {
-    pub(crate) const ALL: [Self; 4] = [
+    pub(crate) const ALL: [Self; 5] = [
         Self::ReadWrite,
         Self::ReadOnly,
         Self::ReadOnlyOverride,
         Self::Import,
+        Self::Forward,
     ];
 
     pub(crate) fn parse(text: &str) -> Option<Self> {
@@ -126,6 +129,7 @@ impl Mode {
             Self::ReadOnly => "READONLY",
             Self::ReadOnlyOverride => "READONLY_OVERRIDE",
             Self::Import => "IMPORT",
+            Self::Forward => "FORWARD",
         }
     }
 }

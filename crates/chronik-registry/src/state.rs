@@ -6,12 +6,13 @@
 mod removal;
 mod replay;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use imbl::{OrdMap, OrdSet};
 use serde_json::{Map, Value};
 
 use crate::content::{Content, Guid};
+use crate::outline::Shape;
 use crate::record::Key;
 use crate::settings::{Config, LEVEL_FIELD, Mode};
 use crate::subject::{GLOBAL_CONTEXT, Subject, VersionKey};
@@ -20,11 +21,8 @@ use crate::subject::{GLOBAL_CONTEXT, Subject, VersionKey};
 #[derive(Clone, Default)]
 pub struct State {
     /// Includes soft-deleted versions, as do the indexes.
-    versions: OrdMap<VersionKey, Arc<Version>>,
-    /// The versions that are not soft-deleted.
-    live: OrdSet<VersionKey>,
-    /// How many versions each subject has; never 0.
-    subjects: OrdMap<Subject, usize>,
+    subjects: OrdMap<Subject, Versions>,
+    version_count: usize,
     by_id: OrdSet<(i32, VersionKey)>,
     /// Holds a version under its GUID, and under its digest if that differs.
     by_guid: OrdSet<(Guid, VersionKey)>,
@@ -43,6 +41,8 @@ pub struct State {
     /// Versions that were dropped because another schema had their id. It can name keys that have left
     /// `dropped` since.
     duplicates: OrdSet<(i32, VersionKey)>,
+    /// The dropped versions that could return, and take an id, after a compaction.
+    unstable: OrdSet<VersionKey>,
     /// Why a record could not be read, by its key. A later record with that key replaces it.
     unreadable: OrdMap<Vec<u8>, String>,
     /// The first loss that no later record can repair.
@@ -58,7 +58,7 @@ impl State {
 
     /// The number of versions, with soft-deleted ones.
     pub fn version_count(&self) -> usize {
-        self.versions.len()
+        self.version_count
     }
 
     /// Why writes are refused: a record that could not be read may hold an id.
@@ -73,7 +73,8 @@ impl State {
     }
 
     pub(crate) fn version(&self, key: &VersionKey) -> Option<&Version> {
-        self.versions.get(key).map(|version| &**version)
+        let versions = self.subjects.get(&key.subject)?;
+        versions.all.get(&key.version).map(|version| &**version)
     }
 
     /// The versions of a subject in ascending order.
@@ -82,26 +83,29 @@ impl State {
         subject: &Subject,
         filter: Filter,
     ) -> Box<dyn DoubleEndedIterator<Item = &Version> + '_> {
-        let range = subject.at(i32::MIN)..=subject.at(i32::MAX);
+        let Some(Versions { all, live }) = self.subjects.get(subject) else {
+            return Box::new(std::iter::empty());
+        };
         if filter == Filter::Live {
-            return Box::new(self.live.range(range).filter_map(|key| self.version(key)));
+            return Box::new(live.iter().filter_map(|number| Some(&**all.get(number)?)));
         }
-        let all = self.versions.range(range).map(|(_, version)| &**version);
+        let all = all.values().map(|version| &**version);
         Box::new(all.filter(move |version| filter.admits(version)))
     }
 
     pub(crate) fn latest(&self, subject: &Subject) -> Option<&Version> {
-        self.versions(subject, Filter::Live).next_back()
+        let Versions { all, live } = self.subjects.get(subject)?;
+        all.get(live.get_max()?).map(|version| &**version)
     }
 
     /// A subject counts as soft-deleted when all its versions are.
     pub(crate) fn has_subject(&self, subject: &Subject, filter: Filter) -> bool {
-        let exists = self.subjects.contains_key(subject);
-        match filter {
-            Filter::All => exists,
-            Filter::Live => self.latest(subject).is_some(),
-            Filter::Deleted => exists && self.latest(subject).is_none(),
-        }
+        let versions = self.subjects.get(subject);
+        versions.is_some_and(|versions| match filter {
+            Filter::All => true,
+            Filter::Live => !versions.live.is_empty(),
+            Filter::Deleted => versions.live.is_empty(),
+        })
     }
 
     /// The subjects of the prefix's context whose names start with the prefix's name.
@@ -189,6 +193,12 @@ impl State {
         Some(Subject::parse_in(&subject.context, config.text("alias")?))
     }
 
+    /// Every alias with its target.
+    pub(crate) fn aliases(&self) -> impl Iterator<Item = (&Subject, Subject)> {
+        let scopes = self.configs.keys();
+        scopes.filter_map(|scope| Some((scope, self.alias(scope)?)))
+    }
+
     /// Each field comes from the narrowest scope that sets it. The result has a level.
     pub(crate) fn config(&self, scope: &Subject) -> Config {
         let mut merged = Config::default();
@@ -233,7 +243,15 @@ fn scopes(scope: &Subject) -> [Subject; 3] {
     [scope.clone(), scope.whole_context(), global]
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The versions of one subject by their numbers; at least one.
+#[derive(Clone, Default)]
+struct Versions {
+    all: OrdMap<i32, Arc<Version>>,
+    /// Those that are not soft-deleted.
+    live: OrdSet<i32>,
+}
+
+#[derive(Clone, Debug)]
 pub(crate) struct Version {
     pub(crate) key: VersionKey,
     pub(crate) id: i32,
@@ -246,6 +264,8 @@ pub(crate) struct Version {
     pub(crate) is_deleted: bool,
     /// Fields of the record that this release does not know.
     pub(crate) unknown: Map<String, Value>,
+    /// Set when a lookup first parses the version.
+    pub(crate) shape: OnceLock<Shape>,
 }
 
 impl Version {
@@ -265,6 +285,7 @@ impl Version {
             timestamp_ms,
             is_deleted: false,
             unknown: Map::new(),
+            shape: OnceLock::new(),
         }
     }
 

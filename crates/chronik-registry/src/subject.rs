@@ -16,7 +16,7 @@ pub(crate) const GLOBAL_CONTEXT: &str = ".__GLOBAL";
 /// As a prefix, it selects subjects in all contexts.
 pub(crate) const WILDCARD: &str = ":*:";
 
-const SUBJECT_BYTES_MAX: usize = 4096;
+pub(crate) const SUBJECT_BYTES_MAX: usize = 4096;
 
 /// A subject or, with an empty name, a whole context.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,11 +3,11 @@
 //! A soft-deleted version still belongs to its subject, because consumers can still read it by id.
 //! Absent: the reading of ids from records, and caching, which are the broker's.
 
-use chronik_schema::json::Json;
 use chronik_schema::wire::SchemaId;
 use chronik_schema::{Format, Import, Invalid, Schema};
 
 use crate::content::Guid;
+use crate::outline::record_names;
 use crate::parser::Parser;
 use crate::route::context_name;
 use crate::state::{State, Version};
@@ -50,8 +50,8 @@ impl Source {
 }
 
 impl State {
-    /// Checks that the id belongs to the subject. The error is a reason for the producer, and names no
-    /// subject of another topic. The record name strategies parse the schema, which can take long.
+    /// Checks that the id belongs to the subject. The error is a reason for the producer.
+    /// The record name strategies parse the schema, which can take long.
     pub fn check_id(&self, id: SchemaId, usage: Usage<'_>) -> Result<(), String> {
         self.member(id, usage).map(drop)
     }
@@ -136,50 +136,7 @@ fn subject_names(
         Strategy::RecordName => String::new(),
         Strategy::TopicRecordName => format!("{}-", usage.topic),
     };
-    // The parser's own errors would name the subject, which the producer may have no right to read.
     let schema = parser.parse(&version.key.subject.context, &version.content);
-    let schema = schema.map_err(|error| error.message)?;
-    let names = match schema.format() {
-        Format::Protobuf => message_names(schema.canonical()),
-        format => Vec::from_iter(json_name(format, schema.canonical())),
-    };
+    let names = record_names(&schema.map_err(|error| error.message)?);
     Ok(names.iter().map(|name| format!("{prefix}{name}")).collect())
-}
-
-fn json_name(format: Format, canonical: &str) -> Option<String> {
-    let json = Json::parse(canonical).ok()?;
-    let text = |key| json.get(key).and_then(Json::as_str);
-    match (format, text("namespace"), text("name")) {
-        (Format::Json, ..) => text("title").map(str::to_owned),
-        (_, Some(namespace), Some(name)) if !namespace.is_empty() => {
-            Some(format!("{namespace}.{name}"))
-        }
-        (_, _, name) => name
-            .or_else(|| text("type"))
-            .or_else(|| json.as_str())
-            .map(str::to_owned),
-    }
-}
-
-/// Canonical text has one declaration a line, indented by two spaces for each enclosing one.
-fn message_names(canonical: &str) -> Vec<String> {
-    let mut package = None;
-    let mut path = Vec::new();
-    let mut names = Vec::new();
-    for line in canonical.lines() {
-        let declaration = line.trim_start();
-        let depth = (line.len() - declaration.len()) / 2;
-        let mut words = declaration.split([' ', ';']);
-        match (words.next(), words.next(), words.next()) {
-            (Some("package"), name, _) if depth == 0 => package = name,
-            (Some("message"), Some(name), Some("{" | "{}")) => {
-                path.truncate(depth);
-                path.push(name);
-                let parts: Vec<_> = package.iter().chain(&path).copied().collect();
-                names.push(parts.join("."));
-            }
-            _ => {}
-        }
-    }
-    names
 }

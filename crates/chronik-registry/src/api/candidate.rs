@@ -13,6 +13,7 @@ use crate::parser::invalid;
 use crate::settings::Config;
 use crate::state::{Filter, Version};
 use crate::subject::Subject;
+use crate::tags::Tagged;
 
 /// The body of a registration, a lookup or a compatibility check.
 #[derive(Deserialize)]
@@ -23,10 +24,22 @@ pub(super) struct SchemaBody {
     pub(super) schema_type: Option<String>,
     #[serde(default, deserialize_with = "null_as_default")]
     pub(super) references: Vec<Reference>,
-    metadata: Option<Metadata>,
-    rule_set: Option<Value>,
+    pub(super) metadata: Option<Metadata>,
+    pub(super) rule_set: Option<Value>,
     pub(super) id: Option<i32>,
     pub(super) version: Option<i32>,
+    #[serde(default, deserialize_with = "null_as_default")]
+    pub(super) schema_tags_to_add: Vec<Tagged>,
+    #[serde(default, deserialize_with = "null_as_default")]
+    pub(super) schema_tags_to_remove: Vec<Tagged>,
+    #[serde(default, deserialize_with = "null_as_default")]
+    pub(super) propagate_schema_tags: bool,
+}
+
+impl SchemaBody {
+    pub(super) fn edits_tags(&self) -> bool {
+        !self.schema_tags_to_add.is_empty() || !self.schema_tags_to_remove.is_empty()
+    }
 }
 
 pub(super) struct Candidate {
@@ -52,6 +65,15 @@ impl Candidate {
             config.0.get("overrideRuleSet").cloned(),
         ];
         content.rule_set = layers.into_iter().flatten().reduce(merge_rule_sets);
+        content.drop_empty_rules();
+    }
+
+    /// Applies the rules that schemas of old registries often break, and that bind only new versions.
+    pub(super) fn check_new(&self, config: &Config) -> Result<(), Error> {
+        if config.flag("validateNewSchemas") != Some(false) {
+            self.schema.check_new()?;
+        }
+        Ok(())
     }
 
     pub(super) fn set_version_property(&mut self, version: Option<i32>) {
@@ -82,7 +104,7 @@ impl Call<'_> {
             return Err(Code::InvalidRuleSet.with("The ruleSet is not a JSON object."));
         }
         let schema_type = body.schema_type.as_deref().filter(|name| !name.is_empty());
-        let mut content = Content {
+        let content = Content {
             schema_type: schema_type.unwrap_or(AVRO).to_owned(),
             text: body.schema.clone(),
             references: self.pin_references(subject, &body.references, targets)?,
@@ -92,8 +114,19 @@ impl Call<'_> {
                 .map(|own| Metadata::default().merge(own)),
             rule_set: body.rule_set.clone(),
         };
+        self.canonicalize(subject, content)
+    }
+
+    /// Parses the text, and replaces it with the one that is stored.
+    pub(super) fn canonicalize(
+        &self,
+        subject: &Subject,
+        mut content: Content,
+    ) -> Result<Candidate, Error> {
         let mut schema = self.parser.parse(&subject.context, &content)?;
-        if self.query.flag("normalize") || self.state.config(subject).normalizes() {
+        if self.query.flag("normalize")
+            || self.state.config(subject).flag("normalize") == Some(true)
+        {
             content.text = schema.normalized();
             content.references.sort();
             content.references.dedup();

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::candidate::{Candidate, SchemaBody};
 use super::versions::version_not_found;
-use super::{Call, Outcome};
+use super::{Call, Outcome, reserved};
 use crate::error::{Code, Error};
 use crate::route::Selector;
 use crate::settings::{Config, Level};
@@ -32,10 +32,12 @@ impl Call<'_> {
         };
         let config = self.state.config(subject);
         let is_verbose = self.query.flag("verbose");
-        let messages = match self.candidate(subject, &body, Filter::Live) {
+        let candidate = self.candidate(subject, &body, Filter::Live);
+        let candidate = candidate.and_then(|new| new.check_new(&config).map(|()| new));
+        let messages = match candidate {
             Ok(mut candidate) => {
                 candidate.inherit(self.state.latest(subject), &config);
-                self.incompatibilities(&candidate, earlier, &config)?
+                self.incompatibilities(subject, &candidate, earlier, &config)?
             }
             Err(error) if is_verbose && error.code == Code::InvalidSchema => vec![error.message],
             Err(error) => return Err(error),
@@ -50,10 +52,18 @@ impl Call<'_> {
     /// What the candidate breaks in the newest version that it conflicts with. `earlier` is newest first.
     pub(super) fn incompatibilities<'v>(
         &self,
+        subject: &Subject,
         candidate: &Candidate,
         earlier: impl Iterator<Item = &'v Version>,
         config: &Config,
     ) -> Result<Vec<String>, Error> {
+        if config.flag("validateFields") == Some(true) {
+            let conflicts = reserved::conflicts(candidate, self.state.latest(subject));
+            let messages: Vec<_> = conflicts.take(MESSAGES_MAX).collect();
+            if !messages.is_empty() {
+                return Ok(messages);
+            }
+        }
         let level = config.level();
         let count = match level {
             Level::None => 0,
@@ -89,10 +99,17 @@ impl Call<'_> {
         let (old_type, new_type) = (&version.content.schema_type, &new.content.schema_type);
         if old_type != new_type {
             return Ok(vec![format!(
-                "The new schema has the type {new_type}, but version {number} has the type {old_type}"
+                "The new schema cannot read data written with version {number}: SCHEMA_TYPE_CHANGED: the \
+                 new schema is {new_type} and that version is {old_type}, which only the level NONE allows"
             )]);
         }
-        let old = self.parser.parse_stored(version)?;
+        let old = self.parser.parse_stored(version).map_err(|error| {
+            let advice = "Delete that version, or set the level NONE";
+            error.code.with(format!(
+                "{}. {advice}.",
+                error.message.trim_end_matches('.')
+            ))
+        })?;
         let mut messages = Vec::new();
         if level.is_backward() {
             let found = new.schema.incompatibilities(&old)?;

@@ -4,7 +4,7 @@
 use super::versions::version_not_found;
 use super::{Call, Outcome};
 use crate::error::{Code, Error};
-use crate::record::{Key, Record};
+use crate::record::Key;
 use crate::route::Selector;
 use crate::state::{Filter, Version};
 use crate::subject::Subject;
@@ -72,7 +72,7 @@ impl Call<'_> {
         } else {
             let mut deleted = version.clone();
             deleted.is_deleted = true;
-            vec![Record::schema(&deleted)]
+            state.write_version(&deleted)
         };
         if is_permanent && state.versions(subject, Filter::All).nth(1).is_none() {
             records.extend(state.remove_settings(subject));

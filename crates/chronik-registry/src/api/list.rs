@@ -1,6 +1,7 @@
 //! `GET /subjects`, `/schemas` and `/contexts`, and the paging of every list.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::Serialize;
 
@@ -15,7 +16,7 @@ const LIST_BYTES_MAX: usize = 32 << 20;
 impl<'a> Call<'a> {
     pub(super) fn list_subjects(&self) -> Result<Outcome, Error> {
         let filter = self.query.list_filter();
-        let subjects = self.selected_subjects();
+        let subjects = self.selected_subjects(self.selection(WILDCARD));
         let subjects = subjects.filter(|subject| self.state.has_subject(subject, filter));
         self.list(subjects, |subject| Ok(subject.to_string()))
     }
@@ -23,7 +24,13 @@ impl<'a> Call<'a> {
     pub(super) fn list_schemas(&self) -> Result<Outcome, Error> {
         let filter = self.query.filter();
         let is_latest_only = self.query.flag("latestOnly");
-        let versions = self.selected_subjects().flat_map(|subject| {
+        let selection = self.selection("");
+        let aliases = self.selected_aliases(&selection);
+        let others = aliases.keys().filter(|target| !selection.has(target));
+        let subjects = self
+            .selected_subjects(selection.clone())
+            .map(|subject| -> &Subject { subject });
+        let versions = subjects.chain(others).flat_map(|subject| {
             let mut versions = self.state.versions(subject, filter);
             if is_latest_only {
                 versions = Box::new(versions.next_back().into_iter());
@@ -32,7 +39,14 @@ impl<'a> Call<'a> {
         });
         let rule_type = self.query.get("ruleType").filter(|text| !text.is_empty());
         let versions = versions.filter(|v| rule_type.is_none_or(|wanted| has_rule(v, wanted)));
-        self.list(versions, |version| self.view(version))
+        self.list(versions, |version| {
+            let mut view = self.view(version)?;
+            view.aliases = aliases
+                .get(&version.key.subject)
+                .cloned()
+                .unwrap_or_default();
+            Ok(view)
+        })
     }
 
     pub(super) fn list_contexts(&self) -> Result<Outcome, Error> {
@@ -77,22 +91,60 @@ impl<'a> Call<'a> {
         Ok(Outcome::bytes(body))
     }
 
-    /// The readable subjects that `subjectPrefix` selects, with soft-deleted ones.
-    fn selected_subjects(&self) -> impl Iterator<Item = &'a Subject> {
-        let text = self.query.get("subjectPrefix").unwrap_or(WILDCARD);
-        let prefixes: Vec<_> = match text.strip_prefix(WILDCARD) {
-            Some(name) if self.context.is_none() => {
-                let contexts = self.state.used_contexts();
-                contexts
-                    .map(|context| Subject::new(context, name))
-                    .collect()
+    /// What `subjectPrefix` selects.
+    fn selection(&self, default: &str) -> Selection {
+        let text = self.query.get("subjectPrefix").unwrap_or(default);
+        match text.strip_prefix(WILDCARD) {
+            Some(name) if self.context.is_none() => Selection {
+                contexts: self.state.used_contexts().cloned().collect(),
+                prefix: name.into(),
+            },
+            name => {
+                let Subject { context, name } = self.qualify(name.unwrap_or(text));
+                Selection {
+                    contexts: [context].into(),
+                    prefix: name,
+                }
             }
-            name => vec![self.qualify(name.unwrap_or(text))],
-        };
-        let prefixes = prefixes.into_iter();
-        prefixes
-            .flat_map(|prefix| self.state.subjects_with_prefix(prefix))
+        }
+    }
+
+    /// The readable subjects of a selection, with soft-deleted ones.
+    fn selected_subjects(&self, selection: Selection) -> impl Iterator<Item = &'a Subject> {
+        let Selection { contexts, prefix } = selection;
+        let contexts = contexts.into_iter();
+        contexts
+            .flat_map(move |context| {
+                self.state
+                    .subjects_with_prefix(Subject::new(&context, &prefix))
+            })
             .filter(|subject| self.may_read(subject))
+    }
+
+    /// With `aliases=true`, the selected aliases by their targets.
+    fn selected_aliases(&self, selection: &Selection) -> BTreeMap<Subject, Vec<String>> {
+        let mut selected: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        if !self.query.flag("aliases") {
+            return selected;
+        }
+        for (alias, target) in self.state.aliases() {
+            if selection.has(alias) && self.may_read(alias) && self.may_read(&target) {
+                selected.entry(target).or_default().push(alias.to_string());
+            }
+        }
+        selected
+    }
+}
+
+#[derive(Clone)]
+struct Selection {
+    contexts: BTreeSet<Arc<str>>,
+    prefix: Arc<str>,
+}
+
+impl Selection {
+    fn has(&self, subject: &Subject) -> bool {
+        self.contexts.contains(&subject.context) && subject.name.starts_with(&*self.prefix)
     }
 }
 

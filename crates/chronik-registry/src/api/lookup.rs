@@ -4,6 +4,8 @@ use super::candidate::{Candidate, SchemaBody};
 use super::{Call, Outcome};
 use crate::content::{Content, JSON, Metadata, VERSION_PROPERTY};
 use crate::error::Error;
+use crate::outline::Shape;
+use crate::parser::Parser;
 use crate::state::{Filter, Version};
 use crate::subject::Subject;
 
@@ -22,7 +24,8 @@ impl<'a> Call<'a> {
             }
             // References resolve in each context differently.
             match self.candidate(&scope, &body, Filter::All) {
-                Ok(candidate) => {
+                Ok(mut candidate) => {
+                    candidate.content.drop_empty_rules();
                     is_valid_somewhere = true;
                     if let Some(version) = self.find(&scope, &candidate, filter, |_| true) {
                         let mut view = self.view(version)?;
@@ -53,7 +56,8 @@ impl<'a> Call<'a> {
             .max_by_key(|version| (!version.is_deleted, version.key.version));
         exact.or_else(|| {
             // Comparisons have a budget of their own, so that they leave enough for the request.
-            let parser = crate::parser::Parser::new(state);
+            let parser = Parser::new(state);
+            let shape = Shape::of(&candidate.schema);
             let newest = state
                 .versions(subject, filter)
                 .rev()
@@ -61,17 +65,28 @@ impl<'a> Call<'a> {
             let wanted = &candidate.content;
             newest
                 .filter(|version| accepts(version) && may_be_equivalent(wanted, &version.content))
-                .find(|version| {
-                    if version.content.text == wanted.text {
-                        return version.content.references == wanted.references;
-                    }
-                    // The order of its keys is part of a JSON Schema's identity.
-                    wanted.schema_type != JSON
-                        && parser
-                            .parse_stored(version)
-                            .is_ok_and(|stored| candidate.schema.is_equivalent(&stored))
-                })
+                .find(|version| is_equivalent(&parser, candidate, shape, version))
         })
+    }
+}
+
+/// Parses a version that differs in its shape only once, however many requests compare with it.
+fn is_equivalent(parser: &Parser<'_>, wanted: &Candidate, shape: Shape, version: &Version) -> bool {
+    let has_same_references = version.content.references == wanted.content.references;
+    if version.content.text == wanted.content.text {
+        return has_same_references;
+    }
+    if version.shape.get().is_some_and(|own| own.excludes(shape)) {
+        return false;
+    }
+    let Ok(stored) = parser.parse_stored(version) else {
+        return false;
+    };
+    version.shape.get_or_init(|| Shape::of(&stored));
+    match wanted.content.schema_type == JSON {
+        // The order of its keys is part of a JSON Schema's identity.
+        true => has_same_references && stored.canonical() == wanted.content.text,
+        false => wanted.schema.is_equivalent(&stored),
     }
 }
 

@@ -1,19 +1,13 @@
 //! The mode of a subject or context: `/mode`.
 
-use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use super::{Call, Outcome, describe};
 use crate::error::{Code, Error};
 use crate::record::{Key, Record};
 use crate::settings::Mode;
 use crate::state::{Filter, Version};
-use crate::subject::Subject;
-
-#[derive(Deserialize)]
-struct ModeBody {
-    mode: Option<String>,
-}
+use crate::subject::{GLOBAL_CONTEXT, Subject};
 
 impl Call<'_> {
     pub(super) fn get_mode(&self, scope: &Subject) -> Result<Outcome, Error> {
@@ -28,11 +22,25 @@ impl Call<'_> {
 
     pub(super) fn set_mode(&self, scope: &Subject) -> Result<Outcome, Error> {
         scope.validate()?;
-        let ModeBody { mode } = self.request.json()?;
-        let mode = mode.as_deref().and_then(Mode::parse).ok_or_else(|| {
-            let modes = Mode::ALL.map(Mode::name).join(", ");
-            Code::InvalidMode.with(format!("The mode must be one of {modes}."))
-        })?;
+        let body: Map<String, Value> = self.request.json()?;
+        let mode = body.get("mode");
+        if body.is_empty() || mode.is_some_and(Value::is_null) {
+            let own = self.state.own_mode(scope);
+            let records = own.map(|_| self.state.tombstones(&Key::Mode(scope.clone())));
+            return Ok(Outcome::json(&json!({})).after(records.unwrap_or_default()));
+        }
+        let mode = mode
+            .and_then(Value::as_str)
+            .and_then(Mode::parse)
+            .ok_or_else(|| {
+                let modes = Mode::ALL.map(Mode::name).join(", ");
+                Code::InvalidMode.with(format!("The mode must be one of {modes}."))
+            })?;
+        if mode == Mode::Forward && !scope.is_top_level() && &*scope.context != GLOBAL_CONTEXT {
+            return Err(
+                Code::InvalidMode.with("Only the whole registry can have the mode FORWARD.")
+            );
+        }
         if self.state.own_mode(scope).is_none() {
             self.require_space()?;
         }

@@ -13,31 +13,27 @@ use crate::settings::{Config, Mode};
 use crate::state::{Filter, Version};
 use crate::subject::{GLOBAL_CONTEXT, Subject, VersionKey};
 
-impl Call<'_> {
-    /// The client's right to write was checked for the alias only, so an alias adds nothing to the
-    /// subjects of another topic.
-    pub(super) fn register_through_alias(&self, subject: Subject) -> Result<Outcome, Error> {
-        let target = self.resolve(subject.clone())?;
-        let outcome = self.register(&target)?;
-        if target.topic() != subject.topic() && !outcome.records.is_empty() {
-            return Err(Code::NotPermitted.with(format!(
-                "Subject '{subject}' is an alias. Register a new schema under '{target}'."
-            )));
-        }
-        Ok(outcome)
-    }
+/// The findings in the message of a refusal, which ends up in a producer's log.
+const QUOTED_MESSAGES_MAX: usize = 20;
 
-    fn register(&self, subject: &Subject) -> Result<Outcome, Error> {
+impl Call<'_> {
+    pub(super) fn register(
+        &self,
+        subject: &Subject,
+        mut body: SchemaBody,
+    ) -> Result<Outcome, Error> {
         subject.validate()?;
         if subject.is_context() || &*subject.context == GLOBAL_CONTEXT {
             let message = format!("'{subject}' can hold settings, but no schemas.");
             return Err(Code::InvalidSubject.with(message));
         }
-        let mut body: SchemaBody = self.request.json()?;
         body.id = body.id.filter(|id| *id >= 0);
         body.version = body.version.filter(|version| *version != 0);
+        if body.edits_tags() {
+            body.version.get_or_insert(-1);
+        }
         let latest = self.state.latest(subject);
-        // A request without a schema changes only the metadata or the rules.
+        // A request without a schema changes only the metadata, rules or tags.
         let has_schema = !body.schema.trim().is_empty();
         if let Some(Version { content, .. }) = latest.filter(|_| !has_schema) {
             body.schema.clone_from(&content.text);
@@ -47,12 +43,16 @@ impl Call<'_> {
         let is_import = self.state.mode(subject) == Mode::Import;
         let targets = if is_import { Filter::All } else { Filter::Live };
         let candidate = self.candidate(subject, &body, targets)?;
+        let mut candidate = self.apply_tags(subject, candidate, &body)?;
+        if is_import {
+            candidate.content.drop_empty_rules();
+        }
 
         // A producer whose schema is registered keeps working in every mode.
         let config = self.state.config(subject);
         let is_complete = is_import || (has_schema && !config.amends_schemas());
         if is_complete && let Some(version) = self.registered(subject, &candidate, &body) {
-            return self.respond(version, Vec::new());
+            return self.accept(version, Vec::new());
         }
         match is_import {
             true => self.import(subject, candidate.content, &body),
@@ -88,13 +88,15 @@ impl Call<'_> {
         let requested = candidate.content.clone();
         candidate.inherit(self.state.latest(subject), config);
         let has_version_property = candidate.content.property(VERSION_PROPERTY).is_some();
-        if has_version_property && requested.property(VERSION_PROPERTY).is_none() {
+        let named = requested.property(VERSION_PROPERTY);
+        let named = named.and_then(|number| number.parse::<i32>().ok());
+        if has_version_property && named.is_none_or(|number| number < 1) {
             candidate.set_version_property(None);
         }
         if (!was_searched || candidate.content != requested)
             && let Some(version) = self.registered(subject, &candidate, body)
         {
-            return self.respond(version, Vec::new());
+            return self.accept(version, Vec::new());
         }
         self.writable_mode(subject)?;
         if body.id.is_some() {
@@ -102,6 +104,7 @@ impl Call<'_> {
                 "Subject '{subject}' is not in import mode, so the request cannot choose an id."
             )));
         }
+        candidate.check_new(config)?;
         let key = self.next_key(subject)?;
         if let Some(number) = body.version.filter(|n| *n > 0 && *n != key.version) {
             return Err(invalid(format!(
@@ -113,7 +116,13 @@ impl Call<'_> {
             candidate.set_version_property(Some(key.version));
         }
         let earlier = self.state.versions(subject, Filter::Live).rev();
-        let messages = self.incompatibilities(&candidate, earlier, config)?;
+        let mut messages = self.incompatibilities(subject, &candidate, earlier, config)?;
+        if messages.len() > QUOTED_MESSAGES_MAX {
+            messages.truncate(QUOTED_MESSAGES_MAX);
+            messages.push(
+                "POST /compatibility/subjects/SUBJECT/versions?verbose=true lists more".to_owned(),
+            );
+        }
         if !messages.is_empty() {
             return Err(Code::Incompatible.with(format!(
                 "Schema being registered is incompatible with an earlier schema for subject \
@@ -195,17 +204,17 @@ impl Call<'_> {
             records.push(Record::context(&subject.context));
         }
         let version = Version::new(key.clone(), id, content, Some(self.request.now_ms));
-        records.push(Record::schema(&version));
+        records.extend(state.write_version(&version));
         // The new version takes the place of soft-deleted ones with its id, unless a schema refers to them.
         let replaced = state
             .with_id(id, subject.clone())
             .take_while(|old| old.key < key)
             .filter(|old| old.is_deleted && state.referrers(&old.key).next().is_none());
         records.extend(state.remove_versions(replaced.map(|old| &old.key)));
-        self.respond(&version, records)
+        self.accept(&version, records)
     }
 
-    fn respond(&self, version: &Version, records: Vec<Record>) -> Result<Outcome, Error> {
+    fn accept(&self, version: &Version, records: Vec<Record>) -> Result<Outcome, Error> {
         let mut view = self.view(version)?;
         (view.subject, view.ts, view.deleted) = (None, None, None);
         Ok(Outcome::json(&view).after(records))

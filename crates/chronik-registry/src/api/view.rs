@@ -6,10 +6,11 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::{Call, Outcome};
-use crate::content::{Metadata, PROTOBUF, Reference};
+use crate::content::{AVRO, Metadata, PROTOBUF, Reference};
 use crate::error::Error;
 use crate::state::Version;
 use crate::subject::Subject;
+use crate::tags::Tagged;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -30,6 +31,10 @@ pub(super) struct View<'a> {
     rule_set: Option<&'a Value>,
     schema: Cow<'a, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    schema_tags: Option<Vec<Tagged>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) aliases: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) max_id: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ts: Option<i64>,
@@ -38,11 +43,12 @@ pub(super) struct View<'a> {
 }
 
 impl Call<'_> {
-    /// Applies the parameters `format` and `referenceFormat`.
+    /// Applies the parameters `format`, `findTags` and `referenceFormat` (`reference_format` in Python).
     pub(super) fn view<'v>(&self, version: &'v Version) -> Result<View<'v>, Error> {
         let content = &*version.content;
         let mut references = content.references.clone();
-        if self.query.get("referenceFormat") == Some("qualified") {
+        let formats = ["referenceFormat", "reference_format"].map(|name| self.query.get(name));
+        if formats.contains(&Some("qualified")) {
             for reference in &mut references {
                 let target = Subject::parse_in(&version.key.subject.context, &reference.subject);
                 reference.subject = format!(":{}:{}", target.context, target.name);
@@ -58,6 +64,8 @@ impl Call<'_> {
             metadata: content.metadata.as_ref(),
             rule_set: content.rule_set.as_ref(),
             schema: self.text(version)?,
+            schema_tags: self.found_tags(version)?,
+            aliases: Vec::new(),
             max_id: None,
             ts: version.timestamp_ms,
             deleted: Some(version.is_deleted),
@@ -73,11 +81,19 @@ impl Call<'_> {
 
     fn text<'v>(&self, version: &'v Version) -> Result<Cow<'v, str>, Error> {
         let stored = Cow::Borrowed(version.content.text.as_str());
-        if self.query.get("format") != Some("serialized") || version.content.schema_type != PROTOBUF
-        {
-            return Ok(stored);
-        }
-        let serialized = self.parser.parse_stored(version)?.serialized();
-        Ok(serialized.map_or(stored, Cow::Owned))
+        let format = self.query.get("format").unwrap_or_default();
+        let formatted = match version.content.schema_type.as_str() {
+            PROTOBUF if format.eq_ignore_ascii_case("serialized") => {
+                self.parser.parse_stored(version)?.serialized()
+            }
+            AVRO if format.eq_ignore_ascii_case("resolved") => {
+                for target in self.parser.targets(version)? {
+                    self.require_read(&target.key.subject)?;
+                }
+                self.parser.parse_stored(version)?.resolved()?
+            }
+            _ => None,
+        };
+        Ok(formatted.map_or(stored, Cow::Owned))
     }
 }

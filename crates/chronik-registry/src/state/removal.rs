@@ -1,24 +1,36 @@
 //! Builds the records that remove something, so that compaction neither brings it back nor forgets an id.
 //!
 //! - A context's highest id is recorded before any of its versions is removed or replaced.
+//! - A version that lost its id to another gets a tombstone before the winner's record moves or goes.
 //! - Every spelling of a key gets a tombstone.
 
 use std::sync::Arc;
 
-use super::State;
+use super::{State, Version};
 use crate::record::{Key, Record};
 use crate::subject::{DEFAULT_CONTEXT, Subject, VersionKey};
 
 impl State {
-    /// Records that move the next id of every context ahead by `count`. After a restore from a backup,
-    /// they keep the ids that were assigned since the backup from being assigned again.
+    /// The records that a leader commits, in this order, after it has loaded the topic and before any other
+    /// write. They keep compaction from changing the ids that another registry left.
+    ///
+    /// They also move the next id of every context ahead by `count`. After a restore from a backup, that
+    /// keeps the ids that were assigned since the backup from being assigned again.
     pub fn skip_ids(&self, count: i32) -> Vec<Record> {
         let default: Arc<str> = DEFAULT_CONTEXT.into();
         let named = self.used_contexts().filter(|context| **context != default);
         let contexts = std::iter::once(&default).chain(named);
-        contexts
-            .filter_map(|context| self.record_max_id(context, count.max(0)))
-            .collect()
+        let max_ids = contexts.filter_map(|context| self.record_max_id(context, count.max(0)));
+        let unstable = self.unstable.iter();
+        let tombstones = unstable.flat_map(|key| self.tombstones(&Key::Schema(key.clone())));
+        max_ids.chain(tombstones).collect()
+    }
+
+    /// Writes a version, which may replace the record of one with the same id.
+    pub(crate) fn write_version(&self, version: &Version) -> Vec<Record> {
+        let duplicates = self.duplicates_of(&version.key);
+        let tombstones = duplicates.flat_map(|key| self.tombstones(&Key::Schema(key.clone())));
+        tombstones.chain([Record::schema(version)]).collect()
     }
 
     /// The record that keeps the context's highest id plus `skipped`, unless the log has it.
@@ -46,9 +58,10 @@ impl State {
     }
 
     /// The dropped versions that would take over this version's id once its record is gone.
-    fn duplicates_of(&self, key: &VersionKey) -> impl Iterator<Item = &VersionKey> {
-        let context = key.subject.whole_context();
-        let entries = self.version(key).map(|version| {
+    pub(super) fn duplicates_of(&self, key: &VersionKey) -> impl Iterator<Item = &VersionKey> {
+        let version = self.version(key).filter(|_| !self.duplicates.is_empty());
+        let entries = version.map(|version| {
+            let context = version.key.subject.whole_context();
             let entries = self.duplicates.range((version.id, context.at(i32::MIN))..);
             entries
                 .take_while(move |(id, other)| *id == version.id && context.covers(&other.subject))

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use serde_json::Value;
+
 use super::{Filter, State, Version};
 use crate::content::Metadata;
 use crate::record::{self, Change, Key};
@@ -77,6 +79,7 @@ impl State {
                 ids.max = ids.max.max(max_id);
                 ids.recorded = max_id;
             }
+            Change::Void(context, id) => _ = self.raise_max_id(&context, id),
             Change::Tombstone => self.remove(key),
         }
     }
@@ -86,6 +89,7 @@ impl State {
             Key::Schema(key) => {
                 self.remove_version(&key);
                 self.dropped.remove(&key);
+                self.unstable.remove(&key);
             }
             Key::Config(scope) => {
                 if let Some(config) = self.configs.remove(&scope) {
@@ -107,28 +111,39 @@ impl State {
         }
     }
 
+    /// Returns whether the id is above all earlier ones.
+    fn raise_max_id(&mut self, context: &Arc<str>, id: i32) -> bool {
+        let ids = self.ids.entry(context.clone()).or_default();
+        let is_new = id > ids.max;
+        ids.max = ids.max.max(id);
+        is_new
+    }
+
     fn put_version(&mut self, mut version: Version) {
-        self.remove(Key::Schema(version.key.clone()));
-        if let Some((known, _)) = self.subjects.get_key_value(&version.key.subject) {
+        if let Some((known, versions)) = self.subjects.get_key_value(&version.key.subject) {
             version.key.subject = known.clone();
+            if versions.all.contains_key(&version.key.version) {
+                self.remove_version(&version.key);
+            }
         }
         let key = version.key.clone();
-        let ids = self.ids.entry(key.subject.context.clone()).or_default();
-        ids.max = ids.max.max(version.id);
+        self.dropped.remove(&key);
+        self.unstable.remove(&key);
 
         // Two leaders of another registry can have assigned one id twice. The first schema keeps it.
-        let holder = self.with_id(version.id, key.subject.whole_context()).next();
-        match holder.map(|holder| holder.content.clone()) {
-            Some(held) if held == version.content => version.content = held,
-            Some(held) if held.text != version.content.text => {
-                self.duplicates.insert((version.id, key.clone()));
-                self.dropped.insert(key);
-                return;
+        if !self.raise_max_id(&key.subject.context, version.id) {
+            let holder = self.with_id(version.id, key.subject.whole_context()).next();
+            match holder.map(|holder| holder.content.clone()) {
+                Some(held) if held == version.content => version.content = held,
+                Some(held) if !is_same_text(&held.text, &version.content.text) => {
+                    self.duplicates.insert((version.id, key.clone()));
+                    self.dropped.insert(key);
+                    return;
+                }
+                _ => {}
             }
-            _ => {}
         }
 
-        *self.subjects.entry(key.subject.clone()).or_default() += 1;
         self.by_id.insert((version.id, key.clone()));
         self.by_guid.insert((version.guid, key.clone()));
         if version.digest != version.guid {
@@ -137,20 +152,27 @@ impl State {
         for target in version.targets() {
             self.referrers.insert((target, key.clone()));
         }
-        if !version.is_deleted {
-            self.live.insert(key.clone());
-        }
         self.bytes += version_bytes(&version);
-        self.versions.insert(key, Arc::new(version));
+        self.version_count += 1;
+        let versions = self.subjects.entry(key.subject).or_default();
+        if !version.is_deleted {
+            versions.live.insert(key.version);
+        }
+        versions.all.insert(key.version, Arc::new(version));
     }
 
     fn remove_version(&mut self, key: &VersionKey) {
-        let Some(version) = self.versions.remove(key) else {
+        let duplicates: Vec<_> = self.duplicates_of(key).cloned().collect();
+        self.unstable.extend(duplicates);
+        let Some(versions) = self.subjects.get_mut(&key.subject) else {
             return;
         };
-        match self.subjects.get_mut(&key.subject) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => _ = self.subjects.remove(&key.subject),
+        let Some(version) = versions.all.remove(&key.version) else {
+            return;
+        };
+        versions.live.remove(&key.version);
+        if versions.all.is_empty() {
+            self.subjects.remove(&key.subject);
         }
         self.by_id.remove(&(version.id, key.clone()));
         self.by_guid.remove(&(version.guid, key.clone()));
@@ -158,16 +180,18 @@ impl State {
         for target in version.targets() {
             self.referrers.remove(&(target, key.clone()));
         }
-        self.live.remove(key);
         self.bytes -= version_bytes(&version);
+        self.version_count -= 1;
     }
 
     fn soft_delete_up_to(&mut self, last: VersionKey) {
-        let range = last.subject.at(i32::MIN)..=last;
-        let keys: Vec<_> = self.live.range(range).cloned().collect();
-        for key in keys {
-            self.live.remove(&key);
-            if let Some(version) = self.versions.get_mut(&key) {
+        let Some(versions) = self.subjects.get_mut(&last.subject) else {
+            return;
+        };
+        let numbers: Vec<_> = versions.live.range(..=last.version).copied().collect();
+        for number in numbers {
+            versions.live.remove(&number);
+            if let Some(version) = versions.all.get_mut(&number) {
                 Arc::make_mut(version).is_deleted = true;
             }
         }
@@ -179,7 +203,20 @@ impl State {
         let keys: Vec<_> = versions.map(|version| version.key.clone()).collect();
         for key in keys {
             self.remove_version(&key);
-            self.dropped.insert(key);
+            self.dropped.insert(key.clone());
+            self.unstable.insert(key);
+        }
+    }
+}
+
+/// A registry that stores texts as they arrive can hold one id in several layouts.
+fn is_same_text(one: &str, other: &str) -> bool {
+    let json = |text| serde_json::from_str::<Value>(text).ok();
+    match (json(one), json(other)) {
+        (Some(one), Some(other)) => one == other,
+        _ => {
+            let dense = |text: &str| text.split_whitespace().collect::<String>();
+            dense(one) == dense(other)
         }
     }
 }

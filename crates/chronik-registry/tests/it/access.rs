@@ -78,12 +78,23 @@ fn neither_a_reference_nor_an_alias_opens_another_subject() {
         "M"
     );
     assert_eq!(registry.register("mine", record("M", &["int"])), Ok(1));
+    registry.read_only = vec!["M"];
     assert_eq!(
         registry.register("mine", record("M", &["long"])),
-        Err(42205)
+        Err(40301)
+    );
+    registry.read_only.clear();
+    assert_eq!(registry.register("mine", record("M", &["long"])), Ok(2));
+    assert_eq!(registry.get("/subjects/M/versions"), Ok(json!([1, 2])));
+    registry.register("r", referring("R", "M", 1)).unwrap();
+    let resolved = "/subjects/r/versions/1/schema?format=resolved";
+    assert_eq!(
+        registry.get(resolved).unwrap()["fields"][0]["type"]["name"],
+        "M"
     );
     assert_eq!(registry.delete("/subjects/mine"), Err(40401));
     registry.denied = vec!["M"];
+    assert_eq!(registry.get(resolved), Err(40301));
     assert_eq!(registry.get("/subjects/mine/versions/1"), Err(40301));
     assert_eq!(registry.register("s", referring("R", "M", 1)), Err(40301));
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Registry, avro, record, referring, with};
+use crate::harness::{Registry, avro, json_schema, protobuf, record, referring, with};
 
 #[test]
 fn equal_content_has_one_id_in_a_context_and_one_guid_in_all() {
@@ -307,7 +307,8 @@ fn bad_requests_get_their_codes() {
         ),
         ("PUT /config", json!({ "compatibility": "SOME" }), 42203),
         ("PUT /config", json!({ "normalize": [] }), 400),
-        ("PUT /mode", json!({}), 42204),
+        ("PUT /mode", json!({ "mod": "READONLY" }), 42204),
+        ("PUT /mode/s", json!({ "mode": "FORWARD" }), 42204),
     ];
     for (line, body, code) in cases {
         assert_eq!(
@@ -323,4 +324,150 @@ fn bad_requests_get_their_codes() {
         registry.get("/associations/resources/-/t?a=b"),
         Ok(json!([]))
     );
+}
+
+#[test]
+fn the_server_names_its_cluster_and_its_version() {
+    let registry = Registry::default();
+    let id = registry.get("/v1/metadata/id").unwrap();
+    assert_eq!(id["scope"]["clusters"]["kafka-cluster"], "c1");
+    let version = registry.get("/v1/metadata/version").unwrap();
+    assert_eq!(version["version"], env!("CARGO_PKG_VERSION"));
+}
+
+#[test]
+fn forward_mode_refuses_new_schemas_until_a_null_mode_clears_it() {
+    let mut registry = Registry::default();
+    registry.register("s", avro("int")).unwrap();
+    registry.set_mode("", "FORWARD").unwrap();
+    registry.reload();
+    assert_eq!(registry.get("/mode"), Ok(json!({ "mode": "FORWARD" })));
+    assert_eq!(registry.register("s", avro("int")), Ok(1));
+    assert_eq!(registry.register("s", avro("long")), Err(42205));
+    registry.send("PUT /mode", json!({ "mode": null })).unwrap();
+    assert_eq!(registry.register("s", avro("long")), Ok(2));
+}
+
+#[test]
+fn the_list_of_schemas_has_other_contexts_and_aliases_only_on_request() {
+    let mut registry = Registry::default();
+    registry.register("a", avro("int")).unwrap();
+    registry.register(":.x:b", avro("int")).unwrap();
+    registry
+        .send("PUT /config/c", json!({ "alias": ":.x:b" }))
+        .unwrap();
+    let list = |query: &str| {
+        let list = registry.get(&format!("/schemas?{query}")).unwrap();
+        let entries = list.as_array().unwrap().iter();
+        Value::from_iter(entries.map(|entry| json!([entry["subject"], entry["aliases"]])))
+    };
+    assert_eq!(list(""), json!([["a", null]]));
+    assert_eq!(
+        list("subjectPrefix=:*:"),
+        json!([["a", null], [":.x:b", null]])
+    );
+    assert_eq!(
+        list("subjectPrefix=c&aliases=true"),
+        json!([[":.x:b", ["c"]]])
+    );
+    assert_eq!(
+        list("subjectPrefix=:*:&aliases=true"),
+        json!([["a", null], [":.x:b", ["c"]]])
+    );
+}
+
+#[test]
+fn reserved_names_bind_top_level_fields_and_later_versions() {
+    let reserving = |body: &Value, names: &str| {
+        let properties = json!({ "confluent:reserved": names });
+        with(
+            body.clone(),
+            json!({ "metadata": { "properties": properties } }),
+        )
+    };
+    let bodies = [
+        record("R", &["int"]),
+        json_schema(json!({ "properties": { "f0": { "properties": { "inner": {} } } } })),
+        protobuf("message M { oneof o { int32 f0 = 1; } message N { int32 inner = 1; } }"),
+        protobuf("message M { map<string, int32> f0 = 1; enum E { inner = 0; } }"),
+    ];
+    for body in bodies {
+        let mut registry = Registry::default();
+        assert_eq!(registry.register("off", reserving(&body, "f0")), Ok(1));
+        let config = json!({ "validateFields": true, "compatibility": "NONE" });
+        registry.send("PUT /config", config).unwrap();
+        assert_eq!(
+            registry.register("s", reserving(&body, "x, f0")),
+            Err(40901)
+        );
+        assert_eq!(registry.register("s", reserving(&body, "inner")), Ok(2));
+        assert_eq!(registry.register("s", reserving(&body, "x")), Err(40901));
+        assert_eq!(registry.register("s", reserving(&body, "x,inner")), Ok(3));
+    }
+}
+
+#[test]
+fn a_default_of_the_wrong_type_is_refused_only_in_a_new_version() {
+    let field = json!({ "name": "a", "type": "string", "default": null });
+    let schema = json!({ "type": "record", "name": "R", "fields": [field] });
+    let body = json!({ "schema": schema.to_string() });
+    let mut registry = Registry::default();
+    assert_eq!(registry.register("s", body.clone()), Err(42201));
+    registry.set_mode("s", "IMPORT").unwrap();
+    registry
+        .register("s", with(body.clone(), json!({ "id": 4 })))
+        .unwrap();
+    registry.set_mode("s", "READWRITE").unwrap();
+    assert_eq!(registry.register("s", body.clone()), Ok(4));
+    let lenient = json!({ "validateNewSchemas": false });
+    registry.send("PUT /config/t", lenient).unwrap();
+    assert_eq!(registry.register("t", body), Ok(4));
+}
+
+#[test]
+fn default_and_override_rules_surround_those_of_the_request() {
+    let rules = |rules: &[(&str, &str)]| {
+        let rules = rules
+            .iter()
+            .map(|(name, expr)| json!({ "name": name, "expr": expr }));
+        json!({ "domainRules": Value::from_iter(rules) })
+    };
+    let mut registry = Registry::default();
+    let config = json!({
+        "defaultRuleSet": rules(&[("a", "default"), ("b", "default")]),
+        "overrideRuleSet": rules(&[("c", "override")]),
+    });
+    registry.send("PUT /config/s", config).unwrap();
+    let body = with(
+        avro("int"),
+        json!({ "ruleSet": rules(&[("b", "own"), ("c", "own")]) }),
+    );
+    assert_eq!(registry.register("s", body.clone()), Ok(1));
+    assert_eq!(registry.register("s", body), Ok(1));
+    assert_eq!(registry.register("s", avro("int")), Ok(1));
+    let merged = rules(&[("a", "default"), ("b", "own"), ("c", "override")]);
+    assert_eq!(registry.get("/schemas/ids/1").unwrap()["ruleSet"], merged);
+
+    assert_eq!(registry.register("t", avro("int")), Ok(2));
+    let empty = with(avro("int"), json!({ "ruleSet": rules(&[]) }));
+    assert_eq!(registry.register("u", empty.clone()), Ok(2));
+    assert_eq!(registry.send("POST /subjects/t", empty).unwrap()["id"], 2);
+}
+
+#[test]
+fn a_compatibility_group_compares_with_its_own_latest_version() {
+    let major = |name, major| {
+        with(
+            avro(name),
+            json!({ "metadata": { "properties": { "major": major } } }),
+        )
+    };
+    let mut registry = Registry::default();
+    registry
+        .send("PUT /config", json!({ "compatibilityGroup": "major" }))
+        .unwrap();
+    assert_eq!(registry.register("s", major("int", 1)), Ok(1));
+    assert_eq!(registry.register("s", major("string", 2)), Ok(2));
+    assert_eq!(registry.register("s", major("bytes", 1)), Err(40901));
+    assert_eq!(registry.register("s", major("long", 1)), Ok(3));
 }

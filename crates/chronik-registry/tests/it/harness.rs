@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_registry::{Outcome, Record, Request, State, access, handle};
+use chronik_registry::{Environment, Outcome, Record, Request, State, access, respond};
 use serde_json::{Value, json};
 
 #[derive(Default)]
@@ -12,15 +12,20 @@ pub(crate) struct Registry {
     next_offset: i64,
     /// The topics that the client may not read.
     pub(crate) denied: Vec<&'static str>,
+    /// The topics that the client may not write.
+    pub(crate) read_only: Vec<&'static str>,
 }
 
 impl Registry {
     /// Decides without appending. `line` is a method and a URL.
     pub(crate) fn decide(&self, line: &str, body: &Value) -> Outcome {
         let request = request(line, body);
-        let outcome = handle(&self.state, &request, &|topic| {
-            !self.denied.contains(&topic)
-        });
+        let environment = Environment {
+            cluster_id: "c1",
+            may_read: &|topic| !self.denied.contains(&topic),
+            may_write: &|topic| !self.read_only.contains(&topic),
+        };
+        let outcome = respond(&self.state, &request, environment);
         assert!(outcome.records.is_empty() || (access(&request).writes && outcome.status < 300));
         outcome
     }
@@ -144,6 +149,16 @@ pub(crate) fn result(outcome: &Outcome) -> Result<Value, u64> {
 /// A body with an Avro primitive.
 pub(crate) fn avro(primitive: &str) -> Value {
     json!({ "schema": format!("\"{primitive}\"") })
+}
+
+/// A body with a proto3 file.
+pub(crate) fn protobuf(text: &str) -> Value {
+    json!({ "schemaType": "PROTOBUF", "schema": format!("syntax = \"proto3\"; {text}") })
+}
+
+/// A body with a JSON Schema.
+pub(crate) fn json_schema(schema: Value) -> Value {
+    json!({ "schemaType": "JSON", "schema": schema.to_string() })
 }
 
 /// A body with an Avro record that has a field of each type.

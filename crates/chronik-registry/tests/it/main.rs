@@ -6,4 +6,5 @@ mod harness;
 mod limits;
 mod model;
 mod records;
+mod tags;
 mod validation;

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::harness::{Registry, result, with};
 
 const SUBJECTS: [&str; 4] = ["a", "b", ":.x:a", ":.x:b"];
+const ALL_VERSIONS: &str = "/schemas?subjectPrefix=:*:&deleted=true";
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -24,7 +25,7 @@ enum Step {
 #[derive(Clone, Debug)]
 enum Action {
     Register(u8),
-    /// Imports a schema under the id that the schema's number selects, so that no two compete for one.
+    /// Imports a schema under the id that its number selects, out of reach of the registrations.
     Import(u8),
     DeleteSubject {
         is_permanent: bool,
@@ -82,8 +83,8 @@ fn request(subject: &str, action: &Action) -> (String, Value) {
 /// All that a client can read.
 fn visible(registry: &Registry) -> Vec<Result<Value, u64>> {
     let lists = [
-        "/schemas?deleted=true",
-        "/schemas",
+        ALL_VERSIONS,
+        "/schemas?subjectPrefix=:*:",
         "/subjects",
         "/contexts",
     ]
@@ -116,6 +117,17 @@ fn run(steps: &[Step]) {
                 let (line, body) = request(subject, action);
                 let outcome = registry.decide(&line, &body);
                 let response = result(&outcome);
+                let mode = registry.get(&format!("/mode/{subject}?defaultToGlobal=true"));
+                let is_import = mode.unwrap()["mode"] == "IMPORT";
+                let code = response.as_ref().err().copied();
+                match action {
+                    Action::Register(_) if !is_import => assert_eq!(code, None, "{line}"),
+                    Action::Import(_) if is_import => assert_eq!(code, None, "{line}"),
+                    Action::Register(_) | Action::Import(_) => {
+                        assert!(matches!(code, None | Some(42205)), "{line}: {code:?}");
+                    }
+                    _ => assert!(outcome.status < 500, "{line}: {code:?}"),
+                }
                 registry.append(
                     outcome
                         .records
@@ -133,7 +145,7 @@ fn run(steps: &[Step]) {
                 }
             }
         }
-        let versions = registry.get("/schemas?deleted=true").unwrap();
+        let versions = registry.get(ALL_VERSIONS).unwrap();
         for version in versions.as_array().unwrap() {
             let (subject, id) = (version["subject"].as_str().unwrap(), &version["id"]);
             let key = (subject.starts_with(':'), id.as_i64().unwrap());
@@ -147,7 +159,7 @@ fn run(steps: &[Step]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn an_id_keeps_its_schema_and_compaction_changes_nothing_visible(

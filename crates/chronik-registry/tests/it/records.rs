@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::harness::{Registry, avro, with};
+use crate::harness::{Registry, avro, json_schema, with};
 
 /// Later releases must read these records.
 const SAMPLE: &str = include_str!("samples/written.txt");
@@ -78,7 +78,7 @@ fn a_deleted_version_with_an_old_key_does_not_return_after_compaction() {
 }
 
 #[test]
-fn a_redpanda_record_counts_only_at_the_offset_of_its_key() {
+fn a_redpanda_record_after_the_offset_of_its_key_is_void() {
     let mut registry = Registry::default();
     for (seq, subject) in [(0, "won"), (0, "lost"), (2, "next")] {
         let key = json!({ "keytype": "SCHEMA", "subject": subject, "version": 1, "seq": seq });
@@ -147,4 +147,92 @@ fn skipped_ids_stay_skipped() {
     registry.compact_and_reload();
     assert_eq!(registry.register("s", avro("int")), Ok(101));
     assert_eq!(registry.register(":.x:s", avro("long")), Ok(102));
+}
+
+fn stored(subject: &str, id: i32, schema: &str) -> String {
+    let key = format!(r#"{{"keytype":"SCHEMA","subject":"{subject}","version":1,"magic":1}}"#);
+    format!("{key} {}", json!({ "id": id, "schema": schema }))
+}
+
+#[test]
+fn a_copy_of_a_redpanda_topic_keeps_its_schemas_deletes_and_ids() {
+    let mut registry = Registry::default();
+    registry.append_lines(concat!(
+        r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1,"seq":7,"node":0} {"id":1,"schema":"\"int\""}"#,
+        "\n",
+        r#"{"keytype":"DELETE_SUBJECT","subject":"a","magic":0,"seq":9,"node":0} {"subject":"a"}"#,
+        "\n",
+        r#"{"keytype":"SCHEMA","subject":"b","version":1,"magic":1,"seq":1,"node":0} {"id":2,"schema":"\"long\""}"#,
+    ));
+    assert_eq!(registry.get("/subjects?deletedOnly=true"), Ok(json!(["a"])));
+    assert_eq!(registry.get("/schemas/ids/2"), Err(40403));
+    assert_eq!(registry.register("c", avro("bytes")), Ok(3));
+}
+
+#[test]
+fn one_id_in_two_layouts_stays_in_both_subjects_and_is_found() {
+    let mut registry = Registry::default();
+    registry.append_lines(&stored("a", 1, r#"{"type":"fixed","name":"F","size":1}"#));
+    registry.append_lines(&stored(
+        "b",
+        1,
+        r#"{"name": "F", "size": 1, "type": "fixed"}"#,
+    ));
+    let value = json!({ "id": 2, "schemaType": "JSON", "schema": r#"{ "type": "string" }"# });
+    registry.append_lines(&format!(
+        r#"{{"keytype":"SCHEMA","subject":"j","version":1}} {value}"#
+    ));
+    let fixed = json!({ "schema": r#"{"type":"fixed","name":"F","size":1}"# });
+    // The second round uses what the first has cached.
+    for _ in 0..2 {
+        assert_eq!(registry.register("b", fixed.clone()), Ok(1));
+        assert_eq!(
+            registry.register("j", json_schema(json!({ "type": "string" }))),
+            Ok(2)
+        );
+    }
+    assert_eq!(registry.state.version_count(), 3);
+}
+
+#[test]
+fn rewriting_the_first_holder_of_an_id_does_not_pass_the_id_to_the_second() {
+    for is_own_write in [true, false] {
+        let mut registry = Registry::default();
+        registry.append_lines(&stored("a", 1, r#""int""#));
+        registry.append_lines(&stored("b", 1, r#""long""#));
+        if is_own_write {
+            registry.delete("/subjects/a/versions/1").unwrap();
+        } else {
+            registry.append_lines(&stored("a", 1, r#""int""#));
+            registry.append(registry.state.skip_ids(0));
+        }
+        registry.compact_and_reload();
+        assert_eq!(registry.get("/schemas/ids/1/schema"), Ok(json!("int")));
+    }
+}
+
+#[test]
+fn a_cleared_version_does_not_take_back_its_id_after_a_takeover() {
+    let delete =
+        r#"{"keytype":"DELETE_SUBJECT","subject":"a","magic":0} {"subject":"a","version":1}"#;
+    let mut registry = Registry::default();
+    registry.append_lines(&stored("a", 1, r#""int""#));
+    registry.append_lines(delete);
+    registry.append_lines(r#"{"keytype":"CLEAR_SUBJECT","subject":"a","magic":0} {"subject":"a"}"#);
+    registry.append_lines(&stored("b", 1, r#""long""#));
+    registry.append_lines(delete);
+    registry.append(registry.state.skip_ids(0));
+    assert_eq!(registry.state.skip_ids(0), []);
+    registry.compact_and_reload();
+    assert_eq!(registry.get("/schemas/ids/1/schema"), Ok(json!("long")));
+}
+
+#[test]
+fn an_id_that_another_registry_deleted_is_not_assigned_after_a_takeover() {
+    let mut registry = Registry::default();
+    registry.append_lines(&stored("a", 9, r#""int""#));
+    registry.append_lines(r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#);
+    registry.append(registry.state.skip_ids(0));
+    registry.compact_and_reload();
+    assert_eq!(registry.register("a", avro("long")), Ok(10));
 }

@@ -2,9 +2,9 @@
 
 use chronik_registry::{Strategy, Usage};
 use chronik_schema::wire::SchemaId;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::harness::{Registry, with};
+use crate::harness::{Registry, avro, json_schema, protobuf, with};
 
 const VALUE: Usage<'static> = Usage {
     topic: "t",
@@ -12,10 +12,6 @@ const VALUE: Usage<'static> = Usage {
     strategy: Strategy::TopicName,
     context: None,
 };
-
-fn protobuf(text: &str) -> Value {
-    json!({ "schemaType": "PROTOBUF", "schema": format!("syntax = \"proto3\"; {text}") })
-}
 
 #[test]
 fn an_id_belongs_to_a_subject_until_it_is_deleted_permanently() {
@@ -90,4 +86,26 @@ fn the_record_name_strategies_accept_the_name_of_any_message() {
     assert!(check(&registry, Strategy::TopicRecordName).is_err());
     registry.register("t-p.B", body).unwrap();
     assert_eq!(check(&registry, Strategy::TopicRecordName), Ok(()));
+}
+
+#[test]
+fn a_record_name_is_the_full_name_in_avro_and_the_title_in_json() {
+    let record = json!({ "type": "record", "name": "n.R", "fields": [] });
+    let cases = [
+        ("n.R", json!({ "schema": record.to_string() })),
+        ("string", avro("string")),
+        ("Order", json_schema(json!({ "title": "Order" }))),
+    ];
+    for (name, body) in cases {
+        let mut registry = Registry::default();
+        let usage = Usage {
+            strategy: Strategy::RecordName,
+            ..VALUE
+        };
+        registry.register("t-value", body.clone()).unwrap();
+        let refusal = registry.state.check_id(SchemaId::Id(1), usage).unwrap_err();
+        assert!(refusal.ends_with(&format!("'{name}'")), "{refusal}");
+        registry.register(name, body).unwrap();
+        assert_eq!(registry.state.check_id(SchemaId::Id(1), usage), Ok(()));
+    }
 }

@@ -1,0 +1,128 @@
+//! The names in a parsed schema that the registry needs: of its records, and of their fields.
+
+use chronik_schema::json::Json;
+use chronik_schema::{Format, Schema};
+use md5::{Digest, Md5};
+
+/// The names from which the record name strategies derive a subject: one for Avro, the `title` of a
+/// JSON Schema, and that of every Protobuf message.
+pub(crate) fn record_names(schema: &Schema) -> Vec<String> {
+    match schema.format() {
+        Format::Protobuf => Declarations::of(schema.canonical()).messages,
+        format => Vec::from_iter(json_name(format, schema.canonical())),
+    }
+}
+
+/// The fields of the outermost record, object or messages. `None` for a schema of another kind.
+pub(crate) fn top_level_fields(schema: &Schema) -> Option<Vec<String>> {
+    if schema.format() == Format::Protobuf {
+        return Some(Declarations::of(schema.canonical()).fields);
+    }
+    let json = Json::parse(schema.canonical()).ok()?;
+    match (schema.format(), json.get("fields"), json.get("properties")) {
+        (Format::Avro, Some(Json::Array(fields)), _) => {
+            let names = fields.iter().filter_map(|f| f.get("name")?.as_str());
+            Some(names.map(str::to_owned).collect())
+        }
+        (Format::Json, _, Some(Json::Object(properties))) => {
+            Some(properties.keys().cloned().collect())
+        }
+        _ => None,
+    }
+}
+
+/// A digest in which two spellings of one schema agree, so that a lookup need not parse other schemas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Shape(Option<[u8; 16]>);
+
+impl Shape {
+    pub(crate) fn of(schema: &Schema) -> Self {
+        if schema.format() == Format::Json {
+            return Self(Some(Md5::digest(schema.canonical()).into()));
+        }
+        Self(top_level_fields(schema).map(|mut names| {
+            names.sort();
+            Md5::digest(names.join(" ")).into()
+        }))
+    }
+
+    pub(crate) fn excludes(self, other: Self) -> bool {
+        self.0.zip(other.0).is_some_and(|(one, other)| one != other)
+    }
+}
+
+fn json_name(format: Format, canonical: &str) -> Option<String> {
+    let json = Json::parse(canonical).ok()?;
+    let text = |key| json.get(key).and_then(Json::as_str);
+    match (format, text("namespace"), text("name")) {
+        (Format::Json, ..) => text("title").map(str::to_owned),
+        (_, Some(namespace), Some(name)) if !namespace.is_empty() => {
+            Some(format!("{namespace}.{name}"))
+        }
+        (_, _, name) => {
+            let primitive = text("type").or_else(|| json.as_str());
+            name.or(primitive).map(str::to_owned)
+        }
+    }
+}
+
+/// What a Protobuf file declares.
+#[derive(Default)]
+struct Declarations {
+    /// Full names, with nested messages.
+    messages: Vec<String>,
+    /// Of the top-level messages.
+    fields: Vec<String>,
+}
+
+#[derive(Clone, Copy)]
+enum Block<'a> {
+    Message(&'a str),
+    Oneof,
+    Other,
+}
+
+impl Declarations {
+    /// No subject is longer, and the limit keeps the names linear in the size of the text.
+    const NAME_BYTES_MAX: usize = crate::subject::SUBJECT_BYTES_MAX;
+
+    /// Canonical text has one declaration a line, indented by two spaces for each enclosing one.
+    fn of(canonical: &str) -> Self {
+        use Block::{Message, Oneof, Other};
+        let mut found = Self::default();
+        let mut package = None;
+        let mut blocks = Vec::new();
+        for line in canonical.lines().filter(|line| !line.trim().is_empty()) {
+            let declaration = line.trim_start();
+            blocks.truncate((line.len() - declaration.len()) / 2);
+            let words: Vec<_> = declaration.split([' ', ';']).take(6).collect();
+            let block = match (words.as_slice(), blocks.as_slice()) {
+                (["message", name, "{" | "{}"], _) => Message(name),
+                (["oneof", _, "{"], _) => Oneof,
+                (["package", name, ..], []) => {
+                    package = Some(*name);
+                    Other
+                }
+                (["option" | "reserved", ..], _) => Other,
+                (_, [Message(_)] | [Message(_), Oneof]) => {
+                    let name = words.windows(2).find(|pair| pair[1] == "=");
+                    found.fields.extend(name.map(|pair| pair[0].to_owned()));
+                    Other
+                }
+                _ => Other,
+            };
+            blocks.push(block);
+            if let Message(_) = block {
+                let names = blocks.iter().filter_map(|block| match block {
+                    Message(name) => Some(*name),
+                    Oneof | Other => None,
+                });
+                let parts: Vec<_> = package.into_iter().chain(names).collect();
+                if parts.iter().map(|part| part.len()).sum::<usize>() <= Self::NAME_BYTES_MAX {
+                    found.messages.push(parts.join("."));
+                }
+            }
+        }
+        found
+    }
+}
