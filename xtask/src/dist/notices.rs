@@ -3,7 +3,7 @@
 //! Absent: the console's libraries, whose licences are at the top of its script.
 
 use super::{failed, output};
-use crate::process::{cargo, command};
+use crate::process::{cargo, command, root};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -16,15 +16,27 @@ under MIT OR Apache-2.0. The licences of the console's libraries are at the top 
 const GLIBC_LICENCE: &str = "/usr/share/common-licenses/LGPL-2.1";
 /// A licence file's name begins with one of these, in any case.
 const PREFIXES: [&str; 5] = ["licence", "license", "copying", "copyright", "notice"];
+/// Crates that are published without a licence file, each with a crate of the same author and
+/// licence that has one.
+const SIBLINGS: [(&str, &str); 5] = [
+    ("jsonschema-graph", "jsonschema"),
+    ("jsonschema-regex", "jsonschema"),
+    ("jsonschema-value", "jsonschema"),
+    ("uuid-simd", "outref"),
+    ("vsimd", "outref"),
+];
+const PROTOBUF_NOTICE: &str = "crates/chronik-schema/NOTICE";
 
 pub(super) fn text() -> Result<String, String> {
     let mut notices = format!("{INTRODUCTION}\n");
     // Many crates have the same text, which is printed once.
     let mut users = BTreeMap::<String, BTreeSet<String>>::new();
-    for (name, package) in linked_crates()? {
+    let crates = linked_crates()?;
+    for (name, package) in &crates {
         let licence = package["license"].as_str().unwrap_or("see below");
         notices += &format!("{name}: {licence}\n");
-        let manifest = Path::new(package["manifest_path"].as_str().unwrap_or_default());
+        let source = sibling(package, &crates).unwrap_or(package);
+        let manifest = Path::new(source["manifest_path"].as_str().unwrap_or_default());
         let files = licence_files(manifest.parent().unwrap_or(manifest))?;
         if files.is_empty() && !licence.contains("OR Apache-2.0") {
             return Err(format!("{name} has no licence file"));
@@ -34,10 +46,19 @@ pub(super) fn text() -> Result<String, String> {
         }
     }
     notices += &section(&glibc()?, &read(Path::new(GLIBC_LICENCE))?);
+    let protobuf = read(&root().join(PROTOBUF_NOTICE))?;
+    notices += &section("The schema registry's built-in Protobuf files", &protobuf);
     for (licence, names) in users {
         notices += &section(&Vec::from_iter(names).join("\n"), &licence);
     }
     Ok(notices)
+}
+
+fn sibling<'a>(package: &Value, crates: &'a BTreeMap<String, Value>) -> Option<&'a Value> {
+    let (_, sibling) = SIBLINGS.iter().find(|(name, _)| package["name"] == *name)?;
+    let is_sibling =
+        |other: &&Value| other["name"] == *sibling && other["license"] == package["license"];
+    crates.values().find(is_sibling)
 }
 
 fn section(heading: &str, licence: &str) -> String {
@@ -75,13 +96,16 @@ fn linked_crates() -> Result<BTreeMap<String, Value>, String> {
     Ok(named.collect())
 }
 
-/// Also those in subdirectories, which belong to bundled code.
+/// Also those in subdirectories, which belong to bundled code, but none in hidden ones.
 fn licence_files(dir: &Path) -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
     for entry in dir.read_dir().map_err(failed("read", dir))? {
         let entry = entry.map_err(failed("read", dir))?;
         let (path, name) = (entry.path(), entry.file_name().to_ascii_lowercase());
         let name = name.to_string_lossy();
+        if name.starts_with('.') {
+            continue;
+        }
         if path.is_dir() {
             files.extend(licence_files(&path)?);
         } else if PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
