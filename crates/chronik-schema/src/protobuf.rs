@@ -13,14 +13,20 @@ mod link;
 mod model;
 mod normalize;
 mod option_text;
+mod payload;
 mod print;
+mod tags;
 #[cfg(test)]
 mod tests;
 mod text;
 mod tokens;
 
+use std::sync::OnceLock;
+
 use self::model::File;
 use self::normalize::CustomOptions;
+use self::payload::{Codec, Layout};
+use crate::json::Json;
 use crate::{Import, Incompatibility, Invalid};
 
 pub(crate) struct Parsed {
@@ -31,6 +37,8 @@ pub(crate) struct Parsed {
     canonical: String,
     /// Custom options are lost when a descriptor is read.
     is_from_descriptor: bool,
+    /// Built for the first record: most schemas are parsed only to be registered or compared.
+    layout: OnceLock<Result<Layout, Invalid>>,
 }
 
 impl Parsed {
@@ -50,6 +58,7 @@ impl Parsed {
             file,
             imports: files,
             is_from_descriptor: decode::is_base64(text),
+            layout: OnceLock::new(),
         })
     }
 
@@ -63,26 +72,16 @@ impl Parsed {
         print::print(&file)
     }
 
-    pub(crate) fn decode(&self, _payload: &[u8]) -> Result<String, Invalid> {
-        Err(Invalid::new(format!(
-            "cannot decode with {}",
-            self.canonical()
-        )))
+    pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
+        self.codec()?.decode(payload)
     }
 
     pub(crate) fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {
-        self.decode(payload).map(drop)
+        self.codec()?.validate(payload)
     }
 
-    pub(crate) fn encode(
-        &self,
-        json: &crate::json::Json,
-        _message: Option<&str>,
-    ) -> Result<Vec<u8>, Invalid> {
-        Err(Invalid::new(format!(
-            "cannot encode {json} with {}",
-            self.canonical()
-        )))
+    pub(crate) fn encode(&self, json: &Json, message: Option<&str>) -> Result<Vec<u8>, Invalid> {
+        self.codec()?.encode(json, message)
     }
 
     pub(crate) fn serialized(&self) -> Option<String> {
@@ -105,6 +104,13 @@ impl Parsed {
             &compatibility::Side::new(&self.resolved(), &self.imports),
             &compatibility::Side::new(&writer.resolved(), &writer.imports),
         )
+    }
+
+    fn codec(&self) -> Result<Codec<'_>, Invalid> {
+        let file = &self.file;
+        let layout = self.layout.get_or_init(|| Layout::new(file, &self.imports));
+        let layout = layout.as_ref().map_err(Invalid::clone)?;
+        Ok(Codec { file, layout })
     }
 
     fn resolved(&self) -> File {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use super::model::File;
-use super::text;
+use super::{link, normalize, text};
 
 /// Each file starts with a line `// file: NAME`.
 const SOURCES: &str = include_str!("builtin.txt");
@@ -16,6 +16,19 @@ static FILES: LazyLock<BTreeMap<&str, File>> = LazyLock::new(|| {
     let parse = |source| text::parse(source).expect("a test parses the built-in files");
     sources.map(|(name, text)| (name, parse(text))).collect()
 });
+
+static LINKED: LazyLock<Vec<(String, File)>> = LazyLock::new(|| {
+    let files = files().map(|(name, file)| (name.to_owned(), file.clone()));
+    let mut files: Vec<_> = files.collect();
+    link::link(&mut File::default(), &mut files).expect("a test links the built-in files");
+    files.iter_mut().for_each(|(_, f)| normalize::resolve(f));
+    files
+});
+
+/// The files as a schema holds its references: linked and resolved.
+pub(super) fn linked() -> &'static [(String, File)] {
+    &LINKED
+}
 
 /// The files are not linked.
 pub(super) fn files() -> impl Iterator<Item = (&'static str, &'static File)> {

@@ -169,6 +169,12 @@ fn restore_maps(message: &mut Message) {
 }
 
 fn map_type(entry: &Message) -> Option<Type> {
+    let (key, value) = entry_types(entry)?;
+    Some(Type::Map(key.clone().into(), value.clone().into()))
+}
+
+/// The types of the key and the value, if the message is the entry of a map.
+pub(super) fn entry_types(entry: &Message) -> Option<(&Type, &Type)> {
     let is_marker = |s: &Setting| s.is("map_entry") && s.value == Value::Word("true".into());
     let [key, value] = entry.fields.as_slice() else {
         return None;
@@ -177,7 +183,7 @@ fn map_type(entry: &Message) -> Option<Type> {
         && (key.number, value.number) == (1, 2)
         && matches!(key.ty, Type::Scalar(_))
         && matches!(value.ty, Type::Scalar(_) | Type::Named(_));
-    is_map.then(|| Type::Map(key.ty.clone().into(), value.ty.clone().into()))
+    is_map.then_some((&key.ty, &value.ty))
 }
 
 fn split_and_sort(statements: &mut Vec<Vec<Reserved>>) {

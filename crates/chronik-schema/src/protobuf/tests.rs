@@ -33,7 +33,7 @@ const ORDER: &str = r#"
     enum Kind { CASH = 0; GIFT = -1; }
 "#;
 
-fn with_imports(text: &str, imports: &[(&str, &str)]) -> Schema {
+pub(super) fn with_imports(text: &str, imports: &[(&str, &str)]) -> Schema {
     let imports = imports.iter().map(|(name, text)| Import {
         name: (*name).to_owned(),
         text: (*text).to_owned(),
@@ -41,11 +41,11 @@ fn with_imports(text: &str, imports: &[(&str, &str)]) -> Schema {
     Schema::parse(Format::Protobuf, text, &imports.collect::<Vec<_>>()).unwrap()
 }
 
-fn schema(text: &str) -> Schema {
+pub(super) fn schema(text: &str) -> Schema {
     with_imports(text, &[])
 }
 
-fn proto3(declarations: &str) -> String {
+pub(super) fn proto3(declarations: &str) -> String {
     format!("syntax = \"proto3\"; {declarations}")
 }
 
@@ -336,4 +336,46 @@ fn damaged_input_is_refused_or_gives_text_that_parses_again() {
         accepted += 1;
     }
     assert!(accepted > 100);
+}
+
+/// A test's thread has the 2 MiB of stack that a node's threads have.
+#[test]
+fn the_deepest_schema_that_is_accepted_fits_the_stack() {
+    let option = format!("option (a) = {}1{};", "{a:".repeat(63), "}".repeat(63));
+    let groups = "oneof o { group G = 1 {".repeat(30) + &option + &"}}".repeat(30);
+    let messages = "message M {".repeat(30) + &option + &"}".repeat(30);
+    for body in [groups, messages] {
+        let deep = schema(&format!("message M {{ {body} }}"));
+        assert!(schema(&deep.normalized()).is_equivalent(&deep));
+        assert!(broken_rules(&schema(&deep.serialized().unwrap()), &deep).is_empty());
+        assert_eq!(deep.decode(&[0]).unwrap(), "{}");
+    }
+}
+
+#[test]
+fn tags_are_replaced_and_the_rest_of_the_option_stays() {
+    let tagged = |path: &str, is_field, tags: &[&str]| {
+        let tags = tags.iter().map(|tag| (*tag).to_owned());
+        (path.to_owned(), is_field, tags.collect::<Vec<_>>())
+    };
+    let original = schema(&proto3(
+        "package p; message M { message N { oneof o { string a = 1 [json_name = 'A',
+           (confluent.field_meta).tags = 'x', (confluent.field_meta).doc = 'd']; } } }",
+    ));
+    let before = [
+        tagged("M", false, &[]),
+        tagged("M.N", false, &[]),
+        tagged("M.N.a", true, &["x"]),
+    ];
+    assert_eq!(original.protobuf_tags(), before);
+    assert_eq!(original.with_protobuf_tags(&before), original.canonical());
+    let after = [
+        tagged("M", false, &["y", "z"]),
+        tagged("M.N", false, &[]),
+        tagged("M.N.a", true, &[]),
+    ];
+    let text = original.with_protobuf_tags(&after);
+    assert!(text.contains("import \"confluent/meta.proto\";") && text.contains("doc: \"d\""));
+    assert_eq!(schema(&text).canonical(), text);
+    assert_eq!(schema(&text).protobuf_tags(), after);
 }

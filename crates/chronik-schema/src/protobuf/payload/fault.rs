@@ -1,0 +1,63 @@
+//! What is wrong with a record, and in which field. The path grows as the error is passed up, so a
+//! valid record pays nothing for it.
+
+use super::NESTING_MAX;
+use crate::Invalid;
+use crate::json::Json;
+
+/// How many steps of a path an error shows, from the inner end.
+const STEPS_SHOWN_MAX: usize = 12;
+
+pub(super) struct Fault(Box<Details>);
+
+struct Details {
+    /// The innermost step comes first.
+    steps: Vec<String>,
+    cause: String,
+}
+
+impl Fault {
+    #[cold]
+    pub(super) fn new(cause: impl Into<String>) -> Self {
+        Self(Box::new(Details {
+            steps: Vec::new(),
+            cause: cause.into(),
+        }))
+    }
+
+    pub(super) fn expected(what: &str, found: &Json) -> Self {
+        let found = match found {
+            Json::Array(_) => "an array".to_owned(),
+            Json::Object(_) => "an object".to_owned(),
+            scalar => scalar.to_string(),
+        };
+        Self::new(format!("expected {what}, found {found:.60}"))
+    }
+
+    pub(super) fn too_deep() -> Self {
+        Self::new(format!("messages are nested more than {NESTING_MAX} deep"))
+    }
+
+    pub(super) fn in_field(mut self, name: &str) -> Self {
+        self.0.steps.push(format!(".{name}"));
+        self
+    }
+
+    /// `key` is a position in a list or the key of a map.
+    pub(super) fn in_item(mut self, key: impl std::fmt::Debug) -> Self {
+        self.0.steps.push(format!("[{:.60}]", format!("{key:?}")));
+        self
+    }
+
+    pub(super) fn in_message(self, name: &str) -> Invalid {
+        let Details { steps, cause } = *self.0;
+        let shown = steps.iter().take(STEPS_SHOWN_MAX).rev();
+        let path: String = shown.map(String::as_str).collect();
+        let gap = if steps.len() > STEPS_SHOWN_MAX {
+            ".."
+        } else {
+            ""
+        };
+        Invalid::new(format!("{name}{gap}{path}: {cause}"))
+    }
+}
