@@ -52,9 +52,12 @@ pub(crate) struct Tagged {
 /// Every record and field that the schema's own text declares, also those without tags.
 pub(crate) fn read(schema: &Schema) -> Result<Tags, Error> {
     if schema.format() == Format::Protobuf {
-        return Err(crate::parser::invalid(
-            "tags of Protobuf schemas are not supported",
-        ));
+        let entities = schema.protobuf_tags().into_iter();
+        let entities = entities.map(|(path, is_field, tags)| {
+            let kind = if is_field { Kind::Field } else { Kind::Record };
+            (Entity { path, kind }, tags)
+        });
+        return Ok(entities.collect());
     }
     let mut all = Tags::new();
     walk(schema, &mut |entity, node| {
@@ -70,6 +73,16 @@ pub(crate) fn read(schema: &Schema) -> Result<Tags, Error> {
 
 /// The schema's text with the tags of these entities replaced.
 pub(crate) fn write(schema: &Schema, changed: &Tags) -> Result<String, Error> {
+    if schema.format() == Format::Protobuf {
+        let changed = changed.iter().map(|(entity, tags)| {
+            (
+                entity.path.clone(),
+                entity.kind == Kind::Field,
+                tags.clone(),
+            )
+        });
+        return Ok(schema.with_protobuf_tags(&changed.collect::<Vec<_>>()));
+    }
     let json = walk(schema, &mut |entity, node| {
         let (Some(tags), Json::Object(members)) = (changed.get(&entity), node) else {
             return;

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Registry, json_schema, record, with};
+use crate::harness::{Registry, json_schema, protobuf, record, with};
 
 const TAG_LATEST: &str = "POST /subjects/s/versions/latest/tags";
 
@@ -32,6 +32,11 @@ fn tags_are_added_found_and_removed_in_every_format() {
             json_schema(json!({ "properties": { "lines": items } })),
             "object",
             "object.lines.array.object.card",
+        ),
+        (
+            protobuf("package shop; message Order { message Line { int32 card = 1; } }"),
+            "Order",
+            "Order.Line.card",
         ),
     ];
     for (body, record, field) in cases {
