@@ -181,7 +181,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("openraft", &["chronik-raft"]),
     ("turmoil", &["chronik-io", "chronik-sim"]),
     ("axum", &["chronik-server", "chronik-console"]),
-    ("prost", &["chronik-console"]),
+    ("prost", &["chronik-console", "chronik-schema"]),
 ];
 
 /// Crates without tokio, files, sockets, clock or entropy, by manifest.

@@ -60,7 +60,7 @@ impl Encoder {
     fn types(&self, types: &Types) -> descriptor::Message {
         let mut proto = descriptor::Message {
             messages: types.messages.iter().map(|m| self.message(m)).collect(),
-            enums: types.enums.iter().map(enumeration).collect(),
+            enums: types.enums.iter().map(|e| self.enumeration(e)).collect(),
             ..Default::default()
         };
         for extend in &types.extends {
@@ -101,6 +101,28 @@ impl Encoder {
             proto.fields.push(encoded);
         }
         proto
+    }
+
+    fn enumeration(&self, enumeration: &Enum) -> descriptor::Enum {
+        let mut values: Vec<_> = enumeration.values.iter().collect();
+        // Normalization sorts negative values first, but a client links a proto3 enum only if zero is.
+        if self.is_proto3
+            && let Some(zero) = values.iter().position(|value| value.number == 0)
+        {
+            values[..=zero].rotate_right(1);
+        }
+        let values = values.into_iter().map(|value| descriptor::EnumValue {
+            name: Some(value.name.clone()),
+            number: Some(value.number),
+            options: known_options::encode(known_options::ENUM_VALUE, &value.options),
+        });
+        descriptor::Enum {
+            name: Some(enumeration.name.clone()),
+            values: values.collect(),
+            options: known_options::encode(known_options::ENUM, &enumeration.options),
+            reserved_ranges: ranges(&enumeration.reserved, 0),
+            reserved_names: names(&enumeration.reserved),
+        }
     }
 
     /// Adds the message of a map or a group to `nested`.
@@ -176,22 +198,6 @@ fn map_entry(field_name: &str, key: &Type, value: &Type) -> Message {
         options: vec![Setting::standard("map_entry", Value::Word("true".into()))],
         fields: vec![field("key", 1, key), field("value", 2, value)],
         ..Message::default()
-    }
-}
-
-fn enumeration(enumeration: &Enum) -> descriptor::Enum {
-    let values = enumeration.values.iter();
-    let values = values.map(|value| descriptor::EnumValue {
-        name: Some(value.name.clone()),
-        number: Some(value.number),
-        options: known_options::encode(known_options::ENUM_VALUE, &value.options),
-    });
-    descriptor::Enum {
-        name: Some(enumeration.name.clone()),
-        values: values.collect(),
-        options: known_options::encode(known_options::ENUM, &enumeration.options),
-        reserved_ranges: ranges(&enumeration.reserved, 0),
-        reserved_names: names(&enumeration.reserved),
     }
 }
 

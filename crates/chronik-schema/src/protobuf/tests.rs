@@ -191,6 +191,13 @@ fn a_serialized_schema_imports_exactly_what_a_client_can_link() {
 }
 
 #[test]
+fn a_serialized_proto3_enum_begins_with_zero_after_normalization() {
+    let normalized = schema(&proto3("enum E { A = 0; B = -1; C = 1; }")).normalized();
+    let served = schema(&schema(&normalized).serialized().unwrap());
+    assert!(served.canonical().contains("A = 0;\n  B = -1;\n  C = 1;"));
+}
+
+#[test]
 fn every_built_in_file_links() {
     let files = super::builtin::files();
     let linked = files.map(|(_, file)| schema(&super::print::print(file)));
