@@ -86,14 +86,17 @@ impl Decimal {
 
     /// The shortest encoding, or one of `size` bytes if the value fits.
     pub(crate) fn to_bytes(&self, size: Option<usize>) -> Option<Vec<u8>> {
-        let mut bytes = vec![0_u8; self.digits.len() / 2 + 2];
-        for digit in self.digits.bytes() {
-            let mut carry = u16::from(digit - b'0');
-            for byte in bytes.iter_mut().rev() {
-                let value = u16::from(*byte) * 10 + carry;
-                (*byte, carry) = (value as u8, value >> 8);
+        let mut words = vec![0_u64; self.digits.len() / 19 + 2];
+        for group in self.digits.as_bytes().chunks(19) {
+            let append = |value: u128, digit: &u8| value * 10 + u128::from(digit - b'0');
+            let mut carry = group.iter().fold(0, append);
+            let factor = 10_u128.pow(group.len() as u32);
+            for word in words.iter_mut().rev() {
+                let value = u128::from(*word) * factor + carry;
+                (*word, carry) = (value as u64, value >> 64);
             }
         }
+        let mut bytes: Vec<u8> = words.into_iter().flat_map(u64::to_be_bytes).collect();
         if self.is_negative {
             negate(&mut bytes);
         }

@@ -63,7 +63,7 @@ fn fits(
     depth: usize,
     budget: &mut Budget,
 ) -> Result<bool, Invalid> {
-    budget.spend()?;
+    budget.spend_many(steps(&types[id].kind, json))?;
     if depth > DEPTH_MAX {
         return Ok(false);
     }
@@ -97,6 +97,20 @@ fn fits(
     first_refusal.unwrap_or(Ok(true))
 }
 
+/// The cost of one value apart from the values in it. A record looks up each of its fields.
+fn steps(kind: &Kind, json: &Json) -> usize {
+    match (kind, json) {
+        (Kind::Record(record), Json::Object(_)) => {
+            1 + record
+                .fields
+                .keys()
+                .map(|name| 1 + name.len() / 32)
+                .sum::<usize>()
+        }
+        _ => 1,
+    }
+}
+
 fn member<'a>(record: &'a Json, name: &str, field: &'a Field) -> Option<&'a Json> {
     record.get(name).or(field.default.as_ref())
 }
@@ -110,7 +124,7 @@ pub(super) fn write(
     budget: &mut Budget,
     out: &mut Vec<u8>,
 ) -> Option<()> {
-    let steps = 1 + json.as_str().map_or(0, str::len);
+    let steps = steps(&types[id].kind, json) + json.as_str().map_or(0, str::len);
     if budget.spend_many(steps).is_err() || depth > DEPTH_MAX {
         return None;
     }

@@ -77,6 +77,7 @@ impl Writer<'_> {
             return Err(Fault::new(cause).in_field(key));
         }
         for (name, field) in &record.fields {
+            union::spend(&mut self.budget, name.len() / 32)?;
             let written = match members.get(name) {
                 Some(value) => self.value(field.type_id, value),
                 None => self.omitted(field),

@@ -32,6 +32,8 @@ const TYPE_KEYS: &[&str] = &[
 ];
 const FIELD_KEYS: &[&str] = &["aliases", "default", "doc", "name", "order", "type"];
 
+/// Reading a payload compares names, and must not cost more for a schema with huge ones.
+const NAME_BYTES_MAX: usize = 4096;
 /// The largest array in Java.
 const FIXED_BYTES_MAX: usize = i32::MAX as usize - 8;
 
@@ -39,9 +41,8 @@ pub(super) struct Parser {
     /// Begins with [`Kind::PRIMITIVES`].
     types: Types,
     defined: BTreeMap<String, Id>,
-    /// The names that the current text uses before they are defined, each with its placeholder and
-    /// the location of its first use.
-    forward: IndexMap<String, (Id, String)>,
+    /// The full names that the current text uses before they are defined.
+    forward: IndexMap<String, Forward>,
     /// The first and a later definition of a name.
     repeated: Vec<(Id, Id)>,
     /// The field that is being read, as the beginning of an error message.
@@ -62,6 +63,14 @@ impl Default for Parser {
             budget: Budget::default(),
         }
     }
+}
+
+/// The first use of a name that is not defined yet.
+struct Forward {
+    placeholder: Id,
+    /// The name as it was written, possibly without the namespace.
+    written: String,
+    location: String,
 }
 
 /// What surrounds a type in the text.
@@ -105,17 +114,31 @@ impl Parser {
     /// Replaces the placeholders in the types from `first` on.
     fn link(&mut self, first: usize, root: Id) -> Result<Id, Invalid> {
         let mut targets = BTreeMap::new();
-        for (name, (placeholder, location)) in mem::take(&mut self.forward) {
+        for (name, forward) in mem::take(&mut self.forward) {
+            let Forward {
+                placeholder,
+                written,
+                location,
+            } = forward;
             let hint = match name.as_str() {
                 "object" => "; a JSON Schema needs the schemaType JSON",
                 _ => "",
             };
-            let target = self.defined.get(&name).ok_or_else(|| {
+            let undefined = || {
                 Invalid::new(format!(
                     "{location}the type '{name:.200}' is not one of Avro's, and neither the \
                      schema nor its references define it{hint}"
                 ))
-            })?;
+            };
+            let target = match self.defined.get(&name) {
+                Some(target) => target,
+                None => {
+                    // Java 1.11 also found an enclosing record that has no namespace.
+                    let target = self.defined.get(&written).ok_or_else(undefined)?;
+                    self.flaw.get_or_insert_with(undefined);
+                    target
+                }
+            };
             targets.insert(placeholder, *target);
         }
         let target = |id: Id| targets.get(&id).copied().unwrap_or(id);
@@ -176,12 +199,17 @@ impl Parser {
         };
         self.charge_name(&full)?;
         let defined = self.defined.get(&full).or_else(|| self.defined.get(name));
-        if let Some(id) = defined.or_else(|| self.forward.get(&full).map(|(id, _)| id)) {
+        if let Some(id) = defined.or_else(|| self.forward.get(&full).map(|used| &used.placeholder))
+        {
             return Ok(*id);
         }
         let placeholder = self.add(Type::plain(Kind::Null));
-        let location = self.location.clone();
-        self.forward.insert(full, (placeholder, location));
+        let forward = Forward {
+            placeholder,
+            written: name.to_owned(),
+            location: self.location.clone(),
+        };
+        self.forward.insert(full, forward);
         Ok(placeholder)
     }
 
@@ -245,6 +273,7 @@ impl Parser {
         for field in self.list(json, "fields")? {
             self.location.clone_from(&in_record);
             let name = self.text(field, "name")?;
+            self.charge_name(name)?;
             self.note_name("name of a field", name);
             if fields.contains_key(name) {
                 return Err(self.invalid(format!("two fields are named '{name:.100}'")));
@@ -283,6 +312,7 @@ impl Parser {
     fn enumeration(&mut self, json: &Json) -> Result<Kind, Invalid> {
         let mut symbols = IndexSet::new();
         for symbol in self.strings(json, "symbols")? {
+            self.charge_name(symbol)?;
             self.note_name("symbol", symbol);
             if !symbols.insert(symbol.to_owned()) {
                 return Err(self.invalid(format!("the symbol '{symbol:.100}' occurs twice")));
@@ -344,6 +374,11 @@ impl Parser {
 
     /// A long namespace is written once, but is part of every name within it.
     fn charge_name(&mut self, full: &str) -> Result<(), Invalid> {
+        if full.len() > NAME_BYTES_MAX {
+            return Err(self.invalid(format!(
+                "the name '{full:.40}...' has more than {NAME_BYTES_MAX} bytes"
+            )));
+        }
         self.budget.spend_many(full.len() / 8)
     }
 

@@ -288,9 +288,9 @@ fn the_cost_of_a_payload_is_bounded_by_its_size() {
 
     let long_name = record(
         "R",
-        &format!("{{'name':'{}','type':'null'}}", "x".repeat(100_000)),
+        &format!("{{'name':'{}','type':'null'}}", "x".repeat(4000)),
     );
     let repeated = schema(&format!("{{'type':'array','items':{long_name}}}"));
-    assert_refused(repeated.decode(b"\x7e\0"), "bytes as JSON");
+    assert_refused(repeated.decode(b"\xfe\x0b\0"), "bytes as JSON");
     assert_refused(schema(PRICE).decode(&[1; 100_000]), "more than 1232 digits");
 }

@@ -124,6 +124,10 @@ fn bad_names_and_defaults_are_refused_only_in_a_new_schema() {
             record("my-db.T", ""),
             "'my-db' is not a valid part of a namespace",
         ),
+        (
+            field(&record("n.In", "{'name':'up','type':['null','R']}")),
+            "the type 'n.R' is not",
+        ),
         (record("Größe", ""), "not a valid name of a type"),
         (
             record("R", "{'name':'','type':'int'}"),
@@ -207,7 +211,11 @@ fn depth_and_the_cost_of_names_are_limited() {
     }
 
     let uses = format!("[{}'R']", "'R',".repeat(10_000));
-    let name = "n".repeat(100_000) + ".R";
+    let name = "n".repeat(4000) + ".R";
     let text = record(&name, &format!("{{'name':'a','type':{uses}}}"));
     assert_refused(parse(&text), "too complex");
+    assert_refused(
+        parse(&record(&"n".repeat(4097), "")),
+        "more than 4096 bytes",
+    );
 }
