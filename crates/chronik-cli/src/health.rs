@@ -147,7 +147,7 @@ impl Probe {
             Err(HttpError::TimedOut(limit)) => {
                 format!("the node at {endpoint} did not respond within {limit:?}")
             }
-            Err(HttpError::NotHttp | HttpError::TooLarge | HttpError::Redirect(_)) => {
+            Err(HttpError::NotHttp | HttpError::TooLarge(_) | HttpError::Redirect(_)) => {
                 format!("{endpoint} is not the node's HTTP listener, or uses HTTPS (--tls-ca FILE)")
             }
         };

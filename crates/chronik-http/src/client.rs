@@ -21,7 +21,7 @@ use tokio_rustls::TlsConnector;
 use crate::error::{HttpError, from_hyper};
 use crate::url::Url;
 
-const BODY_BYTES_MAX: usize = 1 << 20;
+const BODY_MIB_MAX: usize = 1;
 const REDIRECTS_MAX: usize = 5;
 
 /// The settings of requests.
@@ -31,6 +31,18 @@ pub struct Client {
     pub tls: Option<Arc<ClientConfig>>,
     /// The limit for one call, from the name lookup to the last byte.
     pub timeout: Duration,
+}
+
+/// A request to a REST API.
+pub struct JsonRequest<'a> {
+    /// Such as `GET`.
+    pub method: &'a str,
+    /// The value of the `Authorization` header.
+    pub authorization: Option<&'a str>,
+    /// JSON text.
+    pub body: Option<String>,
+    /// The limit for the response's body.
+    pub response_mib_max: usize,
 }
 
 /// A complete response.
@@ -99,6 +111,19 @@ impl Client {
         self.limited(self.send(url, head, json))
     }
 
+    /// Sends a request with any method, and follows no redirect.
+    pub fn send_json<'a>(&'a self, url: &'a Url, request: JsonRequest<'_>) -> Call<'a> {
+        let mut head = head(Method::GET, url).method(request.method);
+        if let Some(authorization) = request.authorization {
+            head = head.header(header::AUTHORIZATION, authorization);
+        }
+        if request.body.is_some() {
+            head = head.header(header::CONTENT_TYPE, "application/json");
+        }
+        let body = request.body.unwrap_or_default();
+        self.limited(self.exchange(url, head, body, request.response_mib_max))
+    }
+
     fn limited<'a>(&self, call: Call<'a>) -> Call<'a> {
         let limit = self.timeout;
         Box::pin(async move {
@@ -108,13 +133,23 @@ impl Client {
     }
 
     fn send<'a>(&'a self, url: &'a Url, head: Builder, body: String) -> Call<'a> {
+        self.exchange(url, head, body, BODY_MIB_MAX)
+    }
+
+    fn exchange<'a>(
+        &'a self,
+        url: &'a Url,
+        head: Builder,
+        body: String,
+        mib_max: usize,
+    ) -> Call<'a> {
         Box::pin(async move {
             let request = head.body(body).map_err(io::Error::other)?;
             let handshake = http1::handshake(TokioIo::new(self.connect(url).await?)).await;
             let (mut sender, connection) = handshake.map_err(|error| from_hyper(&error))?;
             let exchange = async {
                 let response = sender.send_request(request).await;
-                read(response.map_err(|error| from_hyper(&error))?).await
+                read(response.map_err(|error| from_hyper(&error))?, mib_max).await
             };
             let drive = async {
                 // The connection passes its error on to the response or its body.
@@ -152,7 +187,7 @@ fn head(method: Method, url: &Url) -> Builder {
         .header(header::CONNECTION, "close")
 }
 
-async fn read(response: hyper::Response<Incoming>) -> Result<Response, HttpError> {
+async fn read(response: hyper::Response<Incoming>, mib_max: usize) -> Result<Response, HttpError> {
     let (head, mut incoming) = response.into_parts();
     let is_delimited = head.headers.contains_key(header::CONTENT_LENGTH)
         || head.headers.contains_key(header::TRANSFER_ENCODING);
@@ -168,8 +203,8 @@ async fn read(response: hyper::Response<Incoming>) -> Result<Response, HttpError
             }
             Err(error) => return Err(error),
         };
-        if body.len() + data.len() > BODY_BYTES_MAX {
-            return Err(HttpError::TooLarge);
+        if body.len() + data.len() > mib_max << 20 {
+            return Err(HttpError::TooLarge(mib_max));
         }
         body.extend_from_slice(&data);
     }

@@ -13,8 +13,8 @@ pub enum HttpError {
     NotHttp,
     /// The response was not complete after this time.
     TimedOut(Duration),
-    /// The body is larger than 1 MiB.
-    TooLarge,
+    /// The body is larger than this many MiB.
+    TooLarge(usize),
     /// A redirect is not followed, for this reason.
     Redirect(&'static str),
 }
@@ -25,7 +25,7 @@ impl fmt::Display for HttpError {
             Self::Io(error) => error.fmt(f),
             Self::NotHttp => f.write_str("the response is missing or not valid HTTP"),
             Self::TimedOut(limit) => write!(f, "the request timed out after {limit:?}"),
-            Self::TooLarge => f.write_str("the response is larger than 1 MiB"),
+            Self::TooLarge(mib) => write!(f, "the response is larger than {mib} MiB"),
             Self::Redirect(why) => write!(f, "the redirect {why}; use the final URL"),
         }
     }

@@ -8,6 +8,6 @@ mod client;
 mod error;
 mod url;
 
-pub use client::{Client, Response};
+pub use client::{Client, JsonRequest, Response};
 pub use error::HttpError;
 pub use url::Url;

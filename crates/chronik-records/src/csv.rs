@@ -4,6 +4,7 @@
 //! control characters are escaped, so unlike a line of JSON a row does not keep a record's bytes.
 
 use crate::decimal::Decimal;
+use crate::field::content;
 use crate::time::rfc3339;
 use crate::{Columns, Decoded, Encoding, Record};
 
@@ -20,9 +21,10 @@ pub fn header(columns: &Columns) -> String {
 
 /// A record's line. Null is an empty cell, and each header is a line of its cell.
 pub fn row(record: &Record<'_>, columns: &Columns) -> String {
-    let text = |part: Option<Decoded<'_>>| {
-        part.map(|part| part.text().into_owned())
-            .unwrap_or_default()
+    let text = |part: Option<Decoded<'_>>| match part {
+        Some(Decoded::Json(json)) => content(json).unwrap_or_default().into_owned(),
+        Some(part) => part.text().into_owned(),
+        None => String::new(),
     };
     let headers = record.headers.iter().map(|header| {
         let value = header

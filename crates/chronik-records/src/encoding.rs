@@ -39,6 +39,8 @@ pub struct Encodings {
 pub enum Decoded<'a> {
     /// Text, which has fields if it is JSON.
     Text(Cow<'a, str>),
+    /// The JSON that a schema made of the bytes.
+    Json(&'a str),
     /// An integer.
     Integer(i64),
     /// A UUID.
@@ -88,6 +90,7 @@ impl Decoded<'_> {
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Text(_) => "text",
+            Self::Json(_) => "json",
             Self::Integer(_) => "integer",
             Self::Uuid(_) => "uuid",
             Self::Hex(_) => "hex",
@@ -98,6 +101,7 @@ impl Decoded<'_> {
     pub fn text(&self) -> Cow<'_, str> {
         match self {
             Self::Text(text) => Cow::Borrowed(text),
+            Self::Json(json) => Cow::Borrowed(json),
             Self::Integer(number) => number.to_string().into(),
             Self::Uuid(id) => {
                 let mut text = format!("{id:032x}");

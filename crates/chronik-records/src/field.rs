@@ -175,6 +175,9 @@ pub(crate) fn visit(fields: &[Field], record: &Record<'_>, on_value: &mut OnValu
 }
 
 fn visit_part(part: Option<&Decoded<'_>>, paths: &[Path<'_>], on_value: &mut OnValue<'_>) {
+    if let Some(Decoded::Json(json)) = part {
+        return visit_json(json, paths, on_value);
+    }
     let mut text = None;
     for (index, _) in paths.iter().filter(|(_, steps)| steps.is_empty()) {
         let text = text.get_or_insert_with(|| part.map(Decoded::text));
@@ -194,7 +197,8 @@ fn visit_json(json: &str, paths: &[Path<'_>], on_value: &mut OnValue<'_>) {
     descend(json, paths, on_value);
 }
 
-fn content(json: &str) -> Option<Cow<'_, str>> {
+/// The content of a string, the text of any other JSON value, or `None` for null.
+pub(crate) fn content(json: &str) -> Option<Cow<'_, str>> {
     match json
         .strip_prefix('"')
         .and_then(|rest| rest.strip_suffix('"'))

@@ -5,9 +5,12 @@
 //! object, or a list of objects where a key repeats or is not text. The timestamp is in
 //! milliseconds; RFC 3339 is read too. A key or value that is JSON other than a string or null is
 //! taken as its text, byte for byte. `topic`, `offset` and `transaction` are printed, and not produced.
+//! A part with a schema also has `value_schema_id`, and `value_decoded` or `value_error` (and the same
+//! for the key). Its bytes are still printed, and they are what is read unless the part is encoded anew.
 //! A record of the console's API, which release 0.1.0 exported, is read too.
 
 mod listed;
+mod with_schema;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,13 +19,15 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use chronik_protocol::RecordHeader;
-use serde::de::{MapAccess, SeqAccess, Visitor};
+use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::ser::{SerializeMap, SerializeSeq};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use crate::Record;
 use crate::time::parse_time;
+pub use with_schema::{Encode, Encoders};
+use with_schema::{decoding_entries, present};
 
 /// A record as it was read.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -45,7 +50,7 @@ pub struct Given {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Line {
+struct Line<'a> {
     #[serde(default, rename = "topic")]
     _topic: Option<String>,
     #[serde(default)]
@@ -56,14 +61,26 @@ struct Line {
     partition: Option<i32>,
     #[serde(default)]
     timestamp: Option<Time>,
-    #[serde(default)]
-    key: Option<Text>,
+    #[serde(default, borrow)]
+    key: Option<&'a RawValue>,
     #[serde(default)]
     key_base64: Option<String>,
+    #[serde(default, borrow, deserialize_with = "present")]
+    key_decoded: Option<&'a RawValue>,
+    #[serde(default, rename = "key_schema_id")]
+    _key_schema_id: IgnoredAny,
     #[serde(default)]
-    value: Option<Text>,
+    key_error: Option<String>,
+    #[serde(default, borrow)]
+    value: Option<&'a RawValue>,
     #[serde(default)]
     value_base64: Option<String>,
+    #[serde(default, borrow, deserialize_with = "present")]
+    value_decoded: Option<&'a RawValue>,
+    #[serde(default, rename = "value_schema_id")]
+    _value_schema_id: IgnoredAny,
+    #[serde(default)]
+    value_error: Option<String>,
     #[serde(default)]
     headers: Headers,
 }
@@ -83,20 +100,29 @@ struct Text(String);
 
 impl<'de> Deserialize<'de> for Text {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let json = <&RawValue>::deserialize(deserializer)?.get();
-        match json.starts_with('"') {
-            true => serde_json::from_str(json)
-                .map(Self)
-                .map_err(serde::de::Error::custom),
-            false => Ok(Self(json.to_owned())),
+        Self::new(<&RawValue>::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+    }
+}
+
+impl Text {
+    fn new(json: &RawValue) -> Result<Self, serde_json::Error> {
+        match json.get().starts_with('"') {
+            true => serde_json::from_str(json.get()).map(Self),
+            false => Ok(Self(json.get().to_owned())),
         }
     }
 }
 
 /// Reads a line; `now` is what relative times count from.
 pub fn read(line: &[u8], now: i64) -> Result<Given, String> {
-    let line: Line = match serde_json::from_slice(line) {
+    read_with(line, now, Encoders::default())
+}
+
+/// As [`read`], and encodes the JSON of the parts that have an encoder.
+pub fn read_with(line: &[u8], now: i64, encoders: Encoders<'_>) -> Result<Given, String> {
+    let line: Line<'_> = match serde_json::from_slice(line) {
         Ok(line) => line,
+        Err(error) if encoders.key.or(encoders.value).is_some() => return Err(error.to_string()),
         Err(error) => return listed::read(line).unwrap_or_else(|| Err(error.to_string())),
     };
     let timestamp = match line.timestamp {
@@ -104,14 +130,30 @@ pub fn read(line: &[u8], now: i64) -> Result<Given, String> {
         Some(Time::Millis(millis)) => Some(millis),
         Some(Time::Text(text)) => Some(parse_time(&text, now)?),
     };
+    let key = with_schema::Part {
+        name: "key",
+        json: line.key,
+        base64: line.key_base64,
+        decoded: line.key_decoded,
+        error: line.key_error,
+    };
+    let value = with_schema::Part {
+        name: "value",
+        json: line.value,
+        base64: line.value_base64,
+        decoded: line.value_decoded,
+        error: line.value_error,
+    };
+    let mut headers = line.headers.0;
+    headers.retain(|header| !encoders.replaces(header));
     Ok(Given {
         partition: line.partition,
         is_consumed: line.offset.is_some(),
         is_uncommitted: line.transaction.is_some_and(|state| state != "committed"),
         timestamp,
-        key: bytes("key", line.key, line.key_base64)?,
-        value: bytes("value", line.value, line.value_base64)?,
-        headers: line.headers.0,
+        key: key.into_bytes(encoders.key)?,
+        value: value.into_bytes(encoders.value)?,
+        headers,
     })
 }
 
@@ -199,7 +241,9 @@ impl Serialize for Printed<'_> {
         map.serialize_entry("offset", &record.offset)?;
         map.serialize_entry("timestamp", &record.timestamp_ms)?;
         entry(&mut map, "key", "key_base64", record.key)?;
+        decoding_entries(&mut map, "key", record.key_decoding())?;
         entry(&mut map, "value", "value_base64", record.value)?;
+        decoding_entries(&mut map, "value", record.value_decoding())?;
         if !record.headers.is_empty() {
             map.serialize_entry("headers", &PrintedHeaders(record.headers))?;
         }

@@ -1,16 +1,18 @@
 //! What the commands and the console do with a record's content, so that both give the same results.
 //!
 //! ```text
-//! Record ─► Encodings ─► Decoded ─┬─► Search
-//!    │                            └─► fields ─► Filter, Columns ─► csv
-//!    └─► json_line (the bytes, unchanged)
+//! Record ─► Encodings, Decodings ─► Decoded ─┬─► Search
+//!    │                                       └─► fields ─► Filter, Columns ─► csv
+//!    └─► json_line (the bytes, unchanged, and the Decodings beside them)
 //! ```
 //! Search, filters and columns see a key or value only as [`Decoded`], so a new format is a new variant
-//! there. Absent: reading and writing topics, and schemas.
+//! there. Absent: reading and writing topics, and schemas: `chronik-registry-client` supplies the
+//! [`Decodings`].
 
 mod columns;
 pub mod csv;
 mod decimal;
+mod decoding;
 mod encoding;
 mod field;
 mod filter;
@@ -22,6 +24,7 @@ pub mod time;
 use chronik_protocol::RecordHeader;
 
 pub use columns::Columns;
+pub use decoding::{Decoding, Decodings};
 pub use encoding::{Decoded, Encoding, Encodings};
 pub use filter::Filter;
 pub use search::{Search, SearchIn};
@@ -48,18 +51,34 @@ pub struct Record<'a> {
     pub uncommitted: Option<&'static str>,
     /// How the key and the value are decoded.
     pub encodings: Encodings,
+    /// What their schemas made of them. It applies to a part whose encoding is [`Encoding::Auto`].
+    pub decodings: Option<&'a Decodings>,
 }
 
 impl<'a> Record<'a> {
     /// The key, unless it is null.
     pub fn decoded_key(&self) -> Option<Decoded<'a>> {
-        self.key.map(|bytes| self.encodings.key.decode(bytes))
+        let json = self.key_decoding().and_then(Decoding::decoded);
+        json.or_else(|| self.key.map(|bytes| self.encodings.key.decode(bytes)))
     }
 
     /// The value, unless it is null.
     pub fn decoded_value(&self) -> Option<Decoded<'a>> {
         let encoding = self.encodings.value;
-        self.value.map(|bytes| encoding.decode_payload(bytes))
+        let json = self.value_decoding().and_then(Decoding::decoded);
+        json.or_else(|| self.value.map(|bytes| encoding.decode_payload(bytes)))
+    }
+
+    /// What its schema made of the key, unless another encoding was chosen.
+    pub fn key_decoding(&self) -> Option<&'a Decoding> {
+        let decoding = self.decodings?.key.as_ref();
+        decoding.filter(|_| self.encodings.key == Encoding::Auto)
+    }
+
+    /// The same for the value.
+    pub fn value_decoding(&self) -> Option<&'a Decoding> {
+        let decoding = self.decodings?.value.as_ref();
+        decoding.filter(|_| self.encodings.value == Encoding::Auto)
     }
 }
 

@@ -111,6 +111,7 @@ impl Search {
         hex.is_some_and(|hex| hex.find(bytes).is_some())
             || match decoded {
                 Decoded::Text(text) => self.finds(&text),
+                Decoded::Json(json) => self.finds(json),
                 Decoded::Hex(_) => self.finds_literally(bytes),
                 // Printable bytes of a number would be matches that the user cannot see.
                 Decoded::Integer(_) | Decoded::Uuid(_) => self.finds(&decoded.text()),

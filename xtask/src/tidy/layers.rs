@@ -23,6 +23,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-registry-client",
         &[
+            "chronik-protocol",
             "chronik-io",
             "chronik-http",
             "chronik-records",

@@ -89,6 +89,7 @@ impl Selection {
             value: record.value.as_deref(),
             headers: &record.headers,
             uncommitted: None,
+            decodings: None,
             encodings: Encodings {
                 key: self.key.unwrap_or_default(),
                 value: self.value.unwrap_or_default(),

@@ -57,7 +57,7 @@ async fn another_protocol_a_large_body_and_silence_are_errors() {
     let largest = format!("HTTP/1.1 200 OK\r\n\r\n{}", "x".repeat(BODY_BYTES_MAX));
     assert_eq!(get(&largest).await.unwrap().1.len(), BODY_BYTES_MAX);
     let larger = get(&(largest + "x")).await;
-    assert!(matches!(larger, Err(HttpError::TooLarge)));
+    assert!(matches!(larger, Err(HttpError::TooLarge(1))));
 
     let silent = net::bind("127.0.0.1:0").await.unwrap();
     let url = Url::parse(&format!("http://{}", silent.local_addr().unwrap())).unwrap();

@@ -49,6 +49,7 @@ pub(super) fn view(record: &FetchedRecord, encodings: Encodings) -> Record<'_> {
         headers: &record.headers,
         uncommitted: None,
         encodings,
+        decodings: None,
     }
 }
 

@@ -1,0 +1,105 @@
+//! The members of a line for a key or value that has a schema, or is to get one.
+
+use bytes::Bytes;
+use chronik_protocol::RecordHeader;
+use serde::ser::{Error as _, SerializeMap};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+use super::{Text, bytes};
+use crate::Decoding;
+
+/// Turns JSON into the bytes of a key or value.
+pub type Encode<'a> = dyn Fn(&str) -> Result<Vec<u8>, String> + Sync + 'a;
+
+/// The parts that are encoded with a schema.
+#[derive(Clone, Copy, Default)]
+pub struct Encoders<'a> {
+    /// Of the key.
+    pub key: Option<&'a Encode<'a>>,
+    /// Of the value.
+    pub value: Option<&'a Encode<'a>>,
+}
+
+impl Encoders<'_> {
+    /// Whether the header has the former schema id of a part. A consumer would prefer it to the new one.
+    pub(super) fn replaces(&self, header: &RecordHeader) -> bool {
+        (self.key.is_some() && header.key == "__key_schema_id")
+            || (self.value.is_some() && header.key == "__value_schema_id")
+    }
+}
+
+/// What a line has for its key or for its value.
+pub(super) struct Part<'a> {
+    pub(super) name: &'static str,
+    pub(super) json: Option<&'a RawValue>,
+    pub(super) base64: Option<String>,
+    pub(super) decoded: Option<&'a RawValue>,
+    pub(super) error: Option<String>,
+}
+
+impl Part<'_> {
+    pub(super) fn into_bytes(self, encode: Option<&Encode<'_>>) -> Result<Option<Bytes>, String> {
+        let name = self.name;
+        let text = self.json.map(Text::new).transpose();
+        let text = text.map_err(|error| format!("{name}: {error}"))?;
+        let Some(encode) = encode else {
+            return match bytes(name, text, self.base64)? {
+                None if self.decoded.is_some() => Err(format!(
+                    "{name}_decoded needs a subject to encode it with, because the line has no bytes for the {name}"
+                )),
+                bytes => Ok(bytes),
+            };
+        };
+        let encoded = match (self.decoded, self.error, self.json.zip(text)) {
+            (Some(decoded), ..) => encode(decoded.get()),
+            (None, Some(error), _) => Err(format!("it was not decoded: {error}")),
+            // The text of a record from a JSON topic is in a string.
+            (None, None, Some((json, Text(text)))) => encode(json.get()).or_else(|error| {
+                let has_document = text != json.get() && text.trim_start().starts_with(['{', '[']);
+                if has_document {
+                    encode(&text)
+                } else {
+                    Err(error)
+                }
+            }),
+            (None, None, None) if self.base64.is_some() => {
+                Err(format!("the line has {name}_base64, but no JSON to encode"))
+            }
+            (None, None, None) => return Ok(None),
+        };
+        match encoded {
+            Ok(bytes) => Ok(Some(bytes.into())),
+            Err(reason) => Err(format!("{name}: {reason}")),
+        }
+    }
+}
+
+/// Keeps a `null`, which a schema can encode, apart from a missing member.
+pub(super) fn present<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<&'de RawValue>, D::Error> {
+    <&RawValue>::deserialize(deserializer).map(Some)
+}
+
+pub(super) fn decoding_entries<M: SerializeMap>(
+    map: &mut M,
+    part: &str,
+    decoding: Option<&Decoding>,
+) -> Result<(), M::Error> {
+    let Some(decoding) = decoding else {
+        return Ok(());
+    };
+    let id_name = format!("{part}_schema_id");
+    match decoding.schema_id.parse::<i32>() {
+        Ok(id) => map.serialize_entry(&id_name, &id)?,
+        Err(_) => map.serialize_entry(&id_name, &decoding.schema_id)?,
+    }
+    match &decoding.json {
+        Ok(json) => {
+            let json: &RawValue = serde_json::from_str(json).map_err(M::Error::custom)?;
+            map.serialize_entry(&format!("{part}_decoded"), json)
+        }
+        Err(reason) => map.serialize_entry(&format!("{part}_error"), reason),
+    }
+}

@@ -1,0 +1,189 @@
+//! Decodes keys and values with the schemas that their ids name.
+//!
+//! Keeps: one lookup takes at most [`LOOKUP_TIMEOUT`], and neither a registry that is down nor binary data
+//! that resembles ids costs a request for each record.
+
+mod cache;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_io::sync::Mutex;
+use chronik_protocol::RecordHeader;
+use chronik_records::{Decoding, Decodings, Encoding, Record};
+use chronik_schema::Schema;
+use chronik_schema::wire::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
+use tokio::time::{Instant, timeout};
+
+use crate::{Registry, RegistryError};
+use cache::{Cache, Key, Lookup};
+
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Its clones share one cache, so they must serve only users who may read the same schemas.
+#[derive(Clone)]
+pub struct Decoder {
+    registry: Registry,
+    cache: Arc<Mutex<Cache>>,
+}
+
+/// The schemas of one record, so that it can be decoded on another thread.
+#[derive(Clone, Default)]
+pub struct Resolved {
+    key: Option<Lookup>,
+    value: Option<Lookup>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Part {
+    Key,
+    Value,
+}
+
+impl Decoder {
+    /// Starts with an empty cache.
+    pub fn new(registry: Registry) -> Self {
+        Self {
+            registry,
+            cache: Arc::new(Mutex::new(Cache::default())),
+        }
+    }
+
+    /// Whether a record's key or value appears to have a schema id.
+    pub fn has_schema_id(record: &Record<'_>) -> bool {
+        let has_id = |part: Part| part.framed(record).is_some() && !part.may_be_plain(record);
+        has_id(Part::Key) || has_id(Part::Value)
+    }
+
+    /// The value for [`Record::decodings`].
+    pub async fn decode(&self, record: &Record<'_>) -> Decodings {
+        self.resolve(record).await.decode(record)
+    }
+
+    /// Finds the schemas of the parts whose encoding is [`Encoding::Auto`]. It may be cancelled.
+    pub async fn resolve(&self, record: &Record<'_>) -> Resolved {
+        Resolved {
+            key: self.resolve_part(Part::Key, record).await,
+            value: self.resolve_part(Part::Value, record).await,
+        }
+    }
+
+    async fn resolve_part(&self, part: Part, record: &Record<'_>) -> Option<Lookup> {
+        let id = part.framed(record)?.ok()?.id;
+        let key = Key {
+            id,
+            part,
+            topic: record.topic.to_owned(),
+        };
+        let start = Instant::now();
+        let cached = self.cache.lock().get(&key, start);
+        if cached.is_some() {
+            return cached;
+        }
+        let fetched = timeout(LOOKUP_TIMEOUT, Box::pin(self.fetch(&key))).await;
+        let fetched = fetched.unwrap_or_else(|_| {
+            let cause = format!("the lookup timed out after {LOOKUP_TIMEOUT:?}");
+            Err(RegistryError::Unreachable(cause))
+        });
+        Some(
+            self.cache
+                .lock()
+                .insert(key, fetched, start..Instant::now()),
+        )
+    }
+
+    async fn fetch(&self, key: &Key) -> Result<(Schema, usize), RegistryError> {
+        let usual = match key.part {
+            Part::Key => format!("{}-key", key.topic),
+            Part::Value => format!("{}-value", key.topic),
+        };
+        let (definition, mut subject) = self.registry.schema(key.id, &usual).await?;
+        if matches!(key.id, SchemaId::Guid(_)) && !definition.references.is_empty() {
+            let contexts = self.registry.contexts_of(key.id).await?;
+            subject = contexts.first().map(|context| format!(":{context}:"));
+        }
+        let subject = subject.unwrap_or(usual);
+        self.registry.parse_sized(&subject, &definition).await
+    }
+}
+
+impl Resolved {
+    /// `record` is the one that was resolved.
+    pub fn decode(&self, record: &Record<'_>) -> Decodings {
+        Decodings {
+            key: Part::Key.decode(record, self.key.as_ref()),
+            value: Part::Value.decode(record, self.value.as_ref()),
+        }
+    }
+}
+
+impl Part {
+    fn header<'a>(self, record: &Record<'a>) -> Option<&'a [u8]> {
+        let name = match self {
+            Self::Key => KEY_HEADER,
+            Self::Value => VALUE_HEADER,
+        };
+        let is_named = |header: &&RecordHeader| header.key == name;
+        record.headers.iter().rfind(is_named)?.value.as_deref()
+    }
+
+    /// `None` for a part without a schema id, and an error for a header without one.
+    fn framed<'a>(self, record: &Record<'a>) -> Option<Result<Framed<'a>, String>> {
+        let (bytes, encoding) = match self {
+            Self::Key => (record.key?, record.encodings.key),
+            Self::Value => (record.value?, record.encodings.value),
+        };
+        if encoding != Encoding::Auto {
+            return None;
+        }
+        let header = self.header(record);
+        if header.is_some() {
+            let framed = Framed::split(header, bytes);
+            return Some(
+                framed.map_err(|cause| format!("the schema id header is invalid: {cause}")),
+            );
+        }
+        bytes.first().filter(|magic| **magic <= 1)?;
+        let framed = Framed::split(None, bytes).ok()?;
+        // Every small 64-bit integer begins like the id 0, which registries do not give out.
+        (!matches!(framed.id, SchemaId::Id(..=0))).then_some(Ok(framed))
+    }
+
+    /// A key with the length of a 64-bit integer or a UUID can begin like a schema id by chance.
+    fn may_be_plain(self, record: &Record<'_>) -> bool {
+        self == Self::Key
+            && matches!(record.key.map(<[u8]>::len), Some(8 | 16))
+            && self.header(record).is_none()
+    }
+
+    fn decode(self, record: &Record<'_>, lookup: Option<&Lookup>) -> Option<Decoding> {
+        let framed = match self.framed(record)? {
+            Ok(framed) => framed,
+            Err(reason) => {
+                return Some(Decoding {
+                    schema_id: String::new(),
+                    format: None,
+                    json: Err(reason),
+                });
+            }
+        };
+        let (id, lookup) = (framed.id, lookup?);
+        let json = match lookup {
+            Lookup::Found(schema) => (schema.decode(&framed.payload()))
+                .map_err(|cause| format!("the bytes do not match schema {id}: {cause}")),
+            Lookup::Missing(reason) | Lookup::Failed(reason) => Err(reason.to_string()),
+        };
+        if json.is_err() && !matches!(lookup, Lookup::Failed(_)) && self.may_be_plain(record) {
+            return None;
+        }
+        let format = match lookup {
+            Lookup::Found(schema) => Some(schema.format().name()),
+            Lookup::Missing(_) | Lookup::Failed(_) => None,
+        };
+        Some(Decoding {
+            schema_id: id.to_string(),
+            format,
+            json,
+        })
+    }
+}

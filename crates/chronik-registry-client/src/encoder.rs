@@ -1,0 +1,54 @@
+//! Encodes JSON with one version of a subject, as a serializer does.
+
+use chronik_schema::{Format, Schema, wire};
+
+use crate::{Deleted, Registry, RegistryError, Version};
+
+/// See the module's documentation.
+pub struct Encoder {
+    version: Version,
+    schema: Schema,
+    message: Option<String>,
+}
+
+impl Encoder {
+    /// `number` is the version, by default the latest. `message` names a Protobuf message, by default the first.
+    pub async fn new(
+        registry: &Registry,
+        subject: &str,
+        number: Option<i32>,
+        message: Option<&str>,
+    ) -> Result<Self, RegistryError> {
+        let version = registry.version(subject, number, Deleted::Hidden).await?;
+        let schema = registry
+            .parse(&version.subject, &version.definition)
+            .await?;
+        if message.is_some() && schema.format() != Format::Protobuf {
+            return Err(RegistryError::Schema(format!(
+                "only a Protobuf schema has messages to choose from, and this one has the type {}",
+                schema.format().name()
+            )));
+        }
+        Ok(Self {
+            version,
+            schema,
+            message: message.map(str::to_owned),
+        })
+    }
+
+    /// The version that it encodes with.
+    pub fn version(&self) -> &Version {
+        &self.version
+    }
+
+    /// The schema id and the payload. An error names the field.
+    pub fn encode(&self, json: &str) -> Result<Vec<u8>, String> {
+        match self.schema.encode(json, self.message.as_deref()) {
+            Ok(payload) => Ok(wire::frame(self.version.id, &payload)),
+            Err(cause) => Err(format!(
+                "{cause} (version {} of {})",
+                self.version.version, self.version.subject
+            )),
+        }
+    }
+}

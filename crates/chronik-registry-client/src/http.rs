@@ -1,0 +1,135 @@
+//! The transport to a registry at one or several URLs.
+//!
+//! A request goes to the URL that responded last, and then to the others. No redirect is followed, so a
+//! login reaches only these URLs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use chronik_http::{Client, JsonRequest, Url};
+use chronik_io::task::BoxFuture;
+
+use crate::{Request, Response, Transport};
+
+const RESPONSE_MIB_MAX: usize = 32;
+
+/// Returns the token for a request that begins now.
+pub type RenewedToken = dyn Fn() -> BoxFuture<'static, Result<String, String>> + Send + Sync;
+
+/// The `Authorization` header. A client certificate is part of the [`Client`].
+#[derive(Clone, Default)]
+pub enum Login {
+    /// No header.
+    #[default]
+    None,
+    /// A user name and a password.
+    Basic {
+        /// The user name.
+        user: String,
+        /// The password.
+        password: String,
+    },
+    /// A token that stays the same.
+    Bearer(String),
+    /// A token that may change.
+    Renewed(Arc<RenewedToken>),
+}
+
+/// See the module's documentation.
+pub struct HttpTransport {
+    /// Valid URLs without a final slash; at least one.
+    bases: Vec<String>,
+    client: Client,
+    login: Login,
+    /// The index of the URL that the next request tries first.
+    preferred: AtomicUsize,
+}
+
+impl HttpTransport {
+    /// `urls` has commas between them. The client's timeout applies to each. An error never quotes a URL.
+    pub fn new(urls: &str, client: Client, login: Login) -> Result<Self, String> {
+        Ok(Self {
+            bases: Self::parse_urls(urls)?,
+            client,
+            login,
+            preferred: AtomicUsize::new(0),
+        })
+    }
+
+    /// Checks a list of URLs.
+    pub fn parse_urls(urls: &str) -> Result<Vec<String>, String> {
+        let urls = urls.split(',').map(|url| url.trim().trim_end_matches('/'));
+        let bases: Vec<_> = urls.filter(|url| !url.is_empty()).collect();
+        let is_valid = |url: &&str| Url::parse(url).is_some() && !url.contains(['?', '#']);
+        if bases.iter().any(|url| url.contains('@')) {
+            return Err("a registry's URL cannot contain a user name or password; give the login separately".to_owned());
+        }
+        if bases.is_empty() || !bases.iter().all(is_valid) {
+            return Err("expected a registry's URL such as http://localhost:8081, or several with commas between them".to_owned());
+        }
+        Ok(bases.into_iter().map(str::to_owned).collect())
+    }
+
+    async fn authorization(&self) -> Result<Option<String>, String> {
+        Ok(Some(match &self.login {
+            Login::None => return Ok(None),
+            Login::Basic { user, password } => {
+                format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
+            }
+            Login::Bearer(token) => format!("Bearer {token}"),
+            Login::Renewed(token) => format!("Bearer {}", token().await?),
+        }))
+    }
+
+    async fn send_to(
+        &self,
+        base: &str,
+        request: &Request,
+        authorization: Option<&str>,
+    ) -> Result<Response, String> {
+        let url = Url::parse(&format!("{base}{}", request.path));
+        let url = url.ok_or("the request's path is too long")?;
+        let request = JsonRequest {
+            method: request.method,
+            authorization,
+            body: request.body.clone(),
+            response_mib_max: RESPONSE_MIB_MAX,
+        };
+        match self.client.send_json(&url, request).await {
+            Ok(response) => Ok(Response {
+                status: response.status,
+                body: response.body,
+            }),
+            Err(error) => {
+                let scheme = if url.is_https() { "https" } else { "http" };
+                Err(format!("{scheme}://{}: {error}", url.address()))
+            }
+        }
+    }
+}
+
+impl Transport for HttpTransport {
+    fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, String>> {
+        Box::pin(async move {
+            let authorization = self.authorization().await?;
+            let (first, count) = (self.preferred.load(Ordering::Relaxed), self.bases.len());
+            let (mut unavailable, mut causes) = (None, Vec::new());
+            for index in (first..first + count).map(|index| index % count) {
+                // If the caller stops waiting for this URL, its next request starts at the following one.
+                self.preferred.store((index + 1) % count, Ordering::Relaxed);
+                let base = &self.bases[index];
+                match self.send_to(base, &request, authorization.as_deref()).await {
+                    Ok(response) if response.status >= 500 => unavailable = Some(response),
+                    Ok(response) => {
+                        self.preferred.store(index, Ordering::Relaxed);
+                        return Ok(response);
+                    }
+                    Err(cause) => causes.push(cause),
+                }
+            }
+            unavailable.ok_or_else(|| causes.join("; "))
+        })
+    }
+}

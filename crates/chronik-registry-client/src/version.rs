@@ -1,0 +1,106 @@
+//! Schemas and versions as the REST API has them, and the names of subjects in contexts.
+
+use chronik_schema::Format;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+
+use crate::RegistryError;
+
+/// One version of a subject.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+pub struct Version {
+    /// With its context, unless that is the default one.
+    pub subject: String,
+    /// The number within the subject.
+    pub version: i32,
+    /// The id in records.
+    pub id: i32,
+    /// Older registries have none.
+    pub guid: Option<String>,
+    /// Whether it is soft-deleted. Older registries do not say.
+    pub deleted: Option<bool>,
+    /// The schema.
+    #[serde(flatten)]
+    pub definition: Definition,
+}
+
+/// What is registered.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Definition {
+    /// The text.
+    pub schema: String,
+    /// `None` is Avro.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schema_type: Option<String>,
+    /// The schemas that the text imports.
+    #[serde(
+        default,
+        deserialize_with = "null_as_empty",
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    pub references: Vec<Reference>,
+    /// Passed on unchanged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<Value>,
+    /// Passed on unchanged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule_set: Option<Value>,
+}
+
+/// A version that a schema imports.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reference {
+    /// The name that the schema's text uses.
+    pub name: String,
+    /// Without a context, it is in that of the referring schema.
+    pub subject: String,
+    /// -1 is the latest.
+    pub version: i32,
+}
+
+impl Definition {
+    /// A schema without references.
+    pub fn new(format: Format, schema: String) -> Self {
+        Self {
+            schema,
+            schema_type: Some(format.name().to_owned()),
+            ..Self::default()
+        }
+    }
+
+    /// `AVRO`, `PROTOBUF`, `JSON`, or a type of another registry.
+    pub fn type_name(&self) -> &str {
+        self.schema_type.as_deref().unwrap_or(Format::Avro.name())
+    }
+
+    /// Fails for a type that only another registry knows.
+    pub fn format(&self) -> Result<Format, RegistryError> {
+        let name = self.type_name();
+        let mut formats = [Format::Avro, Format::Protobuf, Format::Json].into_iter();
+        let format = formats.find(|format| format.name() == name);
+        format.ok_or_else(|| RegistryError::Schema(format!("the schema type {name} is unknown")))
+    }
+}
+
+/// The prefix `:.name:` of a subject; empty in the default context.
+pub fn context_of(subject: &str) -> &str {
+    let end = subject.strip_prefix(":.").and_then(|rest| rest.find(':'));
+    match end {
+        Some(end @ 1..) => &subject[..end + 3],
+        _ => "",
+    }
+}
+
+/// The subject that a reference in a schema of `referrer` means.
+pub fn qualify(subject: &str, referrer: &str) -> String {
+    match subject.strip_prefix(":.:") {
+        Some(name) => name.to_owned(),
+        None if subject.starts_with(":.") => subject.to_owned(),
+        None => format!("{}{subject}", context_of(referrer)),
+    }
+}
+
+fn null_as_empty<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Reference>, D::Error> {
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
+}
