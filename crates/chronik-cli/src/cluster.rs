@@ -66,6 +66,11 @@ pub(crate) fn bootstrap() -> Arg {
     address::bootstrap().default_value(address::DEFAULT)
 }
 
+/// The addresses of `--bootstrap`.
+pub(crate) fn named(args: &ArgMatches) -> Vec<String> {
+    address::named(args)
+}
+
 /// Adds `--json` and `--bootstrap`.
 pub(crate) fn with_json_and_bootstrap(command: Command) -> Command {
     command.args([super::output::json_flag(), bootstrap()])

@@ -8,6 +8,7 @@ pub(crate) mod advice;
 mod client_properties;
 mod oauth;
 pub(crate) mod profiles;
+pub(crate) mod registry;
 pub(crate) mod sasl;
 pub(crate) mod secret;
 pub(crate) mod settings;
@@ -20,16 +21,19 @@ use clap::{Arg, ArgMatches, Command};
 use super::Failure;
 use super::output::note;
 use profiles::Profiles;
+use registry::RegistrySettings;
 pub(crate) use settings::has_variable;
 use settings::{BOOTSTRAP, COMMAND_CONFIG, Settings};
 
 /// The heading of the connection options in `--help`.
 pub(crate) const HEADING: &str = "Connection options";
+pub(crate) const REGISTRY_HEADING: &str = "Schema registry options";
 
 /// A cluster, and the security settings of its listener.
 pub(crate) struct Target {
     pub(crate) addresses: Vec<String>,
     pub(crate) security: Security,
+    pub(crate) registry: RegistrySettings,
 }
 
 impl Target {
@@ -39,7 +43,13 @@ impl Target {
         args: &ArgMatches,
         fallback: impl FnOnce() -> Result<Vec<String>, Failure>,
     ) -> Result<Self, Failure> {
-        let settings = layered(args)?;
+        Self::with_settings(layered(args)?, fallback)
+    }
+
+    fn with_settings(
+        settings: Settings,
+        fallback: impl FnOnce() -> Result<Vec<String>, Failure>,
+    ) -> Result<Self, Failure> {
         let mut addresses = settings.addresses();
         if addresses.is_empty() {
             addresses = fallback()?;
@@ -58,6 +68,7 @@ impl Target {
         Ok(Self {
             addresses,
             security,
+            registry: RegistrySettings::new(settings),
         })
     }
 
@@ -89,6 +100,11 @@ pub(crate) fn with_options(command: Command) -> Command {
         .mut_subcommands(with_options)
 }
 
+/// Adds the options that name a schema registry.
+pub(crate) fn with_registry_options(command: Command) -> Command {
+    command.args(settings::registry_options().map(|option| option.help_heading(REGISTRY_HEADING)))
+}
+
 fn layered(args: &ArgMatches) -> Result<Settings, Failure> {
     let profile = args.get_one::<String>("profile");
     let profile = profile.filter(|name| !name.is_empty());
@@ -103,7 +119,9 @@ fn layered(args: &ArgMatches) -> Result<Settings, Failure> {
     let mut settings = Settings::default();
     for source in [ValueSource::EnvVariable, ValueSource::CommandLine] {
         if let Some(name) = profile.filter(|_| args.value_source("profile") == Some(source)) {
-            settings.overlay(complete(Profiles::load()?.get(name)?)?);
+            let profile = complete(Profiles::load()?.get(name)?)?;
+            settings.forget_registry_of_other_cluster(&profile);
+            settings.overlay(profile);
         }
         settings.overlay(with_properties(
             Settings::given(args, source)?,

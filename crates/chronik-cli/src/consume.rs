@@ -12,7 +12,7 @@ mod share;
 
 use std::time::Duration;
 
-use chronik_client::{Client, Fetcher, FetcherOptions, PartitionRange, Start, Stop};
+use chronik_client::{Client, ClientOptions, Fetcher, FetcherOptions, PartitionRange, Start, Stop};
 use chronik_io::{Clock, ExitCode};
 use chronik_types::{IsolationLevel, Offset, PartitionId, Timestamp};
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
@@ -21,6 +21,7 @@ use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use self::member::Member;
 use self::printer::Printer;
 use self::share::ShareMember;
+use super::connection::with_registry_options;
 use super::epoch::parse_time_option;
 use super::format::Format;
 use super::load_test::Signals;
@@ -38,7 +39,7 @@ pub(crate) fn command() -> Command {
             .action(ArgAction::SetTrue)
             .help(help)
     };
-    Command::new("consume")
+    let command = Command::new("consume")
         .about("Print the records of topics, alone or as a member of a consumer group or share group")
         .after_help(
             "By default, waits for new records. With a start position, stops at the end of the topic. Examples:\n  \
@@ -47,6 +48,7 @@ pub(crate) fn command() -> Command {
              chronik consume orders payments --last 10 --follow     as tail -f does\n  \
              chronik consume orders --from -15m --to -5m --json     a time range, as JSON\n  \
              chronik consume orders --last 20 --filter 'total > 100'          the newest matches\n  \
+             chronik consume orders --from-beginning --decode                 Avro or Protobuf as JSON\n  \
              chronik consume orders --group billing --from-beginning -e       what the group has not read yet\n  \
              chronik consume jobs --share-group workers --count 1             take one record from a queue\n  \
              chronik consume orders --from-beginning --count 3 --timeout 5s   for scripts\n\
@@ -186,7 +188,8 @@ pub(crate) fn command() -> Command {
                 .help("Text to print for a null key or value"),
         )
         .args(selection::options())
-        .arg(cluster::bootstrap())
+        .arg(cluster::bootstrap());
+    with_registry_options(command)
 }
 
 /// A value of `--offset`.
@@ -399,7 +402,9 @@ async fn read(
     let mut topics: Vec<String> = topics.cloned().collect();
     topics.sort();
     topics.dedup();
-    let client = cluster::connect(args).await?;
+    let target = cluster::target(args)?;
+    let client = cluster::connect_to(&target, ClientOptions::default()).await?;
+    Box::pin(printer.selection.connect(args, &target)).await?;
     let mut selected = Vec::new();
     for topic in &topics {
         let ids = partitions::select(&client, topic, &partitions::chosen(args)).await?;
@@ -428,7 +433,7 @@ async fn read(
     let mut fetcher = fetcher.map_err(explain)?;
     while !printer.is_done() {
         match printer.next(&mut fetcher).await?.map_err(explain)? {
-            Some(record) => printer.print(&record)?,
+            Some(record) => printer.print(record).await?,
             None => break,
         }
     }
@@ -465,7 +470,7 @@ async fn ranges(
     if let Some(count) = plan.last {
         let newest = last::newest(client, &bounds, count, options, &mut printer.selection).await;
         for record in newest.map_err(explain)? {
-            printer.print(&record)?;
+            printer.print(record).await?;
         }
         if plan.stop != Stop::Never {
             return Ok(Vec::new());

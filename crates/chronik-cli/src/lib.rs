@@ -28,6 +28,7 @@ mod profile;
 mod quota;
 #[cfg(test)]
 mod reference;
+mod schema;
 mod security;
 mod spellings;
 mod start;
@@ -108,6 +109,7 @@ fn command(version: &'static str) -> Command {
         .subcommand(topic::command())
         .subcommand(produce::command())
         .subcommand(consume::command())
+        .subcommand(schema::command())
         .subcommand(group::command())
         .subcommand(txn::command())
         .subcommand(cluster::command())
@@ -164,6 +166,7 @@ fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
         Some(("topic", args)) => topic::run(args),
         Some(("produce", args)) => produce::run(args),
         Some(("consume", args)) => consume::run(args),
+        Some(("schema", args)) => schema::run(args),
         Some(("group", args)) => group::run(args),
         Some(("txn", args)) => txn::run(args),
         Some(("cluster", args)) => cluster::run_command(args),

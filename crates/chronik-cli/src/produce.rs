@@ -2,8 +2,9 @@
 //!
 //! Keeps: exit 0 only after every record was acknowledged; otherwise the first line that was not
 //! is named, and how many others were. Reading stops at the first failure.
-//! Absent: transactions, and schemas.
+//! Absent: transactions.
 
+mod encoding;
 mod input;
 mod json_objects;
 mod reader;
@@ -11,6 +12,7 @@ mod reader;
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use bytes::Bytes;
 use chronik_client::{
     Acks, Client, ClientError, Delivery, IfMissing, Producer, ProducerOptions, ProducerRecord,
 };
@@ -22,11 +24,13 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::connection::with_registry_options;
 use super::format::unescape;
-use super::load_test::value;
+use super::load_test::{usage, value};
 use super::record_json::Given;
 use super::time::parse_duration;
 use super::{Failure, Outcome, cluster, epoch};
+use encoding::Encoding;
 use input::{Input, LineFormat, Place};
 
 /// The shortest `--timeout` that limits a single attempt; a shorter one only rules out retries.
@@ -37,17 +41,19 @@ const GRACE: Duration = Duration::from_millis(250);
 const NOTE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) fn command() -> Command {
-    Command::new("produce")
+    let command = Command::new("produce")
         .about("Produce records from standard input (text or JSON lines) or from files")
         .after_help(
             "Each input line becomes one record. Examples:\n  \
              echo hello | chronik produce greetings\n  \
              echo 'user-1:login' | chronik produce events --key-separator :\n  \
+             echo '{\"id\": 1}' | chronik produce orders --encode\n  \
              chronik consume a --from-beginning --json | chronik produce b --json\n\
              JSON input: {\"key\":\"k\",\"value\":\"v\",\"headers\":{\"h\":\"x\"},\"timestamp\":\"-1h\",\"partition\":0}; \
              all fields are optional. A number as timestamp is milliseconds since 1970. Use key_base64 and value_base64 for binary data. \
              A key or value that is an object, array, number or boolean is produced as its JSON text. \
-             A line with an offset, as `consume --json` prints it, keeps its partition if the topic has it, and otherwise gets another.\n\
+             A line with an offset, as `consume --json` prints it, keeps its partition if the topic has it, and otherwise gets another. \
+             key_decoded and value_decoded are used only for a part that is encoded with a subject; otherwise the bytes are produced.\n\
              Exit codes: 0 all records were acknowledged; 1 a record failed, and the error names the first failed line.",
         )
         .arg(Arg::new("TOPIC").required(true).help("Topic to produce to; created if it does not exist and auto.create.topics.enable is true"))
@@ -141,7 +147,8 @@ pub(crate) fn command() -> Command {
                 .value_parser(parse_duration)
                 .help("Time limit for connecting, and for the delivery of each record, including retries"),
         )
-        .arg(cluster::bootstrap())
+        .arg(cluster::bootstrap());
+    with_registry_options(encoding::with_options(command))
 }
 
 fn parse_header(text: &str) -> Result<(String, String), String> {
@@ -190,7 +197,8 @@ fn input(args: &ArgMatches) -> Input {
 
 /// What every record gets.
 struct Common {
-    key: Option<String>,
+    key: Option<Bytes>,
+    encoding: Encoding,
     partition: Option<i32>,
     headers: Vec<RecordHeader>,
     ignores_partition: bool,
@@ -211,10 +219,20 @@ impl Common {
         Self {
             ignores_partition: ignores("partition"),
             ignores_timestamp: ignores("timestamp"),
-            key: args.get_one("key").cloned(),
+            key: args.get_one::<String>("key").cloned().map(Bytes::from),
+            encoding: Encoding::default(),
             partition: args.get_one("partition").copied(),
             headers: headers.into_iter().flatten().map(header).collect(),
         }
+    }
+
+    fn with_encoding(self, encoding: Encoding) -> Result<Self, Failure> {
+        let key = self.key.map(|key| encoding.encode_key(key)).transpose();
+        Ok(Self {
+            key: key.map_err(usage)?,
+            encoding,
+            ..self
+        })
     }
 
     fn without_ignored(&self, given: Given) -> Given {
@@ -228,10 +246,9 @@ impl Common {
     fn apply(&self, given: Given, now: i64) -> (Option<PartitionId>, ProducerRecord) {
         let mut headers = given.headers;
         headers.extend(self.headers.iter().cloned());
-        let key = self.key.clone().map(Into::into);
         let record = ProducerRecord {
             timestamp: Timestamp::from_millis(given.timestamp.unwrap_or(now)),
-            key: given.key.or(key),
+            key: given.key.or_else(|| self.key.clone()),
             value: given.value,
             headers,
         };
@@ -260,6 +277,9 @@ async fn produce(args: &ArgMatches) -> Outcome {
     let options = options(args);
     let limit = options.delivery_timeout.max(ATTEMPT_MIN);
     let target = cluster::target(args)?;
+    let topic: String = value(args, "TOPIC");
+    let encoding = Box::pin(Encoding::new(args, &topic, &target)).await?;
+    let common = Common::new(args).with_encoding(encoding)?;
     let connect = async {
         let client = cluster::connect_within(&target, limit).await?;
         let producer = Producer::new(client.clone(), options).await;
@@ -268,7 +288,6 @@ async fn produce(args: &ArgMatches) -> Outcome {
     let connected = timeout(limit + GRACE, connect).await;
     let (producer, client) =
         connected.map_err(|_| Failure::new(ExitCode::Failure, timed_out(limit)))??;
-    let topic: String = value(args, "TOPIC");
     let _ = timeout(NOTE_WAIT_MAX, note_similar_topic(&client, &topic)).await;
     let (failed, mut has_failed) = watch::channel(false);
     let is_failed = has_failed.clone();
@@ -277,7 +296,7 @@ async fn produce(args: &ArgMatches) -> Outcome {
     let stopped = tokio::select! {
         // A failure also ends the wait for more input.
         _ = has_failed.changed() => Ok(()),
-        sent = send_all(args, &topic, &producer, limit, &collected, &is_failed) => sent,
+        sent = send_all(input(args), &common, &topic, &producer, limit, &collected, &is_failed) => sent,
     };
     drop(collected);
     let mut summary = collector.await.map_err(|error| {
@@ -316,14 +335,15 @@ type Sent = (Place, Instant, Delivery);
 
 /// Hands the input to the producer, up to the first line that fails.
 async fn send_all(
-    args: &ArgMatches,
+    input: Input,
+    common: &Common,
     topic: &str,
     producer: &Producer,
     limit: Duration,
     collected: &mpsc::UnboundedSender<Sent>,
     is_failed: &watch::Receiver<bool>,
 ) -> Result<(), (Place, String)> {
-    let (common, input, clock) = (Common::new(args), input(args), Clock::real());
+    let clock = Clock::real();
     let mut pieces = reader::start(&input);
     let (mut is_first, mut has_warned, mut has_uncommitted) = (true, false, false);
     while let Some(batch) = pieces.recv().await {
@@ -333,11 +353,12 @@ async fn send_all(
                 return Ok(());
             }
             let now = clock.wall().as_millis();
-            let given = match piece.and_then(|piece| input.record(&piece, now)) {
-                Ok(None) => continue,
-                Ok(Some(given)) => common.without_ignored(given),
-                Err(reason) => return Err((place, reason)),
-            };
+            let given =
+                match piece.and_then(|piece| input.encoded_record(&piece, now, &common.encoding)) {
+                    Ok(None) => continue,
+                    Ok(Some(given)) => common.without_ignored(given),
+                    Err(reason) => return Err((place, reason)),
+                };
             if !has_warned && let Some(warning) = given.timestamp.and_then(epoch::unit_warning) {
                 has_warned = true;
                 super::output::note(&format!(
@@ -349,7 +370,7 @@ async fn send_all(
                     "chronik: warning: {place}: this record's transaction was not committed, but consumers will receive its copy"
                 ));
             }
-            let sending = send(producer, topic, &common, given, now);
+            let sending = send(producer, topic, common, given, now);
             // The first record waits for the topic's metadata, and later ones only for earlier records.
             let sent = match std::mem::take(&mut is_first) {
                 true => timeout(limit + GRACE, sending).await,

@@ -1,5 +1,6 @@
 //! `chronik profile set|use|list|delete`: named connection settings.
 
+use chronik_registry_client::HttpTransport;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use serde_json::json;
@@ -7,7 +8,7 @@ use serde_json::json;
 use super::connection::profiles::Profiles;
 use super::connection::settings::{self, PASSWORD, Settings, USERNAME};
 use super::connection::{sasl, secret};
-use super::load_test::{flag, value};
+use super::load_test::{flag, usage, value};
 use super::output::{self, Output, json_flag, table};
 use super::{Outcome, cluster};
 
@@ -18,7 +19,9 @@ The default profile applies to commands that name no brokers, or only brokers of
 pub(crate) fn command() -> Command {
     let name = || Arg::new("NAME").required(true).help("Name of the profile");
     let bootstrap = cluster::bootstrap().default_value(None::<&str>);
-    let options = std::iter::once(bootstrap).chain(settings::options());
+    let options = std::iter::once(bootstrap)
+        .chain(settings::options())
+        .chain(settings::registry_options());
     Command::new("profile")
         .about("Save connection settings under a name")
         .subcommand_required(true)
@@ -87,6 +90,9 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
 fn set(profile: &mut Settings, args: &ArgMatches) -> Outcome {
     let mut given = Settings::given(args, ValueSource::CommandLine)?;
     given.make_paths_absolute();
+    if let Some(urls) = given.get(settings::REGISTRY_URL) {
+        HttpTransport::parse_urls(urls).map_err(usage)?;
+    }
     profile.overlay(given.clone());
     if args.get_flag("save-password") {
         // A password that the profile already has is replaced, not read.

@@ -30,6 +30,8 @@ A flag takes precedence over its variable.
 | `CHRONIK_BOOTSTRAP` | Default for `--bootstrap`. |
 | `CHRONIK_SASL_PASSWORD`, `CHRONIK_SASL_TOKEN`, `CHRONIK_SASL_CLIENT_SECRET` | The password of `--sasl-username`, an OAuth access token, and the secret of `--sasl-client-id`. |
 | `CHRONIK_TLS_KEY_PASSWORD`, `CHRONIK_TLS_CA_PASSWORD` | The passwords of `--tls-cert` or `--tls-key`, and of a PKCS#12 `--tls-ca`. |
+| `CHRONIK_REGISTRY_PASSWORD`, `CHRONIK_REGISTRY_TOKEN`, `CHRONIK_REGISTRY_KEY_PASSWORD`, `CHRONIK_REGISTRY_CA_PASSWORD` | The same for the schema registry: the password of `--registry-username`, a Bearer token, and the passwords of its key and its PKCS#12 `--registry-ca`. |
+| `CHRONIK_SOURCE_PASSWORD`, `CHRONIK_SOURCE_TOKEN` | The password or the Bearer token for the source of `chronik schema import`. |
 | `CHRONIK_NEW_PASSWORD` | The password for `chronik user create` and `set-password`. |
 | `CHRONIK_CONFIG` | Default for `--config FILE` of `chronik start` and `chronik cluster`. |
 | other `CHRONIK_*` | One per node setting, listed in [configurations.md](configurations.md). Unknown ones are ignored, with a warning for a likely typo. |
@@ -49,6 +51,7 @@ fn page() -> String {
     let exit_codes = super::EXIT_CODES.trim_start_matches("Exit codes:\n");
     text += &format!("\n## Exit codes\n\n```text\n{exit_codes}\n```\n{ENVIRONMENT}");
     text += &connection_options(&commands);
+    text += &registry_options(&commands);
     for (path, command) in &commands {
         text += &section(path, command);
     }
@@ -57,6 +60,24 @@ fn page() -> String {
 
 fn is_connection_option(arg: &Arg) -> bool {
     arg.get_help_heading() == Some(super::connection::HEADING)
+}
+
+fn is_registry_option(arg: &Arg) -> bool {
+    arg.get_help_heading() == Some(super::connection::REGISTRY_HEADING)
+}
+
+fn registry_options(commands: &[(String, &Command)]) -> String {
+    let found = commands.iter().find(|(path, _)| path == "chronik produce");
+    let args = found.unwrap().1.get_arguments();
+    let rows: String = args
+        .filter(|arg| is_registry_option(arg))
+        .map(row)
+        .collect();
+    format!(
+        "\n## Schema registry options\n\n`chronik schema`, `consume` and `produce` accept these; see \
+         [Naming a registry](schema-registry.md#naming-a-registry).\n\n\
+         | Argument | Default | Variable | Description |\n|---|---|---|---|\n{rows}"
+    )
 }
 
 fn connection_options(commands: &[(String, &Command)]) -> String {
@@ -92,7 +113,7 @@ fn section(path: &str, command: &Command) -> String {
     let mut text = format!("\n## {path}\n\n{about}.\n\n```text\n{usage}\n```\n");
     // `config check` has all flags of node settings, which are listed under `chronik start`.
     let args = command.get_arguments().filter(|arg| arg.get_id() != "help");
-    let args = args.filter(|arg| !is_connection_option(arg));
+    let args = args.filter(|arg| !is_connection_option(arg) && !is_registry_option(arg));
     let (repeated, listed): (Vec<_>, Vec<_>) =
         args.partition(|arg| setting(arg).is_some() && path == "chronik config check");
     if !listed.is_empty() {

@@ -11,7 +11,8 @@ use clap::{ArgMatches, Command};
 const TOPIC: &[&str] = &["--topic", "--topics", "-t", "--name"];
 
 /// A command, its positional argument, and the options that stand for that argument.
-const NAME_OPTIONS: [(&str, &str, &[&str]); 8] = [
+const NAME_OPTIONS: [(&str, &str, &[&str]); 9] = [
+    ("schema", "SUBJECT", &["--subject"]),
     ("produce", "TOPIC", TOPIC),
     ("consume", "TOPIC", TOPIC),
     ("topic", "NAME", TOPIC),
@@ -23,7 +24,9 @@ const NAME_OPTIONS: [(&str, &str, &[&str]); 8] = [
 ];
 
 /// Options of other tools, and what to write instead in a command that has that option.
-const OTHER_OPTIONS: [(&str, &str); 22] = [
+const OTHER_OPTIONS: [(&str, &str); 24] = [
+    ("--registry", "--registry-url"),
+    ("--schema-registry-url", "--registry-url"),
     ("--bootstrap-servers", "--bootstrap"),
     ("--broker-list", "--bootstrap"),
     ("--brokers", "--bootstrap"),

@@ -23,8 +23,10 @@ pub struct Decodings {
 }
 
 impl Decoding {
-    pub(crate) fn decoded(&self) -> Option<Decoded<'_>> {
-        self.json.as_deref().ok().map(Decoded::Json)
+    pub(crate) fn decoded<'a>(&'a self, bytes: &'a [u8]) -> Decoded<'a> {
+        self.json
+            .as_deref()
+            .map_or(Decoded::Hex(bytes), Decoded::Json)
     }
 }
 

@@ -58,14 +58,20 @@ pub struct Record<'a> {
 impl<'a> Record<'a> {
     /// The key, unless it is null.
     pub fn decoded_key(&self) -> Option<Decoded<'a>> {
-        let json = self.key_decoding().and_then(Decoding::decoded);
+        let json = self
+            .key_decoding()
+            .zip(self.key)
+            .map(|(own, bytes)| own.decoded(bytes));
         json.or_else(|| self.key.map(|bytes| self.encodings.key.decode(bytes)))
     }
 
     /// The value, unless it is null.
     pub fn decoded_value(&self) -> Option<Decoded<'a>> {
         let encoding = self.encodings.value;
-        let json = self.value_decoding().and_then(Decoding::decoded);
+        let json = self
+            .value_decoding()
+            .zip(self.value)
+            .map(|(own, bytes)| own.decoded(bytes));
         json.or_else(|| self.value.map(|bytes| encoding.decode_payload(bytes)))
     }
 

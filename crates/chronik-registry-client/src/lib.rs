@@ -23,6 +23,6 @@ pub use decoder::{Decoder, Resolved};
 pub use encoder::Encoder;
 pub use error::RegistryError;
 pub use http::{HttpTransport, Login, RenewedToken};
-pub use registry::{Config, Deleted, Registry};
+pub use registry::{Config, Deleted, Registry, escape};
 pub use transport::{Request, Response, Transport};
 pub use version::{Definition, Reference, Version, context_of, qualify};

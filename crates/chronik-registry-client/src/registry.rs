@@ -14,7 +14,8 @@ use serde_json::{Map, Value, json};
 use crate::{Definition, RegistryError, Request, Transport, Version};
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
-const PAGE_ITEMS: usize = 1000;
+const PAGE_NAMES: usize = 100_000;
+const PAGE_SCHEMAS: usize = 1000;
 const LIST_ITEMS_MAX: usize = 2_000_000;
 
 type Result<T> = std::result::Result<T, RegistryError>;
@@ -58,22 +59,25 @@ impl Registry {
     /// The subjects that start with `prefix`, sorted. The empty prefix selects all contexts.
     pub async fn subjects(&self, prefix: &str, deleted: Deleted) -> Result<Vec<String>> {
         let path = format!("/subjects?{}{}", deleted.query(), prefix_query(prefix));
-        self.pages(&path, String::clone).await
+        self.pages(&path, PAGE_NAMES, String::clone).await
     }
 
     /// The numbers of a subject's versions, ascending.
     pub async fn versions(&self, subject: &str, deleted: Deleted) -> Result<Vec<i32>> {
         let path = format!("/subjects/{}/versions?{}", escape(subject), deleted.query());
-        self.pages(&path, i32::clone).await
+        self.pages(&path, PAGE_NAMES, i32::clone).await
     }
 
     /// The latest version of each subject that starts with `prefix`, sorted by subject.
     pub async fn latest_versions(&self, prefix: &str) -> Result<Vec<Version>> {
-        let path = format!("/schemas?latestOnly=true{}", prefix_query(prefix));
-        let listed = self.pages(&path, |found: &Version| found.subject.clone());
+        let selected = if prefix.is_empty() { ":*:" } else { prefix };
+        let path = format!("/schemas?latestOnly=true{}", prefix_query(selected));
+        let listed = self.pages(&path, PAGE_SCHEMAS, |found: &Version| found.subject.clone());
         match listed.await {
             // Some registries lack this route, and a page of large schemas can exceed a limit.
             Err(error) if matches!(error.status(), Some(404 | 405 | 422)) => {}
+            // A registry without contexts takes the wildcard as the start of a name.
+            Ok(listed) if listed.is_empty() && prefix.is_empty() => {}
             listed => return listed,
         }
         let mut versions = Vec::new();
@@ -280,12 +284,13 @@ impl Registry {
     async fn pages<T: DeserializeOwned, K: Ord>(
         &self,
         path: &str,
+        limit: usize,
         key: fn(&T) -> K,
     ) -> Result<Vec<T>> {
         let (mut items, mut offset) = (BTreeMap::new(), 0);
         while offset <= LIST_ITEMS_MAX {
             let page: Vec<T> = self
-                .get(format!("{path}&offset={offset}&limit={PAGE_ITEMS}"))
+                .get(format!("{path}&offset={offset}&limit={limit}"))
                 .await?;
             offset += page.len();
             let known = items.len();
@@ -299,7 +304,8 @@ impl Registry {
         )))
     }
 
-    async fn get<T: DeserializeOwned>(&self, path: String) -> Result<T> {
+    /// Any other route. `path` is percent-encoded.
+    pub async fn get<T: DeserializeOwned>(&self, path: String) -> Result<T> {
         self.call("GET", path, None).await
     }
 
@@ -352,7 +358,8 @@ fn text_field(fields: &Config, name: &str) -> Result<String> {
     text.ok_or_else(|| RegistryError::Unexpected(format!("it has no {name}")))
 }
 
-fn escape(text: &str) -> String {
+/// A text as one segment of a path, or as a value in a query.
+pub fn escape(text: &str) -> String {
     match text {
         // A proxy would take these as steps in the path.
         "." | ".." => "%2E".repeat(text.len()),

@@ -63,6 +63,26 @@ const OTHER_PROPERTIES: [&str; 5] = [
     "enable.ssl.certificate.verification",
 ];
 
+/// The login of a schema registry. Each may also have the prefix `schema.registry.`.
+const REGISTRY_LOGIN: [&str; 3] = [
+    "basic.auth.user.info",
+    "basic.auth.credentials.source",
+    "bearer.auth.token",
+];
+
+/// The properties of a schema registry's client that are one setting each, after `schema.registry.`.
+const REGISTRY_SETTINGS: [(&str, &str); 9] = [
+    ("url", s::REGISTRY_URL),
+    ("ssl.ca.location", s::REGISTRY_CA),
+    ("ssl.truststore.location", s::REGISTRY_CA),
+    ("ssl.truststore.password", s::REGISTRY_CA_PASSWORD),
+    ("ssl.certificate.location", s::REGISTRY_CERT),
+    ("ssl.keystore.location", s::REGISTRY_CERT),
+    ("ssl.keystore.password", s::REGISTRY_STORE_PASSWORD),
+    ("ssl.key.location", s::REGISTRY_KEY),
+    ("ssl.key.password", s::REGISTRY_KEY_PASSWORD),
+];
+
 /// Properties that restrict a connection, and which this client does not apply.
 const UNSUPPORTED: [&str; 3] = [
     "ssl.crl.location",
@@ -122,9 +142,50 @@ fn translate(given: &BTreeMap<String, String>) -> Result<Settings, String> {
     if let Some(jaas) = get("sasl.jaas.config").filter(|jaas| !jaas.is_empty()) {
         apply_jaas(jaas, &mut settings)?;
     }
+    apply_registry(given, &mut settings);
     settings
         .with_explicit_protocol()
         .map_err(|failure| failure.message)
+}
+
+/// Nothing here fails, because most commands do not use the registry.
+fn apply_registry(given: &BTreeMap<String, String>, settings: &mut Settings) {
+    let get = |name: &str| {
+        given
+            .get(name)
+            .map(String::as_str)
+            .filter(|value| !value.is_empty())
+    };
+    let prefixed = |name: &str| get(&format!("schema.registry.{name}"));
+    for (property, name) in REGISTRY_SETTINGS {
+        if let Some(value) = prefixed(property) {
+            settings.set(name, value);
+        }
+    }
+    let [mut user_info, source, token] =
+        REGISTRY_LOGIN.map(|name| get(name).or_else(|| prefixed(name)));
+    let in_url = prefixed("url").and_then(|url| url.split_once("://"));
+    let in_url = in_url.and_then(|(scheme, rest)| Some((scheme, rest.split_once('@')?)));
+    let mut decoded = None;
+    if let Some((scheme, (login, rest))) = in_url {
+        let urls = format!("{scheme}://{}", rest.replace(&format!("{login}@"), ""));
+        settings.set(s::REGISTRY_URL, &urls);
+        decoded = Some(percent_encoding::percent_decode_str(login).decode_utf8_lossy());
+    }
+    user_info = user_info.or(decoded.as_deref());
+    match (
+        source,
+        user_info.and_then(|text| text.split_once(':')),
+        token,
+    ) {
+        (Some("SASL_INHERIT"), ..) => settings.set(s::REGISTRY_KAFKA_LOGIN, "true"),
+        (_, Some((user, password)), _) => {
+            settings.set(s::REGISTRY_USERNAME, user);
+            settings.set(s::REGISTRY_PASSWORD, password);
+        }
+        (_, None, Some(token)) => settings.set(s::REGISTRY_TOKEN, token),
+        (_, None, None) => {}
+    }
 }
 
 /// Reads `LoginModule required name="value" ...;`. An error never quotes the text.
@@ -252,6 +313,20 @@ mod tests {
             ];
             let values = names.map(|name| settings.get(name).unwrap());
             assert_eq!(values, ["u", "app", "s", "k", "ca"], "{text}");
+        }
+    }
+
+    #[test]
+    fn a_registry_has_its_login_in_a_property_or_in_its_urls() {
+        for text in [
+            "schema.registry.url=http://a,http://b\nbasic.auth.user.info=u:p:@",
+            "schema.registry.url=http://a,http://b\nschema.registry.basic.auth.user.info=u:p:@",
+            "schema.registry.url=http://u:p%3A%40@a,http://u:p%3A%40@b",
+        ] {
+            let settings = parse(text).unwrap();
+            let names = [s::REGISTRY_URL, s::REGISTRY_USERNAME, s::REGISTRY_PASSWORD];
+            let values = names.map(|name| settings.get(name).unwrap());
+            assert_eq!(values, ["http://a,http://b", "u", "p:@"], "{text}");
         }
     }
 

@@ -21,16 +21,21 @@ pub(super) fn tokens(settings: &Settings) -> Result<Arc<dyn TokenSource>, Failur
         [Some(_), _, Some(_)] | [_, Some(_), Some(_)] => Err(usage(
             "both a token and --sasl-token-url are given: use only one of them",
         )),
-        [Some(path), ..] => Ok(Arc::new(TokenFile {
-            latest: Mutex::new(read(path)?),
-            path: path.to_owned(),
-        })),
+        [Some(path), ..] => token_file(path),
         [_, Some(token), _] => Ok(Arc::new(Secret::new(token.trim()))),
         [.., Some(url)] => Ok(Arc::new(ClientCredentials::new(url, settings)?)),
         [None, None, None] => Err(usage(
             "OAUTHBEARER needs an access token: pass --sasl-token-url URL with --sasl-client-id ID, or --sasl-token-file FILE, or set CHRONIK_SASL_TOKEN",
         )),
     }
+}
+
+/// The token in a file that another program may renew.
+pub(super) fn token_file(path: &str) -> Result<Arc<dyn TokenSource>, Failure> {
+    Ok(Arc::new(TokenFile {
+        latest: Mutex::new(read(path)?),
+        path: path.to_owned(),
+    }))
 }
 
 #[derive(Debug)]

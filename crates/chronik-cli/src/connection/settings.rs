@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_registry_client::HttpTransport;
 use chronik_types::{CollectBTree, SecurityProtocol};
 use clap::builder::FalseyValueParser;
 use clap::parser::ValueSource;
@@ -44,9 +45,24 @@ pub(super) const CLIENT_SECRET_FILE: &str = "sasl-client-secret-file";
 pub(super) const SCOPE: &str = "sasl-scope";
 pub(super) const URL_ENCODE: &str = "sasl-url-encode";
 pub(super) const DELEGATION: &str = "sasl-delegation-token";
+pub(crate) const REGISTRY_URL: &str = "registry-url";
+pub(super) const REGISTRY_USERNAME: &str = "registry-username";
+pub(super) const REGISTRY_PASSWORD: &str = "registry-password";
+pub(super) const REGISTRY_PASSWORD_FILE: &str = "registry-password-file";
+pub(super) const REGISTRY_TOKEN: &str = "registry-token";
+pub(super) const REGISTRY_TOKEN_FILE: &str = "registry-token-file";
+pub(super) const REGISTRY_KAFKA_LOGIN: &str = "registry-kafka-login";
+pub(super) const REGISTRY_CA: &str = "registry-ca";
+pub(super) const REGISTRY_CA_PASSWORD: &str = "registry-ca-password";
+pub(super) const REGISTRY_CERT: &str = "registry-cert";
+pub(super) const REGISTRY_KEY: &str = "registry-key";
+pub(super) const REGISTRY_KEY_PASSWORD: &str = "registry-key-password";
+pub(super) const REGISTRY_STORE_PASSWORD: &str = "registry-keystore-password";
 
 /// Two ways to give one thing: a file, or its content.
-const ALTERNATIVES: [[&str; 2]; 8] = [
+const ALTERNATIVES: [[&str; 2]; 10] = [
+    [REGISTRY_PASSWORD_FILE, REGISTRY_PASSWORD],
+    [REGISTRY_TOKEN_FILE, REGISTRY_TOKEN],
     [CA, CA_PEM],
     [CERT, CERT_PEM],
     [KEY, KEY_PEM],
@@ -72,7 +88,7 @@ enum Kind {
 /// Name, variable, kind and help of each setting but `--bootstrap` and those that only a
 /// client.properties has.
 #[rustfmt::skip]
-const TABLE: [(&str, &str, Kind, &str); 23] = [
+const TABLE: [(&str, &str, Kind, &str); 35] = [
     (COMMAND_CONFIG, "CHRONIK_COMMAND_CONFIG", Kind::File, "A Kafka client.properties, for the Java client or librdkafka"),
     (PROTOCOL, "CHRONIK_SECURITY_PROTOCOL", Kind::Text("PROTOCOL"), "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL [default: as the TLS and SASL options imply]"),
     (TLS, "CHRONIK_TLS", Kind::Switch, "Use TLS; without --tls-ca, trust the system's certificate authorities"),
@@ -96,10 +112,35 @@ const TABLE: [(&str, &str, Kind, &str); 23] = [
     (CLIENT_SECRET_FILE, "CHRONIK_SASL_CLIENT_SECRET_FILE", Kind::File, "File with the secret of --sasl-client-id"),
     (SCOPE, "CHRONIK_SASL_SCOPE", Kind::Text("SCOPE"), "OAuth scope to request from --sasl-token-url"),
     (DELEGATION, "CHRONIK_SASL_DELEGATION_TOKEN", Kind::Switch, "The user name and password are the id and HMAC of a delegation token"),
+    (REGISTRY_URL, "CHRONIK_REGISTRY_URL", Kind::Text("URL,..."), "The schema registry; one reachable URL is enough [default: the cluster's own]"),
+    (REGISTRY_USERNAME, "CHRONIK_REGISTRY_USERNAME", Kind::Text("NAME"), "Log in to the registry as this user; the password comes from --registry-password-file, CHRONIK_REGISTRY_PASSWORD or a prompt"),
+    (REGISTRY_PASSWORD, "CHRONIK_REGISTRY_PASSWORD", Kind::Secret, ""),
+    (REGISTRY_PASSWORD_FILE, "CHRONIK_REGISTRY_PASSWORD_FILE", Kind::File, "File with the password of --registry-username"),
+    (REGISTRY_TOKEN, "CHRONIK_REGISTRY_TOKEN", Kind::Secret, ""),
+    (REGISTRY_TOKEN_FILE, "CHRONIK_REGISTRY_TOKEN_FILE", Kind::File, "Log in to the registry with the Bearer token in this file, which is read again for each request"),
+    (REGISTRY_KAFKA_LOGIN, "CHRONIK_REGISTRY_KAFKA_LOGIN", Kind::Switch, "Use the SASL login and the TLS options of the Kafka connection for the registry too"),
+    (REGISTRY_CA, "CHRONIK_REGISTRY_CA", Kind::File, "Trust these certificate authorities for the registry, in PEM, PKCS#12 or JKS [default: the system's]"),
+    (REGISTRY_CA_PASSWORD, "CHRONIK_REGISTRY_CA_PASSWORD", Kind::Secret, ""),
+    (REGISTRY_CERT, "CHRONIK_REGISTRY_CERT", Kind::File, "Client certificate for the registry: PEM, or a PKCS#12 or JKS key store"),
+    (REGISTRY_KEY, "CHRONIK_REGISTRY_KEY", Kind::File, "Private key of --registry-cert in PEM, if that file does not contain it"),
+    (REGISTRY_KEY_PASSWORD, "CHRONIK_REGISTRY_KEY_PASSWORD", Kind::Secret, ""),
 ];
 
-/// The flags of the settings.
+/// The flags of the settings of the Kafka connection.
 pub(crate) fn options() -> impl Iterator<Item = Arg> {
+    all_options().filter(|option| !is_of_registry(option.get_id().as_str()))
+}
+
+/// The flags of the settings of the schema registry, which only some commands have.
+pub(crate) fn registry_options() -> impl Iterator<Item = Arg> {
+    all_options().filter(|option| is_of_registry(option.get_id().as_str()))
+}
+
+fn is_of_registry(name: &str) -> bool {
+    name.starts_with("registry-")
+}
+
+fn all_options() -> impl Iterator<Item = Arg> {
     TABLE.iter().filter_map(|(name, variable, kind, help)| {
         let arg = Arg::new(*name).long(*name).env(*variable).help(*help);
         match kind {
@@ -127,7 +168,9 @@ pub(crate) struct Settings(BTreeMap<String, String>);
 impl Settings {
     /// The settings in the flags, or those in the variables. An empty value is none.
     pub(crate) fn given(args: &ArgMatches, source: ValueSource) -> Result<Self, Failure> {
-        let is_given = |name: &str| args.value_source(name) == Some(source);
+        let is_given = |name: &str| {
+            args.try_contains_id(name).is_ok() && args.value_source(name) == Some(source)
+        };
         let mut settings = Self::default();
         if is_given(BOOTSTRAP) {
             let addresses = args.get_many::<String>(BOOTSTRAP).into_iter().flatten();
@@ -247,8 +290,48 @@ impl Settings {
                 STORE_PASSWORD,
             ]);
         }
+        self.forget_replaced_registry_login(&later);
         for (name, value) in &later.0 {
             self.set(name, value);
+        }
+    }
+
+    /// A registry's login never goes to another URL, and its password to no other user.
+    fn forget_replaced_registry_login(&mut self, later: &Self) {
+        let urls = |settings: &Self| settings.get(REGISTRY_URL).map(HttpTransport::parse_urls);
+        let is_moved = match (urls(self), urls(later)) {
+            (Some(Ok(own)), Some(Ok(named))) => !named.iter().all(|url| own.contains(url)),
+            (Some(_), Some(_)) => true,
+            // These settings are for the registry of their cluster.
+            (None, Some(_)) => self.get(BOOTSTRAP).is_some(),
+            (_, None) => false,
+        };
+        if is_moved {
+            self.0
+                .retain(|name, _| !is_of_registry(name) || name.starts_with(REGISTRY_CA));
+        }
+        let password = [REGISTRY_PASSWORD, REGISTRY_PASSWORD_FILE];
+        let token = [REGISTRY_TOKEN, REGISTRY_TOKEN_FILE];
+        if let Some(user) = later.get(REGISTRY_USERNAME) {
+            self.remove(&token);
+            if self.get(REGISTRY_USERNAME).is_some_and(|own| own != user) {
+                self.remove(&password);
+            }
+        }
+        if later.has_any(&token) || later.is_on(REGISTRY_KAFKA_LOGIN) {
+            self.remove(&[&password[..], &token, &[REGISTRY_USERNAME]].concat());
+        }
+        if later.has_any(&[REGISTRY_CERT]) && self.has_any(&[REGISTRY_CERT]) {
+            self.remove(&[REGISTRY_KEY, REGISTRY_KEY_PASSWORD, REGISTRY_STORE_PASSWORD]);
+        }
+    }
+
+    /// Another cluster's ids mean other schemas.
+    pub(super) fn forget_registry_of_other_cluster(&mut self, profile: &Self) {
+        if (self.get(BOOTSTRAP).zip(profile.get(BOOTSTRAP)))
+            .is_some_and(|(own, other)| own != other)
+        {
+            self.0.retain(|name, _| !is_of_registry(name));
         }
     }
 
@@ -331,6 +414,29 @@ mod tests {
         assert_eq!(
             layered(&[&admin, &[(PASSWORD_FILE, "f")]]).get(PASSWORD),
             None
+        );
+    }
+
+    #[test]
+    fn a_login_of_a_registry_is_never_sent_to_another() {
+        let own = [
+            (REGISTRY_URL, "http://a,http://b"),
+            (REGISTRY_USERNAME, "u"),
+            (REGISTRY_PASSWORD, "p"),
+            (REGISTRY_KAFKA_LOGIN, "true"),
+        ];
+        let other = layered(&[&own, &[(REGISTRY_URL, "http://c")]]);
+        assert_eq!(other.displayed().len(), 1);
+        for (later, password) in [
+            ((REGISTRY_URL, "http://b/"), Some("p")),
+            ((REGISTRY_USERNAME, "v"), None),
+            ((REGISTRY_TOKEN_FILE, "f"), None),
+        ] {
+            assert_eq!(layered(&[&own, &[later]]).get(REGISTRY_PASSWORD), password);
+        }
+        assert_eq!(
+            layered(&[&own[1..], &own[..1]]).get(REGISTRY_PASSWORD),
+            Some("p")
         );
     }
 

@@ -69,7 +69,8 @@ async fn tails(
         let mut older = vec![VecDeque::new(); partitions.len()];
         let mut fetcher = Fetcher::open(client.clone(), &ranges, options.clone()).await?;
         while let Some(record) = fetcher.next().await? {
-            if !selection.matches(&record) {
+            let (record, decodings) = selection.decode(record).await;
+            if !selection.matches(&record, &decodings) {
                 continue;
             }
             let index = indexes[&(&*record.topic, record.partition)];

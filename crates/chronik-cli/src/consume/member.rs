@@ -169,10 +169,15 @@ impl Member {
             };
             let mut must_rejoin = match next {
                 None => false,
-                Some(Ok(Some(record))) => {
-                    printer.print(&record)?;
-                    continue;
-                }
+                Some(Ok(Some(record))) => tokio::select! {
+                    biased;
+                    printed = printer.print(record) => {
+                        printed?;
+                        continue;
+                    }
+                    // The flush below waits for the record's schema, and sends heartbeats.
+                    _ = ticks.tick() => false,
+                },
                 Some(Ok(None)) => break,
                 // Retention has overtaken this member; joining again finds the new start.
                 Some(Err(ClientError::OffsetOutOfRange { .. })) => true,

@@ -6,8 +6,9 @@ use std::future::ready;
 
 use chronik_client::{ClientError, FetchedRecord, Fetcher};
 use chronik_io::ExitCode;
+use chronik_io::task::BoxFuture;
 use chronik_records::json_line::Printed;
-use chronik_records::{Columns, csv};
+use chronik_records::{Columns, Decodings, csv};
 use clap::ArgMatches;
 use tokio::task::{JoinHandle, spawn_blocking};
 
@@ -29,6 +30,8 @@ pub(super) struct Printer {
     pub(super) selection: Selection,
     style: Style,
     null: String,
+    /// A record that waits for its schemas. A group may commit it, so every flush prints it first.
+    decoding: Option<BoxFuture<'static, (FetchedRecord, Decodings)>>,
     /// Output that is not being written yet.
     buffer: Vec<u8>,
     /// The write of the output before `buffer`.
@@ -65,6 +68,7 @@ impl Printer {
             style,
             null: null.clone(),
             buffer: first_line.into_bytes(),
+            decoding: None,
             writing: None,
             limit,
             printed: 0,
@@ -81,16 +85,33 @@ impl Printer {
         self.limit.map(|limit| limit.saturating_sub(self.printed))
     }
 
-    /// Adds a record to the buffer, if it matches.
-    pub(super) fn print(&mut self, record: &FetchedRecord) -> Outcome {
-        if !self.selection.matches(record) {
+    /// Adds a record to the buffer, if it matches. If this is cancelled, the next flush does it.
+    pub(super) async fn print(&mut self, record: FetchedRecord) -> Outcome {
+        if !self.selection.has_decoder() {
+            return self.append(&record, &Decodings::default());
+        }
+        self.decoding = Some(Box::pin(self.selection.decode(record)));
+        self.finish_decoding().await
+    }
+
+    async fn finish_decoding(&mut self) -> Outcome {
+        let Some(decoding) = &mut self.decoding else {
+            return Ok(());
+        };
+        let (record, decodings) = decoding.await;
+        self.decoding = None;
+        self.append(&record, &decodings)
+    }
+
+    fn append(&mut self, record: &FetchedRecord, decodings: &Decodings) -> Outcome {
+        if !self.selection.matches(record, decodings) {
             return Ok(());
         }
         self.printed += 1;
-        let view = self.selection.view(record);
+        let view = self.selection.view(record, decodings);
         match &self.style {
             Style::Text(format) => {
-                let decoded = self.selection.decode(record);
+                let decoded = self.selection.as_text(record, &view);
                 format.print(
                     decoded.as_ref().unwrap_or(record),
                     &self.null,
@@ -105,6 +126,7 @@ impl Printer {
 
     /// Waits until everything is written. It may be cancelled, and so may the methods below.
     pub(super) async fn flush(&mut self) -> Outcome {
+        self.finish_decoding().await?;
         self.start_write().await?;
         self.finish_write().await
     }

@@ -1,14 +1,26 @@
-//! The options of `chronik consume` that read a record's content: `--filter`, `--search`, the encodings, and CSV.
+//! The options of `chronik consume` that read a record's content: `--filter`, `--search`, decoding, and CSV.
+
+use std::collections::BTreeSet;
+use std::io::{IsTerminal as _, stderr, stdout};
 
 use chronik_client::FetchedRecord;
 use chronik_io::Clock;
-use chronik_records::{Columns, Decoded, Encoding, Encodings, Filter, Record, Search, SearchIn};
+use chronik_records::{
+    Columns, Decoded, Decodings, Encoding, Encodings, Filter, Record, Search, SearchIn,
+};
+use chronik_registry_client::Decoder;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgMatches};
 
+use crate::Outcome;
+use crate::connection::Target;
+use crate::load_test::flag;
 use crate::output::{note, printable};
 
-pub(super) fn options() -> [Arg; 6] {
+/// How many different reasons for undecoded records are reported.
+const REASONS_MAX: usize = 100;
+
+pub(super) fn options() -> [Arg; 8] {
     let option = |name: &'static str, value: &'static str, help: &'static str| {
         Arg::new(name).long(name).value_name(value).help(help)
     };
@@ -32,6 +44,8 @@ pub(super) fn options() -> [Arg; 6] {
             "Print only records with this text in their key, value or headers, in any case",
         )
         .allow_hyphen_values(true),
+        flag("decode", "Print keys and values that have a schema id as JSON, and filter on that; this is the default if a registry is named"),
+        flag("no-decode", "Print the bytes even if a registry is named").conflicts_with("decode"),
         encoding(
             "key-format",
             "Decode keys for filters and output, except for --json; auto detects integers and UUIDs [default: auto for filters and --csv, otherwise the bytes]",
@@ -58,54 +72,130 @@ pub(super) struct Selection {
     search: Search,
     key: Option<Encoding>,
     value: Option<Encoding>,
+    decoder: Option<Decoder>,
     has_read: bool,
+    /// Whether a record with a schema id has yet to get the note on `--decode`.
+    may_suggest_decoding: bool,
+    /// The reasons that have been reported for keys and values that were not decoded.
+    reasons: BTreeSet<String>,
 }
 
 impl Selection {
     pub(super) fn new(args: &ArgMatches) -> Self {
         let search = args.get_one::<String>("search").map_or("", String::as_str);
+        let is_watched = stderr().is_terminal() && stdout().is_terminal();
         Self {
             filter: args.get_one("filter").cloned().unwrap_or_default(),
             search: Search::new(search, SearchIn::All),
             key: args.get_one("key-format").copied(),
             value: args.get_one("value-format").copied(),
+            decoder: None,
             has_read: false,
+            may_suggest_decoding: is_watched && !args.get_flag("no-decode"),
+            reasons: BTreeSet::new(),
         }
     }
 
-    pub(super) fn matches(&mut self, record: &FetchedRecord) -> bool {
-        let record = self.view(record);
+    /// Finds the registry, if records are to be decoded.
+    pub(super) async fn connect(&mut self, args: &ArgMatches, target: &Target) -> Outcome {
+        if args.get_flag("decode") || (target.registry.is_named() && !args.get_flag("no-decode")) {
+            self.decoder = Some(Decoder::new(target.registry.connect_beside(target).await?));
+            self.may_suggest_decoding = false;
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_decoder(&self) -> bool {
+        self.decoder.is_some()
+    }
+
+    /// The record with what its schemas make of it. It waits only for a schema that is not cached.
+    pub(super) fn decode(
+        &self,
+        record: FetchedRecord,
+    ) -> impl Future<Output = (FetchedRecord, Decodings)> + Send + use<> {
+        let (decoder, encodings) = (self.decoder.clone(), self.encodings());
+        async move {
+            let decodings = match decoder {
+                Some(decoder) => decoder.decode(&view(&record, encodings)).await,
+                None => Decodings::default(),
+            };
+            (record, decodings)
+        }
+    }
+
+    pub(super) fn matches(&mut self, record: &FetchedRecord, decodings: &Decodings) -> bool {
+        let record = self.view(record, decodings);
         self.has_read = true;
+        self.report_undecoded(&record);
+        if self.may_suggest_decoding && Decoder::has_schema_id(&record) {
+            self.may_suggest_decoding = false;
+            note(
+                "note: this record appears to have a schema id; --decode prints such records as JSON",
+            );
+        }
         self.filter.matches(&record) && self.search.matches(&record)
     }
 
-    pub(super) fn view<'a>(&self, record: &'a FetchedRecord) -> Record<'a> {
-        Record {
-            topic: &record.topic,
-            partition: record.partition.get(),
-            offset: record.offset.get(),
-            timestamp_ms: record.timestamp.as_millis(),
-            key: record.key.as_deref(),
-            value: record.value.as_deref(),
-            headers: &record.headers,
-            uncommitted: None,
-            decodings: None,
-            encodings: Encodings {
-                key: self.key.unwrap_or_default(),
-                value: self.value.unwrap_or_default(),
-            },
+    /// A filter would otherwise skip such a record silently.
+    fn report_undecoded(&mut self, record: &Record<'_>) {
+        for (part, decoding) in [
+            ("key", record.key_decoding()),
+            ("value", record.value_decoding()),
+        ] {
+            if let Some(Err(reason)) = decoding.map(|decoding| &decoding.json)
+                && self.reasons.len() < REASONS_MAX
+                && self.reasons.insert(reason.clone())
+            {
+                let Record {
+                    topic,
+                    partition,
+                    offset,
+                    ..
+                } = record;
+                note(&format!(
+                    "chronik: warning: the {part} at offset {offset} of {topic}-{partition}, and any like it, is not decoded: {}",
+                    printable(reason)
+                ));
+            }
         }
     }
 
-    /// The record with the text of the parts that have an encoding; `None` if no part has one.
-    pub(super) fn decode(&self, record: &FetchedRecord) -> Option<FetchedRecord> {
-        self.key.or(self.value)?;
-        let (view, mut decoded) = (self.view(record), record.clone());
-        let text = |part: Decoded<'_>| part.text().into_owned().into();
-        if self.key.is_some() {
+    fn encodings(&self) -> Encodings {
+        Encodings {
+            key: self.key.unwrap_or_default(),
+            value: self.value.unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn view<'a>(
+        &self,
+        record: &'a FetchedRecord,
+        decodings: &'a Decodings,
+    ) -> Record<'a> {
+        Record {
+            decodings: Some(decodings),
+            ..view(record, self.encodings())
+        }
+    }
+
+    /// The record with the text of the parts that have an encoding or a schema id; `None` if no part has one.
+    pub(super) fn as_text(
+        &self,
+        record: &FetchedRecord,
+        view: &Record<'_>,
+    ) -> Option<FetchedRecord> {
+        let has_key = self.key.is_some() || view.key_decoding().is_some();
+        let has_value = self.value.is_some() || view.value_decoding().is_some();
+        let mut decoded = (has_key || has_value).then(|| record.clone())?;
+        let text = |part: Decoded<'_>| match part {
+            Decoded::Json(json) => printable(json).into_owned().into(),
+            part => part.text().into_owned().into(),
+        };
+        if has_key {
             decoded.key = view.decoded_key().map(text);
         }
-        if self.value.is_some() {
+        if has_value {
             decoded.value = view.decoded_value().map(text);
         }
         Some(decoded)
@@ -120,5 +210,20 @@ impl Selection {
                 printable(&missing)
             ));
         }
+    }
+}
+
+fn view(record: &FetchedRecord, encodings: Encodings) -> Record<'_> {
+    Record {
+        topic: &record.topic,
+        partition: record.partition.get(),
+        offset: record.offset.get(),
+        timestamp_ms: record.timestamp.as_millis(),
+        key: record.key.as_deref(),
+        value: record.value.as_deref(),
+        headers: &record.headers,
+        uncommitted: None,
+        encodings,
+        decodings: None,
     }
 }

@@ -50,8 +50,9 @@ impl ShareMember {
             }
             for record in polled.map_err(|error| self.explain(error))? {
                 if !printer.is_done() {
-                    printer.print(&record)?;
+                    // If this is cancelled, the last flush prints the record.
                     self.unflushed += 1;
+                    printer.print(record).await?;
                 }
             }
             printer.flush().await?;

@@ -18,7 +18,14 @@ use super::super::connection;
 use super::{Given, kafka};
 
 /// Variables that are not settings of a node, without their prefix.
-const OTHERS: [&str; 4] = ["CONFIG", "BOOTSTRAP", "PROFILE", "NEW_PASSWORD"];
+const OTHERS: [&str; 6] = [
+    "CONFIG",
+    "BOOTSTRAP",
+    "PROFILE",
+    "NEW_PASSWORD",
+    "SOURCE_PASSWORD",
+    "SOURCE_TOKEN",
+];
 
 /// The settings among these variables.
 pub(super) fn read(

@@ -5,6 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use super::super::record_json::{self, Given};
+use super::encoding::Encoding;
 use super::json_objects::without_position;
 
 /// Where records come from.
@@ -50,6 +51,24 @@ impl fmt::Display for Place {
 }
 
 impl Input {
+    /// As [`Input::record`], with the parts encoded that have a subject. A blank line has no JSON to encode.
+    pub(super) fn encoded_record(
+        &self,
+        piece: &[u8],
+        now: i64,
+        encoding: &Encoding,
+    ) -> Result<Option<Given>, String> {
+        let encoders = encoding.encoders();
+        match self {
+            _ if encoders.key.or(encoders.value).is_none() => self.record(piece, now),
+            Self::Lines(LineFormat::Json) => (record_json::read_with(piece, now, encoders)
+                .map(Some))
+            .map_err(|error| without_position(&error).to_owned()),
+            Self::Lines(_) if encoders.value.is_some() && piece.trim_ascii().is_empty() => Ok(None),
+            _ => (self.record(piece, now)?.map(|given| encoding.apply(given))).transpose(),
+        }
+    }
+
     /// The record of a piece; `None` for a blank line where a key is expected.
     pub(super) fn record(&self, piece: &[u8], now: i64) -> Result<Option<Given>, String> {
         let value = |bytes: &[u8]| Given {

@@ -10,7 +10,7 @@ use super::{Text, bytes};
 use crate::Decoding;
 
 /// Turns JSON into the bytes of a key or value.
-pub type Encode<'a> = dyn Fn(&str) -> Result<Vec<u8>, String> + Sync + 'a;
+pub type Encode<'a> = dyn Fn(&str) -> Result<Vec<u8>, String> + Send + Sync + 'a;
 
 /// The parts that are encoded with a schema.
 #[derive(Clone, Copy, Default)]

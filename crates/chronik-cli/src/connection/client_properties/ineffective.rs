@@ -41,7 +41,7 @@ pub(super) fn check(
         }
         warnings.push(text);
     }
-    if has_effect {
+    if has_effect || is_set("schema.registry.url") {
         return Ok(warnings);
     }
     if given.keys().any(|name| name.ends_with("LoginModule")) {

@@ -1,0 +1,225 @@
+//! Which schema registry a command uses, and how it logs in there.
+//!
+//! Keeps: the Kafka login and certificate go to a registry only if the user says so with
+//! `--registry-kafka-login`, or if the cluster names the registry and the way there is safe.
+
+mod discovery;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_client::{Sasl, Secret, Security, TokenSource};
+use chronik_io::task::BoxFuture;
+use chronik_registry_client::{HttpTransport, Login, Registry, RegistryError};
+use chronik_tls::rustls::ClientConfig;
+use chronik_tls::{Store, TlsSettings};
+use clap::ArgMatches;
+
+use super::super::load_test::{failure, usage};
+use super::super::output::printable;
+use super::super::{Failure, cluster};
+use super::settings::{self as s, Settings};
+use super::{Target, layered, oauth, secret};
+
+/// Longer than a registry waits for a new leader.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The settings that describe a registry. `prefix` starts the names of their flags.
+pub(crate) struct RegistrySettings {
+    settings: Settings,
+    prefix: &'static str,
+}
+
+impl RegistrySettings {
+    /// Those of the connection options.
+    pub(crate) fn read(args: &ArgMatches) -> Result<Self, Failure> {
+        layered(args).map(Self::new)
+    }
+
+    pub(super) fn new(settings: Settings) -> Self {
+        let prefix = "registry";
+        Self { settings, prefix }
+    }
+
+    /// Those of the `--source-` options, which inherit nothing from the connection options.
+    pub(crate) fn of_source(args: &ArgMatches, url: &str) -> Result<Self, Failure> {
+        let mut settings = Settings::default();
+        settings.set(s::REGISTRY_URL, url);
+        for (name, variable) in [
+            (s::REGISTRY_PASSWORD, "CHRONIK_SOURCE_PASSWORD"),
+            (s::REGISTRY_TOKEN, "CHRONIK_SOURCE_TOKEN"),
+        ] {
+            if let Some(value) = secret::from_variable(variable)? {
+                settings.set(name, &value);
+            }
+        }
+        for id in args.ids() {
+            if let Some(name) = id.as_str().strip_prefix("source-")
+                && let Some(value) = args.get_one::<String>(id.as_str())
+            {
+                settings.set(&format!("registry-{name}"), value);
+            }
+        }
+        let prefix = "source";
+        Ok(Self { settings, prefix })
+    }
+
+    /// Whether a flag, a variable, a profile or a file names the registry.
+    pub(crate) fn is_named(&self) -> bool {
+        self.settings.get(s::REGISTRY_URL).is_some()
+    }
+
+    /// For a command that needs the cluster only to find the registry or for its login.
+    pub(crate) async fn connect(&self, args: &ArgMatches) -> Result<Registry, Failure> {
+        if self.is_named() && !self.settings.is_on(s::REGISTRY_KAFKA_LOGIN) {
+            return self.open(None, None);
+        }
+        let target = Target::with_settings(self.settings.clone(), || Ok(cluster::named(args)))?;
+        self.connect_beside(&target).await
+    }
+
+    /// The named registry, or else that of the cluster.
+    pub(crate) async fn connect_beside(&self, target: &Target) -> Result<Registry, Failure> {
+        let is_requested = self.settings.is_on(s::REGISTRY_KAFKA_LOGIN);
+        if self.is_named() {
+            return self.open(None, is_requested.then_some(&target.security));
+        }
+        let found = Box::pin(discovery::find(target)).await?;
+        let shared = (is_requested || found.may_receive_login).then_some(&target.security);
+        self.open(Some(&found.urls), shared)
+    }
+
+    /// The registry's own login and certificates take precedence over those of `shared`.
+    fn open(&self, found: Option<&str>, shared: Option<&Security>) -> Result<Registry, Failure> {
+        let urls = found.or_else(|| self.settings.get(s::REGISTRY_URL));
+        let urls = urls.unwrap_or_default();
+        let bases = HttpTransport::parse_urls(urls).map_err(usage)?;
+        let has_tls = bases
+            .iter()
+            .any(|url| url.to_lowercase().starts_with("https:"));
+        let tls = has_tls.then(|| self.tls(shared)).transpose()?;
+        let login = match self.own_login()? {
+            Some(login) => login,
+            None => kafka_login(shared.and_then(|security| security.sasl.as_ref())),
+        };
+        let client = chronik_http::Client {
+            tls,
+            timeout: REQUEST_TIMEOUT,
+        };
+        let transport = HttpTransport::new(urls, client, login).map_err(usage)?;
+        Ok(Registry::new(Arc::new(transport)))
+    }
+
+    fn own_login(&self) -> Result<Option<Login>, Failure> {
+        let (settings, prefix) = (&self.settings, self.prefix);
+        let user = settings.get(s::REGISTRY_USERNAME);
+        let token = [s::REGISTRY_TOKEN_FILE, s::REGISTRY_TOKEN].map(|name| settings.get(name));
+        match (user, token) {
+            (Some(_), [Some(_), _] | [_, Some(_)]) => Err(usage(format!(
+                "both a token and --{prefix}-username are given: use only one of them"
+            ))),
+            (Some(user), _) => {
+                let password = self.password(user)?.expose().to_owned();
+                let user = user.to_owned();
+                Ok(Some(Login::Basic { user, password }))
+            }
+            (None, [Some(path), _]) => Ok(Some(renewed(oauth::token_file(path)?))),
+            (None, [None, Some(token)]) => Ok(Some(Login::Bearer(token.trim().to_owned()))),
+            (None, _) if settings.get(s::REGISTRY_PASSWORD_FILE).is_some() => Err(usage(format!(
+                "--{prefix}-password-file needs --{prefix}-username NAME"
+            ))),
+            (None, _) => Ok(None),
+        }
+    }
+
+    fn password(&self, user: &str) -> Result<Secret, Failure> {
+        let (prefix, file) = (self.prefix, s::REGISTRY_PASSWORD_FILE);
+        let password = match secret::from_settings(&self.settings, s::REGISTRY_PASSWORD, file)? {
+            Some(password) => Some(password),
+            None => secret::prompt(&format!(
+                "Password of {} at the {prefix}: ",
+                printable(user)
+            ))?,
+        };
+        password.ok_or_else(|| {
+            usage(format!(
+                "no password for {user}: pass --{prefix}-password-file FILE or set CHRONIK_{}_PASSWORD",
+                prefix.to_uppercase()
+            ))
+        })
+    }
+
+    fn tls(&self, shared: Option<&Security>) -> Result<Arc<ClientConfig>, Failure> {
+        let settings = &self.settings;
+        let has_own = settings.has_any(&[s::REGISTRY_CA, s::REGISTRY_CERT, s::REGISTRY_KEY]);
+        if let Some(tls) = shared
+            .and_then(|security| security.tls.clone())
+            .filter(|_| !has_own)
+        {
+            return Ok(tls);
+        }
+        let store = |name| settings.get(name).map(|path| Store::File(path.into()));
+        let text = |name| settings.get(name).map(str::to_owned);
+        let tls = TlsSettings {
+            keystore: store(s::REGISTRY_CERT),
+            key: store(s::REGISTRY_KEY),
+            keystore_password: text(s::REGISTRY_STORE_PASSWORD)
+                .or_else(|| text(s::REGISTRY_KEY_PASSWORD)),
+            key_password: text(s::REGISTRY_KEY_PASSWORD),
+            truststore: store(s::REGISTRY_CA),
+            truststore_password: text(s::REGISTRY_CA_PASSWORD),
+            ..TlsSettings::default()
+        };
+        let prefix = self.prefix;
+        (tls.client_config())
+            .map_err(|error| usage(format!("the TLS settings of the {prefix}: {error}")))
+    }
+}
+
+fn kafka_login(sasl: Option<&Sasl>) -> Login {
+    match sasl {
+        None => Login::None,
+        Some(Sasl::Plain { user, password } | Sasl::Scram { user, password, .. }) => Login::Basic {
+            user: user.clone(),
+            password: password.expose().to_owned(),
+        },
+        Some(Sasl::OAuthBearer { tokens }) => renewed(tokens.clone()),
+    }
+}
+
+fn renewed(tokens: Arc<dyn TokenSource>) -> Login {
+    Login::Renewed(Arc::new(move || -> BoxFuture<'static, _> {
+        let tokens = tokens.clone();
+        Box::pin(async move {
+            let token = tokens.token().await.map_err(|error| error.message)?;
+            Ok(token.expose().to_owned())
+        })
+    }))
+}
+
+/// An error as one line that says what to do.
+pub(crate) fn explain(error: RegistryError) -> Failure {
+    failure(words(&error, "registry"))
+}
+
+/// As [`explain`], the words alone. `prefix` starts the names of the flags.
+pub(crate) fn words(error: &RegistryError, prefix: &str) -> String {
+    let advice = match (error, error.code()) {
+        _ if error.status() == Some(401) && prefix == "registry" => {
+            "log in with --registry-username NAME or --registry-token-file FILE, or pass --registry-kafka-login to send the Kafka login".to_owned()
+        }
+        _ if error.status() == Some(401) => {
+            format!("log in with --{prefix}-username NAME or --{prefix}-token-file FILE")
+        }
+        (RegistryError::Unreachable(cause), _) if cause.contains("UnknownIssuer") => {
+            format!("pass its certificate authority with --{prefix}-ca FILE")
+        }
+        (RegistryError::Unreachable(_) | RegistryError::Unexpected(_), _) if prefix == "registry" => {
+            "check the address, or name another with --registry-url URL".to_owned()
+        }
+        (_, Some(40401)) => "`chronik schema list` lists the subjects".to_owned(),
+        (_, Some(40402)) => "`chronik schema list SUBJECT` lists the versions".to_owned(),
+        _ => return error.to_string(),
+    };
+    format!("{error}; {advice}")
+}

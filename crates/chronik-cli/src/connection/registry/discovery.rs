@@ -1,0 +1,189 @@
+//! Finds the registry of a cluster in its brokers' settings.
+//!
+//! No port is guessed: another cluster's registry would give the same ids other schemas.
+
+use std::time::Duration;
+
+use chronik_client::{ClientError, ConfigEntry, ConfigTarget};
+use chronik_settings::Endpoint;
+
+use crate::connection::Target;
+use crate::load_test::failure;
+use crate::{Failure, cluster};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+const URLS_MAX: usize = 3;
+
+pub(super) struct Found {
+    /// With commas between them.
+    pub(super) urls: String,
+    /// Whether the Kafka login is as safe on the way there as on the way to the brokers.
+    pub(super) may_receive_login: bool,
+}
+
+/// How the command reaches the brokers.
+#[derive(Clone, Copy)]
+struct Path {
+    is_loopback: bool,
+    has_tls: bool,
+}
+
+pub(super) async fn find(target: &Target) -> Result<Found, Failure> {
+    let client = cluster::connect_within(target, TIMEOUT).await?;
+    let is_loopback =
+        |address: &String| Endpoint::parse(address).is_ok_and(|own| own.is_loopback());
+    let path = Path {
+        is_loopback: target.addresses.iter().all(is_loopback),
+        has_tls: target.security.tls.is_some(),
+    };
+    let mut found = Vec::new();
+    let mut reason =
+        "the cluster has no schema registry; start its nodes with --registry".to_owned();
+    for (id, broker) in &client.cluster().brokers {
+        match client.describe_configs(&ConfigTarget::Broker(*id)).await {
+            Ok(entries) => match locate(&entries, &broker.addr, path) {
+                Ok(one) => found.extend(one),
+                Err(why) => reason = why,
+            },
+            Err(error) => {
+                let cause = cluster::words(&error);
+                reason = format!("cannot find the cluster's schema registry ({cause})");
+                if matches!(error.root(), ClientError::Refused { .. }) {
+                    break;
+                }
+            }
+        }
+        if found.len() == URLS_MAX {
+            break;
+        }
+    }
+    if found.is_empty() {
+        return Err(failure(format!(
+            "{reason}; to name a registry, pass --registry-url URL"
+        )));
+    }
+    let urls: Vec<_> = found.iter().map(|one| one.urls.as_str()).collect();
+    Ok(Found {
+        urls: urls.join(","),
+        may_receive_login: found.iter().all(|one| one.may_receive_login),
+    })
+}
+
+/// The registry of the broker that clients reach at `advertised`.
+fn locate(entries: &[ConfigEntry], advertised: &str, path: Path) -> Result<Option<Found>, String> {
+    let get = |name: &str| {
+        let entry = entries.iter().find(|entry| entry.name == name);
+        entry
+            .and_then(|entry| entry.value.as_deref())
+            .unwrap_or_default()
+    };
+    let (Ok(listener), Ok(broker)) = (
+        Endpoint::parse(get("chronik.registry.listener")),
+        Endpoint::parse(advertised),
+    ) else {
+        return Ok(None);
+    };
+    if listener.port == 0 {
+        return Err(
+            "the port of the cluster's schema registry was chosen by the system".to_owned(),
+        );
+    }
+    if listener.is_loopback() && !path.is_loopback {
+        return Err(format!(
+            "the schema registry of {advertised} listens only on loopback"
+        ));
+    }
+    let mut kafka = get("listeners")
+        .split(',')
+        .filter_map(|text| Endpoint::parse(text.trim()).ok());
+    let is_beside_kafka = listener.is_wildcard() || kafka.any(|own| own.host == listener.host);
+    let endpoint = Endpoint {
+        host: if is_beside_kafka {
+            broker.host
+        } else {
+            listener.host.clone()
+        },
+        ..listener.clone()
+    };
+    let is_https = get("chronik.http.tls").eq_ignore_ascii_case("true");
+    let scheme = if is_https { "https" } else { "http" };
+    Ok(Some(Found {
+        urls: format!("{scheme}://{}", endpoint.address()),
+        may_receive_login: (is_https && path.has_tls)
+            || (listener.is_loopback() && endpoint.is_loopback()),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_client::ConfigSource;
+
+    use super::*;
+
+    fn located(listener: &str, is_https: bool, advertised: &str, has_tls: bool) -> String {
+        let entry = |(name, value): (&str, &str)| ConfigEntry {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+            source: ConfigSource::Default,
+            read_only: true,
+            sensitive: false,
+        };
+        let entries = [
+            ("chronik.registry.listener", listener),
+            ("chronik.http.tls", if is_https { "true" } else { "false" }),
+            (
+                "listeners",
+                "PLAINTEXT://127.0.0.1:9092,SSL://10.0.0.1:9093",
+            ),
+        ];
+        let path = Path {
+            is_loopback: advertised.starts_with("localhost"),
+            has_tls,
+        };
+        match locate(&entries.map(entry), advertised, path) {
+            Ok(Some(found)) => format!("{} {}", found.urls, found.may_receive_login),
+            Ok(None) => "none".to_owned(),
+            Err(reason) => reason,
+        }
+    }
+
+    #[test]
+    fn the_kafka_login_goes_only_over_tls_or_to_a_listener_on_loopback() {
+        for (listener, is_https, advertised, has_tls, expected) in [
+            (
+                "127.0.0.1:8081",
+                false,
+                "localhost:1",
+                false,
+                "http://localhost:8081 true",
+            ),
+            (
+                "0.0.0.0:8081",
+                false,
+                "localhost:1",
+                false,
+                "http://localhost:8081 false",
+            ),
+            ("0.0.0.0:8081", true, "k:1", true, "https://k:8081 true"),
+            ("0.0.0.0:8081", true, "k:1", false, "https://k:8081 false"),
+            ("10.0.0.1:8081", false, "k:1", true, "http://k:8081 false"),
+            (
+                "10.0.0.2:8081",
+                false,
+                "k:1",
+                true,
+                "http://10.0.0.2:8081 false",
+            ),
+            ("", false, "k:1", true, "none"),
+            (
+                "127.0.0.1:8081",
+                true,
+                "k:1",
+                true,
+                "the schema registry of k:1 listens only on loopback",
+            ),
+        ] {
+            assert_eq!(located(listener, is_https, advertised, has_tls), expected);
+        }
+    }
+}

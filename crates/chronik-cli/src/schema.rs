@@ -1,0 +1,85 @@
+//! `chronik schema`: the subjects of Chronik's or another schema registry.
+
+mod delete;
+mod diff;
+mod file;
+mod import;
+mod problem;
+mod read;
+mod register;
+mod setting;
+
+use chronik_registry_client::Registry;
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Arg, ArgMatches, Command};
+
+use super::connection::registry::RegistrySettings;
+use super::connection::with_registry_options;
+use super::load_test::option;
+use super::{Failure, Outcome, cluster};
+
+pub(crate) fn command() -> Command {
+    let commands = [
+        read::list_command(),
+        read::get_command(),
+        register::command(),
+        register::check_command(),
+        diff::command(),
+        delete::command(),
+        setting::compatibility_command(),
+        setting::mode_command(),
+        import::command(),
+    ];
+    Command::new("schema")
+        .about("List, register, compare, delete and import the schemas of a schema registry")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommands(
+            commands
+                .map(cluster::with_json_and_bootstrap)
+                .map(with_registry_options),
+        )
+}
+
+pub(crate) fn run(args: &ArgMatches) -> Outcome {
+    let (name, args) = args.subcommand().expect("clap requires a subcommand");
+    match name {
+        "list" => cluster::run(read::list(args)),
+        "get" => cluster::run(read::get(args)),
+        "register" => cluster::run(register::register(args)),
+        "check" => cluster::run(register::check(args)),
+        "diff" => cluster::run(diff::run(args)),
+        "delete" => cluster::run(delete::run(args)),
+        "compatibility" => cluster::run(setting::compatibility(args)),
+        "mode" => cluster::run(setting::mode(args)),
+        "import" => cluster::run(import::run(args)),
+        _ => unreachable!("clap requires one of the subcommands"),
+    }
+}
+
+async fn connect(args: &ArgMatches) -> Result<Registry, Failure> {
+    Box::pin(RegistrySettings::read(args)?.connect(args)).await
+}
+
+fn subject_arg(help: &'static str) -> Arg {
+    let subject = Arg::new("SUBJECT").value_parser(NonEmptyStringValueParser::new());
+    subject.help(help)
+}
+
+/// Its value is an `Option<i32>`, in which `None` is the latest version.
+pub(crate) fn version_option(name: &'static str, help: &'static str) -> Arg {
+    option(name, "N", help).value_parser(parse_version)
+}
+
+fn parse_version(text: &str) -> Result<Option<i32>, &'static str> {
+    match text.parse() {
+        Ok(number @ 1..) => Ok(Some(number)),
+        _ if text == "latest" => Ok(None),
+        _ => Err("expected a version from 1, or latest"),
+    }
+}
+
+/// `1 version`, `2 versions`.
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

@@ -1,0 +1,117 @@
+//! `chronik schema delete`: a subject or one version, softly or permanently.
+
+use chronik_registry_client::{Deleted, Registry, RegistryError};
+use clap::{ArgMatches, Command};
+use serde_json::json;
+
+use super::{connect, counted, subject_arg, version_option};
+use crate::Outcome;
+use crate::confirm::{confirm, yes_flag};
+use crate::connection::registry::{explain, words};
+use crate::load_test::{failure, flag, value};
+use crate::output::{self, printable};
+
+pub(super) fn command() -> Command {
+    Command::new("delete")
+        .about("Delete a subject, or one of its versions")
+        .after_help(
+            "A soft delete hides the versions, and records with their ids can still be decoded.",
+        )
+        .args([
+            subject_arg("Subject, such as orders-value").required(true),
+            version_option("version", "Delete only this version"),
+            flag(
+                "permanent",
+                "Also remove the schemas, so that records with their ids may become unreadable",
+            ),
+            yes_flag(),
+        ])
+}
+
+pub(super) async fn run(args: &ArgMatches) -> Outcome {
+    let (registry, subject) = (connect(args).await?, value::<String>(args, "SUBJECT"));
+    let (name, is_permanent) = (printable(&subject), args.get_flag("permanent"));
+    let all = registry
+        .versions(&subject, Deleted::Included)
+        .await
+        .map_err(explain)?;
+    let live = match registry.versions(&subject, Deleted::Hidden).await {
+        Err(error) if error.is_not_found() => Vec::new(),
+        live => live.map_err(explain)?,
+    };
+    let number = match args.get_one::<Option<i32>>("version") {
+        None => None,
+        Some(chosen) => {
+            let number = chosen
+                .or_else(|| live.last().copied())
+                .filter(|number| all.contains(number));
+            let missing = || {
+                failure(format!(
+                    "{name} has no such version; `chronik schema list {name}` lists the versions"
+                ))
+            };
+            Some(number.ok_or_else(missing)?)
+        }
+    };
+    let is_chosen = |other: &i32| number.is_none_or(|number| number == *other);
+    let has_live = live.iter().any(is_chosen);
+    let numbers: Vec<_> = if is_permanent { all } else { live }
+        .into_iter()
+        .filter(is_chosen)
+        .collect();
+    let what = match number {
+        Some(number) => format!("version {number} of {name}"),
+        None if numbers.is_empty() => format!("subject {name}"),
+        None => format!("subject {name} with {}", counted(numbers.len(), "version")),
+    };
+    let json = json!({ "subject": subject, "versions": numbers, "permanent": is_permanent });
+    if numbers.is_empty() {
+        let text = format!("{what} is already soft-deleted; --permanent removes it");
+        return output::result(args, &json, &text);
+    }
+    if !args.get_flag("yes") {
+        let plan = match is_permanent {
+            true => format!(
+                "This permanently deletes {what}. Records with these schemas can no longer be decoded, unless another subject has them."
+            ),
+            false => format!("This soft-deletes {what}. Existing records can still be decoded."),
+        };
+        confirm(&plan, "delete")?;
+    }
+    if has_live {
+        delete(&registry, &subject, number, false)
+            .await
+            .map_err(explain)?;
+    }
+    if is_permanent {
+        delete(&registry, &subject, number, true)
+            .await
+            .map_err(|error| {
+                failure(format!(
+                    "{what} is only soft-deleted: {}",
+                    words(&error, "registry")
+                ))
+            })?;
+    }
+    let verb = if is_permanent {
+        "permanently deleted"
+    } else {
+        "soft-deleted"
+    };
+    output::result(args, &json, &format!("{verb} {what}"))
+}
+
+async fn delete(
+    registry: &Registry,
+    subject: &str,
+    number: Option<i32>,
+    is_permanent: bool,
+) -> Result<(), RegistryError> {
+    match number {
+        Some(number) => registry.delete_version(subject, number, is_permanent).await,
+        None => registry
+            .delete_subject(subject, is_permanent)
+            .await
+            .map(drop),
+    }
+}

@@ -1,0 +1,128 @@
+//! A schema in a file, with its type and references.
+
+use std::path::Path;
+
+use chronik_registry_client::{Definition, Format, Reference};
+use clap::{Arg, ArgAction, ArgMatches};
+use serde_json::Value;
+
+use crate::load_test::{option, usage};
+use crate::{Failure, text_file};
+
+pub(super) fn options() -> [Arg; 2] {
+    [
+        option("type", "TYPE", "Type of the schema [default: by the extension .avsc, .proto or .json, and by the content]")
+            .ignore_case(true)
+            .value_parser(["avro", "protobuf", "json"]),
+        option(
+            "reference",
+            "NAME=SUBJECT[:VERSION]",
+            "A registered schema that the file uses as NAME: an Avro type, a Protobuf import or a $ref; repeatable [default version: latest]",
+        )
+        .action(ArgAction::Append)
+        .value_parser(parse_reference),
+    ]
+}
+
+/// `-` is standard input.
+pub(super) fn read(args: &ArgMatches, path: &str) -> Result<Definition, Failure> {
+    let file = if path == "-" { "/dev/stdin" } else { path };
+    let text = text_file::read(file, chronik_io::text::decode).map_err(usage)?;
+    let text = text.replace("\r\n", "\n");
+    if text.trim().is_empty() {
+        return Err(usage(format!("{file} is empty")));
+    }
+    let format = match args
+        .get_one::<String>("type")
+        .map(|name| name.to_lowercase())
+        .as_deref()
+    {
+        Some("avro") => Some(Format::Avro),
+        Some("protobuf") => Some(Format::Protobuf),
+        Some(_) => Some(Format::Json),
+        None => detect(path, &text),
+    };
+    let format = format.ok_or_else(|| {
+        usage(format!(
+            "the type of the schema in {file} is unknown: pass --type avro, protobuf or json"
+        ))
+    })?;
+    let references = args.get_many::<Reference>("reference");
+    Ok(Definition {
+        references: references.into_iter().flatten().cloned().collect(),
+        ..Definition::new(format, text)
+    })
+}
+
+/// Many Avro schemas are in `.json` files, and as a JSON Schema most of them would be invalid.
+fn detect(path: &str, text: &str) -> Option<Format> {
+    let extension = Path::new(path)
+        .extension()
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    let json: Value = serde_json::from_str(text).unwrap_or_default();
+    let kind = json["type"].as_str();
+    match extension.to_str() {
+        Some("avsc" | "avro") => Some(Format::Avro),
+        Some("proto") => Some(Format::Protobuf),
+        _ if matches!(kind, Some("record" | "enum" | "fixed" | "map"))
+            || json.is_array()
+            || json.is_string() =>
+        {
+            Some(Format::Avro)
+        }
+        Some("json") => Some(Format::Json),
+        _ if json["$schema"].is_string() || kind == Some("object") => Some(Format::Json),
+        _ if text.lines().any(|line| line.starts_with("syntax")) => Some(Format::Protobuf),
+        _ => None,
+    }
+}
+
+fn parse_reference(text: &str) -> Result<Reference, &'static str> {
+    let parts = text.split_once('=');
+    let parts = parts.filter(|(name, target)| !name.is_empty() && !target.is_empty());
+    let (name, target) = parts.ok_or("expected NAME=SUBJECT or NAME=SUBJECT:VERSION")?;
+    // A subject in a context has colons too.
+    let numbered = target.rsplit_once(':');
+    let numbered = numbered
+        .and_then(|(subject, version)| Some((subject, super::parse_version(version).ok()?)));
+    let (subject, version) = numbered.unwrap_or((target, None));
+    Ok(Reference {
+        name: name.to_owned(),
+        subject: subject.to_owned(),
+        version: version.unwrap_or(-1),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_type_comes_from_the_extension_and_then_from_the_content() {
+        for (path, text, format) in [
+            ("a.AVSC", "{", Some(Format::Avro)),
+            ("a.proto", "", Some(Format::Protobuf)),
+            ("a.json", r#"{"type":"string"}"#, Some(Format::Json)),
+            ("a.json", r#"{"type":"record"}"#, Some(Format::Avro)),
+            ("-", r#"{"type":"object"}"#, Some(Format::Json)),
+            ("-", "// a\nsyntax = \"proto3\";", Some(Format::Protobuf)),
+            ("-", r#"{"type":"string"}"#, None),
+        ] {
+            assert_eq!(detect(path, text), format, "{path} {text}");
+        }
+    }
+
+    #[test]
+    fn the_subject_of_a_reference_may_have_a_context() {
+        for (text, subject, version) in [
+            ("a=s:2", "s", 2),
+            ("a=:.eu:s", ":.eu:s", -1),
+            ("a=:.eu:s:latest", ":.eu:s", -1),
+        ] {
+            let reference = parse_reference(text).unwrap();
+            assert_eq!((&*reference.subject, reference.version), (subject, version));
+        }
+        assert!(parse_reference("s:2").is_err());
+    }
+}

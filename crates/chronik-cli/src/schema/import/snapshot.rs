@@ -1,0 +1,114 @@
+//! Everything that a registry has, read with the requests that all registries serve.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_registry_client::{Config, Deleted, Registry, RegistryError, Version, context_of};
+
+/// The context whose settings apply to all others. Registries do not list it.
+const GLOBAL_CONTEXT: &str = ":.__GLOBAL:";
+
+/// A subject and a version's number.
+pub(super) type Key = (String, i32);
+
+/// A scope is a subject, a context (`:.name:`), or empty for the registry.
+#[derive(Default)]
+pub(super) struct Snapshot {
+    /// Each has `deleted` set.
+    pub(super) versions: BTreeMap<Key, Version>,
+    /// The scopes that have a configuration of their own.
+    pub(super) configs: BTreeMap<String, Config>,
+    /// The scopes that have a mode of their own.
+    pub(super) modes: BTreeMap<String, String>,
+}
+
+impl Snapshot {
+    /// Settings cannot be listed, so they are read for the subjects, the contexts and `more_scopes`.
+    pub(super) async fn read(
+        registry: &Registry,
+        more_scopes: &[String],
+        on_subject: &dyn Fn(usize),
+    ) -> Result<Self, RegistryError> {
+        let mut subjects = BTreeSet::from_iter(registry.subjects("", Deleted::Included).await?);
+        let mut scopes = BTreeSet::from([String::new(), GLOBAL_CONTEXT.to_owned()]);
+        let contexts = supported(registry.contexts().await)?.unwrap_or_default();
+        for context in contexts.iter().filter(|name| *name != ".") {
+            let prefix = format!(":{context}:");
+            subjects.extend(registry.subjects(&prefix, Deleted::Included).await?);
+            scopes.insert(prefix);
+        }
+        let mut snapshot = Self::default();
+        for (count, subject) in subjects.iter().enumerate() {
+            on_subject(count);
+            snapshot.read_versions(registry, subject).await?;
+            snapshot.read_settings(registry, subject).await?;
+            scopes.insert(context_of(subject).to_owned());
+        }
+        scopes.extend(more_scopes.iter().cloned());
+        for scope in scopes.difference(&subjects) {
+            snapshot.read_settings(registry, scope).await?;
+        }
+        Ok(snapshot)
+    }
+
+    /// The scopes that have versions or settings.
+    pub(super) fn scopes(&self) -> Vec<String> {
+        let subjects = self.versions.keys().map(|(subject, _)| subject.as_str());
+        let scopes = subjects.flat_map(|subject| [subject, context_of(subject)]);
+        let scopes = scopes.chain(
+            self.configs
+                .keys()
+                .chain(self.modes.keys())
+                .map(String::as_str),
+        );
+        BTreeSet::from_iter(scopes)
+            .into_iter()
+            .map(str::to_owned)
+            .collect()
+    }
+
+    async fn read_versions(
+        &mut self,
+        registry: &Registry,
+        subject: &str,
+    ) -> Result<(), RegistryError> {
+        let all = registry.versions(subject, Deleted::Included).await?;
+        // It is read second, so that a version that is registered meanwhile does not appear deleted.
+        let live = match registry.versions(subject, Deleted::Hidden).await {
+            Err(error) if error.is_not_found() => Vec::new(),
+            live => live?,
+        };
+        for number in all {
+            let mut version = registry
+                .version(subject, Some(number), Deleted::Included)
+                .await?;
+            version.deleted = Some(live.binary_search(&number).is_err());
+            // A registry answers for an alias with the versions of another subject.
+            if version.subject == subject {
+                self.versions.insert((subject.to_owned(), number), version);
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_settings(
+        &mut self,
+        registry: &Registry,
+        scope: &str,
+    ) -> Result<(), RegistryError> {
+        if let Some(config) = supported(registry.own_config(scope).await)?.flatten() {
+            self.configs.insert(scope.to_owned(), config);
+        }
+        if let Some(mode) = supported(registry.own_mode(scope).await)?.flatten() {
+            self.modes.insert(scope.to_owned(), mode);
+        }
+        Ok(())
+    }
+}
+
+/// `None` from a registry that has no contexts or no modes.
+fn supported<T>(result: Result<T, RegistryError>) -> Result<Option<T>, RegistryError> {
+    match result {
+        Err(error) if matches!(error.status(), Some(404 | 405 | 422 | 501)) => Ok(None),
+        result => result.map(Some),
+    }
+}

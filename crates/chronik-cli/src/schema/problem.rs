@@ -1,0 +1,62 @@
+//! One reason why a schema is incompatible, from a message of the registry.
+
+use serde::Serialize;
+
+/// Only Chronik's messages have a rule and a path that can be taken apart.
+#[derive(Serialize, Debug, PartialEq)]
+pub(super) struct Problem<'a> {
+    rule: Option<&'a str>,
+    path: Option<&'a str>,
+    message: &'a str,
+}
+
+impl<'a> Problem<'a> {
+    /// Reads `WHICH VERSIONS: RULE at PATH: TEXT`, in which the path is optional.
+    pub(super) fn new(message: &'a str) -> Self {
+        let finding = message.split(": ").nth(1).unwrap_or_default();
+        let (rule, path) = match finding.split_once(" at ") {
+            Some((rule, path)) => (rule, Some(path)),
+            None => (finding, None),
+        };
+        let is_rule = !rule.is_empty()
+            && rule
+                .bytes()
+                .all(|byte| byte.is_ascii_uppercase() || byte == b'_');
+        Self {
+            rule: is_rule.then_some(rule),
+            path: path.filter(|_| is_rule),
+            message,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rule_and_the_path_are_found_only_in_messages_that_have_them() {
+        for (message, rule, path) in [
+            (
+                "Version 1 cannot read: TYPE_MISMATCH at Order.id: a: b",
+                Some("TYPE_MISMATCH"),
+                Some("Order.id"),
+            ),
+            (
+                "Version 1 cannot read: PACKAGE_CHANGED: a at b",
+                Some("PACKAGE_CHANGED"),
+                None,
+            ),
+            ("Invalid schema: expected a name at line 1: x", None, None),
+        ] {
+            assert_eq!(
+                Problem::new(message),
+                Problem {
+                    rule,
+                    path,
+                    message
+                }
+            );
+        }
+    }
+}

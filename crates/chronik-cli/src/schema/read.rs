@@ -1,0 +1,185 @@
+//! `chronik schema list` and `get`.
+
+use chronik_registry_client::{Definition, Deleted, Registry, Version, diff};
+use chronik_schema::wire::SchemaId;
+use clap::{ArgMatches, Command};
+use serde_json::{Value, json};
+
+use super::{connect, subject_arg, version_option};
+use crate::connection::registry::explain;
+use crate::load_test::{flag, option};
+use crate::output::{self, note, printable, table};
+use crate::{Failure, Outcome};
+
+pub(super) fn list_command() -> Command {
+    Command::new("list")
+        .about("List the subjects with their latest versions, or the versions of one subject")
+        .args([
+            subject_arg("List the versions of this subject"),
+            option(
+                "prefix",
+                "TEXT",
+                "List only subjects that start with this text; :.NAME: is a context",
+            )
+            .conflicts_with("SUBJECT"),
+            flag("deleted", "Include what is soft-deleted"),
+        ])
+}
+
+pub(super) fn get_command() -> Command {
+    Command::new("get")
+        .about("Print a schema, by its subject or its id")
+        .args([
+            subject_arg("Subject of the schema; with --id, it selects the context")
+                .required_unless_present("id"),
+            version_option("version", "Version of the subject [default: latest]")
+                .conflicts_with("id"),
+            option("id", "ID", "The id or GUID that records carry").value_parser(parse_id),
+            flag("deleted", "Also find a soft-deleted version"),
+        ])
+}
+
+fn parse_id(text: &str) -> Result<SchemaId, &'static str> {
+    let digits = text.replace('-', "");
+    match (text.parse(), u128::from_str_radix(&digits, 16)) {
+        (_, Ok(guid)) if digits.len() == 32 => Ok(SchemaId::Guid(guid.to_be_bytes())),
+        (Ok(id), _) => Ok(SchemaId::Id(id)),
+        _ => Err("expected a number or a GUID"),
+    }
+}
+
+fn deleted(args: &ArgMatches) -> Deleted {
+    match args.get_flag("deleted") {
+        true => Deleted::Included,
+        false => Deleted::Hidden,
+    }
+}
+
+/// A version, and whether it is soft-deleted.
+type Row = (Version, bool);
+
+pub(super) async fn list(args: &ArgMatches) -> Outcome {
+    let registry = connect(args).await?;
+    let prefix = args.get_one::<String>("prefix").map_or("", String::as_str);
+    let rows = match args.get_one::<String>("SUBJECT") {
+        Some(subject) => versions(&registry, subject, deleted(args)).await?,
+        None => subjects(&registry, prefix, deleted(args)).await?,
+    };
+    // A user who may not read the mode still gets the list.
+    if registry.mode("").await.is_ok_and(|mode| mode == "IMPORT") {
+        note(
+            "chronik: warning: the registry is in the mode IMPORT and refuses new schemas; finish the import, or run `chronik schema mode --set READWRITE`",
+        );
+    }
+    let json = rows.iter().map(|(version, is_deleted)| {
+        json!({
+            "subject": version.subject,
+            "version": version.version,
+            "id": version.id,
+            "type": version.definition.type_name(),
+            "deleted": is_deleted,
+        })
+    });
+    let cells = rows.iter().map(|(version, is_deleted)| {
+        let state = if *is_deleted { " (deleted)" } else { "" };
+        vec![
+            version.subject.clone(),
+            version.version.to_string(),
+            version.id.to_string(),
+            format!("{}{state}", version.definition.type_name()),
+        ]
+    });
+    let text = match rows.is_empty() {
+        true => "no subjects; add one with `chronik schema register SUBJECT FILE`".to_owned(),
+        false => table(&["SUBJECT", "VERSION", "ID", "TYPE"], &[1, 2], cells),
+    };
+    output::result(args, &json.collect(), &text)
+}
+
+async fn subjects(
+    registry: &Registry,
+    prefix: &str,
+    deleted: Deleted,
+) -> Result<Vec<Row>, Failure> {
+    let mut live = registry.latest_versions(prefix).await.map_err(explain)?;
+    let mut rows = Vec::new();
+    if deleted == Deleted::Included {
+        for subject in registry.subjects(prefix, deleted).await.map_err(explain)? {
+            if live
+                .binary_search_by(|one| one.subject.cmp(&subject))
+                .is_err()
+            {
+                let numbers = registry
+                    .versions(&subject, deleted)
+                    .await
+                    .map_err(explain)?;
+                let last = registry
+                    .version(&subject, numbers.last().copied(), deleted)
+                    .await;
+                rows.push((last.map_err(explain)?, true));
+            }
+        }
+    }
+    rows.extend(live.drain(..).map(|version| (version, false)));
+    rows.sort_by(|(one, _), (other, _)| one.subject.cmp(&other.subject));
+    Ok(rows)
+}
+
+async fn versions(
+    registry: &Registry,
+    subject: &str,
+    deleted: Deleted,
+) -> Result<Vec<Row>, Failure> {
+    let mut rows = Vec::new();
+    for number in registry.versions(subject, deleted).await.map_err(explain)? {
+        let version = registry
+            .version(subject, Some(number), deleted)
+            .await
+            .map_err(explain)?;
+        let is_deleted = version.deleted == Some(true);
+        rows.push((version, is_deleted));
+    }
+    Ok(rows)
+}
+
+pub(super) async fn get(args: &ArgMatches) -> Outcome {
+    let registry = connect(args).await?;
+    let subject = args.get_one::<String>("SUBJECT").map_or("", String::as_str);
+    if let Some(id) = args.get_one::<SchemaId>("id") {
+        let (definition, subject) = registry.schema(*id, subject).await.map_err(explain)?;
+        let (id, guid) = match id {
+            SchemaId::Id(id) => (Some(*id), None),
+            SchemaId::Guid(_) => (None, Some(id.to_string())),
+        };
+        let json = json!({ "subject": subject, "version": null, "id": id, "guid": guid });
+        return print(args, json, &definition);
+    }
+    let number = args.get_one::<Option<i32>>("version").copied().flatten();
+    let found = registry
+        .version(subject, number, deleted(args))
+        .await
+        .map_err(explain)?;
+    let json = json!({ "subject": found.subject, "version": found.version, "id": found.id, "guid": found.guid });
+    print(args, json, &found.definition)
+}
+
+/// The text is the schema alone, so that it can be saved as a file.
+fn print(args: &ArgMatches, mut json: Value, definition: &Definition) -> Outcome {
+    json["type"] = definition.type_name().into();
+    json["schema"] = definition.schema.as_str().into();
+    json["references"] = json!(definition.references);
+    json["metadata"] = json!(definition.metadata);
+    json["rule_set"] = json!(definition.rule_set);
+    for reference in definition
+        .references
+        .iter()
+        .filter(|_| !args.get_flag("json"))
+    {
+        let (name, subject) = (printable(&reference.name), printable(&reference.subject));
+        note(&format!(
+            "note: it needs --reference {name}={subject}:{}",
+            reference.version
+        ));
+    }
+    output::result(args, &json, &diff::pretty(definition))
+}
