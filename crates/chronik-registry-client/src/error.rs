@@ -48,7 +48,7 @@ impl RegistryError {
             (Err(_), 401) => refused(401, "the login is missing or wrong"),
             (Err(_), 403) => refused(403, "the request is not allowed"),
             (Err(_), 500..) => refused(status.into(), "the server is unavailable"),
-            (Err(_), 300..400) => Self::Unexpected(format!(
+            (Err(_), 300..=399) => Self::Unexpected(format!(
                 "it is a redirect (HTTP {status}); use the final URL"
             )),
             (Err(_), _) => {

@@ -71,7 +71,7 @@ impl Definition {
 
     /// `AVRO`, `PROTOBUF`, `JSON`, or a type of another registry.
     pub fn type_name(&self) -> &str {
-        self.schema_type.as_deref().unwrap_or(Format::Avro.name())
+        self.schema_type.as_deref().unwrap_or("AVRO")
     }
 
     /// Fails for a type that only another registry knows.
