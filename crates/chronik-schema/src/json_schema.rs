@@ -23,7 +23,8 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use crate::json::Json;
-use crate::{Import, Incompatibility, Invalid};
+use crate::{Import, Incompatibility, Invalid, Schema};
+use compatibility::Policy;
 use model::Graph;
 use resolve::Resolver;
 use text::Style;
@@ -91,9 +92,29 @@ impl Parsed {
     }
 
     pub(crate) fn incompatibilities(&self, writer: &Self) -> Result<Vec<Incompatibility>, Invalid> {
+        self.compare(writer, Policy::Strict)
+    }
+
+    fn compare(&self, writer: &Self, policy: Policy) -> Result<Vec<Incompatibility>, Invalid> {
         if self.is_equivalent(writer) {
             return Ok(Vec::new());
         }
-        compatibility::compare(&self.graph, &writer.graph)
+        compatibility::compare(&self.graph, &writer.graph, policy)
+    }
+}
+
+impl Schema {
+    /// [`Schema::incompatibilities`] under the compatibility policy `LENIENT`, which only JSON Schema
+    /// has: a writer sends only the properties that it lists, and a reader ignores the others.
+    pub fn lenient_incompatibilities(
+        &self,
+        writer: &Self,
+    ) -> Result<Vec<Incompatibility>, Invalid> {
+        match (&self.0, &writer.0) {
+            (crate::Parsed::Json(reader), crate::Parsed::Json(writer)) => {
+                reader.compare(writer, Policy::Lenient)
+            }
+            _ => self.incompatibilities(writer),
+        }
     }
 }

@@ -33,10 +33,22 @@ const STEP_BYTES: usize = 64;
 /// The most patterns of `patternProperties` that one comparison compiles.
 const PATTERNS_MAX: usize = 100;
 
-pub(super) fn compare(reader: &Graph, writer: &Graph) -> Result<Vec<Incompatibility>, Invalid> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Policy {
+    Strict,
+    /// It does not matter whether an object is open or closed.
+    Lenient,
+}
+
+pub(super) fn compare(
+    reader: &Graph,
+    writer: &Graph,
+    policy: Policy,
+) -> Result<Vec<Incompatibility>, Invalid> {
     let mut comparison = Comparison {
         reader,
         writer,
+        policy,
         is_reversed: false,
         indexes: BTreeMap::new(),
         pairs: Vec::new(),
@@ -55,6 +67,7 @@ pub(super) fn compare(reader: &Graph, writer: &Graph) -> Result<Vec<Incompatibil
 struct Comparison<'a> {
     reader: &'a Graph,
     writer: &'a Graph,
+    policy: Policy,
     /// Whether the two graphs have changed places, as they do below `not`.
     is_reversed: bool,
     indexes: BTreeMap<(bool, Id, Id), usize>,

@@ -18,7 +18,7 @@ pub(super) fn match_branches(
             (partners[left], owners[right]) = (Some(right), Some(left));
         }
     }
-    let mut free: Vec<_> = (0..right_count)
+    let mut free: VecDeque<_> = (0..right_count)
         .filter(|right| owners[*right].is_none())
         .collect();
     for start in 0..guesses.len() {
@@ -32,7 +32,7 @@ pub(super) fn match_branches(
         'search: while let Some(left) = queue.pop_front().filter(|_| !free.is_empty()) {
             for index in 0..free.len() {
                 if fits(left, free[index])? {
-                    end = Some(free.remove(index));
+                    end = free.remove(index);
                     reached_from.extend(end.map(|right| (right, left)));
                     break 'search;
                 }

@@ -83,7 +83,7 @@ fn charge(steps: usize, states: usize) -> bool {
             "the schema takes too many steps for a payload of this size"
         } else if states > meter.states_left {
             "the schema's patterns take too many steps for strings of this length"
-        } else if meter.stack_start.abs_diff(stack_position()) > STACK_BYTES_MAX {
+        } else if is_too_deep(meter.stack_start) {
             "it is nested too deeply for the subschemas that apply at each level"
         } else {
             meter.steps_left -= steps;
@@ -95,7 +95,12 @@ fn charge(steps: usize, states: usize) -> bool {
     })
 }
 
-fn stack_position() -> usize {
+/// Whether the stack has grown beyond its limit since it was at `start`.
+pub(super) fn is_too_deep(start: usize) -> bool {
+    start.abs_diff(stack_position()) > STACK_BYTES_MAX
+}
+
+pub(super) fn stack_position() -> usize {
     let marker = 0_u8;
     std::ptr::from_ref(std::hint::black_box(&marker)).addr()
 }

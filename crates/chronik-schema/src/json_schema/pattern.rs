@@ -3,6 +3,8 @@
 //! That engine has no look-around and no backreferences. Look-aheads right after a leading `^`, which
 //! generators write for e-mail addresses and passwords, become patterns of their own.
 
+use std::cell::Cell;
+
 use jsonschema::{Draft, PatternCache, PatternOptions, ValidationOptions, Validator};
 use serde_json::json;
 
@@ -14,6 +16,13 @@ const TOTAL_BYTES_MAX: usize = 128 << 20;
 
 /// The longest pattern that is compiled.
 const TEXT_BYTES_MAX: usize = 16 << 10;
+
+/// The most look-aheads that are taken from the start of a pattern.
+const LOOK_AHEADS_MAX: usize = 16;
+
+/// The most character classes in the case-insensitive patterns of a schema. The engine folds the case
+/// of each character in a class, before any limit on its size applies.
+const FOLDED_CLASSES_MAX: usize = 128;
 
 /// The most different patterns that are compiled for a schema.
 pub(super) const PATTERNS_MAX: usize = 2000;
@@ -105,7 +114,8 @@ pub(super) fn split(pattern: &str) -> Vec<(String, bool)> {
     let outline =
         outline.filter(|outline| pattern.starts_with('^') && !outline.has_outer_alternatives);
     let (mut parts, mut start) = (Vec::new(), 1);
-    for end in outline.map_or_else(Vec::new, |outline| outline.group_ends) {
+    let ends = outline.map_or_else(Vec::new, |outline| outline.group_ends);
+    for end in ends.into_iter().take(LOOK_AHEADS_MAX) {
         let group = &pattern[start..end - 1];
         match (group.strip_prefix("(?="), group.strip_prefix("(?!")) {
             _ if pattern[end..].starts_with(['*', '+', '?', '{']) => break,
@@ -126,12 +136,14 @@ pub(super) fn split(pattern: &str) -> Vec<(String, bool)> {
 pub(super) struct Engine {
     cache: PatternCache,
     compiled_bytes_max: usize,
+    folded_classes_left: Cell<usize>,
 }
 
 impl Engine {
     pub(super) fn new(pattern_count: usize) -> Self {
         Self {
             cache: PatternCache::new(),
+            folded_classes_left: Cell::new(FOLDED_CLASSES_MAX),
             compiled_bytes_max: COMPILED_BYTES_MAX.min(TOTAL_BYTES_MAX / pattern_count.max(1)),
         }
     }
@@ -149,6 +161,29 @@ impl Engine {
     /// A validator of strings, unless the pattern is too large or needs backtracking.
     pub(super) fn compile(&self, pattern: &str) -> Option<Validator> {
         let schema = (pattern.len() <= TEXT_BYTES_MAX).then(|| json!({"pattern": pattern}))?;
+        let left = self
+            .folded_classes_left
+            .get()
+            .checked_sub(folded_classes(pattern))?;
+        self.folded_classes_left.set(left);
         self.options().build(&schema).ok()
     }
+}
+
+/// A bound on the classes that a flag such as `(?i)` applies to.
+fn folded_classes(pattern: &str) -> usize {
+    let mut groups = pattern.split("(?").skip(1);
+    if !groups.any(|group| {
+        group
+            .chars()
+            .take_while(char::is_ascii_alphabetic)
+            .any(|flag| flag == 'i')
+    }) {
+        return 0;
+    }
+    let starts = ["[", "\\p", "\\P", "\\D", "\\S", "\\W"];
+    starts
+        .into_iter()
+        .map(|start| pattern.matches(start).count())
+        .sum()
 }

@@ -210,7 +210,13 @@ impl<'a> Resolver<'a> {
         };
         let id = id.unwrap_or_default();
         let (name, fragment) = id.split_once('#').unwrap_or((id, ""));
-        if !name.is_empty() {
+        // Before 2019-09, an id beside a `$ref` is ignored, although a document needs its own.
+        let Resource {
+            json: outer, draft, ..
+        } = self.resources[resource];
+        let is_ignored =
+            draft < Draft::V2019 && text("$ref").is_some() && !std::ptr::eq(json, outer);
+        if !name.is_empty() && !is_ignored {
             resource = self.add_resource(json, resource, name);
         }
         let anchors = [Some(fragment), text("$anchor"), text("$dynamicAnchor")];

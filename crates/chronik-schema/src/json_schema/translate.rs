@@ -249,7 +249,10 @@ impl Entry<'_> {
             .map(|value| super::instance::parse(value.to_string().as_bytes()));
         let list = list.collect::<Result<Vec<_>, _>>()?;
         // The crate hashes strings, and compares other values one by one.
-        if !list.iter().all(Value::is_string) {
+        if !list
+            .iter()
+            .all(|value| value.is_string() || value.is_null())
+        {
             self.cost.steps += values.keys().map(String::len).sum::<usize>() / 16;
         }
         self.push(

@@ -16,6 +16,9 @@ use crate::{Budget, DEPTH_MAX, Invalid};
 /// The longest chain of subschemas and references. The crate drops one by recursion.
 const CHAIN_MAX: usize = 500;
 
+/// The deepest nesting below an `unevaluated` keyword, which the crate compiles with large stack frames.
+const UNEVALUATED_DEPTH_MAX: usize = 12;
+
 pub(super) struct Validator(jsonschema::Validator);
 
 impl Validator {
@@ -50,13 +53,17 @@ fn compile(graph: &Graph) -> Result<jsonschema::Validator, Invalid> {
     } = translate(graph)?;
     check_in_place(&definitions)?;
     check_chains(&definitions)?;
+    let stack_start = meter::stack_position();
     let options =
-        engine
-            .options()
-            .with_keyword(KEYWORD, |_, value, _| match Check::deserialize(value) {
+        engine.options().with_keyword(KEYWORD, move |_, value, _| {
+            match Check::deserialize(value) {
+                _ if meter::is_too_deep(stack_start) => {
+                    Err(ValidationError::schema("it is nested too deeply"))
+                }
                 Ok(check) => Ok(Box::new(check)),
                 Err(cause) => Err(ValidationError::schema(cause.to_string())),
-            });
+            }
+        });
     options
         .build(&document)
         .map_err(|cause| Invalid::new(excerpt(&cause.to_string())))
@@ -91,6 +98,11 @@ fn check_in_place(definitions: &[Definition]) -> Result<(), Invalid> {
         }
         // The crate collects what all of these evaluate when it compiles an `unevaluated` keyword.
         if definition.has_unevaluated {
+            if depth > UNEVALUATED_DEPTH_MAX {
+                return Err(Invalid::new(format!(
+                    "an 'unevaluated' keyword depends on more than {UNEVALUATED_DEPTH_MAX} nested subschemas"
+                )));
+            }
             budget.spend_many(size.saturating_mul(depth))?;
         }
         measures[index] = Some((depth, size));

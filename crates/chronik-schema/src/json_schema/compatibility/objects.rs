@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Comparison, PATTERNS_MAX, STEP_BYTES, Unlisted, accepts_anything, scalars};
+use super::{Comparison, PATTERNS_MAX, Policy, STEP_BYTES, Unlisted, accepts_anything, scalars};
 use crate::Invalid;
 use crate::json_schema::model::{Graph, Id, Objects, Shape};
 use crate::json_schema::pattern;
@@ -49,12 +49,12 @@ impl<'a> Comparison<'a> {
             "ADDITIONAL_PROPERTIES_REMOVED",
             "ADDITIONAL_PROPERTIES_NARROWED",
         ];
-        self.unlisted(
-            keyword,
-            rules,
-            rest(self.reader, reader),
-            rest(self.writer, writer),
-        )
+        match (rest(self.reader, reader), rest(self.writer, writer)) {
+            (Unlisted::Forbidden, _) | (_, Unlisted::Allowed) if self.policy == Policy::Lenient => {
+                Ok(())
+            }
+            (reader, writer) => self.unlisted(keyword, rules, reader, writer),
+        }
     }
 
     fn added_property(
@@ -65,11 +65,15 @@ impl<'a> Comparison<'a> {
         writer: &'a Objects,
     ) -> Result<(), Invalid> {
         let only = || format!("only the reader has the property {}", quote(name));
+        let mut required_rule = "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL";
         match self.cover(self.writer, writer, name)? {
             Unlisted::Allowed if accepts_anything(self.reader.shape(reader)) => return Ok(()),
+            Unlisted::Allowed if self.policy == Policy::Lenient => {
+                required_rule = "REQUIRED_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL";
+            }
             Unlisted::Allowed => {
                 let message = format!(
-                    "{}, and the writer's object is open, so it allows any value under that name; an object with \"additionalProperties\": false can gain properties",
+                    "{}, and the writer's object is open, so it allows any value under that name; an object can gain optional properties if it has \"additionalProperties\": false, or under the compatibilityPolicy LENIENT",
                     only()
                 );
                 self.broken("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", path(name), message);
@@ -90,11 +94,7 @@ impl<'a> Comparison<'a> {
         }
         if needs_value {
             let message = format!("{}, which is required and has no default", only());
-            self.broken(
-                "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL",
-                path(name),
-                message,
-            );
+            self.broken(required_rule, path(name), message);
         }
         Ok(())
     }
@@ -107,6 +107,7 @@ impl<'a> Comparison<'a> {
     ) -> Result<(), Invalid> {
         let only = || format!("only the writer has the property {}", quote(name));
         match self.cover(self.reader, reader, name)? {
+            Unlisted::Forbidden if self.policy == Policy::Lenient => {}
             Unlisted::Forbidden if !matches!(self.writer.shape(writer), Shape::Literal(false)) => {
                 let cause = match reader.patterns.is_empty() {
                     true => "the reader's object is closed",

@@ -69,6 +69,31 @@ fn the_content_model_decides_which_properties_may_come_and_go() {
 }
 
 #[test]
+fn under_the_lenient_policy_optional_properties_come_and_go_in_any_object() {
+    for is_open in [true, false] {
+        let object = |members: &str| {
+            schema(&format!(
+                "{{'allOf':[{{'additionalProperties':{is_open},{members}}}]}}"
+            ))
+        };
+        let without = object("'properties':{}");
+        let optional = object("'properties':{'a':{'type':'null'}}");
+        let required = object("'properties':{'a':{'type':'null'}},'required':['a']");
+        let changed = object("'properties':{'a':{'type':'string'}}");
+        for (reader, writer, is_compatible) in [
+            (&optional, &without, true),
+            (&without, &optional, true),
+            (&without, &required, true),
+            (&required, &without, false),
+            (&changed, &optional, false),
+        ] {
+            let findings = reader.lenient_incompatibilities(writer).unwrap();
+            assert_eq!(findings.is_empty(), is_compatible, "{reader:?} {writer:?}");
+        }
+    }
+}
+
+#[test]
 fn tuples_follow_the_same_content_models_in_every_draft() {
     check("
         {'type':'array'} | {'type':'array','items':{'type':'null'}} | SCHEMA_ADDED | -

@@ -146,6 +146,20 @@ fn a_schema_or_payload_beyond_a_limit_is_refused_with_the_cause() {
             &format!("'{}'", "ab".repeat(50_000)),
             "patterns take too many steps",
         ),
+        (
+            &format!("{{'pattern':'(?i){}'}}", "[^a]".repeat(200)),
+            "'a'",
+            "is too large",
+        ),
+        (
+            &chain(
+                60,
+                "{'anyOf':[NEXT,{}],'unevaluatedProperties':false}",
+                "{}",
+            ),
+            "{}",
+            "more than 12 nested",
+        ),
         ("{'multipleOf':0}", "1", "not positive"),
     ] {
         let error = refusal(text, payload);
@@ -160,4 +174,15 @@ fn the_longest_chain_is_compiled_and_dropped_within_the_stack() {
     let text = chain(490, "{'prefixItems':[true,NEXT]}", "{}");
     let parsed = schema(&text.replacen("'$ref':'#/$defs/d0'", &starts, 1));
     assert_eq!(parsed.validate(b"[1,[2]]"), Ok(()));
+}
+
+#[test]
+fn unevaluated_keywords_at_every_level_are_compiled_within_the_stack() {
+    let mut link = "{'properties':{'a':NEXT},'items':NEXT}".to_owned();
+    for _ in 0..11 {
+        link = format!(
+            "{{'anyOf':[{link},false],'unevaluatedProperties':false,'unevaluatedItems':false}}"
+        );
+    }
+    assert!(!refusal(&chain(12, &link, "{}"), "{'b':1}").is_empty());
 }
