@@ -6,7 +6,7 @@
 use crate::process::{cargo, command, create_dir, root, run_shown_to_end, target};
 use clap::builder::PossibleValuesParser;
 
-const TARGETS: [&str; 8] = [
+const TARGETS: [&str; 10] = [
     "frames",
     "requests",
     "batches",
@@ -14,9 +14,23 @@ const TARGETS: [&str; 8] = [
     "peer",
     "handshake",
     "raft",
-    CERTIFICATES,
+    "certificates",
+    "schemas",
+    "registry",
 ];
-const CERTIFICATES: &str = "certificates";
+
+/// The targets that start from inputs in the repository, each with the folder of those.
+const SEEDS: [(&str, &str); 3] = [
+    ("certificates", "crates/chronik-tls/tests/data"),
+    (
+        "schemas",
+        "crates/chronik-registry/tests/it/fuzz/seeds/schemas",
+    ),
+    (
+        "registry",
+        "crates/chronik-registry/tests/it/fuzz/seeds/registry",
+    ),
+];
 
 const RUSTFLAGS: &str = "-Cpasses=sancov-module \
     -Cllvm-args=-sanitizer-coverage-level=4 \
@@ -63,9 +77,9 @@ pub(crate) fn run(args: &Args) -> Result<(), String> {
                 "-print_final_stats=1",
             ])
             .arg(corpus);
-        if name == CERTIFICATES {
+        if let Some((_, seeds)) = SEEDS.into_iter().find(|(target, _)| *target == name) {
             // libFuzzer writes only to the first folder.
-            fuzzer.arg(root().join("crates/chronik-tls/tests/data"));
+            fuzzer.arg(root().join(seeds));
         }
         println!("fuzzing {name} for {} s", args.seconds);
         run_shown_to_end(&mut fuzzer).map_err(|why| {

@@ -81,7 +81,7 @@ enum Task {
         #[command(subcommand)]
         what: console::Console,
     },
-    /// Fuzz the decoders of frames, requests, batches, SASL and peer messages
+    /// Fuzz the decoders of frames, requests, batches, SASL, peer messages and schemas
     Fuzz(fuzz::Args),
     /// Measure the release binary against its targets, and write target/accept/NAME.md
     Accept(accept::Args),

@@ -2,6 +2,7 @@
 
 mod access;
 mod api;
+mod fuzz;
 mod harness;
 mod limits;
 mod model;
