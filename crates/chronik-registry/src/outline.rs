@@ -40,9 +40,15 @@ impl Shape {
         if schema.format() == Format::Json {
             return Self(Some(Md5::digest(schema.canonical()).into()));
         }
+        let json = Json::parse(schema.canonical()).ok();
+        let doc = json.as_ref().and_then(|json| json.get("doc")?.as_str());
         Self(top_level_fields(schema).map(|mut names| {
             names.sort();
-            Md5::digest(names.join(" ")).into()
+            let digest = Md5::new_with_prefix(names.join(" "));
+            digest
+                .chain_update(doc.unwrap_or_default())
+                .finalize()
+                .into()
         }))
     }
 

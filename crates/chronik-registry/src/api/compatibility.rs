@@ -1,5 +1,6 @@
 //! Checks a schema against earlier versions at the subject's level: `POST /compatibility/subjects/...`.
 
+use chronik_schema::{Incompatibility, Schema};
 use serde_json::json;
 
 use super::candidate::{Candidate, SchemaBody};
@@ -15,6 +16,8 @@ use crate::subject::Subject;
 const COMPARED_VERSIONS_MAX: usize = 10_000;
 
 const MESSAGES_MAX: usize = 100;
+
+const NEW_NAME: &str = "the new schema";
 
 impl Call<'_> {
     pub(super) fn check_compatibility(
@@ -81,7 +84,7 @@ impl Call<'_> {
                     level.name()
                 )));
             }
-            let messages = self.compare(candidate, version, level)?;
+            let messages = self.compare(candidate, version, config)?;
             if !messages.is_empty() {
                 return Ok(messages);
             }
@@ -93,7 +96,7 @@ impl Call<'_> {
         &self,
         new: &Candidate,
         version: &Version,
-        level: Level,
+        config: &Config,
     ) -> Result<Vec<String>, Error> {
         let number = version.key.version;
         let (old_type, new_type) = (&version.content.schema_type, &new.content.schema_type);
@@ -110,19 +113,36 @@ impl Call<'_> {
                 error.message.trim_end_matches('.')
             ))
         })?;
+        let policy = config.text("compatibilityPolicy").unwrap_or_default();
+        let check = match policy.eq_ignore_ascii_case("LENIENT") {
+            true => Schema::lenient_incompatibilities,
+            false => Schema::incompatibilities,
+        };
+        let (level, old_name) = (config.level(), format!("version {number}"));
         let mut messages = Vec::new();
         if level.is_backward() {
-            let found = new.schema.incompatibilities(&old)?;
-            messages.extend(found.iter().take(MESSAGES_MAX).map(|cause| {
+            let found = check(&new.schema, &old)?.into_iter().take(MESSAGES_MAX);
+            messages.extend(found.map(|cause| {
+                let cause = name_roles(cause, NEW_NAME, &old_name);
                 format!("The new schema cannot read data written with version {number}: {cause}")
             }));
         }
         if level.is_forward() {
-            let found = old.incompatibilities(&new.schema)?;
-            messages.extend(found.iter().take(MESSAGES_MAX).map(|cause| {
+            let found = check(&old, &new.schema)?.into_iter().take(MESSAGES_MAX);
+            messages.extend(found.map(|cause| {
+                let cause = name_roles(cause, &old_name, NEW_NAME);
                 format!("Version {number} cannot read data written with the new schema: {cause}")
             }));
         }
         Ok(messages)
     }
+}
+
+/// A finding speaks of a reader and a writer, and the person who must fix it of the new and the old schema.
+fn name_roles(mut cause: Incompatibility, reader: &str, writer: &str) -> Incompatibility {
+    for (role, name) in [("the reader", reader), ("the writer", writer)] {
+        let message = cause.message.replace(&format!("{role}'s schema"), name);
+        cause.message = message.replace(role, name);
+    }
+    cause
 }

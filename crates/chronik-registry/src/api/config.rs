@@ -23,7 +23,7 @@ const FIELDS: [(&str, Kind); 13] = [
     ("validateFields", Kind::Flag),
     ("validateNewSchemas", Kind::Flag),
     ("validateRules", Kind::Flag),
-    ("compatibilityPolicy", Kind::Text),
+    ("compatibilityPolicy", Kind::Policy),
     ("compatibilityGroup", Kind::Text),
     ("defaultMetadata", Kind::Metadata),
     ("overrideMetadata", Kind::Metadata),
@@ -34,6 +34,7 @@ const FIELDS: [(&str, Kind); 13] = [
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Level,
+    Policy,
     Text,
     Flag,
     Metadata,
@@ -119,6 +120,12 @@ fn validate(name: &str, kind: Kind, value: Value) -> Result<Value, Error> {
             None => Err(Code::InvalidLevel.with(format!(
                 "The compatibility level {value} is none of {}.",
                 Level::ALL.map(Level::name).join(", ")
+            ))),
+        },
+        (Kind::Policy, value) => match value.as_str().map(str::to_ascii_uppercase) {
+            Some(policy) if policy == "STRICT" || policy == "LENIENT" => Ok(policy.into()),
+            _ => Err(Code::InvalidLevel.with(format!(
+                "The compatibility policy {value} is neither STRICT nor LENIENT."
             ))),
         },
         (Kind::Text, value @ Value::String(_))

@@ -126,7 +126,8 @@ impl Call<'_> {
         if !messages.is_empty() {
             return Err(Code::Incompatible.with(format!(
                 "Schema being registered is incompatible with an earlier schema for subject \
-                 \"{subject}\" at the level {}. {}",
+                 \"{subject}\" at the level {}. {}. To register the schema unchanged, use another \
+                 subject, or change this subject's compatibility settings (PUT /config/SUBJECT).",
                 config.level().name(),
                 messages.join("; ")
             )));

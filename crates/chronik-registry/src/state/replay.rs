@@ -11,7 +11,7 @@ use crate::settings::Config;
 use crate::subject::{Subject, VersionKey};
 
 /// What an entry costs in the maps, without its texts.
-const ENTRY_BYTES: usize = 768;
+const ENTRY_BYTES: usize = 832;
 
 /// With more unreadable keys than this, the topic is not a registry's.
 const UNREADABLE_KEYS_MAX: usize = 1000;
@@ -155,6 +155,9 @@ impl State {
         self.bytes += version_bytes(&version);
         self.version_count += 1;
         let versions = self.subjects.entry(key.subject).or_default();
+        if versions.all.is_empty() {
+            self.bytes += ENTRY_BYTES;
+        }
         if !version.is_deleted {
             versions.live.insert(key.version);
         }
@@ -173,6 +176,7 @@ impl State {
         versions.live.remove(&key.version);
         if versions.all.is_empty() {
             self.subjects.remove(&key.subject);
+            self.bytes -= ENTRY_BYTES;
         }
         self.by_id.remove(&(version.id, key.clone()));
         self.by_guid.remove(&(version.guid, key.clone()));

@@ -84,9 +84,21 @@ fn a_refusal_names_the_level_the_version_and_the_field() {
     registry.register("s", record("R", &["int"])).unwrap();
     let outcome = registry.decide("POST /subjects/s/versions", &record("R", &["int", "int"]));
     let body = String::from_utf8(outcome.body).unwrap();
-    for part in ["40901", "BACKWARD", "version 1", "f1"] {
+    let rule = "READER_FIELD_MISSING_DEFAULT_VALUE at f1";
+    for part in [
+        "40901",
+        "BACKWARD",
+        "version 1",
+        rule,
+        "the new schema's field",
+        "add a default",
+    ] {
         assert!(body.contains(part), "{body}");
     }
+    assert!(
+        !body.contains("reader") && !body.contains("writer"),
+        "{body}"
+    );
 }
 
 #[test]
@@ -470,4 +482,19 @@ fn a_compatibility_group_compares_with_its_own_latest_version() {
     assert_eq!(registry.register("s", major("string", 2)), Ok(2));
     assert_eq!(registry.register("s", major("bytes", 1)), Err(40901));
     assert_eq!(registry.register("s", major("long", 1)), Ok(3));
+}
+
+#[test]
+fn the_lenient_policy_lets_an_open_object_gain_a_property() {
+    let object = |properties| json_schema(json!({ "type": "object", "properties": properties }));
+    let grown = object(json!({ "a": { "type": "string" }, "b": { "type": "string" } }));
+    let mut registry = Registry::default();
+    registry
+        .register("s", object(json!({ "a": { "type": "string" } })))
+        .unwrap();
+    assert_eq!(registry.register("s", grown.clone()), Err(40901));
+    let policy = |name| json!({ "compatibilityPolicy": name });
+    assert_eq!(registry.send("PUT /config/s", policy("lax")), Err(42203));
+    registry.send("PUT /config/s", policy("lenient")).unwrap();
+    assert_eq!(registry.register("s", grown), Ok(2));
 }
