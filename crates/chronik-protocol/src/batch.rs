@@ -16,6 +16,7 @@
 //! Keeps I14. Absent: magic 0 and 1, and what depends on a topic's configuration.
 
 mod builder;
+mod contents;
 mod error;
 mod header;
 mod recompress;
@@ -26,6 +27,7 @@ mod stream;
 mod validate;
 
 pub use builder::{BatchBuilder, ProducerStamp};
+pub use contents::{Excerpt, RecordContents, inspect_contents};
 pub use error::{BatchError, RecordProblem};
 pub use header::{
     BatchHeader, BatchIter, TimestampType, rewrite_base_offset_and_epoch, set_log_append_time,

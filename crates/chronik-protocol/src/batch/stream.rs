@@ -1,7 +1,7 @@
 //! Reads the records of a batch field by field while they are decompressed.
 //!
 //! Keeps I14: values and headers are skipped or copied in chunks, so memory does not grow with the
-//! size of a record or of the batch. Only a key that the caller asks for is buffered.
+//! size of a record or of the batch. Only what the caller asks for is buffered.
 //!
 //! ```text
 //! begin ─┬─► key ─► value_length ─┬─► skip_rest ─► begin, or end after the last record
@@ -9,6 +9,7 @@
 //! ```
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use super::header::RECORDS_AT;
 use super::record::{codec_error, timestamp};
@@ -47,7 +48,7 @@ pub(super) struct RecordStream<'a> {
     before: usize,
     /// Where the current record ends, counted like [`Self::position`].
     record_end: usize,
-    /// The current record's key, if the caller asked for it.
+    /// The current record's key if the caller asked for it, or what [`Self::keep`] has copied.
     pub(super) key: Vec<u8>,
     /// Why the stream ended early. Kept here so that the error of every field is small.
     failure: Option<Failure>,
@@ -130,9 +131,47 @@ impl<'a> RecordStream<'a> {
         let Some(length) = self.length()? else {
             return Ok(false);
         };
-        while self.key.len() < length {
+        self.copy(length)?;
+        Ok(true)
+    }
+
+    /// Whether the rest of the current record can be read without a copy.
+    #[inline]
+    pub(super) fn is_record_in_chunk(&self) -> bool {
+        self.record_end <= self.before + self.chunk.len()
+    }
+
+    /// Passes a field of a checked `length`. Returns where its first `bytes_max` are in [`Self::kept`].
+    #[inline]
+    pub(super) fn keep(
+        &mut self,
+        length: usize,
+        bytes_max: usize,
+        is_in_chunk: bool,
+    ) -> Result<Range<usize>, RecordProblem> {
+        let count = length.min(bytes_max);
+        if is_in_chunk {
+            let start = self.at;
+            self.at += length;
+            return Ok(start..start + count);
+        }
+        let start = self.key.len();
+        self.copy(count)?;
+        self.skip(length - count)?;
+        Ok(start..start + count)
+    }
+
+    #[inline]
+    pub(super) fn kept(&self, is_in_chunk: bool) -> &[u8] {
+        if is_in_chunk { &self.chunk } else { &self.key }
+    }
+
+    /// Appends the next bytes to [`Self::key`].
+    fn copy(&mut self, length: usize) -> Result<(), RecordProblem> {
+        let end = self.key.len() + length;
+        while self.key.len() < end {
             self.fill()?;
-            let count = (length - self.key.len()).min(self.chunk.len() - self.at);
+            let count = (end - self.key.len()).min(self.chunk.len() - self.at);
             if self.memory() + count > self.memory_max {
                 self.failure = Some(Failure::OverBudget);
                 return Err(RecordProblem::Truncated);
@@ -141,7 +180,7 @@ impl<'a> RecordStream<'a> {
                 .extend_from_slice(&self.chunk[self.at..self.at + count]);
             self.at += count;
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Reads the length of a key or value, which is `None` for null and lies within the record.
@@ -211,7 +250,7 @@ impl<'a> RecordStream<'a> {
     }
 
     #[inline]
-    fn int(&mut self) -> Result<i32, RecordProblem> {
+    pub(super) fn int(&mut self) -> Result<i32, RecordProblem> {
         self.varint(varint::read_i32)
     }
 
@@ -255,7 +294,7 @@ impl<'a> RecordStream<'a> {
     }
 
     #[inline]
-    fn skip(&mut self, mut count: usize) -> Result<(), RecordProblem> {
+    pub(super) fn skip(&mut self, mut count: usize) -> Result<(), RecordProblem> {
         while count > self.chunk.len() - self.at {
             count -= self.chunk.len() - self.at;
             self.next_chunk()?;

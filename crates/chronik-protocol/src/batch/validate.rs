@@ -95,6 +95,18 @@ pub fn inspect_records(
     limits: CodecLimits,
     mut visit: impl FnMut(RecordInfo),
 ) -> Result<RecordSummary, BatchError> {
+    summarize(batch, limits, |stream, index| {
+        read(stream, index).inspect(|record| visit(*record))
+    })
+}
+
+/// Reads all records of a batch with `read`.
+#[inline]
+pub(super) fn summarize(
+    batch: &[u8],
+    limits: CodecLimits,
+    mut read: impl FnMut(&mut RecordStream<'_>, i32) -> Result<RecordInfo, RecordProblem>,
+) -> Result<RecordSummary, BatchError> {
     let mut stream = RecordStream::new(batch, limits)?;
     let base_offset = stream.header.base_offset;
     let (mut max_timestamp, mut has_sequential_offsets) = (-1, true);
@@ -102,7 +114,6 @@ pub fn inspect_records(
         let record = read(&mut stream, index).map_err(|problem| stream.error(index, problem))?;
         max_timestamp = record.timestamp.max(max_timestamp);
         has_sequential_offsets &= record.offset == base_offset.wrapping_add(i64::from(index));
-        visit(record);
     }
     Ok(RecordSummary {
         max_timestamp,
