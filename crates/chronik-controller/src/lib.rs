@@ -34,6 +34,7 @@ mod record;
 pub mod registry_topic;
 mod request;
 mod response;
+pub mod schema_validation;
 mod snapshot;
 pub mod topic_config;
 

@@ -1,7 +1,7 @@
-//! Topic configurations: Kafka's names, types, defaults and bounds, and two of our own.
+//! Topic configurations: Kafka's names, types, defaults and bounds, and those of the schema registry.
 //!
 //! One table, used to judge values here and to answer DescribeConfigs in the server. Documented
-//! exceptions from Kafka are `chronik.durability`, `chronik.registry.owned` and, where it is not set, `min.insync.replicas`
+//! exceptions from Kafka are `chronik.durability`, the registry's and, where it is not set, `min.insync.replicas`
 //! ([`crate::effective_min_isr`]).
 //! Absent: what the values do, which is the log's business.
 
@@ -10,6 +10,7 @@ use chronik_types::ErrorCode;
 use crate::config_def::{Bounds, check_value};
 pub use crate::config_def::{ConfigType, Effect, list};
 use crate::response::ApiError;
+use crate::schema_validation::{self as schemas, DEFAULT_STRATEGY, STRATEGIES};
 
 /// One configuration of a topic.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -71,6 +72,8 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
         "Durability of acknowledged writes: quorum-fsync (synced to disk) or quorum-memory (in the page cache, as in Kafka). Defaults to the cluster's value."),
     row(crate::registry_topic::OWNED, Boolean, "false", Any, "",
         "Whether the built-in schema registry owns the topic, so that clients can only read it. Only for _schemas, and listed only where it is set."),
+    row(schemas::PAYLOAD_VALIDATION, Boolean, "false", Any, "",
+        "Whether a key or value whose schema id is validated must also conform to that schema. Listed only where it is set."),
     row("cleanup.policy", List, "delete", ManyOf("compact|delete"), "log.cleanup.policy",
         "Whether old log segments are deleted by time and size, compacted to the latest value of each key, or both."),
     row("compression.gzip.level", Int, "-1", GzipLevel, "compression.gzip.level",
@@ -81,6 +84,14 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
         "Compression codec of stored record batches; producer keeps the producer's codec."),
     row("compression.zstd.level", Int, "3", between(-131_072.0, 22.0), "compression.zstd.level",
         "Compression level when compression.type is zstd."),
+    row(schemas::KEY_VALIDATION, Boolean, "false", Any, "",
+        "Whether the key of a produced record must have the id of a schema of its subject in the built-in schema registry. Listed only where it is set."),
+    row(schemas::KEY_STRATEGY, Text, DEFAULT_STRATEGY, OneOf(STRATEGIES), "",
+        "How validation derives the subject of a key: TopicNameStrategy, RecordNameStrategy or TopicRecordNameStrategy, with the package of the default. Listed only where it is set."),
+    row(schemas::VALUE_VALIDATION, Boolean, "false", Any, "",
+        "Whether the value of a produced record must have the id of a schema of its subject in the built-in schema registry. Listed only where it is set."),
+    row(schemas::VALUE_STRATEGY, Text, DEFAULT_STRATEGY, OneOf(STRATEGIES), "",
+        "How validation derives the subject of a value: TopicNameStrategy, RecordNameStrategy or TopicRecordNameStrategy, with the package of the default. Listed only where it is set."),
     row("delete.retention.ms", Long, "86400000", at_least(0.0), "log.cleaner.delete.retention.ms",
         "Time a tombstone is retained in a compacted topic, in milliseconds."),
     row("errors.deadletterqueue.group.enable", Boolean, "false", Any, "",
@@ -181,7 +192,7 @@ impl TopicConfig {
     /// Whether a topic that does not set it reports its default.
     #[must_use]
     pub fn applies_to_all_topics(&self) -> bool {
-        self.name != crate::registry_topic::OWNED
+        self.name != crate::registry_topic::OWNED && !schemas::NAMES.contains(&self.name)
     }
 
     /// Whether it does something here.

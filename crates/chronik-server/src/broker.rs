@@ -42,6 +42,7 @@ use tokio::sync::watch;
 use crate::broker::fetch_session::FetchSessions;
 use crate::broker::producer_ids::ProducerIds;
 use crate::broker::refused_batches::RefusedBatches;
+use crate::broker::registry::{RegistryMetrics, SchemaValidation};
 use crate::broker::share::Shares;
 use crate::coordinator::registry::RegistryCoordinator;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
@@ -100,8 +101,9 @@ pub(crate) struct Broker {
     pub(crate) producer_ids: ProducerIds,
     pub(crate) groups: Arc<GroupCoordinator>,
     pub(crate) transactions: Arc<TransactionCoordinator>,
-    /// `None` in the simulation and in tests, which do not have the registry's code.
+    /// `None` in tests and most simulations, which do not have the registry's code.
     pub(crate) registry: Option<Arc<RegistryCoordinator>>,
+    pub(crate) schema_validation: SchemaValidation,
 
     // The cluster.
     /// The image whose effects on this node are in place.
@@ -118,6 +120,7 @@ pub(crate) struct Broker {
     // What operators see.
     pub(crate) health: Health,
     pub(crate) metrics: Metrics,
+    pub(crate) registry_metrics: RegistryMetrics,
     pub(crate) history: History,
     pub(crate) clients: Clients,
     pub(crate) client_metrics: ClientMetrics,

@@ -20,9 +20,11 @@ mod telemetry;
 mod testing;
 
 pub use chronik_controller::acl;
+pub use chronik_controller::schema_validation::SubjectStrategy;
 pub use coordinator::registry::interface::{
-    RegistryAccess, RegistryRecord, RegistryRequest, RegistryResponse, RegistryRight,
-    RegistryState, SchemaRegistry,
+    PayloadSchema, RecordPart, RegistryAccess, RegistryEnvironment, RegistryRecord,
+    RegistryRequest, RegistryResponse, RegistryRight, RegistrySize, RegistryState, SchemaId,
+    SchemaRegistry, SchemaSource, SchemaUse, SchemaVerdict,
 };
 pub use listener::forwarded::ConsoleRequest;
 pub use listener::http::gateway::{Console, ConsoleUser, Gateway, LoginError};

@@ -28,11 +28,13 @@ use std::time::Duration;
 use chronik_io::Env;
 use chronik_io::task::{BoxFuture, Owners};
 use chronik_raft::RaftNode;
-use chronik_settings::NodeConfig;
+use chronik_settings::{NodeConfig, REGISTRY_LISTENER};
+use chronik_types::Principal;
 
 pub use self::start_error::StartError;
 use crate::broker::Broker;
-use crate::coordinator::registry::interface::SchemaRegistry;
+use crate::broker::registry::RegistryCall;
+use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse, SchemaRegistry};
 use crate::listener::http::gateway::Console;
 use crate::node::inspector::Inspector;
 use crate::tasks::lifecycle::{self, PreviousRun};
@@ -57,6 +59,15 @@ impl Node {
     /// Starts a node without a console or a schema registry, whose log levels cannot be changed.
     pub async fn start(env: Env, config: NodeConfig) -> Result<Self, StartError> {
         Self::start_with(env, config, Arc::new(NoLogLevels), None, None).await
+    }
+
+    /// As [`Self::start`], with a schema registry.
+    pub async fn start_with_registry(
+        env: Env,
+        config: NodeConfig,
+        registry: Arc<dyn SchemaRegistry>,
+    ) -> Result<Self, StartError> {
+        Self::start_with(env, config, Arc::new(NoLogLevels), None, Some(registry)).await
     }
 
     /// Starts a node; it serves once [`Node::until_ready`] returns.
@@ -100,6 +111,17 @@ impl Node {
     #[must_use]
     pub fn registry_address(&self) -> Option<SocketAddr> {
         self.registry
+    }
+
+    /// Serves an anonymous request to the schema registry, for a simulation, which has no HTTP.
+    #[must_use]
+    pub fn call_registry(&self, request: RegistryRequest) -> BoxFuture<'_, RegistryResponse> {
+        Box::pin(self.broker.call_registry(RegistryCall {
+            principal: Principal::anonymous(),
+            peer: SocketAddr::from(([127, 0, 0, 1], 0)),
+            listener: REGISTRY_LISTENER,
+            request,
+        }))
     }
 
     /// What a simulation may see of it.

@@ -69,6 +69,7 @@ pub(crate) fn rules() -> ProduceConfig {
         },
         segment_bytes: 1 << 30,
         compression: None,
+        schemas: chronik_settings::topic::SchemaRules::default(),
     }
 }
 

@@ -3,6 +3,8 @@
 //! A value is looked for on the topic, then among the cluster's and this broker's dynamic
 //! defaults, then in the node's own settings under the broker's name for it, then in the table.
 
+use chronik_controller::registry_topic::is_true;
+use chronik_controller::schema_validation::{self as schemas, SubjectStrategy};
 use chronik_controller::topic_config::{list, topic_config};
 use chronik_controller::{ConfigResource, MetadataImage, TopicImage};
 use chronik_log::{LogConfig, TimestampType};
@@ -30,6 +32,18 @@ pub struct ProduceConfig {
     pub segment_bytes: usize,
     /// `compression.type` with its level; `None` keeps what the producer chose.
     pub compression: Option<Compression>,
+    pub schemas: SchemaRules,
+}
+
+/// What is checked against the schema registry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct SchemaRules {
+    /// `None` if keys are not checked.
+    pub key: Option<SubjectStrategy>,
+    /// `None` if values are not checked.
+    pub value: Option<SubjectStrategy>,
+    /// `chronik.schema.payload.validation`
+    pub decodes: bool,
 }
 
 /// How far a timestamp may be from the broker's clock, in milliseconds.
@@ -120,6 +134,17 @@ impl Reader<'_> {
             codec,
             level: level.and_then(|level| i32::try_from(level).ok()),
         })
+    }
+
+    fn schemas(&self) -> SchemaRules {
+        let strategy = |validation, class| {
+            is_true(self.text(validation)).then(|| SubjectStrategy::of_class(self.text(class)))
+        };
+        SchemaRules {
+            key: strategy(schemas::KEY_VALIDATION, schemas::KEY_STRATEGY),
+            value: strategy(schemas::VALUE_VALIDATION, schemas::VALUE_STRATEGY),
+            decodes: is_true(self.text(schemas::PAYLOAD_VALIDATION)),
+        }
     }
 
     fn log_append_time(&self) -> bool {
@@ -213,6 +238,7 @@ pub fn produce_rules(
         },
         segment_bytes: usize::try_from(read.number("segment.bytes", 1 << 30)).unwrap_or(usize::MAX),
         compression: read.compression(),
+        schemas: read.schemas(),
     }
 }
 

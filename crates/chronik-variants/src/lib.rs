@@ -90,6 +90,8 @@ pub enum BrokenVariant {
     AcquiredStoredAsAccepted,
     /// Acquisition locks never time out.
     ShareLocksNeverExpire,
+    /// The schema registry returns an id before its record is committed.
+    SchemaIdBeforeCommit,
 }
 
 #[cfg(not(feature = "sim"))]

@@ -1,11 +1,16 @@
 //! Connects the schema registry to the node. Neither crate depends on the other, so that the simulation
 //! compiles no schema parser.
 
-use chronik_registry::{Operation, Request, Right, State};
+use std::sync::Arc;
+
+use chronik_registry::{Environment, Operation, Request, Right, State, Strategy, Usage};
+use chronik_schema::wire::{self, Framed};
+use chronik_schema::{Format, Import, Schema};
 use chronik_server::acl::AclOperation;
 use chronik_server::{
-    RegistryAccess, RegistryRecord, RegistryRequest, RegistryResponse, RegistryRight,
-    RegistryState, SchemaRegistry,
+    PayloadSchema, RecordPart, RegistryAccess, RegistryEnvironment, RegistryRecord,
+    RegistryRequest, RegistryResponse, RegistryRight, RegistrySize, RegistryState, SchemaId,
+    SchemaRegistry, SchemaSource, SchemaUse, SchemaVerdict, SubjectStrategy,
 };
 use chronik_types::Timestamp;
 
@@ -36,6 +41,28 @@ impl SchemaRegistry for Registry {
             },
         }
     }
+
+    fn parse(&self, source: SchemaSource) -> Result<Arc<dyn PayloadSchema>, String> {
+        let mut formats = [Format::Avro, Format::Protobuf, Format::Json].into_iter();
+        let format = formats.find(|format| format.name() == source.format);
+        let format = format.ok_or_else(|| format!("its schema has the type {}", source.format))?;
+        let imports = source.imports.into_iter();
+        let imports: Vec<_> = imports.map(|(name, text)| Import { name, text }).collect();
+        match Schema::parse(format, &source.text, &imports) {
+            Ok(schema) => Ok(Arc::new(Parsed(schema))),
+            Err(error) => Err(format!("its schema cannot be parsed: {error}")),
+        }
+    }
+}
+
+struct Parsed(Schema);
+
+impl PayloadSchema for Parsed {
+    fn validate(&self, header: Option<&[u8]>, data: &[u8]) -> Result<(), String> {
+        let framed = Framed::split(header, data).map_err(|error| error.to_string())?;
+        let checked = self.0.validate(&framed.payload());
+        checked.map_err(|error| format!("it does not conform to schema {}: {error}", framed.id))
+    }
 }
 
 struct Schemas(State);
@@ -57,8 +84,39 @@ impl RegistryState for Schemas {
         records(self.0.skip_ids(0))
     }
 
-    fn bytes(&self) -> usize {
-        self.0.bytes()
+    fn size(&self) -> RegistrySize {
+        RegistrySize {
+            subjects: self.0.subject_count(),
+            versions: self.0.version_count(),
+            bytes: self.0.bytes(),
+        }
+    }
+
+    fn check_id(&self, used: &SchemaUse) -> SchemaVerdict {
+        let id = match used.id {
+            SchemaId::Id(id) => wire::SchemaId::Id(id),
+            SchemaId::Guid(guid) => wire::SchemaId::Guid(guid),
+        };
+        let usage = Usage {
+            topic: &used.topic,
+            is_key: used.part == RecordPart::Key,
+            strategy: match used.strategy {
+                SubjectStrategy::TopicName => Strategy::TopicName,
+                SubjectStrategy::RecordName => Strategy::RecordName,
+                SubjectStrategy::TopicRecordName => Strategy::TopicRecordName,
+            },
+            context: None,
+        };
+        if !used.wants_source {
+            return self.0.check_id(id, usage).map(|()| None);
+        }
+        let source = self.0.source(id, usage)?;
+        let imports = source.imports.into_iter();
+        Ok(Some(SchemaSource {
+            format: source.format.name().to_owned(),
+            text: source.text,
+            imports: imports.map(|import| (import.name, import.text)).collect(),
+        }))
     }
 
     fn snapshot(&self) -> Box<dyn RegistryState> {
@@ -69,14 +127,19 @@ impl RegistryState for Schemas {
         &self,
         request: &RegistryRequest,
         now: Timestamp,
-        may_read: &dyn Fn(&str) -> bool,
+        environment: &RegistryEnvironment,
     ) -> (RegistryResponse, Vec<RegistryRecord>) {
         let request = Request {
             body: request.body.to_vec(),
             now_ms: now.as_millis(),
             ..without_body(request)
         };
-        let outcome = chronik_registry::handle(&self.0, &request, may_read);
+        let environment = Environment {
+            cluster_id: &environment.cluster_id,
+            may_read: &*environment.may_read,
+            may_write: &*environment.may_write,
+        };
+        let outcome = chronik_registry::respond(&self.0, &request, environment);
         let response = RegistryResponse {
             status: outcome.status,
             body: outcome.body.into(),

@@ -138,6 +138,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-settings",
             "chronik-server",
             "chronik-console",
+            "chronik-schema",
             "chronik-registry",
             "chronik-cli",
         ],

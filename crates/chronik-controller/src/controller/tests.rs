@@ -12,6 +12,7 @@ mod quotas;
 mod reassignments;
 mod rebalance;
 mod recovery;
+mod registry;
 mod topics;
 
 use std::fmt::Write as _;

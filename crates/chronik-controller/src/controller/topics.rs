@@ -123,6 +123,7 @@ fn create_one(
         assigned(image, topic)?
     };
     registry_topic::complete(image, name.as_str(), replicas.len(), &mut configs)?;
+    crate::schema_validation::check(image, &configs)?;
     if !name.is_internal() {
         controller.capacity(image).take(replicas.iter().flatten())?;
     }

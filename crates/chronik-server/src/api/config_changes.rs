@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_controller::{
     AlterConfigOp, ApiError, Capability, ConfigAlteration, ConfigResource, ControllerRequest,
-    ControllerResponse, IncrementalAlterConfigs, MetadataImage, registry_topic,
+    ControllerResponse, IncrementalAlterConfigs, MetadataImage, registry_topic, schema_validation,
 };
 use chronik_protocol::Str;
 use chronik_settings::{INTERNAL_LISTENER, Setting, advertised, check_dynamic_restriction};
@@ -60,6 +60,12 @@ pub(super) async fn carry_out(
             *change = Err(error);
         }
         if let Ok(Change::Stored(alteration)) = change
+            && turns_on_validation(alteration)
+            && let Err(error) = Box::pin(context.node.check_can_validate()).await
+        {
+            *change = Err(error);
+        }
+        if let Ok(Change::Stored(alteration)) = change
             && let Err(error) = check_restrictions(&context.node.image(), alteration)
         {
             *change = Err(error);
@@ -99,6 +105,14 @@ fn hands_over_schemas(alteration: &ConfigAlteration) -> bool {
     };
     matches!(&alteration.resource, ConfigResource::Topic(name) if name.as_str() == registry_topic::TOPIC)
         && alteration.ops.iter().any(sets_owned)
+}
+
+fn turns_on_validation(alteration: &ConfigAlteration) -> bool {
+    let turns_on = |(name, op): &(String, AlterConfigOp)| match op {
+        AlterConfigOp::Set(Some(value)) => schema_validation::turns_on(name, value),
+        _ => false,
+    };
+    matches!(alteration.resource, ConfigResource::Topic(_)) && alteration.ops.iter().any(turns_on)
 }
 
 /// Refuses a broker configuration that seems to restrict access, but that no node would apply.

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::{
-    ApiError, ControllerRequest, ControllerResponse, CreatedTopic, ItemResult,
+    ApiError, ControllerRequest, ControllerResponse, CreatedTopic, ItemResult, schema_validation,
 };
 use chronik_protocol::Str;
 use chronik_protocol::generated::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -31,7 +31,14 @@ impl Handler for CreateTopics {
         context: Context,
         request: CreateTopicsRequest,
     ) -> Handled<CreateTopicsResponse> {
-        let (allowed, mut results) = split_denied(&context, &request.topics, |topic| &topic.name);
+        let (mut allowed, mut results) =
+            split_denied(&context, &request.topics, |topic| &topic.name);
+        if allowed.iter().any(|topic| validates_schemas(topic))
+            && let Err(error) = Box::pin(context.node.check_can_validate()).await
+        {
+            let refused = allowed.extract_if(.., |topic| validates_schemas(topic));
+            results.extend(all_failed(refused.map(|topic| &topic.name), &error));
+        }
         if !allowed.is_empty() {
             let create = ControllerRequest::CreateTopics(chronik_controller::CreateTopics {
                 topics: allowed.iter().copied().map(read).collect(),
@@ -86,6 +93,12 @@ pub(super) fn all_failed<'a, T>(
     names
         .map(|name| (name.to_string(), Err(error.clone())))
         .collect()
+}
+
+fn validates_schemas(topic: &CreatableTopic) -> bool {
+    topic.configs.iter().any(|config| {
+        schema_validation::turns_on(&config.name, config.value.as_deref().unwrap_or_default())
+    })
 }
 
 fn read(topic: &CreatableTopic) -> chronik_controller::CreatableTopic {

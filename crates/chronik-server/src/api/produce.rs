@@ -351,6 +351,7 @@ impl Writer<'_> {
                 acks: self.acks.unwrap_or(Acks::All),
                 version: self.context.version,
                 has_transactional_id: matches!(self.transactional_id, Ok(Some(_))),
+                is_from_client: true,
                 records: data.records.clone().unwrap_or_default(),
             },
             sequenced,

@@ -1,17 +1,19 @@
 //! Appends a batch to a partition that this node leads, for Produce and for dead letters.
 
+use std::sync::Arc;
+
 use chronik_log::{AppendError, VerificationGuard};
 
 use super::Broker;
 use super::refused_batches::SequencedBatch;
 use crate::replica::partition::{Append, ProduceError};
-use crate::replica::validator::{Allowance, AppendRequest, BatchValidator, Rejected};
+use crate::replica::validator::{Allowance, AppendRequest, BatchValidator, Rejected, Validated};
 use crate::resources::disk_space::ReserveUse;
 
 impl Broker {
     /// Validates a batch and appends it; the result may still wait for its acks.
     pub(crate) async fn append_batch(
-        &self,
+        self: &Arc<Self>,
         allowance: &mut Allowance,
         request: AppendRequest,
         sequenced: Option<SequencedBatch>,
@@ -27,7 +29,12 @@ impl Broker {
             partition: partition.name(),
             now: self.env.clock.wall().as_millis(),
         };
-        let batch = validator.check(&request).await?;
+        let Validated { batch, schemas } = validator.check(&request).await?;
+        if let Some(used) = schemas {
+            // Boxed, so that the state of a request to another topic stays small.
+            let topic = (request.topic, &partition.topic);
+            Box::pin(self.validate_schemas(topic, &batch, &used, validator.allowance)).await?;
+        }
         let has_grown = batch.len() > request.records.len();
         let now = self.env.clock.latest_wall();
         let disk = &self.disk_space;

@@ -1,10 +1,14 @@
 //! A user's request to the schema registry: its ACLs, its way to the leader of `_schemas`, and the audit log.
 //!
 //! Keeps I12: a request waits for a leader only until its deadline, and then gets a 5xx response.
-//! A 404 is sent only by a leader that has confirmed its leadership, because clients take it as final.
+//! Keeps I17: a 404 is sent only by a leader that has confirmed its leadership, because clients take it as final.
 
+mod cache;
 mod console;
+mod lookup;
+mod metrics;
 mod ownership;
+mod validation;
 mod wire;
 
 use std::net::SocketAddr;
@@ -17,9 +21,12 @@ use chronik_controller::acl::{AclOperation, Resource};
 use chronik_io::task;
 use chronik_types::{LeaderEpoch, NodeId, Principal};
 
+pub(crate) use self::metrics::RegistryMetrics;
+pub(crate) use self::validation::SchemaValidation;
+use self::wire::Call;
 use super::Broker;
 use crate::coordinator::registry::interface::{
-    RegistryAccess, RegistryRequest, RegistryResponse, RegistryRight,
+    RegistryAccess, RegistryEnvironment, RegistryRequest, RegistryResponse, RegistryRight,
 };
 use crate::coordinator::registry::{PARTITION, RegistryCoordinator, Unserved};
 use crate::peer::{Channel, PeerApiKey};
@@ -55,6 +62,12 @@ impl RegistryCall {
 impl Broker {
     /// Serves the request of a user that has logged in on this node.
     pub(crate) async fn call_registry(self: &Arc<Self>, call: RegistryCall) -> RegistryResponse {
+        let response = self.admit_and_send_to_registry(call).await;
+        self.registry_metrics.count_response(response.status);
+        response
+    }
+
+    async fn admit_and_send_to_registry(self: &Arc<Self>, call: RegistryCall) -> RegistryResponse {
         let access = match self.admit_to_registry(&call).await {
             Ok((_, access)) => access,
             Err(refusal) => return refusal,
@@ -84,10 +97,11 @@ impl Broker {
 
     /// Serves the request of another node.
     pub(crate) async fn serve_registry(self: &Arc<Self>, body: &Bytes) -> Result<Bytes, String> {
-        let Some(call) = wire::decode_call(body).map_err(|error| error.to_string())? else {
-            return self.serve_group_check().await;
-        };
-        Ok(wire::encode_outcome(&self.lead_registry(&call).await))
+        match wire::decode_call(body).map_err(|error| error.to_string())? {
+            Call::Http(call) => Ok(wire::encode_outcome(&self.lead_registry(&call).await)),
+            Call::GroupCheck => self.serve_group_check().await,
+            Call::Lookup(usage) => Ok(wire::encode_found(self.lead_lookup(usage).await.as_ref())),
+        }
     }
 
     /// Checks the user's permission. Both the receiving node and the leader do, since their settings may differ.
@@ -134,6 +148,23 @@ impl Broker {
     fn may_read_subjects(&self, caller: Caller<'_>, topic: &str) -> bool {
         let may = |operation| self.may(caller, operation, Resource::topic(topic));
         may(AclOperation::Read) || may(AclOperation::Write)
+    }
+
+    fn registry_environment(self: &Arc<Self>, call: &RegistryCall) -> RegistryEnvironment {
+        let (node, user) = (Arc::clone(self), call.clone());
+        let may_read = Box::new(move |topic: &str| node.may_read_subjects(user.caller(), topic));
+        let (node, user) = (Arc::clone(self), call.clone());
+        let may_write = Box::new(move |topic: &str| {
+            node.may(user.caller(), AclOperation::Write, Resource::topic(topic))
+        });
+        RegistryEnvironment {
+            cluster_id: self
+                .cluster_id()
+                .map(|id| id.to_string())
+                .unwrap_or_default(),
+            may_read,
+            may_write,
+        }
     }
 
     async fn send_to_registry(
@@ -189,19 +220,25 @@ impl Broker {
             Ok((registry, _)) => registry,
             Err(refusal) => return Ok(refusal),
         };
-        let (node, user, image) = (Arc::clone(self), call.clone(), self.image());
-        let may_read = Box::new(move |topic: &str| node.may_read_subjects(user.caller(), topic));
+        let (image, environment) = (self.image(), self.registry_environment(call));
         let leader = registry_leader(&image);
         let response = registry
-            .serve(image, call.request.clone(), may_read)
+            .serve(image, call.request.clone(), environment)
             .await?;
-        // A leader that was replaced unawares lacks the schemas that its successor has registered.
-        if response.status == 404
-            && !(self.confirm_metadata().await && registry_leader(&self.image()) == leader)
-        {
+        if response.status == 404 && !self.confirm_registry_leader(leader).await {
             return Err(Unserved::NotLeader);
         }
         Ok(response)
+    }
+
+    /// A leader that was replaced unawares lacks the schemas that its successor has registered.
+    async fn confirm_registry_leader(
+        self: &Arc<Self>,
+        leader: Option<(NodeId, LeaderEpoch)>,
+    ) -> bool {
+        leader.is_some_and(|(node, _)| node == self.config.node_id)
+            && self.confirm_metadata().await
+            && registry_leader(&self.image()) == leader
     }
 }
 

@@ -20,9 +20,10 @@ use chronik_types::{Offset, PartitionId, TopicId};
 use tokio::sync::Semaphore;
 
 use self::interface::{
-    RegistryAccess, RegistryRequest, RegistryResponse, RegistryState, SchemaRegistry,
+    RegistryAccess, RegistryEnvironment, RegistryRequest, RegistryResponse, RegistrySize,
+    SchemaRegistry, SchemaUse, SchemaVerdict,
 };
-use self::shard::{RegistryShard, Reply, Request};
+use self::shard::{RegistryShard, Reply, Request, Snapshot};
 use super::CoordinatorRuntime;
 use crate::replica::manager::ReplicaManager;
 
@@ -31,6 +32,8 @@ pub(crate) const PARTITION: PartitionId = PartitionId::new(0);
 
 /// GET requests that are decided at once.
 const READS_MAX: usize = 4;
+/// Ids of produced records that are checked at once.
+const ID_CHECKS_MAX: usize = 2;
 /// The records of a batch; with its header it fits the topic's `max.message.bytes`.
 const BATCH_BYTES_MAX: usize = (1 << 20) - 128;
 /// More than a record takes in a batch besides its key and value.
@@ -45,9 +48,6 @@ pub(crate) enum Unserved {
     UnknownOutcome,
 }
 
-/// Whether the user may read the subjects of a topic.
-pub(crate) type MayRead = Box<dyn Fn(&str) -> bool + Send>;
-
 /// Serves the registry's requests while this node leads `_schemas`.
 pub(crate) struct RegistryCoordinator {
     runtime: CoordinatorRuntime<RegistryShard>,
@@ -59,6 +59,8 @@ pub(crate) struct RegistryCoordinator {
     /// Lookups and compatibility checks parse schemas, and must not delay the reads of consumers.
     checks: Arc<Semaphore>,
     reads: Arc<Semaphore>,
+    /// Producers wait for these, so they queue behind no HTTP request.
+    id_checks: Arc<Semaphore>,
 }
 
 impl RegistryCoordinator {
@@ -76,7 +78,39 @@ impl RegistryCoordinator {
             writes: Arc::new(Semaphore::new(1)),
             checks: Arc::new(Semaphore::new(1)),
             reads: Arc::new(Semaphore::new(READS_MAX)),
+            id_checks: Arc::new(Semaphore::new(ID_CHECKS_MAX)),
         }
+    }
+
+    /// The registry's code.
+    pub(crate) fn code(&self) -> &Arc<dyn SchemaRegistry> {
+        &self.runtime.settings
+    }
+
+    /// The size of the state, and whether it refuses changes; `None` unless this node has loaded it as leader.
+    pub(crate) async fn status(&self) -> Option<(RegistrySize, bool)> {
+        let status = |shard: &RegistryShard| {
+            let state = shard.state();
+            (state.size(), state.write_block().is_some())
+        };
+        self.runtime.look(PARTITION, status).await.ok()
+    }
+
+    /// Checks an id, if there is one. An accepted id stays valid while the returned offset stays the same.
+    pub(crate) async fn check_id(
+        &self,
+        usage: Option<SchemaUse>,
+    ) -> Result<(Offset, SchemaVerdict), Unserved> {
+        let Snapshot { state, changed, .. } = self.snapshot().await?;
+        let Some(usage) = usage else {
+            return Ok((changed, Ok(None)));
+        };
+        let permit = Arc::clone(&self.id_checks).acquire_owned().await;
+        let verdict = task::blocking(move || {
+            let _permit = permit;
+            state.check_id(&usage)
+        });
+        Ok((changed, verdict.await))
     }
 
     /// What a request does and needs.
@@ -85,13 +119,17 @@ impl RegistryCoordinator {
     }
 
     /// The response of a registry without schemas to a request that only reads.
-    pub(crate) async fn serve_empty(&self, request: RegistryRequest) -> RegistryResponse {
+    pub(crate) async fn serve_empty(
+        &self,
+        request: RegistryRequest,
+        environment: RegistryEnvironment,
+    ) -> RegistryResponse {
         let permit = Arc::clone(&self.checks).acquire_owned().await;
         let state = self.runtime.settings.empty_state();
         let now = self.runtime.env.clock.wall();
         task::blocking(move || {
             let _permit = permit;
-            state.handle(&request, now, &|_| true).0
+            state.handle(&request, now, &environment).0
         })
         .await
     }
@@ -115,7 +153,7 @@ impl RegistryCoordinator {
         self: &Arc<Self>,
         image: Arc<MetadataImage>,
         request: RegistryRequest,
-        may_read: MayRead,
+        environment: RegistryEnvironment,
     ) -> Result<RegistryResponse, Unserved> {
         let writes = self.access(&request).writes;
         let permits = match (writes, request.method.as_str()) {
@@ -126,7 +164,7 @@ impl RegistryCoordinator {
         let (permit, this) = (Arc::clone(permits).acquire_owned().await, Arc::clone(self));
         task::detached(async move {
             let _permit = permit;
-            this.decide(&image, request, may_read, writes).await
+            this.decide(&image, request, environment, writes).await
         })
         .await
     }
@@ -135,17 +173,17 @@ impl RegistryCoordinator {
         &self,
         image: &MetadataImage,
         request: RegistryRequest,
-        may_read: MayRead,
+        environment: RegistryEnvironment,
         writes: bool,
     ) -> Result<RegistryResponse, Unserved> {
-        let (state, end) = self.snapshot().await?;
+        let Snapshot { state, end, .. } = self.snapshot().await?;
         if writes && self.reload_if_behind(image, end) {
             return Err(Unserved::NotLeader);
         }
-        let is_full = state.bytes() > self.bytes_max && request.method != "DELETE";
+        let is_full = state.size().bytes > self.bytes_max && request.method != "DELETE";
         let now = self.runtime.env.clock.wall();
         let (response, records) =
-            task::blocking(move || state.handle(&request, now, &*may_read)).await;
+            task::blocking(move || state.handle(&request, now, &environment)).await;
         if records.is_empty() {
             return Ok(response);
         }
@@ -157,9 +195,9 @@ impl RegistryCoordinator {
         self.append(end, records, response).await
     }
 
-    async fn snapshot(&self) -> Result<(Box<dyn RegistryState>, Offset), Unserved> {
+    async fn snapshot(&self) -> Result<Snapshot, Unserved> {
         match self.runtime.ask(PARTITION, Request::Snapshot, None).await {
-            Ok(Reply::Snapshot(state, end)) => Ok((state, end)),
+            Ok(Reply::Snapshot(snapshot)) => Ok(snapshot),
             Ok(_) | Err(_) => Err(Unserved::NotLeader),
         }
     }

@@ -18,6 +18,8 @@ pub(super) struct Budgets {
     pub(super) client_metrics: usize,
     /// As much as the groups: the schema registry's state.
     pub(super) schemas: usize,
+    /// An eighth as much: for validation, each of the cache, the codecs and the waiting batches.
+    pub(super) validation: usize,
 }
 
 /// Of sixteen parts requests have six, codecs two, replies five, connections three.
@@ -43,6 +45,7 @@ pub(super) fn budgets(env: &Env, config: &NodeConfig) -> Budgets {
         transactions: total / 2,
         client_metrics: total / 4,
         schemas: total,
+        validation: total / 8,
     }
 }
 

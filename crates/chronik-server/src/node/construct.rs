@@ -20,6 +20,7 @@ use super::sizing::Sizing;
 use super::{Node, StartError, background, budgets, listeners, slow_start, storage};
 use crate::broker::fetch_session::FetchSessions;
 use crate::broker::producer_ids::ProducerIds;
+use crate::broker::registry::{RegistryMetrics, SchemaValidation};
 use crate::broker::{Addresses, Broker, Refusals};
 use crate::coordinator::registry::RegistryCoordinator;
 use crate::coordinator::registry::interface::SchemaRegistry;
@@ -363,6 +364,7 @@ fn broker(
             advertised: listeners::advertised(config, &cluster.kafka),
             internal: cluster.internal.clone(),
         },
+        schema_validation: SchemaValidation::new(env, budgets.validation),
         budgets: budgets.clients,
         cold_reads,
         data_dir: Arc::clone(&storage.data_dir),
@@ -386,6 +388,7 @@ fn broker(
         recovery: Arc::new(recovery),
         peers: Arc::clone(peers),
         metrics: Metrics::new(),
+        registry_metrics: RegistryMetrics::default(),
         history: History::default(),
         clients: Clients::default(),
         client_metrics: ClientMetrics::new(budgets.client_metrics),

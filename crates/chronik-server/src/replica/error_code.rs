@@ -147,6 +147,11 @@ impl From<&Rejected> for Failure {
                 ErrorCode::RequestTimedOut,
                 "other batches are using the memory for decompression",
             ),
+            // Every client retries NOT_ENOUGH_REPLICAS, and knows that nothing was appended.
+            Rejected::SchemasUnchecked(reason) => Self::with(
+                ErrorCode::NotEnoughReplicas,
+                format!("cannot validate the records' schemas: {reason}"),
+            ),
         }
     }
 }
@@ -302,6 +307,7 @@ mod tests {
             Rejected::DiskReserve,
             Rejected::EarlierBatchRefused(ErrorCode::NotEnoughReplicas),
             Rejected::CodecPoolBusy,
+            Rejected::SchemasUnchecked("no registry"),
         ];
         let mut table = String::new();
         for rejected in &rejections {
@@ -336,6 +342,7 @@ mod tests {
             KAFKA_STORAGE_ERROR disk full: free space is below the reserve
             NOT_ENOUGH_REPLICAS an earlier batch of this producer was refused and must be retried first
             REQUEST_TIMED_OUT other batches are using the memory for decompression
+            NOT_ENOUGH_REPLICAS cannot validate the records' schemas: no registry
         "#]]
         .assert_eq(&table);
     }

@@ -3,18 +3,20 @@
 //! Every record of every batch is read, whatever its codec. A wrong max timestamp or timestamp type
 //! is corrected in the header; wrong offset deltas, or a codec other than the topic's, make the
 //! batch be rebuilt. Keeps I14: codecs run on a stream, within the node's `CodecPool`.
-//! Absent: `LogAppendTime` and the producer's sequence, which the log handles under its lock.
+//! Absent: `LogAppendTime` and the producer's sequence, which the log handles under its lock, and
+//! whether the schema ids that it collects are registered (`broker/registry/validation`).
 
 mod allowance;
 mod record_errors;
+pub(crate) mod schema_ids;
 
 use bytes::Bytes;
 use chronik_io::task;
 use chronik_log::{CodecPool, CodecPoolBusy};
 use chronik_protocol::{
     BatchError, BatchHeader, Codec, CodecDemand, CodecLimits, Compression, RecordSummary,
-    TimestampType, for_each_record, inspect_records, read_demand, recompress, rewrite_demand,
-    set_max_timestamp, validate,
+    TimestampType, for_each_record, inspect_contents, inspect_records, read_demand, recompress,
+    rewrite_demand, set_max_timestamp, validate,
 };
 use chronik_replication::Acks;
 use chronik_settings::topic::ProduceConfig;
@@ -23,6 +25,7 @@ use chronik_types::{ErrorCode, PartitionId, TopicId};
 pub(crate) use allowance::Allowance;
 use record_errors::RecordChecker;
 pub(crate) use record_errors::RecordError;
+use schema_ids::{IDS, UsedSchemas};
 
 use crate::replica::error_code::Failure;
 use crate::replica::partition::{CurrentLeader, PartitionError, PartitionName, ProduceError};
@@ -39,7 +42,17 @@ pub(crate) struct AppendRequest {
     pub(crate) version: i16,
     /// Only then may the batch be transactional.
     pub(crate) has_transactional_id: bool,
+    /// The broker's own records have no schema.
+    pub(crate) is_from_client: bool,
     pub(crate) records: Bytes,
+}
+
+/// A batch that its topic accepts, if its schemas are registered.
+pub(crate) struct Validated {
+    /// The bytes to store.
+    pub(crate) batch: Bytes,
+    /// `None` unless the topic validates schemas.
+    pub(crate) schemas: Option<Box<UsedSchemas>>,
 }
 
 /// Why a batch was not appended.
@@ -72,7 +85,7 @@ pub(crate) enum Rejected {
     ProducerIdMissing,
     /// The transaction coordinator did not confirm the batch, or could not be asked.
     Verification(Failure),
-    /// Records without a key for a compacted topic, or too large after decompression.
+    /// Records without a key for a compacted topic, too large after decompression, or without a valid schema.
     InvalidRecords {
         listed: Vec<RecordError>,
         total: usize,
@@ -87,6 +100,8 @@ pub(crate) enum Rejected {
     EarlierBatchRefused(ErrorCode),
     /// Other batches kept the memory that it needs for decompression or compression.
     CodecPoolBusy,
+    /// Its schemas cannot be checked now, for this reason.
+    SchemasUnchecked(&'static str),
 }
 
 impl Rejected {
@@ -108,7 +123,8 @@ impl Rejected {
             | Self::DiskReserve
             | Self::FollowerDiskReserve
             | Self::EarlierBatchRefused(_)
-            | Self::CodecPoolBusy => &[],
+            | Self::CodecPoolBusy
+            | Self::SchemasUnchecked(_) => &[],
         }
     }
 
@@ -138,15 +154,27 @@ pub(crate) struct BatchValidator<'a> {
 }
 
 impl BatchValidator<'_> {
-    /// Validates a batch against its topic's configuration and returns the bytes to store.
-    pub(crate) async fn check(&mut self, request: &AppendRequest) -> Result<Bytes, Rejected> {
-        let rules = self.rules;
-        check_size(request.records.len(), rules)?;
+    /// Validates a batch against its topic's configuration.
+    pub(crate) async fn check(&mut self, request: &AppendRequest) -> Result<Validated, Rejected> {
+        check_size(request.records.len(), self.rules)?;
         let header = validate(&request.records).map_err(Rejected::Batch)?;
         let codec = header.codec().map_err(Rejected::Batch)?;
         check_header(request, &header)?;
         let batch = request.records.slice(..header.size());
-        let summary = self.check_records(&batch, &header).await?;
+        let (summary, schemas) = self.check_records(&batch, &header).await?;
+        let batch = self.repair(batch, &header, codec, summary).await?;
+        let schemas = schemas.filter(|_| request.is_from_client);
+        Ok(Validated { batch, schemas })
+    }
+
+    async fn repair(
+        &self,
+        batch: Bytes,
+        header: &BatchHeader,
+        codec: Codec,
+        summary: RecordSummary,
+    ) -> Result<Bytes, Rejected> {
+        let rules = self.rules;
         let how = rules.compression.unwrap_or_else(|| codec.into());
         if how.codec != codec || !summary.has_sequential_offsets {
             return self.rebuild(batch, how, summary).await;
@@ -185,19 +213,26 @@ impl BatchValidator<'_> {
         &mut self,
         batch: &Bytes,
         header: &BatchHeader,
-    ) -> Result<RecordSummary, Rejected> {
+    ) -> Result<(RecordSummary, Option<Box<UsedSchemas>>), Rejected> {
         let checker = RecordChecker::new(self.rules, header, self.now, self.allowance.errors);
-        let records = batch.clone();
+        let (records, rules) = (batch.clone(), self.rules.schemas);
         let job = move |limits: CodecLimits| {
             let mut checker = checker.clone();
-            let summary = inspect_records(&records, limits, |record| checker.check(record))?;
-            Ok((summary, checker))
+            let mut schemas = UsedSchemas::new(rules);
+            let summary = match &mut schemas {
+                None => inspect_records(&records, limits, |record| checker.check(record)),
+                Some(schemas) => inspect_contents(&records, limits, IDS, |record, contents| {
+                    checker.check(record);
+                    schemas.add(record.index, contents);
+                }),
+            };
+            Ok((summary?, checker, schemas))
         };
         let checked = if header.codec() != Ok(Codec::None) {
             let demand = read_demand(batch);
             match self.codecs.try_inline(demand, &job) {
                 Some(checked) => {
-                    let summary = checked.as_ref().map(|(summary, _)| summary);
+                    let summary = checked.as_ref().map(|(summary, ..)| summary);
                     let bytes = summary.map_or(usize::MAX, |summary| summary.decompressed_bytes);
                     self.allowance.spend_inline(bytes).await;
                     checked
@@ -209,11 +244,11 @@ impl BatchValidator<'_> {
         } else {
             job(CodecLimits::NONE)
         };
-        let (summary, checker) = checked.map_err(Rejected::Batch)?;
+        let (summary, checker, schemas) = checked.map_err(Rejected::Batch)?;
         checker.finish(self.partition).inspect_err(|rejected| {
             self.allowance.errors -= rejected.record_errors().len();
         })?;
-        Ok(summary)
+        Ok((summary, schemas))
     }
 
     async fn rebuild(

@@ -1,5 +1,8 @@
 //! The schema registry on one node: its listener, and who owns `_schemas`.
 
+mod damage;
+pub(crate) mod validation;
+
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 
@@ -146,8 +149,15 @@ fn the_listener_keeps_connections_and_refuses_large_bodies_and_foreign_pages() {
     let registry = Registry::of(&node);
     let send = |text: &str| String::from_utf8(wire::send(&registry.address, text.as_bytes()));
     let get = "GET /subjects HTTP/1.1\r\nHost: localhost\r\n";
-    let responses = send(&format!("{get}\r\n{get}Connection: close\r\n\r\n")).unwrap();
+    let responses = send(&format!(
+        "{get}\r\n{get}Accept: text/html, application/json;q=0.9\r\nConnection: close\r\n\r\n"
+    ))
+    .unwrap();
     assert_eq!(responses.matches("200 OK").count(), 2, "{responses}");
+    for media_type in ["vnd.schemaregistry.v1+json", "json"] {
+        let header = format!("content-type: application/{media_type}\r\n");
+        assert_eq!(responses.matches(&header).count(), 1, "{responses}");
+    }
     let large = "POST /subjects/s HTTP/1.1\r\nConnection: close\r\nContent-Length: 5000000\r\n\r\n";
     let response = send(large).unwrap();
     assert!(response.contains(r#"{"error_code":413,"#), "{response}");
@@ -201,4 +211,30 @@ async fn the_topic_of_another_registry_is_untouched_until_it_is_handed_over() {
     write("Later", 50);
     node.run(hand_over, "");
     assert_eq!(registry.id_of("last", "Last"), 51);
+}
+
+#[test]
+fn a_full_registry_accepts_only_deletes() {
+    let dir = data_dir();
+    let budget = ["--set", "chronik.memory.budget.bytes=4194304"];
+    let node = Node::start_with(dir.path(), &[&FLAGS[..], &budget].concat());
+    let registry = Registry::of(&node);
+    let register = |number: usize| {
+        let doc = format!("{number}{}", "x".repeat(900_000));
+        let schema = json!({"type": "record", "name": "R", "doc": doc, "fields": []});
+        let line = format!("POST /subjects/s{number}/versions");
+        let body = json!({ "schema": schema.to_string() });
+        registry.try_call(&line, &body).unwrap()
+    };
+    let stored = (0..10).take_while(|n| register(*n).0 == 200).count();
+    assert!((2..=5).contains(&stored), "{stored}");
+    let (status, body) = register(stored);
+    assert_eq!((status, &body["error_code"]), (500, &json!(50001)));
+    assert!(body.to_string().contains("memory is used up"), "{body}");
+    assert_eq!(register(0).0, 200, "a stored schema needs no memory");
+    assert!(node.metric("chronik_registry_memory_bytes") > 4_194_304.0);
+    assert_eq!(node.metric("chronik_registry_versions"), stored as f64);
+    assert_eq!(registry.call("DELETE /subjects/s0").0, 200);
+    assert_eq!(registry.call("DELETE /subjects/s0?permanent=true").0, 200);
+    assert_eq!(register(stored).0, 200);
 }

@@ -33,7 +33,10 @@ impl Broker {
         if self.image().registry_topic().is_none() {
             match self.admit_to_registry(&call).await {
                 Ok((_, access)) if access.writes => {}
-                Ok((registry, _)) => return registry.serve_empty(call.request).await,
+                Ok((registry, _)) => {
+                    let environment = self.registry_environment(&call);
+                    return registry.serve_empty(call.request, environment).await;
+                }
                 Err(refusal) => return refusal,
             }
         }

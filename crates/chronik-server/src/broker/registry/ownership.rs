@@ -94,6 +94,25 @@ impl Broker {
         Err(ApiError::new(ErrorCode::PolicyViolation, text))
     }
 
+    /// Refuses to turn on a topic's validation if no registry could confirm an id.
+    pub(crate) async fn check_can_validate(self: &Arc<Self>) -> ItemResult<()> {
+        self.wait_for_level(Capability::Registry).await?;
+        if !self.has_registry() {
+            self.wait_for_read_barrier().await;
+        }
+        if self.has_registry() {
+            return Ok(());
+        }
+        let remedy = match self.image().topic(TOPIC) {
+            Some(_) => format!("It does not own {TOPIC}; see {OWNED}"),
+            None => "Start a node with --registry, and register a schema".to_owned(),
+        };
+        let text = format!(
+            "Schema validation needs the built-in schema registry, which is not in use. {remedy}."
+        );
+        Err(ApiError::new(ErrorCode::InvalidConfig, text))
+    }
+
     /// On the group's coordinator: one byte that says whether it has members.
     pub(super) async fn serve_group_check(&self) -> Result<Bytes, String> {
         let request = Request::DescribeGroups(vec![GROUP.into()]);

@@ -2,23 +2,42 @@
 //!
 //! ```text
 //! request:  version u8, kind u8, then for kind 0 (an HTTP request) the principal, the client's address,
-//!           the method, the path and the query as strings, and the body; kind 1 has nothing more
+//!           the method, the path and the query as strings, and the body; kind 1 has nothing more;
+//!           kind 2 (a lookup) has optionally the topic, is-value bool, strategy u8, wants-source bool, and
+//!           the id as a record has it
 //! response: for kind 0 an outcome u8 (0 served, 1 not the leader, 2 unknown), then if served the
-//!           status u16 and the body; for kind 1 a byte that says whether another registry is running
+//!           status u16 and the body; for kind 1 a byte that says whether another registry is running;
+//!           for kind 2 optionally (not from a node that does not lead) the topic id of `_schemas`, the leader
+//!           epoch i32, an offset i64, and a verdict u8: 0 accepted; 1 accepted, with the schema's format, text
+//!           and list of imports (name, text); 2 refused, with the reason
 //! ```
 
 use bytes::Bytes;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_controller::schema_validation::SubjectStrategy;
 use chronik_settings::REGISTRY_LISTENER;
-use chronik_types::Principal;
+use chronik_types::{LeaderEpoch, Offset, Principal, TopicId};
 
 use super::RegistryCall;
+use super::cache::Generation;
+use super::lookup::Found;
 use crate::coordinator::registry::Unserved;
-use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse};
+use crate::coordinator::registry::interface::{
+    RecordPart, RegistryRequest, RegistryResponse, SchemaId, SchemaSource, SchemaUse,
+};
 
 const VERSION: u8 = 0;
 /// Kind 1: whether the group of another registry has members.
 pub(super) const GROUP_CHECK: Bytes = Bytes::from_static(&[VERSION, 1]);
+
+/// A request of another node.
+#[derive(Debug)]
+pub(super) enum Call {
+    Http(RegistryCall),
+    GroupCheck,
+    /// Without an id, only the generation is wanted.
+    Lookup(Option<SchemaUse>),
+}
 
 pub(super) fn encode_call(call: &RegistryCall) -> Bytes {
     let mut w = Writer::default();
@@ -33,12 +52,11 @@ pub(super) fn encode_call(call: &RegistryCall) -> Bytes {
     w.bytes.into()
 }
 
-/// `None` is [`GROUP_CHECK`].
-pub(super) fn decode_call(bytes: &Bytes) -> Result<Option<RegistryCall>, DecodeError> {
+pub(super) fn decode_call(bytes: &Bytes) -> Result<Call, DecodeError> {
     let what = "a schema registry request";
     let mut r = Reader::new(bytes);
     match (r.u8()?, r.u8()?) {
-        (VERSION, 0) => Ok(Some(RegistryCall {
+        (VERSION, 0) => Ok(Call::Http(RegistryCall {
             principal: Principal::parse(&r.str()?).ok_or(DecodeError::Invalid { what })?,
             peer: r.str()?.parse().ok().ok_or(DecodeError::Invalid { what })?,
             listener: REGISTRY_LISTENER,
@@ -49,7 +67,8 @@ pub(super) fn decode_call(bytes: &Bytes) -> Result<Option<RegistryCall>, DecodeE
                 body: bytes.slice_ref(r.rest()),
             },
         })),
-        (VERSION, 1) => Ok(None),
+        (VERSION, 1) => Ok(Call::GroupCheck),
+        (VERSION, 2) => r.option(decode_usage).map(Call::Lookup),
         (VERSION, _) => Err(DecodeError::Invalid { what }),
         (version, _) => Err(DecodeError::UnsupportedVersion {
             what,
@@ -80,6 +99,103 @@ pub(super) fn decode_outcome(bytes: &Bytes) -> Result<RegistryResponse, Unserved
     }
 }
 
+pub(super) fn encode_lookup(usage: Option<&SchemaUse>) -> Bytes {
+    let mut w = Writer::default();
+    w.u8(VERSION);
+    w.u8(2);
+    w.option(usage, |w, usage| {
+        w.str(&usage.topic);
+        w.bool(usage.part == RecordPart::Value);
+        w.u8(match usage.strategy {
+            SubjectStrategy::TopicName => 0,
+            SubjectStrategy::RecordName => 1,
+            SubjectStrategy::TopicRecordName => 2,
+        });
+        w.bool(usage.wants_source);
+        let (magic, id) = match &usage.id {
+            SchemaId::Id(id) => (0, &id.to_be_bytes()[..]),
+            SchemaId::Guid(guid) => (1, &guid[..]),
+        };
+        w.u8(magic);
+        w.bytes.extend_from_slice(id);
+    });
+    w.bytes.into()
+}
+
+fn decode_usage(r: &mut Reader<'_>) -> Result<SchemaUse, DecodeError> {
+    let what = "a schema lookup";
+    Ok(SchemaUse {
+        topic: r.str()?,
+        part: match r.bool()? {
+            false => RecordPart::Key,
+            true => RecordPart::Value,
+        },
+        strategy: match r.u8()? {
+            0 => SubjectStrategy::TopicName,
+            1 => SubjectStrategy::RecordName,
+            2 => SubjectStrategy::TopicRecordName,
+            _ => return Err(DecodeError::Invalid { what }),
+        },
+        wants_source: r.bool()?,
+        id: match r.u8()? {
+            0 => SchemaId::Id(r.i32()?),
+            1 => SchemaId::Guid(r.take(16)?.try_into().expect("16 bytes were taken")),
+            _ => return Err(DecodeError::Invalid { what }),
+        },
+    })
+}
+
+pub(super) fn encode_found(found: Option<&Found>) -> Bytes {
+    let mut w = Writer::default();
+    w.option(found, |w, found| {
+        w.uuid(found.generation.topic.get());
+        w.i32(found.generation.leader_epoch.get());
+        w.i64(found.generation.changed.get());
+        match &found.verdict {
+            Ok(None) => w.u8(0),
+            Ok(Some(source)) => {
+                w.u8(1);
+                w.str(&source.format);
+                w.str(&source.text);
+                w.list(source.imports.iter(), |w, (name, text)| {
+                    w.str(name);
+                    w.str(text);
+                });
+            }
+            Err(reason) => {
+                w.u8(2);
+                w.str(reason);
+            }
+        }
+    });
+    w.bytes.into()
+}
+
+pub(super) fn decode_found(bytes: &[u8]) -> Result<Option<Found>, DecodeError> {
+    let what = "a schema lookup's verdict";
+    Reader::new(bytes).option(|r| {
+        let generation = Generation {
+            topic: TopicId::new(r.uuid()?),
+            leader_epoch: LeaderEpoch::new(r.i32()?),
+            changed: Offset::new(r.i64()?),
+        };
+        let verdict = match r.u8()? {
+            0 => Ok(None),
+            1 => Ok(Some(SchemaSource {
+                format: r.str()?,
+                text: r.str()?,
+                imports: r.list(|r| Ok((r.str()?, r.str()?)))?,
+            })),
+            2 => Err(r.str()?),
+            _ => return Err(DecodeError::Invalid { what }),
+        };
+        Ok(Found {
+            generation,
+            verdict,
+        })
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -89,7 +205,9 @@ mod tests {
         let stored = Bytes::from_static(
             b"\0\0\0\0\0\x06User:a\0\0\0\x0a10.0.0.1:7\0\0\0\x03PUT\0\0\0\x05/mode\0\0\0\x03a=b{}",
         );
-        let call = decode_call(&stored).unwrap().unwrap();
+        let Ok(Call::Http(call)) = decode_call(&stored) else {
+            panic!("another kind")
+        };
         assert_eq!(call.principal, Principal::user("a"));
         assert_eq!(
             (&*call.request.path, &*call.request.query),
@@ -97,7 +215,8 @@ mod tests {
         );
         assert_eq!(call.request.body, "{}");
         assert_eq!(encode_call(&call), stored);
-        assert!(decode_call(&GROUP_CHECK).unwrap().is_none());
+        assert_eq!(GROUP_CHECK, b"\0\x01"[..]);
+        assert!(matches!(decode_call(&GROUP_CHECK), Ok(Call::GroupCheck)));
         assert!(decode_call(&Bytes::from_static(b"\x01\0")).is_err());
 
         let served = RegistryResponse {
@@ -112,5 +231,73 @@ mod tests {
             assert_eq!(decode_outcome(&Bytes::from_static(stored)), outcome);
             assert_eq!(encode_outcome(&outcome), stored);
         }
+    }
+
+    #[test]
+    fn stored_lookups_of_version_0_are_read() {
+        let by_id = SchemaUse {
+            topic: "t".to_owned(),
+            part: RecordPart::Value,
+            strategy: SubjectStrategy::TopicName,
+            id: SchemaId::Id(258),
+            wants_source: false,
+        };
+        let by_guid = SchemaUse {
+            part: RecordPart::Key,
+            strategy: SubjectStrategy::TopicRecordName,
+            id: SchemaId::Guid(*b"0123456789abcdef"),
+            wants_source: true,
+            ..by_id.clone()
+        };
+        for (stored, usage) in [
+            (&b"\0\x02\0"[..], None),
+            (b"\0\x02\x01\0\0\0\x01t\x01\0\0\0\0\0\x01\x02", Some(by_id)),
+            (
+                b"\0\x02\x01\0\0\0\x01t\0\x02\x01\x010123456789abcdef",
+                Some(by_guid),
+            ),
+        ] {
+            let read = decode_call(&Bytes::from_static(stored));
+            assert!(
+                matches!(&read, Ok(Call::Lookup(read)) if *read == usage),
+                "{read:?}"
+            );
+            assert_eq!(encode_lookup(usage.as_ref()), stored);
+        }
+    }
+
+    #[test]
+    fn stored_verdicts_of_version_0_are_read() {
+        let generation = Generation {
+            topic: TopicId::new(chronik_types::Uuid::from_bytes(*b"0123456789abcdef")),
+            leader_epoch: LeaderEpoch::new(3),
+            changed: Offset::new(9),
+        };
+        let source = SchemaSource {
+            format: "AVRO".to_owned(),
+            text: "a".to_owned(),
+            imports: vec![("n".to_owned(), "b".to_owned())],
+        };
+        let head = b"\x010123456789abcdef\0\0\0\x03\0\0\0\0\0\0\0\x09";
+        for (tail, verdict) in [
+            (&b"\0"[..], Ok(None)),
+            (
+                b"\x01\0\0\0\x04AVRO\0\0\0\x01a\0\0\0\x01\0\0\0\x01n\0\0\0\x01b",
+                Ok(Some(source)),
+            ),
+            (b"\x02\0\0\0\x02no", Err("no".to_owned())),
+        ] {
+            let (stored, found) = (
+                [&head[..], tail].concat(),
+                Some(Found {
+                    generation,
+                    verdict,
+                }),
+            );
+            assert_eq!(decode_found(&stored).unwrap(), found);
+            assert_eq!(encode_found(found.as_ref()), stored);
+        }
+        assert_eq!(decode_found(b"\0").unwrap(), None);
+        assert_eq!(encode_found(None), b"\0"[..]);
     }
 }

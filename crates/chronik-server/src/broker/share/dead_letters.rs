@@ -5,6 +5,7 @@
 //! If the configuration allows no letter, they are archived without one, as in Kafka.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -50,7 +51,7 @@ struct Destination {
 impl Broker {
     /// Writes one batch of a partition's letters. Returns whether it has archived any records.
     pub(crate) async fn write_dead_letters(
-        &self,
+        self: &Arc<Self>,
         group: &ShareGroup,
         partition: &SharePartition,
     ) -> bool {
@@ -84,7 +85,7 @@ impl Broker {
 
     /// Returns how many of the first letters are written.
     async fn try_dead_letters(
-        &self,
+        self: &Arc<Self>,
         group: &ShareGroup,
         source: &Partition,
         letters: &[DeadLetter],
@@ -245,7 +246,11 @@ impl Broker {
         Ok((&letters[..covered], originals))
     }
 
-    async fn send_dead_letters(&self, to: &Destination, batch: Bytes) -> Result<(), ErrorCode> {
+    async fn send_dead_letters(
+        self: &Arc<Self>,
+        to: &Destination,
+        batch: Bytes,
+    ) -> Result<(), ErrorCode> {
         if to.leader == self.config.node_id {
             return self.append_dead_letters(to.key, batch).await;
         }
@@ -260,7 +265,7 @@ impl Broker {
     }
 
     /// Serves the request of another node.
-    pub(crate) async fn serve_dead_letters(&self, body: &[u8]) -> Result<Bytes, String> {
+    pub(crate) async fn serve_dead_letters(self: &Arc<Self>, body: &[u8]) -> Result<Bytes, String> {
         let (key, batch) = wire::decode_dead_letters(body).map_err(|error| error.to_string())?;
         Ok(wire::encode_outcome(
             self.append_dead_letters(key, batch).await,
@@ -268,7 +273,7 @@ impl Broker {
     }
 
     async fn append_dead_letters(
-        &self,
+        self: &Arc<Self>,
         (topic, partition): PartitionKey,
         records: Bytes,
     ) -> Result<(), ErrorCode> {
@@ -280,6 +285,7 @@ impl Broker {
             acks,
             version: i16::MAX,
             has_transactional_id: false,
+            is_from_client: false,
             records,
         };
         let mut allowance = Allowance::new(clock.now());

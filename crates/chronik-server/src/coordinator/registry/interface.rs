@@ -1,9 +1,14 @@
 //! What the node needs of a schema registry. The binary supplies it, so that the server and the
 //! simulation compile no schema parser.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use chronik_controller::acl::AclOperation;
+use chronik_controller::schema_validation::SubjectStrategy;
 use chronik_types::Timestamp;
+
+pub use crate::replica::validator::schema_ids::{RecordPart, SchemaId};
 
 /// A schema registry without I/O.
 pub trait SchemaRegistry: Send + Sync {
@@ -12,6 +17,15 @@ pub trait SchemaRegistry: Send + Sync {
 
     /// What a request does and which permission it needs. Does not read the body.
     fn access(&self, request: &RegistryRequest) -> RegistryAccess;
+
+    /// Parses a schema; it may take long. The error is the reason for the producer.
+    fn parse(&self, source: SchemaSource) -> Result<Arc<dyn PayloadSchema>, String>;
+}
+
+/// A parsed schema.
+pub trait PayloadSchema: Send + Sync {
+    /// Checks a key or value, with the value of its id's header. The error is the reason for the producer.
+    fn validate(&self, header: Option<&[u8]>, data: &[u8]) -> Result<(), String>;
 }
 
 /// The records of `_schemas` up to some offset.
@@ -28,20 +42,73 @@ pub trait RegistryState: Send {
     /// Records that keep the highest ids through compaction, where another registry has written none.
     fn missing_id_records(&self) -> Vec<RegistryRecord>;
 
-    /// An estimate of the memory that the state holds.
-    fn bytes(&self) -> usize;
+    /// How much the state holds, in constant time.
+    fn size(&self) -> RegistrySize;
+
+    /// Checks that an id belongs to its subject; it may take long. Returns the schema if it is wanted.
+    fn check_id(&self, usage: &SchemaUse) -> SchemaVerdict;
 
     /// A copy that later records do not change, in constant time.
     fn snapshot(&self) -> Box<dyn RegistryState>;
 
-    /// Decides a request; it may take long. `may_read` takes a topic's name. The response is valid once
-    /// the records are committed, and every prefix of them is a valid state.
+    /// Decides a request; it may take long. The response is valid once the records are committed, and
+    /// every prefix of them is a valid state.
     fn handle(
         &self,
         request: &RegistryRequest,
         now: Timestamp,
-        may_read: &dyn Fn(&str) -> bool,
+        environment: &RegistryEnvironment,
     ) -> (RegistryResponse, Vec<RegistryRecord>);
+}
+
+/// What a request needs of the node, apart from the state.
+pub struct RegistryEnvironment {
+    /// The cluster's id.
+    pub cluster_id: String,
+    /// Whether the user may read the subjects of a topic.
+    pub may_read: Box<dyn Fn(&str) -> bool + Send>,
+    /// Whether the user may register under the subjects of a topic that an alias leads to.
+    pub may_write: Box<dyn Fn(&str) -> bool + Send>,
+}
+
+/// How much a registry holds, including what is soft-deleted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct RegistrySize {
+    /// The number of subjects.
+    pub subjects: usize,
+    /// The number of versions in all subjects.
+    pub versions: usize,
+    /// An estimate of the memory.
+    pub bytes: usize,
+}
+
+/// A schema id in the keys or values of a topic.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SchemaUse {
+    /// The topic's name.
+    pub topic: String,
+    /// Where the id is.
+    pub part: RecordPart,
+    /// The topic's strategy for that part.
+    pub strategy: SubjectStrategy,
+    /// The id.
+    pub id: SchemaId,
+    /// Whether payloads are decoded, which needs the schema itself.
+    pub wants_source: bool,
+}
+
+/// An accepted id, with its schema if that was wanted, or the reason for the producer.
+pub type SchemaVerdict = Result<Option<SchemaSource>, String>;
+
+/// All that is needed to parse a schema.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SchemaSource {
+    /// The `schemaType` of the REST API.
+    pub format: String,
+    /// The schema.
+    pub text: String,
+    /// The name and text of every direct or indirect reference, dependencies first.
+    pub imports: Vec<(String, String)>,
 }
 
 /// A record of `_schemas`.

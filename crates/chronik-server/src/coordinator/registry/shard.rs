@@ -1,10 +1,10 @@
 //! The registry's state as a coordinator shard: it hands out snapshots, and appends records that were
 //! decided on the latest one.
 //!
-//! Keeps I9: both responses wait until all that the state holds is committed, so no client learns an id
+//! Keeps I17: both responses wait until all that the state holds is committed, so no client learns an id
 //! that a failover could give to another schema.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use chronik_coordinator::{
     After, Answer, AppendFailed, CoordinatorShard, Decision, Now, Record, ReplayError, Ticket,
 };
 use chronik_types::{Instant, Offset, PartitionId, ProducerId, TransactionResult};
+use chronik_variants::BrokenVariant;
 
 use super::super::served_shard::{ServedShard, ShardEvent};
 use super::interface::{RegistryState, SchemaRegistry};
@@ -22,10 +23,14 @@ pub(super) struct RegistryShard {
     state: Box<dyn RegistryState>,
     /// The offset of the next record; once loaded, the log end offset.
     next: Offset,
+    /// The offset after the last record that added no version, and so may have removed one.
+    changed: Offset,
     /// Records of open transactions, which a tool that copied the topic may have used.
     pending: BTreeMap<ProducerId, Vec<Pending>>,
-    /// Batches that a new leader appends by itself. After a failure the next leader tries again.
-    due: Vec<Vec<Record>>,
+    /// Batches that a new leader appends by itself, in this order and before any other.
+    due: VecDeque<Vec<Record>>,
+    /// The first of them could not be appended; the next change tries again.
+    has_due_failed: bool,
 }
 
 struct Pending {
@@ -41,13 +46,35 @@ pub(super) enum Request {
 }
 
 pub(super) enum Reply {
-    /// The state, and the offset that it ends at.
-    Snapshot(Box<dyn RegistryState>, Offset),
+    Snapshot(Snapshot),
     /// The new log end offset.
     Appended(Offset),
     /// The log has grown since the snapshot.
     Stale,
     Failed(AppendFailed),
+}
+
+/// The committed state.
+pub(super) struct Snapshot {
+    pub(super) state: Box<dyn RegistryState>,
+    /// The offset that it ends at.
+    pub(super) end: Offset,
+    /// While this offset stays the same, every id stays in its subjects.
+    pub(super) changed: Offset,
+}
+
+impl RegistryShard {
+    pub(super) fn state(&self) -> &dyn RegistryState {
+        &*self.state
+    }
+
+    fn apply(&mut self, offset: Offset, key: Option<&[u8]>, value: Option<&[u8]>) {
+        let versions = self.state.size().versions;
+        self.state.apply(offset.get(), key, value);
+        if self.state.size().versions <= versions {
+            self.changed = offset.next();
+        }
+    }
 }
 
 impl CoordinatorShard for RegistryShard {
@@ -61,14 +88,16 @@ impl CoordinatorShard for RegistryShard {
         Self {
             state: registry.empty_state(),
             next: Offset::new(0),
+            changed: Offset::new(0),
             pending: BTreeMap::new(),
-            due: Vec::new(),
+            due: VecDeque::new(),
+            has_due_failed: false,
         }
     }
 
     fn replay(&mut self, key: Option<&Bytes>, value: Option<&Bytes>) -> Result<(), ReplayError> {
         let (key, value) = (key.map(Bytes::as_ref), value.map(Bytes::as_ref));
-        self.state.apply(self.next.get(), key, value);
+        self.apply(self.next, key, value);
         self.next = self.next.next();
         Ok(())
     }
@@ -91,7 +120,7 @@ impl CoordinatorShard for RegistryShard {
         let records = self.pending.remove(&producer).into_iter().flatten();
         for record in records.filter(|_| result == TransactionResult::Commit) {
             let (key, value) = (record.key.as_deref(), record.value.as_deref());
-            self.state.apply(record.offset.get(), key, value);
+            self.apply(record.offset, key, value);
         }
     }
 
@@ -107,15 +136,22 @@ impl CoordinatorShard for RegistryShard {
                 "the schema registry refuses changes, because it could give out an id twice; see docs/schema-registry.md"
             );
         } else {
-            self.due = super::batches(self.state.missing_id_records());
+            self.due = super::batches(self.state.missing_id_records()).into();
         }
     }
 
     fn handle(&mut self, _now: Now, request: Request, ticket: Ticket) -> Decision<Self::FollowUp> {
         let (records, reply) = match request {
             Request::Snapshot => {
-                let snapshot = Reply::Snapshot(self.state.snapshot(), self.next);
+                let snapshot = Reply::Snapshot(Snapshot {
+                    state: self.state.snapshot(),
+                    end: self.next,
+                    changed: self.changed,
+                });
                 (Vec::new(), Some(snapshot))
+            }
+            Request::Append(..) if !self.due.is_empty() => {
+                (self.due[0].clone(), Some(Reply::Stale))
             }
             Request::Append(end, records) if end == self.next => (records, None),
             Request::Append(..) => (Vec::new(), Some(Reply::Stale)),
@@ -127,12 +163,12 @@ impl CoordinatorShard for RegistryShard {
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        (!self.due.is_empty()).then(Instant::default)
+        (!self.due.is_empty() && !self.has_due_failed).then(Instant::default)
     }
 
     fn due(&mut self, _now: Now) -> Option<Decision<Self::FollowUp>> {
         Some(Decision {
-            records: self.due.pop()?,
+            records: self.due.front().filter(|_| !self.has_due_failed)?.clone(),
             follow_up: None,
         })
     }
@@ -144,14 +180,22 @@ impl CoordinatorShard for RegistryShard {
         appended: Result<(), AppendFailed>,
     ) -> Vec<Answer<Reply>> {
         for Record { key, value } in decision.records.iter().filter(|_| appended.is_ok()) {
-            self.state
-                .apply(self.next.get(), Some(key), value.as_deref());
+            self.apply(self.next, Some(key), value.as_deref());
             self.next = self.next.next();
+        }
+        if !decision.records.is_empty() && !self.due.is_empty() {
+            self.has_due_failed = appended.is_err();
+            if appended.is_ok() {
+                self.due.pop_front();
+            }
         }
         let Some((ticket, reply)) = decision.follow_up else {
             return Vec::new();
         };
         let (reply, after) = match appended {
+            Ok(()) if BrokenVariant::SchemaIdBeforeCommit.is_active() => {
+                (reply.unwrap_or(Reply::Appended(self.next)), After::Now)
+            }
             Ok(()) => (
                 reply.unwrap_or(Reply::Appended(self.next)),
                 After::AfterAppended,

@@ -30,6 +30,7 @@ pub(super) async fn render(node: &Broker) -> String {
     node.groups.add_metrics(&mut scrape, &node.image()).await;
     node.shares.add_metrics(&mut scrape);
     node.transactions.add_metrics(&mut scrape).await;
+    node.add_registry_metrics(&mut scrape).await;
     node.image_age().add_metrics(&mut scrape);
     node.security.tls.add_metrics(&mut scrape);
     stalls::add_metrics(&mut scrape, &node.env);

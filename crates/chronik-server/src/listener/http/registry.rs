@@ -10,9 +10,11 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, ORIGIN, X_CONTENT_TYPE_OPTIONS};
+use axum::http::header::{
+    ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, ORIGIN, X_CONTENT_TYPE_OPTIONS,
+};
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use chronik_io::task::Owners;
@@ -30,7 +32,12 @@ use crate::net::bind::{BindError, bind_http};
 use crate::resources::memory_budget::{Budget, Reservation};
 use crate::security::sasl::failure::Failure;
 
-const JSON: &str = "application/vnd.schemaregistry.v1+json";
+/// The media types of a response, the preferred one first.
+const MEDIA_TYPES: [&str; 3] = [
+    "application/vnd.schemaregistry.v1+json",
+    "application/vnd.schemaregistry+json",
+    "application/json",
+];
 /// A request's body, and all bodies together.
 const BODY_BYTES_MAX: usize = 4 << 20;
 const BODIES_BYTES_MAX: usize = 32 << 20;
@@ -70,7 +77,10 @@ async fn handle(State(listener): State<Arc<Listener>>, request: Request) -> Resp
     let served = Box::pin(listener.serve(&head, body)).await;
     let RegistryResponse { status, body } = served.unwrap_or_else(|refusal| refusal);
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let headers = [(CONTENT_TYPE, JSON), (X_CONTENT_TYPE_OPTIONS, "nosniff")];
+    let headers = [
+        (CONTENT_TYPE, media_type(&head.headers)),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    ];
     match listener.pages.node.get() {
         Some(node) if status == StatusCode::UNAUTHORIZED => {
             (status, headers, login::challenges(node), body).into_response()
@@ -151,6 +161,19 @@ async fn identify(
         (None, None) if is_required => Err(unauthorized("The schema registry needs a login")),
         (None, None) => Ok(Principal::anonymous()),
     }
+}
+
+/// The first type that `Accept` names; all have the same body.
+fn media_type(headers: &HeaderMap) -> &'static str {
+    let is_named = |wanted: &&str| {
+        let lists = headers.get_all(ACCEPT).iter().flat_map(HeaderValue::to_str);
+        let mut names = lists.flat_map(|list| list.split([',', ';']));
+        names.any(|name| name.trim().eq_ignore_ascii_case(wanted))
+    };
+    MEDIA_TYPES
+        .into_iter()
+        .find(is_named)
+        .unwrap_or(MEDIA_TYPES[0])
 }
 
 /// A browser would otherwise let any web page register schemas on a node that it can reach.

@@ -20,9 +20,9 @@ const YIELD_BYTES: usize = 64 << 10;
 #[derive(Debug)]
 pub(crate) struct Allowance {
     /// Record errors that may still be listed.
-    pub(super) errors: usize,
+    pub(crate) errors: usize,
     /// After this, a batch that would wait for codec memory is refused.
-    pub(super) deadline: Instant,
+    pub(crate) deadline: Instant,
     /// Decompressed since the last yield.
     inline_bytes: usize,
 }

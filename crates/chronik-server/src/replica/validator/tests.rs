@@ -39,9 +39,10 @@ async fn validated(rules: &ProduceConfig, batches: &[Bytes]) -> Vec<Result<Bytes
             acks: Acks::All,
             version: 9,
             has_transactional_id: false,
+            is_from_client: true,
             records: records.clone(),
         };
-        results.push(validator.check(&request).await);
+        results.push(validator.check(&request).await.map(|valid| valid.batch));
     }
     results
 }

@@ -9,8 +9,13 @@ use super::*;
 use crate::tls::{NODE, init};
 
 /// The status and the body of an HTTPS response.
-async fn call(node: &Node, tls: &TlsSettings, route: &str, login: &str) -> (u16, String) {
-    let socket = tokio::net::TcpStream::connect(&node.http).await.unwrap();
+pub(super) async fn call(
+    address: &str,
+    tls: &TlsSettings,
+    route: &str,
+    login: &str,
+) -> (u16, String) {
+    let socket = tokio::net::TcpStream::connect(address).await.unwrap();
     let connector = TlsConnector::from(tls.client_config().unwrap());
     let stream = connector.connect("localhost".try_into().unwrap(), socket);
     let mut stream = stream.await.unwrap();
@@ -18,8 +23,9 @@ async fn call(node: &Node, tls: &TlsSettings, route: &str, login: &str) -> (u16,
         "" => String::new(),
         login => format!("Authorization: {login}\r\n"),
     };
-    let request =
-        format!("{route} HTTP/1.1\r\nHost: localhost\r\n{login}Content-Length: 0\r\n\r\n");
+    let request = format!(
+        "{route} HTTP/1.1\r\nHost: localhost\r\n{login}Connection: close\r\nContent-Length: 0\r\n\r\n"
+    );
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut page = String::new();
     stream.read_to_string(&mut page).await.unwrap();
@@ -70,7 +76,7 @@ async fn issue_31_http_accepts_neither_the_password_nor_the_certificate_alone() 
             (&with, &password, 200),
         ] {
             assert_eq!(
-                call(&node, tls, route, login).await.0,
+                call(&node.http, tls, route, login).await.0,
                 expected,
                 "{route} {login}"
             );
@@ -78,7 +84,7 @@ async fn issue_31_http_accepts_neither_the_password_nor_the_certificate_alone() 
     }
 
     // A session outlives a new CA in the trust store, but not the removal of one.
-    let (_, body) = call(&node, &with, "POST /api/v1/session", &password).await;
+    let (_, body) = call(&node.http, &with, "POST /api/v1/session", &password).await;
     let body: serde_json::Value = serde_json::from_str(&body).unwrap();
     let session = format!("Session {}", body["token"].as_str().unwrap());
     let [old, new] =
@@ -92,7 +98,7 @@ async fn issue_31_http_accepts_neither_the_password_nor_the_certificate_alone() 
             .contains("chronik.http")
         {}
         assert_eq!(
-            call(&node, &without, "GET /api/v1/session", &session)
+            call(&node.http, &without, "GET /api/v1/session", &session)
                 .await
                 .0,
             expected

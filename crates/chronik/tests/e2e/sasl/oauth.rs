@@ -21,13 +21,13 @@ fn key(id: u8) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[id; 32]).unwrap()
 }
 
-fn jwks(id: u8) -> String {
+pub(super) fn jwks(id: u8) -> String {
     let x = URL_SAFE_NO_PAD.encode(key(id).public_key());
     json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": id.to_string(), "x": x}]}).to_string()
 }
 
 /// A token that is valid for an hour.
-fn token(key_id: u8, audience: &str) -> String {
+pub(super) fn token(key_id: u8, audience: &str) -> String {
     let expiry = wire::recent() / 1000 + 3600;
     sign(
         key_id,
@@ -43,7 +43,7 @@ fn sign(key_id: u8, claims: &serde_json::Value) -> String {
     format!("{signed}.{signature}")
 }
 
-fn with_jwks(dir: &Path, url: &str) -> Launcher {
+pub(super) fn with_jwks(dir: &Path, url: &str) -> Launcher {
     let settings = [
         ("sasl.enabled.mechanisms", "OAUTHBEARER"),
         ("sasl.oauthbearer.jwks.endpoint.url", url),

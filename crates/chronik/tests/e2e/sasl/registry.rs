@@ -1,10 +1,13 @@
 //! The schema registry needs a login, obeys the ACLs of topics, and is audited.
 
+use chronik_tls::{Store, TlsSettings};
 use serde_json::json;
 
 use super::http::{AUTHORIZER, allow, basic};
+use super::oauth::{jwks, token, with_jwks};
 use super::*;
 use crate::registry::Registry;
+use crate::tls::{NODE, init};
 
 const WRITE: i8 = 4;
 
@@ -75,4 +78,48 @@ fn a_login_on_an_open_connection_ends_when_its_user_is_deleted() {
     assert!(status().ends_with("200 OK") && status().ends_with("200 OK"));
     admin.set_password("app", None);
     assert!(status().ends_with("401 Unauthorized"));
+}
+
+#[test]
+fn the_registry_accepts_a_bearer_token_for_its_audience() {
+    let dir = data_dir();
+    let file = dir.path().join("jwks.json");
+    std::fs::write(&file, jwks(1)).unwrap();
+    let mut launcher = with_jwks(dir.path(), &format!("file://{}", file.display()));
+    let node = launcher.args(crate::registry::FLAGS).start().unwrap();
+    let of = |token| Registry::of(&node).with_header(&format!("Authorization: Bearer {token}"));
+    for wrong in [token(1, "other"), token(2, "kafka")] {
+        assert_eq!(of(wrong).register("s", "A").unwrap().0, 401);
+    }
+    assert_eq!(of(token(1, "kafka")).id_of("s", "A"), 1);
+    let change = node.wait_for_line("POST /subjects/s/versions").unwrap();
+    assert!(change.contains("User:service"), "{change}");
+}
+
+#[tokio::test]
+async fn the_registry_serves_https_and_takes_a_client_certificate_as_login() {
+    let dir = data_dir();
+    let pki = init(dir.path(), "pki", &["--client", "ada"]);
+    let mut launcher = Launcher::new(BINARY, dir.path().join("data"));
+    launcher
+        .setting("listener.security.protocol.map", "PLAINTEXT:SSL")
+        .setting("ssl.client.auth", "required")
+        .setting("ssl.keystore.location", pki.join(NODE))
+        .setting("ssl.truststore.location", pki.join("ca.pem"))
+        .setting("chronik.http.tls", "true")
+        .setting("listener.name.chronik.http.ssl.client.auth", "requested");
+    let node = launcher.args(crate::registry::FLAGS).start().unwrap();
+    let plain = Registry::of(&node);
+    assert!(plain.register("s", "A").is_err());
+    for (keystore, expected) in [(None, 401), (Some(pki.join("client-ada.pem")), 404)] {
+        let tls = TlsSettings {
+            keystore: keystore.map(Store::File),
+            truststore: Some(Store::File(pki.join("ca.pem"))),
+            ..TlsSettings::default()
+        };
+        let call = super::certificates::call(&plain.address, &tls, "DELETE /subjects/s", "");
+        assert_eq!(call.await.0, expected);
+    }
+    let change = node.wait_for_line("DELETE /subjects/s").unwrap();
+    assert!(change.contains("ada"), "{change}");
 }

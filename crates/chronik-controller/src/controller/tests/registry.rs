@@ -1,0 +1,53 @@
+//! The topic configurations of the schema registry.
+
+use chronik_types::ChronikVersion;
+
+use super::*;
+use crate::registry_topic::{OWNED, TOPIC};
+use crate::schema_validation::{KEY_STRATEGY, PAYLOAD_VALIDATION, VALUE_VALIDATION};
+
+fn at_level(level: ChronikVersion) -> World {
+    let mut world = World::with_brokers(&[1]);
+    let record = MetadataRecord::FeatureLevelSet {
+        name: ChronikVersion::NAME.to_owned(),
+        level: level as i16,
+    };
+    let last = world.image.applied().unwrap();
+    world.write(MetadataEntry::decided(last, vec![record]));
+    world.create(vec![topic("t", 1, 1), topic(TOPIC, 1, 1)]);
+    world
+}
+
+fn set(world: &mut World, topic: &str, name: &str, value: &str) -> Result<(), ErrorCode> {
+    let resource = ConfigResource::Topic(TopicName::new(topic).unwrap());
+    let config = [(name.to_owned(), Some(value.to_owned()))];
+    alter_all(world, &resource, &config).map_err(|error| error.code)
+}
+
+#[test]
+fn below_level_8_the_registry_gets_no_topic_and_no_topic_is_validated() {
+    for (level, expected) in [
+        (ChronikVersion::Groups, Err(ErrorCode::UnsupportedVersion)),
+        (ChronikVersion::Registry, Ok(())),
+    ] {
+        let world = &mut at_level(level);
+        assert_eq!(set(world, TOPIC, OWNED, "true"), expected);
+        assert_eq!(set(world, "t", VALUE_VALIDATION, "true"), expected);
+        let created = world.create(vec![CreatableTopic {
+            configs: vec![(VALUE_VALIDATION.to_owned(), Some("true".to_owned()))],
+            ..topic("new", 1, 1)
+        }]);
+        assert_eq!(created.contains("level 8"), expected.is_err(), "{created}");
+    }
+}
+
+#[test]
+fn a_configuration_that_would_validate_nothing_is_refused() {
+    let world = &mut at_level(ChronikVersion::Registry);
+    let invalid = Err(ErrorCode::InvalidConfig);
+    assert_eq!(set(world, "t", KEY_STRATEGY, "my.Strategy"), invalid);
+    assert_eq!(set(world, "t", PAYLOAD_VALIDATION, "true"), invalid);
+    assert_eq!(set(world, "t", VALUE_VALIDATION, "true"), Ok(()));
+    assert_eq!(set(world, "t", PAYLOAD_VALIDATION, "true"), Ok(()));
+    assert_eq!(set(world, "t", VALUE_VALIDATION, "false"), invalid);
+}

@@ -1,0 +1,80 @@
+//! The topic configurations that make a partition's leader check records against the schema registry.
+//!
+//! Absent: the checks, and whether a registry is in use, which only the brokers know.
+
+use std::collections::BTreeMap;
+
+use chronik_types::ErrorCode;
+
+use crate::image::{Capability, MetadataImage};
+use crate::registry_topic::is_true;
+use crate::response::{ApiError, ItemResult};
+
+/// Whether the schema ids of keys are checked.
+pub const KEY_VALIDATION: &str = "confluent.key.schema.validation";
+/// Whether the schema ids of values are checked.
+pub const VALUE_VALIDATION: &str = "confluent.value.schema.validation";
+/// The [`SubjectStrategy`] of keys.
+pub const KEY_STRATEGY: &str = "confluent.key.subject.name.strategy";
+/// The [`SubjectStrategy`] of values.
+pub const VALUE_STRATEGY: &str = "confluent.value.subject.name.strategy";
+/// Whether a key or value whose id is checked must also conform to its schema.
+pub const PAYLOAD_VALIDATION: &str = "chronik.schema.payload.validation";
+
+pub(crate) const NAMES: [&str; 5] = [
+    KEY_VALIDATION,
+    VALUE_VALIDATION,
+    KEY_STRATEGY,
+    VALUE_STRATEGY,
+    PAYLOAD_VALIDATION,
+];
+pub(crate) const DEFAULT_STRATEGY: &str =
+    "io.confluent.kafka.serializers.subject.TopicNameStrategy";
+pub(crate) const STRATEGIES: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy|\
+    io.confluent.kafka.serializers.subject.RecordNameStrategy|\
+    io.confluent.kafka.serializers.subject.TopicRecordNameStrategy";
+
+/// How a serializer derives the subject of a schema.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum SubjectStrategy {
+    /// `TOPIC-key` or `TOPIC-value`.
+    TopicName,
+    /// The record's full name.
+    RecordName,
+    /// `TOPIC-` and the record's full name.
+    TopicRecordName,
+}
+
+impl SubjectStrategy {
+    /// The strategy of a class name that the configuration accepts.
+    #[must_use]
+    pub fn of_class(class: &str) -> Self {
+        match class.rsplit('.').next() {
+            Some("RecordNameStrategy") => Self::RecordName,
+            Some("TopicRecordNameStrategy") => Self::TopicRecordName,
+            _ => Self::TopicName,
+        }
+    }
+}
+
+/// Whether this value of a topic configuration makes the topic depend on the registry.
+#[must_use]
+pub fn turns_on(name: &str, value: &str) -> bool {
+    matches!(name, KEY_VALIDATION | VALUE_VALIDATION) && is_true(value)
+}
+
+/// Checks the new configurations of a topic. An older node would accept any record.
+pub(crate) fn check(image: &MetadataImage, configs: &BTreeMap<String, String>) -> ItemResult<()> {
+    if !NAMES.iter().any(|name| configs.contains_key(*name)) {
+        return Ok(());
+    }
+    image.check_level(Capability::Registry)?;
+    let decodes = configs.get(PAYLOAD_VALIDATION).is_some_and(|v| is_true(v));
+    if decodes && !configs.iter().any(|(name, value)| turns_on(name, value)) {
+        let text = format!(
+            "{PAYLOAD_VALIDATION}=true needs {KEY_VALIDATION}=true or {VALUE_VALIDATION}=true."
+        );
+        return Err(ApiError::new(ErrorCode::InvalidConfig, text));
+    }
+    Ok(())
+}

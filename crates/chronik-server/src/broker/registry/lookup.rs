@@ -1,0 +1,196 @@
+//! Fills and invalidates a node's cache of schema ids with requests to the leader of `_schemas`.
+//!
+//! ```text
+//! cache's age:  below 1 s ─► used    up to 2 s ─► used, and checked beside    older ─► checked first
+//! ```
+//! Keeps I12: a lookup is one attempt with a deadline. A refusal comes only from a leader that has confirmed
+//! its leadership, because producers take it as final. The work runs in tasks of its own: a connection
+//! does not poll its request while it writes to a slow client.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_io::task;
+use chronik_types::TopicName;
+use tokio::time::timeout;
+
+use super::cache::{Accepted, CacheKey, Generation};
+use super::{PEER, registry_leader, wire};
+use crate::broker::Broker;
+use crate::coordinator::registry::interface::{SchemaSource, SchemaUse, SchemaVerdict};
+
+const CHECK_AFTER: Duration = Duration::from_secs(1);
+const STALE_AFTER: Duration = Duration::from_secs(2);
+/// Short enough that steady producers never wait for a check, even if the leader does not respond.
+const CHECK_MAX: Duration = Duration::from_millis(750);
+/// The time for a permit, and again for the leader's response.
+const LOOKUP_MAX: Duration = Duration::from_secs(2);
+/// After a lookup has timed out, others fail at once for this long.
+const PAUSE: Duration = Duration::from_secs(1);
+/// An estimate of a parsed schema's memory, as a multiple of its text.
+const PARSED_FACTOR: usize = 16;
+
+const NOT_IN_USE: &str =
+    "the topic validates schemas, but the built-in schema registry is not in use";
+
+/// The response of the leader of `_schemas`.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) struct Found {
+    pub(super) generation: Generation,
+    pub(super) verdict: SchemaVerdict,
+}
+
+/// The leader of `_schemas` is missing, loading, overloaded or unreachable.
+pub(super) struct Unreachable;
+
+/// An accepted id, or the reason for the producer.
+pub(super) type Resolved = Result<Accepted, String>;
+
+impl Broker {
+    /// Returns once the cache may be used.
+    pub(super) async fn check_schema_cache(self: &Arc<Self>) {
+        let validation = &self.schema_validation;
+        let age = validation.cache.lock().age(self.env.clock.now());
+        if age < CHECK_AFTER {
+            return;
+        }
+        let (node, checking) = (Arc::clone(self), Arc::clone(&validation.checking));
+        if age >= STALE_AFTER {
+            let check = async move {
+                let _permit = checking.acquire().await;
+                node.check_generation().await;
+            };
+            task::detached(check).await;
+        } else if let Ok(permit) = checking.try_acquire_owned() {
+            let check = async move {
+                let _permit = permit;
+                node.check_generation().await;
+            };
+            task::spawn_isolated(check, || ());
+        }
+    }
+
+    async fn check_generation(self: &Arc<Self>) {
+        let (cache, clock) = (&self.schema_validation.cache, &self.env.clock);
+        let sent = clock.now();
+        if cache.lock().age(sent) < CHECK_AFTER {
+            return;
+        }
+        match timeout(CHECK_MAX, self.send_lookup(None)).await {
+            Ok(Ok(found)) => {
+                let generation = found.map(|found| found.generation);
+                cache.lock().set_generation(generation, sent);
+            }
+            Ok(Err(Unreachable)) | Err(_) => cache.lock().prolong(clock.now()),
+        }
+    }
+
+    /// The verdict on an id, from the cache or else from the leader.
+    pub(super) async fn resolve_schema(
+        self: &Arc<Self>,
+        key: CacheKey,
+        topic: &TopicName,
+    ) -> Result<Resolved, Unreachable> {
+        if let Some(accepted) = self.schema_validation.cache.lock().get(&key) {
+            return Ok(Ok(accepted));
+        }
+        let usage = SchemaUse {
+            topic: topic.to_string(),
+            part: key.part,
+            strategy: key.strategy,
+            id: key.id,
+            wants_source: key.decodes,
+        };
+        let node = Arc::clone(self);
+        task::detached(async move { node.look_up_schema(key, usage).await }).await
+    }
+
+    async fn look_up_schema(
+        self: &Arc<Self>,
+        key: CacheKey,
+        usage: SchemaUse,
+    ) -> Result<Resolved, Unreachable> {
+        let (validation, clock) = (&self.schema_validation, &self.env.clock);
+        let cache = &validation.cache;
+        let permit = timeout(LOOKUP_MAX, validation.lookups.acquire()).await;
+        let _permit = permit.map_err(|_| Unreachable)?;
+        if let Some(accepted) = cache.lock().get(&key) {
+            return Ok(Ok(accepted));
+        }
+        let sent = clock.now();
+        if sent < cache.lock().paused_until {
+            return Err(Unreachable);
+        }
+        self.registry_metrics.lookups.inc();
+        let Ok(found) = timeout(LOOKUP_MAX, self.send_lookup(Some(usage))).await else {
+            cache.lock().paused_until = clock.now() + PAUSE;
+            return Err(Unreachable);
+        };
+        let Some(found) = found? else {
+            return Ok(Err(NOT_IN_USE.to_owned()));
+        };
+        let (resolved, bytes) = match found.verdict {
+            Ok(Some(source)) => self.parse_schema(source).await,
+            Ok(None) => (Ok(None), 0),
+            Err(reason) => (Err(reason), 0),
+        };
+        let mut cache = cache.lock();
+        cache.set_generation(Some(found.generation), sent);
+        if let Ok(accepted) = &resolved {
+            cache.insert(key, accepted.clone(), bytes);
+        }
+        Ok(resolved)
+    }
+
+    /// The schema, and an estimate of its memory.
+    async fn parse_schema(&self, source: SchemaSource) -> (Resolved, usize) {
+        let Some(registry) = &self.registry else {
+            return (Err(NOT_IN_USE.to_owned()), 0);
+        };
+        let imports = source.imports.iter().map(|(_, text)| text.len());
+        let bytes = (source.text.len() + imports.sum::<usize>()) * PARSED_FACTOR;
+        let code = Arc::clone(registry.code());
+        let parsed = task::blocking(move || code.parse(source)).await;
+        (parsed.map(Some), bytes)
+    }
+
+    /// `None` if the registry is not in use.
+    async fn send_lookup(
+        self: &Arc<Self>,
+        usage: Option<SchemaUse>,
+    ) -> Result<Option<Found>, Unreachable> {
+        if self.image().registry_topic().is_none() && !self.confirm_metadata().await {
+            return Err(Unreachable);
+        }
+        let image = self.image();
+        if image.registry_topic().is_none() {
+            return Ok(None);
+        }
+        let (leader, _) = registry_leader(&image).ok_or(Unreachable)?;
+        let found = if leader == self.config.node_id {
+            self.lead_lookup(usage).await
+        } else {
+            let request = wire::encode_lookup(usage.as_ref());
+            let response = self.call_peer(leader, PEER, request).await.ok();
+            response.and_then(|response| wire::decode_found(&response).ok()?)
+        };
+        found.map(Some).ok_or(Unreachable)
+    }
+
+    /// `None` unless this node leads `_schemas` and has loaded it.
+    pub(super) async fn lead_lookup(self: &Arc<Self>, usage: Option<SchemaUse>) -> Option<Found> {
+        let image = self.image();
+        let (topic, leader) = (image.registry_topic()?.id, registry_leader(&image)?);
+        let (changed, verdict) = self.registry.as_ref()?.check_id(usage).await.ok()?;
+        let generation = Generation {
+            topic,
+            leader_epoch: leader.1,
+            changed,
+        };
+        let is_final = verdict.is_ok() || self.confirm_registry_leader(Some(leader)).await;
+        is_final.then_some(Found {
+            generation,
+            verdict,
+        })
+    }
+}

@@ -1,0 +1,233 @@
+//! Checks a produced batch against the schema registry, before it is appended.
+//!
+//! ```text
+//! ids, from the validator ─► cache or lookup ─┬─ all accepted, no payload validation ─► append
+//!                                             └─► second pass: decode payloads, list the bad records
+//! ```
+//! The request waits here, so no later batch of its connection overtakes it. Keeps I14: the second pass has
+//! its own threads and codec memory, and batches that would wait beyond a limit are refused, so that they
+//! leave the memory for requests to other topics.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_io::sync::Mutex;
+use chronik_io::{Clock, Env, task};
+use chronik_log::CodecPool;
+use chronik_protocol::{
+    BatchError, CodecLimits, Excerpt, RecordContents, inspect_contents, read_demand,
+};
+use chronik_settings::topic::SchemaRules;
+use chronik_types::{Instant, TopicId, TopicName};
+use tokio::sync::Semaphore;
+
+use super::cache::{CacheKey, SchemaCache};
+use super::lookup::{Resolved, Unreachable};
+use crate::broker::Broker;
+use crate::replica::validator::schema_ids::{IDS, RecordPart, SCHEMAS_MAX, SchemaId, UsedSchemas};
+use crate::replica::validator::{Allowance, RecordError, Rejected};
+use crate::resources::memory_budget::{Budget, Reservation};
+
+/// Lookups that a node has under way.
+const LOOKUPS_MAX: usize = 4;
+/// Batches that are in their second pass at once.
+const PASSES_MAX: usize = 2;
+/// After this many refused ids, the other ids of a batch are not looked up.
+const REFUSALS_MAX: usize = 8;
+/// Of a record's error, which can quote the record.
+const REASON_CHARS_MAX: usize = 500;
+
+const UNREACHABLE: Rejected = Rejected::SchemasUnchecked("the leader of _schemas is not available");
+const BUSY: Rejected = Rejected::SchemasUnchecked("too many batches are waiting for validation");
+
+/// What validation keeps on a node. It has no task, and allocates only as topics use it.
+pub(crate) struct SchemaValidation {
+    pub(super) cache: Mutex<SchemaCache>,
+    /// Held while the cache's generation is checked.
+    pub(super) checking: Arc<Semaphore>,
+    pub(super) lookups: Semaphore,
+    passes: Semaphore,
+    codecs: CodecPool,
+    /// The batches that wait for a lookup or a second pass.
+    waiting: Budget,
+}
+
+impl SchemaValidation {
+    /// The cache, the codecs and the waiting batches each get `bytes`.
+    pub(crate) fn new(env: &Env, bytes: usize) -> Self {
+        Self {
+            cache: Mutex::new(SchemaCache::new(bytes)),
+            checking: Arc::new(Semaphore::new(1)),
+            lookups: Semaphore::new(LOOKUPS_MAX),
+            passes: Semaphore::new(PASSES_MAX),
+            codecs: CodecPool::new(env.clock.clone(), env.waits.clone(), bytes),
+            waiting: Budget::new(bytes),
+        }
+    }
+
+    fn admit(&self, batch: &Bytes) -> Result<Reservation, Rejected> {
+        let bytes = batch.len().min(self.waiting.total());
+        self.waiting.try_reserve(bytes).ok_or(BUSY)
+    }
+}
+
+impl Broker {
+    /// Returns once every record of the batch has a valid schema.
+    pub(in crate::broker) async fn validate_schemas(
+        self: &Arc<Self>,
+        topic: (TopicId, &TopicName),
+        batch: &Bytes,
+        used: &UsedSchemas,
+        allowance: &mut Allowance,
+    ) -> Result<(), Rejected> {
+        let checked = self.check_schemas(topic, batch, used, allowance).await;
+        checked.inspect_err(|rejected| {
+            allowance.errors = (allowance.errors).saturating_sub(rejected.record_errors().len());
+            match rejected {
+                Rejected::SchemasUnchecked(_) => self.registry_metrics.unchecked_batches.inc(),
+                _ => self.registry_metrics.invalid_batches.inc(),
+            };
+        })
+    }
+
+    async fn check_schemas(
+        self: &Arc<Self>,
+        (topic, name): (TopicId, &TopicName),
+        batch: &Bytes,
+        used: &UsedSchemas,
+        allowance: &Allowance,
+    ) -> Result<(), Rejected> {
+        if let Some(index) = used.excess {
+            let message = format!("The batch uses more than {SCHEMAS_MAX} schema ids");
+            let listed = vec![RecordError { index, message }];
+            return Err(Rejected::InvalidRecords { listed, total: 1 });
+        }
+        let (validation, rules) = (&self.schema_validation, used.rules);
+        let keys = used.ids.iter().filter_map(|&(part, id)| {
+            let strategy = match part {
+                RecordPart::Key => rules.key?,
+                RecordPart::Value => rules.value?,
+            };
+            Some(CacheKey {
+                id,
+                topic,
+                part,
+                strategy,
+                decodes: rules.decodes,
+            })
+        });
+        self.check_schema_cache().await;
+        let needs_pass = used.lacks_id || (rules.decodes && !used.ids.is_empty());
+        let is_cached = |key| validation.cache.lock().get(&key).is_some();
+        if !needs_pass && keys.clone().all(is_cached) {
+            return Ok(());
+        }
+
+        let _waiting = validation.admit(batch)?;
+        let (mut verdicts, mut refusals) = (BTreeMap::new(), 0);
+        for key in keys.collect::<Vec<_>>() {
+            if self.env.clock.now() >= allowance.deadline {
+                return Err(BUSY);
+            }
+            let verdict = self.resolve_schema(key, name).await;
+            let verdict = verdict.map_err(|Unreachable| UNREACHABLE)?;
+            refusals += usize::from(verdict.is_err());
+            verdicts.insert((key.part, key.id), verdict);
+            if refusals == REFUSALS_MAX {
+                break;
+            }
+        }
+        if !needs_pass && refusals == 0 {
+            return Ok(());
+        }
+        let pass = Pass {
+            batch: batch.clone(),
+            rules,
+            verdicts,
+            listed_max: allowance.errors,
+            clock: self.env.clock.clone(),
+            deadline: allowance.deadline,
+        };
+        let node = Arc::clone(self);
+        task::detached(async move { pass.run(&node.schema_validation).await }).await
+    }
+}
+
+/// The second pass over a batch.
+struct Pass {
+    batch: Bytes,
+    rules: SchemaRules,
+    /// Lacks an id only if it has a refusal.
+    verdicts: BTreeMap<(RecordPart, SchemaId), Resolved>,
+    listed_max: usize,
+    clock: Clock,
+    deadline: Instant,
+}
+
+impl Pass {
+    async fn run(self, validation: &SchemaValidation) -> Result<(), Rejected> {
+        let _permit = tokio::select! {
+            biased;
+            permit = validation.passes.acquire() => permit,
+            () = self.clock.sleep_until(self.deadline) => return Err(BUSY),
+        };
+        let (demand, deadline) = (read_demand(&self.batch), self.deadline);
+        let job = move |limits| self.check_records(limits);
+        let checked = validation.codecs.run(demand, deadline, job).await;
+        checked.map_err(|_| BUSY)?.map_err(Rejected::Batch)?
+    }
+
+    fn check_records(&self, limits: CodecLimits) -> Result<Result<(), Rejected>, BatchError> {
+        let excerpt = match self.rules.decodes {
+            true => Excerpt {
+                bytes_max: usize::MAX,
+                ..IDS
+            },
+            false => IDS,
+        };
+        let (mut listed, mut total, mut is_late) = (Vec::new(), 0, false);
+        inspect_contents(&self.batch, limits, excerpt, |record, contents| {
+            is_late = is_late || self.clock.now() >= self.deadline;
+            if is_late {
+                return;
+            }
+            let mut parts = [RecordPart::Key, RecordPart::Value].into_iter();
+            let error = parts.find_map(|part| Some((part, self.check(part, contents).err()?)));
+            total += usize::from(error.is_some());
+            if let Some((part, reason)) = error.filter(|_| listed.len() < self.listed_max) {
+                listed.push(RecordError {
+                    index: record.index,
+                    message: format!(
+                        "The record's {part} is not valid: {reason:.REASON_CHARS_MAX$}"
+                    ),
+                });
+            }
+        })?;
+        Ok(match total {
+            0 if is_late => Err(BUSY),
+            0 => Ok(()),
+            _ => Err(Rejected::InvalidRecords { listed, total }),
+        })
+    }
+
+    fn check(&self, part: RecordPart, record: &RecordContents<'_>) -> Result<(), String> {
+        let Some((header, data)) = part.checked(self.rules, record) else {
+            return Ok(());
+        };
+        let Some(id) = SchemaId::read(header.unwrap_or(data)) else {
+            return Err(match header {
+                Some(_) => format!("the header {} is no schema id", IDS.headers[part as usize]),
+                None => {
+                    "it does not begin with a schema id; use a serializer for the schema registry"
+                        .to_owned()
+                }
+            });
+        };
+        match self.verdicts.get(&(part, id)) {
+            Some(Ok(Some(schema))) => schema.validate(header, data),
+            Some(Ok(None)) | None => Ok(()),
+            Some(Err(reason)) => Err(reason.clone()),
+        }
+    }
+}
