@@ -22,6 +22,7 @@ mod disks;
 pub mod groups;
 mod keys;
 mod redundancy;
+pub mod registry;
 pub(crate) mod schedule;
 mod strangers;
 pub mod transactions;

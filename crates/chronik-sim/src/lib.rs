@@ -5,7 +5,7 @@
 //! [`cluster_scenario`] a cluster and theirs, both with faults from the seed, and
 //! [`cluster_scenario::transactions`] a cluster with transactional clients, which in
 //! [`cluster_scenario::absences`] go on while a node stays away. [`cluster_scenario::groups`] has consumer,
-//! Streams and share groups. [`steered`] nodes do what a test says.
+//! Streams and share groups, and [`cluster_scenario::registry`] registers schemas. [`steered`] nodes do what a test says.
 //! Absent: threads, sendfile, HTTP and TLS.
 
 #[allow(unexpected_cfgs, reason = "tokio's, which Cargo has not heard of")]
@@ -28,6 +28,7 @@ pub mod node_scenario;
 mod operation;
 mod panics;
 mod recorder;
+mod registry;
 mod roster;
 mod run;
 mod scenario;

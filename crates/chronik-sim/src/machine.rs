@@ -20,6 +20,7 @@ use chronik_types::{ChronikVersion, NodeId, ProducerEpoch, Timestamp};
 use tokio::sync::Notify;
 
 use crate::lying_disk::LyingDisk;
+use crate::registry::{RegistryClients, StandIn};
 use crate::settings::Settings;
 
 /// The names of the nodes' machines, from the first on.
@@ -286,6 +287,8 @@ struct State {
     settings: Vec<(&'static str, &'static str)>,
     /// The epoch of a new producer id of a transactional producer, unless it is 0.
     first_epoch: Option<ProducerEpoch>,
+    /// With them, the node has a schema registry.
+    registry: Option<RegistryClients>,
     /// That of the present node.
     clock: Option<Clock>,
     inspector: Option<Inspector>,
@@ -313,6 +316,7 @@ impl Host {
             },
             settings: Vec::new(),
             first_epoch: None,
+            registry: None,
             clock: None,
             inspector: None,
         };
@@ -376,6 +380,11 @@ impl Host {
         self.state().first_epoch = epoch;
     }
 
+    /// The next nodes have a schema registry, and run these clients.
+    pub(crate) fn set_registry(&self, clients: RegistryClients) {
+        self.state().registry = Some(clients);
+    }
+
     /// Its wall clock jumps, and is wrong by this much from now on.
     pub(crate) fn set_skew(&self, skew_ms: i64) {
         let mut state = self.state();
@@ -402,7 +411,13 @@ impl Host {
         let Some(incarnation) = self.begin() else {
             return std::future::pending().await;
         };
-        match Box::pin(Node::start(self.env(incarnation), self.config())).await {
+        let registry = self.state().registry.clone();
+        let (env, config) = (self.env(incarnation), self.config());
+        let started = match registry.is_some() {
+            true => Box::pin(Node::start_with_registry(env, config, Arc::new(StandIn))).await,
+            false => Box::pin(Node::start(env, config)).await,
+        };
+        match started {
             Ok(node) => {
                 self.state().inspector = Some(node.inspector());
                 tokio::select! {
@@ -411,6 +426,9 @@ impl Host {
                     () = async {
                         node.until_ready().await;
                         self.enter(Life::Ready);
+                        if let Some(clients) = &registry {
+                            clients.run(&node, self.0.at).await;
+                        }
                         self.0.stop.notified().await;
                     } => {}
                 }

@@ -18,6 +18,8 @@ pub enum Scenario {
     Absences,
     /// [`cluster_scenario::groups`]
     Groups,
+    /// [`cluster_scenario::registry`]
+    Registry,
 }
 
 impl Scenario {
@@ -30,6 +32,7 @@ impl Scenario {
             Self::Transactions => "transactions",
             Self::Absences => "absences",
             Self::Groups => "groups",
+            Self::Registry => "registry",
         }
     }
 
@@ -42,6 +45,7 @@ impl Scenario {
             Self::Transactions => cluster_scenario::transactions::run(seed, only, level),
             Self::Absences => cluster_scenario::absences::run(seed, only, level),
             Self::Groups => cluster_scenario::groups::run(seed, only, level),
+            Self::Registry => cluster_scenario::registry::run(seed, only, level),
         }
     }
 }

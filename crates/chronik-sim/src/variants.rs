@@ -11,7 +11,7 @@ use chronik_variants::BrokenVariant;
 use chronik_verify::Anomaly;
 use tracing::Level;
 
-use crate::Scenario::{Absences, Cluster, Groups, Node, Transactions};
+use crate::Scenario::{Absences, Cluster, Groups, Node, Registry, Transactions};
 use crate::{Report, Scenario};
 
 /// A variant, and where the simulation must find it.
@@ -72,6 +72,7 @@ pub const CASES: &[Case] = &[
     case("share-ranges-lost", BrokenVariant::ShareRangesLost, Groups, 20),
     case("acquired-stored-as-accepted", BrokenVariant::AcquiredStoredAsAccepted, Groups, 40),
     case("share-locks-never-expire", BrokenVariant::ShareLocksNeverExpire, Groups, 20),
+    case("schema-id-before-commit", BrokenVariant::SchemaIdBeforeCommit, Registry, 20),
 ];
 
 const fn case(name: &'static str, variant: BrokenVariant, scenario: Scenario, seeds: u64) -> Case {

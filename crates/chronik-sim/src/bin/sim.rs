@@ -15,13 +15,14 @@ use chronik_sim::variants::{self, CASES, Case};
 use chronik_sim::{Report, Scenario};
 use tracing::Level;
 
-const USAGE: &str = "usage: sim [node | cluster | transactions | absences | groups] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
+const USAGE: &str = "usage: sim [node | cluster | transactions | absences | groups | registry] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
        sim variants [NAME...]
   node          one node only
   cluster       three nodes only
   transactions  three nodes with transactional clients only
   absences      three nodes that stay away for longer than every retention only
   groups        three nodes with consumer, Streams and share groups only
+  registry      three nodes with clients of the schema registry only
   variants      search for the named broken variants, or all; fail if one is not found
   --variant NAME  run the seeds with this broken variant
   --seed N      run one seed
@@ -95,6 +96,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
             Scenario::Transactions,
             Scenario::Absences,
             Scenario::Groups,
+            Scenario::Registry,
         ],
         seeds: 1..=20,
         time: None,
@@ -112,6 +114,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
             "transactions" => asked.scenarios = vec![Scenario::Transactions],
             "absences" => asked.scenarios = vec![Scenario::Absences],
             "groups" => asked.scenarios = vec![Scenario::Groups],
+            "registry" => asked.scenarios = vec![Scenario::Registry],
             "--seed" => {
                 let seed = number(&value()?)?;
                 seeds = Some(seed..=seed);

@@ -3,6 +3,7 @@
 mod absences;
 mod bandwidth;
 mod groups;
+mod registry;
 mod scenarios;
 mod transactions;
 
