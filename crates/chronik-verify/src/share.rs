@@ -9,7 +9,7 @@ use std::time::Duration;
 use chronik_client::{Acquire, Client, ClientError, FetchedRecord, ShareConsumer};
 use chronik_types::{CollectBTree, Offset, PartitionId};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::group::Consumer;
 use crate::history::TopicPartition;
@@ -100,8 +100,9 @@ impl ShareGroup {
         while !*stop.borrow() {
             let topics = vec![workload.topic.clone()];
             let mut member = ShareConsumer::join(consumer.client.clone(), &self.name, topics);
-            let joined = Instant::now();
-            while let Some(left) = lifetime.checked_sub(joined.elapsed()) {
+            let joined = workload.recorder.stamp();
+            let age = || Duration::from_nanos(workload.recorder.stamp() - joined);
+            while let Some(left) = lifetime.checked_sub(age()) {
                 let invoked = workload.recorder.stamp();
                 let polled = tokio::select! {
                     biased;
