@@ -82,16 +82,6 @@ pub struct Environment<'a> {
     pub may_write: &'a dyn Fn(&str) -> bool,
 }
 
-/// As [`respond`], for a client that may write only where [`access`](crate::access) says.
-pub fn handle(state: &State, request: &Request, may_read: &dyn Fn(&str) -> bool) -> Outcome {
-    let environment = Environment {
-        cluster_id: "",
-        may_read,
-        may_write: &|_| false,
-    };
-    respond(state, request, environment)
-}
-
 /// Handles a request whose [`access`](crate::access) the caller has granted. Parsing can take long, so the
 /// caller uses a blocking thread.
 pub fn respond(state: &State, request: &Request, environment: Environment<'_>) -> Outcome {

@@ -23,7 +23,7 @@ mod tags;
 mod validation;
 
 pub use access::{Access, Operation, Right, access};
-pub use api::{Environment, Outcome, handle, respond};
+pub use api::{Environment, Outcome, respond};
 pub use record::Record;
 pub use request::Request;
 pub use state::State;
