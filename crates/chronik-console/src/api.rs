@@ -12,9 +12,11 @@ mod rebalances;
 mod records;
 mod rights;
 mod security;
+mod subjects;
 mod topics;
 mod why;
 
+use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +28,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use chronik_io::Clock;
 use chronik_io::task::BoxFuture;
+use chronik_registry_client::Registry;
 use chronik_types::NodeId;
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
@@ -37,18 +40,21 @@ use crate::error::ApiError;
 use crate::guard::Options;
 use crate::limits::Limits;
 use crate::node::{LoginError, Node, User};
+use crate::registry::{RegistryAccess, Right, topic_of};
 use crate::response;
 
 const PREFIX: &str = "/api/v1";
 const BODY_BYTES_MAX: usize = 64 << 10;
 /// Enough for a record of Kafka's default maximum size, in Base64.
 const LARGE_BODY_BYTES_MAX: usize = 2 << 20;
-/// The routes whose body holds a record or a list of partitions.
-const LARGE_BODY_ROUTES: [&str; 6] = [
+/// The routes whose body holds a record, a schema or a list of partitions.
+const LARGE_BODY_ROUTES: [&str; 8] = [
     "/topics/{topic}/records",
     "/topics/{topic}/scan",
     "/topics/{topic}/export",
     "/topics/{topic}/copy",
+    "/subject/check",
+    "/subject/versions",
     "/group/reset-preview",
     "/group/offsets",
 ];
@@ -100,6 +106,14 @@ const ROUTES: &[(&str, &str, Action)] = &[
     route!("POST" "/topics/{topic}/export" Read records::export),
     route!("POST" "/topics/{topic}/copy" Change records::copy),
     route!("POST" "/topics/{topic}/records" Change records::produce),
+    route!("GET" "/subjects" Read subjects::list),
+    route!("GET" "/subject" Read subjects::describe),
+    route!("DELETE" "/subject" Change subjects::delete),
+    route!("GET" "/subject/schema" Read subjects::schema),
+    route!("GET" "/subject/comparison" Read subjects::compare),
+    route!("POST" "/subject/check" Read subjects::check),
+    route!("POST" "/subject/versions" Change subjects::register),
+    route!("PUT" "/subject/compatibility" Change subjects::set_compatibility),
     route!("GET" "/groups" Read groups::list),
     route!("GET" "/group" Read groups::describe),
     route!("GET" "/group/history" Read history::group),
@@ -134,6 +148,8 @@ pub(crate) struct Api {
 struct Call {
     user: Arc<dyn User>,
     cluster: Cluster,
+    /// `None` without a schema registry.
+    registry_access: Option<RegistryAccess>,
     clock: Clock,
     read_only_reason: Option<&'static str>,
     /// The `{topic}` of the path; empty if the route has none.
@@ -189,6 +205,7 @@ impl Api {
         let handled = async {
             let call = Call {
                 cluster: Cluster::connect(Arc::clone(&user)).await?,
+                registry_access: RegistryAccess::new(&user, self.options.registry.as_ref()),
                 user,
                 clock: self.clock.clone(),
                 read_only_reason,
@@ -222,7 +239,32 @@ impl Call {
             .transpose()
     }
 
-    /// The name of a group or a user. It is in the query, because a path cannot hold every name.
+    fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, ApiError> {
+        let number = self.parameter(name)?.map(|text| text.parse()).transpose();
+        number.map_err(|_| ApiError::invalid(format!("`{name}` is not a valid number")))
+    }
+
+    fn flag(&self, name: &str) -> Result<bool, ApiError> {
+        match self.parameter(name)?.as_deref() {
+            Some("true") => Ok(true),
+            Some("false") | None => Ok(false),
+            Some(_) => Err(ApiError::invalid(format!("`{name}` must be true or false"))),
+        }
+    }
+
+    fn registry(&self) -> Result<Registry, ApiError> {
+        let access = self.registry_access.as_ref().ok_or_else(|| {
+            let text = "no schema registry is configured; start the node with --registry, or set chronik.console.registry.url";
+            ApiError::new(StatusCode::NOT_FOUND, "NO_REGISTRY", text)
+        })?;
+        Ok(Registry::new(Arc::clone(&access.transport)))
+    }
+
+    fn may_read_subject(&self, subject: &str) -> bool {
+        Right::Read.is_granted(&*self.user, topic_of(subject))
+    }
+
+    /// The name of a group, a subject or a user. It is in the query, because a path cannot hold every name.
     fn name(&self) -> Result<String, ApiError> {
         let name = self.parameter("name")?;
         name.ok_or_else(|| ApiError::invalid("the query parameter `name` is missing"))

@@ -10,6 +10,7 @@ use axum::http::header::{
 use axum::http::request::Parts;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use chronik_settings::ExternalRegistry;
 
 use crate::error::ApiError;
 
@@ -19,7 +20,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const PROXY_HEADERS: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
 
 /// The console's settings.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Options {
     /// The value of `chronik.console.mode`.
     pub mode: Mode,
@@ -27,6 +28,8 @@ pub struct Options {
     pub hosts: Vec<String>,
     /// Whether other machines can reach a Kafka listener of the node without authentication.
     pub has_open_listener: bool,
+    /// The schema registry to use instead of the built-in one.
+    pub registry: Option<ExternalRegistry>,
 }
 
 /// Which clients may read and make changes, if the ACLs allow it.

@@ -5,6 +5,7 @@
 //!                                 └► login ─► mode ─► handler ─► chronik-client ─► Node
 //! ```
 //! Handlers reach the cluster only as the logged-in [`User`], so the console has no rights of its own.
+//! The exception is the login to an external schema registry, where the console applies the ACLs itself.
 //! Between requests it keeps nothing: no task, timer, connection or cache.
 //! Absent: sessions, and checking credentials and ACLs, which the node does. The pages' source is in `web/`.
 
@@ -14,6 +15,7 @@ mod error;
 mod guard;
 mod limits;
 mod node;
+mod registry;
 mod response;
 
 use std::sync::Arc;
@@ -28,6 +30,7 @@ pub use self::node::{LoginError, Node, NodeRequest, Report, User};
 /// The line and the headers of an HTTP request.
 pub use axum::http::request::Parts;
 pub use chronik_controller::acl::{AclOperation, Resource};
+pub use chronik_registry_client::{Request as RegistryRequest, Response as RegistryResponse};
 
 /// The console, which serves every path that it is given.
 pub fn router(node: Arc<dyn Node>, options: Options) -> Router {

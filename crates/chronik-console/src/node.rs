@@ -8,6 +8,7 @@ use axum::http::request::Parts;
 use bytes::Bytes;
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_io::task::BoxFuture;
+use chronik_registry_client::{Request, Response};
 use chronik_types::{NodeId, Principal, Uuid};
 
 /// The node whose HTTP listener serves the console.
@@ -67,6 +68,12 @@ pub trait User: Send + Sync {
 
     /// The registered nodes, each with an address that it advertises to clients.
     fn advertised_addresses(&self) -> BTreeMap<NodeId, String>;
+
+    /// Whether the built-in schema registry is in use.
+    fn has_registry(&self) -> bool;
+
+    /// Has the built-in schema registry serve a request of this user. A read never creates `_schemas`.
+    fn call_registry(&self, request: Request) -> BoxFuture<'static, Response>;
 
     /// Has a node serve a request of this user. The error is the reason why there is no response.
     /// Kafka responses give each broker the address `node-ID:0`.

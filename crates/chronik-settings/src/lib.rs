@@ -10,6 +10,7 @@ pub mod advertised;
 pub mod authorization;
 pub mod broker;
 mod cluster;
+mod console;
 mod endpoint;
 mod entry_points;
 pub mod features;
@@ -45,6 +46,7 @@ use chronik_controller::topic_config::Effect;
 pub use access::{HttpClient, HttpLogin};
 pub use cluster::ANY_NODE;
 pub use cluster::Voter;
+pub use console::ExternalRegistry;
 pub use endpoint::{Endpoint, InvalidEndpoint, parse_endpoints};
 pub use entry_points::EntryPoint;
 pub use groups::{GroupProtocolConfig, OfGroup};
@@ -278,6 +280,7 @@ const PARTS: &[&[Setting]] = &[
     quotas::SETTINGS,
     tls::SETTINGS,
     sasl::SETTINGS,
+    console::SETTINGS,
 ];
 
 /// The table.

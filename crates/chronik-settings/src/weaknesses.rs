@@ -191,6 +191,7 @@ impl NodeConfig {
             self.previous_secret_file(),
             self.sasl.admin_password_file.as_deref(),
             self.file_with_secrets.as_deref(),
+            self.console_registry_password_file(),
         ];
         let mut files = BTreeSet::new();
         files.extend(keys.chain(others.into_iter().flatten()));

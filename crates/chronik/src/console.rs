@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_console::{
-    AclOperation, LoginError, Mode, NodeRequest, Options, Parts, Report, Resource,
+    AclOperation, LoginError, Mode, NodeRequest, Options, Parts, RegistryRequest, RegistryResponse,
+    Report, Resource,
 };
 use chronik_io::task::BoxFuture;
 use chronik_server::{Console, ConsoleRequest, ConsoleUser, Gateway};
@@ -34,6 +35,7 @@ pub(crate) fn of(config: &NodeConfig) -> Option<Console> {
         mode,
         hosts,
         has_open_listener,
+        registry: config.console_registry(),
     };
     Some(Box::new(move |gateway| {
         chronik_console::router(Arc::new(Node(gateway)), options)
@@ -119,6 +121,27 @@ impl chronik_console::User for User {
 
     fn advertised_addresses(&self) -> BTreeMap<NodeId, String> {
         self.0.advertised_addresses()
+    }
+
+    fn has_registry(&self) -> bool {
+        self.0.has_registry()
+    }
+
+    fn call_registry(&self, request: RegistryRequest) -> BoxFuture<'static, RegistryResponse> {
+        let (path, query) = request.path.split_once('?').unwrap_or((&request.path, ""));
+        let response = self.0.call_registry(chronik_server::RegistryRequest {
+            method: request.method.to_owned(),
+            path: path.to_owned(),
+            query: query.to_owned(),
+            body: request.body.unwrap_or_default().into(),
+        });
+        Box::pin(async move {
+            let response = response.await;
+            RegistryResponse {
+                status: response.status,
+                body: response.body.into(),
+            }
+        })
     }
 
     fn send(&self, to: NodeId, request: NodeRequest) -> BoxFuture<'static, Result<Bytes, String>> {

@@ -95,6 +95,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-controller",
             "chronik-settings",
             "chronik-records",
+            "chronik-http",
+            "chronik-registry-client",
             "chronik-client",
         ],
     ),

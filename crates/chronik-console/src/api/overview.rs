@@ -23,6 +23,7 @@ pub(super) async fn session(call: &Call) -> Outcome {
         "cluster_operations": operations,
         "cluster_id": call.cluster.client.cluster().id,
         "node": call.user.node_id().get(),
+        "registry": call.registry_access.as_ref().map(|access| access.kind),
         "version": env!("CARGO_PKG_VERSION"),
     }))
 }

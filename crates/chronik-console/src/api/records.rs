@@ -2,8 +2,10 @@
 
 mod content;
 mod copy;
+mod decoding;
 mod export;
 mod lane;
+mod part;
 mod scanner;
 mod transactions;
 
@@ -15,12 +17,13 @@ use chronik_protocol::RecordHeader;
 use chronik_records::{Encoding, SearchIn};
 use chronik_types::PartitionId;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::content::Payload;
 pub(super) use self::copy::copy;
 pub(super) use self::export::export;
 use self::lane::{Direction, Found, Lane};
+use self::part::Part;
 use self::scanner::Scanner;
 use super::{Call, Outcome};
 use crate::cluster::{Position, Topics, Unavailable};
@@ -68,8 +71,10 @@ pub(super) async fn scan(call: &Call) -> Outcome {
     }
     let mut scanner = Scanner::for_list(call, &request).await?;
     let records = scanner.run(false).await?.into_iter().map(Found::into_json);
+    let mut records: Vec<_> = records.collect();
+    decoding::add_links(call, &mut records).await;
     let mut response = scanner.coverage();
-    response["records"] = records.collect::<Value>();
+    response["records"] = records.into();
     response["columns"] = scanner.columns.names().into();
     Ok(response)
 }
@@ -139,8 +144,8 @@ async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize), ApiErr
 #[serde(deny_unknown_fields)]
 struct NewRecord {
     partition: Option<i32>,
-    key: Option<Payload>,
-    value: Option<Payload>,
+    key: Option<Part>,
+    value: Option<Part>,
     #[serde(default)]
     headers: Vec<NewHeader>,
 }
@@ -163,8 +168,8 @@ pub(super) async fn produce(call: &Call) -> Outcome {
     }
     let record = ProducerRecord {
         timestamp: call.clock.wall(),
-        key: new.key.map(Payload::into_bytes).transpose()?,
-        value: new.value.map(Payload::into_bytes).transpose()?,
+        key: part::encode(call, "key", new.key).await?,
+        value: part::encode(call, "value", new.value).await?,
         headers,
     };
     let options = ProducerOptions {

@@ -6,6 +6,7 @@ use chronik_controller::acl::{AclOperation, Resource};
 use serde_json::{Value, json};
 
 use super::{Call, Outcome};
+use crate::registry::{Right, topic_of};
 
 /// For each action, null or the reason why it would be refused.
 pub(super) async fn list(call: &Call) -> Outcome {
@@ -41,6 +42,16 @@ pub(super) async fn list(call: &Call) -> Outcome {
         ] {
             let needs = format!("{needs} permission on this topic");
             set(action, is_allowed, &needs);
+        }
+    }
+    if let Some(topic) = call.parameter("subject")?.as_deref().map(topic_of) {
+        for (action, right) in [
+            ("register_schema", Right::Register),
+            ("configure_subject", Right::Configure),
+            ("delete_subject", Right::Delete),
+        ] {
+            let needs = format!("{} permission on topic {topic}", right.operation());
+            set(action, right.is_granted(&*call.user, topic), &needs);
         }
     }
     if let Some(name) = &group {

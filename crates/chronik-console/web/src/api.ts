@@ -22,6 +22,8 @@ interface Target {
   topic?: string;
   name?: string;
   node?: string;
+  /** The route's further query parameters. */
+  options?: Record<string, string | number | boolean | undefined>;
 }
 
 interface Options<R extends RouteName> extends Target {
@@ -36,6 +38,9 @@ export async function call<R extends RouteName>(route: R, options: Options<R> = 
   if (options.name !== undefined) query.set("name", options.name);
   if (options.node !== undefined) query.set("node", options.node);
   if (options.topic !== undefined && !pattern.includes("{topic}")) query.set("topic", options.topic);
+  for (const [name, value] of Object.entries(options.options ?? {})) {
+    if (value !== undefined && value !== "") query.set(name, String(value));
+  }
   const path = pattern.replace("{topic}", encodeURIComponent(options.topic ?? ""));
   const token = localStorage.getItem(TOKEN);
   const authorization = options.authorization ?? (token && `Session ${token}`);

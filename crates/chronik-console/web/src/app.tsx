@@ -9,6 +9,8 @@ import { GroupsPage } from "./pages/groups";
 import { LoginPage } from "./pages/login";
 import { OverviewPage } from "./pages/overview";
 import { SecurityPage } from "./pages/security";
+import { SubjectPage } from "./pages/subject";
+import { SubjectsPage } from "./pages/subjects";
 import { TopicPage } from "./pages/topic";
 import { TopicsPage } from "./pages/topics";
 import { WhyPage } from "./pages/why";
@@ -16,18 +18,20 @@ import { href, useLocation } from "./route";
 import { SessionContext, useSession } from "./session";
 import "./style.css";
 import "./pages/records/records.css";
+import "./pages/subject/subject.css";
 import { Badge, Empty, Failure, Icon, type IconName } from "./ui/basics";
 import { DONE, Options } from "./ui/dialog";
 import { WithRights } from "./ui/rights";
 
 const THEME = "chronik.theme";
-/** `g` and then a section's first letter opens it. */
-const SECTIONS: [IconName, string][] = [
-  ["overview", "Overview"],
-  ["topics", "Topics"],
-  ["groups", "Groups"],
-  ["why", "Why"],
-  ["security", "Security"],
+/** `g` and then a section's key opens it. */
+const SECTIONS: [IconName, string, string][] = [
+  ["overview", "Overview", "o"],
+  ["topics", "Topics", "t"],
+  ["schemas", "Schemas", "r"],
+  ["groups", "Groups", "g"],
+  ["why", "Why", "w"],
+  ["security", "Security", "s"],
 ];
 
 function App(): JSX.Element | null {
@@ -69,6 +73,8 @@ function Page(): JSX.Element {
       return <OverviewPage />;
     case "topics":
       return name ? <TopicPage key={name} name={name} tab={tab || "records"} /> : <TopicsPage />;
+    case "schemas":
+      return name ? <SubjectPage key={name} name={name} tab={tab || "versions"} /> : <SubjectsPage />;
     case "groups":
       return name === undefined ? <GroupsPage /> : <GroupPage key={name} name={name} />;
     case "why":
@@ -93,12 +99,12 @@ function Sidebar(): JSX.Element {
         <img src="console/icon.svg" alt="" /> Chronik
       </a>
       <nav aria-label="Main">
-        {SECTIONS.map(([id, label]) => (
+        {SECTIONS.map(([id, label, key]) => (
           <a
             key={id}
             href={href([id])}
             aria-current={id === current ? "page" : undefined}
-            title={`Shortcut: g, then ${id.charAt(0)}`}
+            title={`Shortcut: g, then ${key}`}
           >
             <Icon name={id} /> {label}
           </a>
@@ -168,7 +174,7 @@ let previousKey = "";
 function handleShortcut(event: KeyboardEvent): void {
   const isTyping = event.target instanceof Element && event.target.closest("input, textarea, select, dialog");
   if (isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
-  const section = SECTIONS.find(([id]) => previousKey === "g" && id.charAt(0) === event.key);
+  const section = SECTIONS.find(([, , key]) => previousKey === "g" && key === event.key);
   previousKey = section ? "" : event.key;
   if (section) location.hash = href([section[0]]);
   if (event.key === "/") {

@@ -48,6 +48,9 @@ export const sentence = (text: string): string =>
 /** `TRANSACTIONAL_ID` as `Transactional id`. */
 export const word = (name: string): string => name.charAt(0) + name.slice(1).toLowerCase().replaceAll("_", " ");
 
+export const SCHEMA_TYPES: Record<string, string> = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON" };
+export const schemaType = (name: string): string => SCHEMA_TYPES[name] ?? name;
+
 /** The sum of values, marked as a lower bound if some are unknown. */
 export function atLeast(values: Maybe[], format: (total: number) => string): string {
   return `${values.some((value) => value == null) ? "≥ " : ""}${format(sum(values, (value) => value))}`;

@@ -35,11 +35,12 @@ const session = object({
   cluster_id: maybeString,
   node: about("The node that serves the console.", integer),
   version: string,
+  registry: about("The schema registry that the console uses; null if none.", nullable(choice("built-in", "external"))),
 });
 
 const right = (action: string) => about(`${action}: null if allowed, else the reason why not.`, maybeString);
 const rights = about(
-  "As the node that serves the console decides now. A topic's or a group's actions need its query parameter.",
+  "As the node that serves the console decides now. The actions of a topic, group or subject need its query parameter.",
   object(
     {
       create_topic: right("Creating a topic of at least one name"),
@@ -55,6 +56,9 @@ const rights = about(
       delete_topic: right("Deleting the topic"),
       reset_offsets: right("Resetting the group's offsets"),
       delete_group: right("Deleting the group"),
+      register_schema: right("Registering a version of the subject"),
+      configure_subject: right("Changing the subject's compatibility level"),
+      delete_subject: right("Deleting the subject or a version"),
     },
   ),
 );
@@ -240,17 +244,107 @@ const topic = object({
   unavailable,
 });
 
+const schemaType = choice("AVRO", "PROTOBUF", "JSON");
+const reference = object({ name: string, subject: string, version: integer });
+const subjectVersion = object({ subject: string, version: integer });
+
+const subjects = object({
+  items: about(
+    "At most 50, by name.",
+    array(
+      object({
+        name: string,
+        deleted: about("Whether all its versions are soft-deleted.", boolean),
+        latest: about(
+          "Null if the subject is deleted, or if the registry did not return the version in time.",
+          nullable(object({ version: integer, id: integer, type: string })),
+        ),
+      }),
+    ),
+  ),
+  offset: integer,
+  total: about("All subjects that match.", integer),
+});
+
+const subject = object({
+  name: string,
+  topic: about("The topic whose ACLs apply. It may not exist.", string),
+  versions: about("Ascending, without the soft-deleted ones.", array(integer)),
+  deleted_versions: array(integer),
+  compatibility: about("The level that applies; null if the registry does not return it.", maybeString),
+  has_own_compatibility: boolean,
+});
+
+const schemaVersion = object({
+  version: integer,
+  id: integer,
+  type: string,
+  text: about("Avro and JSON Schema are indented.", string),
+  references: array(reference),
+  referenced_by: about("The versions of the first 20 schemas that refer to this one.", array(subjectVersion)),
+});
+
+const newSchema = object({ type: schemaType, text: string }, { references: array(reference) });
+const problems = array(
+  object({
+    rule: about("Null if the registry's message has another form than the built-in one's.", maybeString),
+    field: maybeString,
+    direction: about("Which version cannot read which.", maybeString),
+    message: string,
+  }),
+);
+const line = nullable(object({ number: integer, text: string }));
+const comparison = object({
+  rows: array(object({ left: line, right: line, changed: boolean })),
+  left_out: about("The rows after the first 10,000.", integer),
+  problems: about("What `to` breaks of `from` at the subject's level; null if that is unknown.", nullable(problems)),
+});
+
 const bytes = about(
   "Has `text` if the bytes are UTF-8 with few control characters, else `base64`.",
   object(
     {
       size: integer,
-      format: about("How the bytes are shown, searched and filtered.", choice("text", "integer", "uuid", "hex")),
+      format: about(
+        "How the bytes are shown, searched and filtered.",
+        choice("text", "integer", "uuid", "hex", "json"),
+      ),
     },
-    { text: string, base64: string, decoded: about("The integer or the UUID.", string) },
+    {
+      text: string,
+      base64: string,
+      decoded: about(
+        "The integer, the UUID, or the JSON that the schema gives. It is text, so that numbers stay exact.",
+        string,
+      ),
+      schema: object({
+        id: about("A number or a GUID.", string),
+        type: string,
+        subject: maybeString,
+        version: maybeInteger,
+      }),
+      undecoded: about("Why bytes that begin like a schema id are not decoded.", string),
+    },
   ),
 );
 const newBytes = about("Exactly one of the two.", object({}, { text: string, base64: string }));
+const newPart = about(
+  "Exactly one of the three.",
+  object(
+    {},
+    {
+      text: string,
+      base64: string,
+      schema: about(
+        "JSON that is encoded with a subject's schema, by default the latest.",
+        object(
+          { subject: string, json: string },
+          { version: integer, message: about("Of Protobuf; the default is the first.", string) },
+        ),
+      ),
+    },
+  ),
+);
 const record = object({
   partition: integer,
   offset: integer,
@@ -316,6 +410,10 @@ const coverage = {
   now_ms: integer,
   window: about("The offsets of each partition that the scan would have read next.", integer),
   missing_fields: about("The filter's fields that none of the records read had.", array(string)),
+  undecoded: about(
+    "The records read whose key or value has a schema id but was not decoded, and the first reason.",
+    nullable(object({ count: integer, reason: string })),
+  ),
 };
 
 const scan = object({
@@ -511,6 +609,8 @@ export interface Route {
   query?: "name" | "topic" | "either";
   /** Whether the query must also name a node. */
   node?: true;
+  /** Further query parameters, all optional, with their descriptions. */
+  options?: Record<string, string>;
   /** Whether it is refused while the console is read-only. */
   change?: true;
 }
@@ -522,6 +622,7 @@ export const routes = {
   "GET /rights": {
     summary: "The actions that the user may take, also on a topic, and on the group `name`",
     query: "either",
+    options: { subject: "A subject of the schema registry." },
     response: rights,
   },
   "GET /cluster": { summary: "Health, nodes, quorum and moves", response: cluster },
@@ -573,12 +674,62 @@ export const routes = {
       {},
       {
         partition: integer,
-        key: newBytes,
-        value: newBytes,
+        key: newPart,
+        value: newPart,
         headers: array(object({ key: newBytes }, { value: newBytes })),
       },
     ),
     response: object({ partition: integer, offset: maybeInteger }),
+  },
+  "GET /subjects": {
+    summary: "A page of the schema registry's subjects",
+    query: "topic",
+    options: {
+      search: "Words that the name must contain, in any case.",
+      offset: "The number of subjects to skip.",
+      deleted: "`true` includes soft-deleted subjects.",
+    },
+    response: subjects,
+  },
+  "GET /subject": { summary: "A subject's versions and compatibility level", query: "name", response: subject },
+  "DELETE /subject": {
+    summary: "Soft-delete a subject or a version, or delete a soft-deleted one permanently",
+    query: "name",
+    options: { version: "Only this version.", permanent: "`true` deletes permanently." },
+    change: true,
+    response: nothing,
+  },
+  "GET /subject/schema": {
+    summary: "One version of a subject, also a soft-deleted one",
+    query: "name",
+    options: { version: "The default is the latest." },
+    response: schemaVersion,
+  },
+  "GET /subject/comparison": {
+    summary: "Two versions line by line",
+    query: "name",
+    options: { from: "The version on the left.", to: "The version on the right. Both default to the latest." },
+    response: comparison,
+  },
+  "POST /subject/check": {
+    summary: "Check a schema against the subject's compatibility level, without registering it",
+    query: "name",
+    body: newSchema,
+    response: object({ compatible: boolean, problems }),
+  },
+  "POST /subject/versions": {
+    summary: "Register a schema; an incompatible one gets 409",
+    query: "name",
+    change: true,
+    body: newSchema,
+    response: object({ id: integer, version: maybeInteger }),
+  },
+  "PUT /subject/compatibility": {
+    summary: "Set a subject's compatibility level",
+    query: "name",
+    change: true,
+    body: object({ level: string }),
+    response: nothing,
   },
   "GET /groups": { summary: "List groups with their lag", query: "topic", response: partial(listedGroup) },
   "GET /group": { summary: "A group's members, lag, events and causes of lag", query: "name", response: group },
@@ -683,6 +834,12 @@ export function document(): object {
         (query) => query && { name: query, in: "query", required: route.query === "name", schema: string },
       ),
       route.node && { name: "node", in: "query", required: true, schema: integer },
+      ...Object.entries(route.options ?? {}).map(([name, description]) => ({
+        name,
+        in: "query",
+        description,
+        schema: string,
+      })),
     ];
     paths[path] = {
       ...paths[path],

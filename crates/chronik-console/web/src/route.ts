@@ -52,4 +52,6 @@ export function useParameter(name: string): [string, (value: string) => void] {
 
 export const topicHref = (topic: string, tab = "records", parameters?: Parameters): string =>
   href(["topics", topic, tab], parameters);
+export const subjectHref = (subject: string, tab = "versions", parameters?: Parameters): string =>
+  href(["schemas", subject, tab], parameters);
 export const groupHref = (group: string): string => href(["groups", group]);

@@ -1,4 +1,4 @@
-// Three nodes of the built binary on loopback, with SASL and ACLs.
+// Three nodes of the built binary on loopback, with SASL, ACLs and the schema registry.
 
 import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -78,6 +78,7 @@ export class Cluster {
       voters,
       listen: this.address(id, 0),
       http: this.address(id, 2),
+      registry: "127.0.0.1:0",
       "data-dir": join(this.folder, `node-${id}`),
     };
     const args = Object.entries(flags).flatMap(([name, value]) => [`--${name}`, String(value)]);

@@ -7,6 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { launch, SCREENSHOTS, Tab } from "./browser";
 import { Cluster, PASSWORD, until } from "./cluster";
 import { recordTests } from "./records";
+import { schemaTests } from "./schemas";
 import { ORDERS, Shop } from "./shop";
 
 const MARKUP = `<img src=x id=injected onerror="document.title='x'">&amp;/..?#%'\``;
@@ -86,6 +87,7 @@ test("records are paged, searched and exported without a gap", async () => {
 });
 
 recordTests(cluster, shop, browser, tab);
+schemaTests(cluster, shop, tab, MARKUP);
 
 test("a topic is created, written, tailed, configured, and deleted only by its name", async () => {
   await tab.go("topics");

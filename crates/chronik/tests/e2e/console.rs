@@ -2,6 +2,7 @@
 
 mod incidents;
 mod records;
+mod schemas;
 mod sessions;
 
 use base64::Engine;

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use chronik_client::FetchedRecord;
-use chronik_records::{Columns, Decoded, Encoding, Encodings, Record};
+use chronik_records::{Columns, Decoded, Decoding, Decodings, Encoding, Encodings, Record};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -61,6 +61,14 @@ pub(super) fn size(record: &FetchedRecord) -> usize {
     length(&record.key) + length(&record.value) + headers.sum::<usize>()
 }
 
+/// The bytes of the JSON or the reasons that schemas gave.
+pub(super) fn decoded_size(decodings: &Decodings) -> usize {
+    let parts = decodings.key.iter().chain(&decodings.value);
+    parts
+        .map(|part| part.json.as_ref().map_or_else(String::len, String::len))
+        .sum()
+}
+
 /// The memory of a record that is kept whole.
 pub(super) fn memory(record: &FetchedRecord) -> usize {
     size(record) + OBJECT_BYTES + HEADER_BYTES * record.headers.len()
@@ -75,12 +83,18 @@ pub(super) fn render(record: &Record<'_>, columns: &Columns, is_full: bool) -> (
     memory += fields.iter().flatten().map(String::len).sum::<usize>();
     let mut part = |bytes: Option<&[u8]>, decoded: Option<Decoded<'_>>, preview| {
         let (bytes, decoded) = bytes.zip(decoded)?;
-        is_truncated |= bytes.len() > limit(preview);
-        memory += OBJECT_BYTES + bytes.len().min(limit(preview));
+        let json_bytes = match decoded {
+            Decoded::Json(json) => json.len(),
+            _ => 0,
+        };
+        is_truncated |= bytes.len().max(json_bytes) > limit(preview);
+        memory += OBJECT_BYTES + bytes.len().min(limit(preview)) + json_bytes.min(limit(preview));
         Some(payload(bytes, &decoded, limit(preview)))
     };
     let key = part(record.key, record.decoded_key(), PREVIEW_BYTES);
+    let key = key.map(|json| with_schema(json, record.key_decoding()));
     let value = part(record.value, record.decoded_value(), PREVIEW_BYTES);
+    let value = value.map(|json| with_schema(json, record.value_decoding()));
     let headers = record.headers.iter().take(limit(PREVIEW_HEADERS));
     let headers: Vec<_> = headers
         .map(|header| {
@@ -111,15 +125,34 @@ fn payload(bytes: &[u8], decoded: &Decoded<'_>, bytes_max: usize) -> Value {
     let is_binary = bytes[..end].iter().filter(is_control).count() > end / 8;
     let mut json = json!({ "size": bytes.len(), "format": decoded.name() });
     match str::from_utf8(bytes) {
-        Ok(text) if !is_binary => {
-            let end = (0..=end).rfind(|end| text.is_char_boundary(*end));
-            json["text"] = text[..end.unwrap_or(0)].into();
-        }
+        Ok(text) if !is_binary => json["text"] = beginning(text, bytes_max).into(),
         Ok(_) | Err(_) => json["base64"] = STANDARD.encode(&bytes[..end]).into(),
     }
     // As a string, because JavaScript would round a large integer.
-    if matches!(decoded, Decoded::Integer(_) | Decoded::Uuid(_)) {
-        json["decoded"] = decoded.text().into();
+    match decoded {
+        Decoded::Integer(_) | Decoded::Uuid(_) => json["decoded"] = decoded.text().into(),
+        Decoded::Json(text) => json["decoded"] = beginning(text, bytes_max).into(),
+        Decoded::Text(_) | Decoded::Hex(_) => {}
+    }
+    json
+}
+
+fn beginning(text: &str, bytes_max: usize) -> &str {
+    let mut ends = (0..=text.len().min(bytes_max)).rev();
+    ends.find_map(|end| text.get(..end)).unwrap_or_default()
+}
+
+/// Adds the schema, whose subject is found later, and why it did not decode the bytes.
+fn with_schema(mut json: Value, decoding: Option<&Decoding>) -> Value {
+    let Some(decoding) = decoding else {
+        return json;
+    };
+    if let Some(format) = decoding.format {
+        json["schema"] =
+            json!({ "id": decoding.schema_id, "type": format, "subject": null, "version": null });
+    }
+    if let Err(reason) = &decoding.json {
+        json["undecoded"] = beginning(reason, PREVIEW_BYTES).into();
     }
     json
 }

@@ -48,6 +48,7 @@ pub(in crate::api) async fn export(call: &Call) -> Outcome {
         let state = found.transaction.filter(|_| !found.is_committed());
         let record = Record {
             uncommitted: state.map(Transaction::name),
+            decodings: found.decodings(),
             ..content::view(record, scanner.encodings)
         };
         text += &match format {

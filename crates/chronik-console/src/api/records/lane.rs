@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use chronik_client::FetchedRecord;
+use chronik_records::Decodings;
 use chronik_types::PartitionId;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -49,14 +50,21 @@ pub(super) enum Kept {
     /// For a list.
     Json(Value),
     /// For an export or a copy.
-    Record(FetchedRecord),
+    Record(FetchedRecord, Box<Decodings>),
 }
 
 impl Found {
     pub(super) const fn record(&self) -> Option<&FetchedRecord> {
         match &self.kept {
             Kept::Json(_) => None,
-            Kept::Record(record) => Some(record),
+            Kept::Record(record, _) => Some(record),
+        }
+    }
+
+    pub(super) fn decodings(&self) -> Option<&Decodings> {
+        match &self.kept {
+            Kept::Json(_) => None,
+            Kept::Record(_, decodings) => Some(decodings),
         }
     }
 

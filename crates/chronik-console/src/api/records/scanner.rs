@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use chronik_client::{ClientError, Fetcher, FetcherOptions, PartitionRange, Start, Stop};
-use chronik_records::{Columns, Encodings, Filter, Search, SyntaxError};
+use chronik_records::{Columns, Encodings, Filter, Record, Search, SyntaxError};
 use chronik_types::{CollectBTree, ErrorCode, IsolationLevel, Offset, PartitionId};
 use serde_json::{Value, json};
 
+use super::decoding::ScanDecoder;
 use super::lane::{self, Direction, Found, Kept, Lane, Window};
 use super::transactions::{self, Transaction};
 use super::{Scan, content};
@@ -46,6 +47,9 @@ pub(super) struct Scanner<'a> {
     now_ms: i64,
     pub(super) columns: Columns,
     pub(super) encodings: Encodings,
+    decoder: ScanDecoder,
+    /// The record whose schema is being looked up. The fetcher has passed it, but it is not scanned yet.
+    undecided: Option<(PartitionId, i64)>,
     /// Whether a match is kept as a record, and not as JSON.
     keeps_records: bool,
     limit: usize,
@@ -110,6 +114,8 @@ impl<'a> Scanner<'a> {
                 key: request.key_format,
                 value: request.value_format,
             },
+            decoder: ScanDecoder::new(call),
+            undecided: None,
             keeps_records,
             limit,
             lanes,
@@ -123,6 +129,18 @@ impl<'a> Scanner<'a> {
     /// The matches, by timestamp and in each partition's order. With `needs_outcomes`, none is pending.
     pub(super) async fn run(&mut self, needs_outcomes: bool) -> Result<Vec<Found>, ApiError> {
         Box::pin(self.rounds()).await?;
+        let request = self.request;
+        let uses_content = [&request.search, &request.filter, &request.columns]
+            .iter()
+            .any(|text| !text.is_empty());
+        // A list says that its matches may be wrong, but a file or a copy would not.
+        if self.keeps_records && uses_content && self.decoder.has_outage() {
+            let undecoded = self.decoder.undecoded();
+            let reason = undecoded["reason"].as_str().unwrap_or_default();
+            return Err(ApiError::unavailable(format!(
+                "the records cannot be decoded now: {reason}"
+            )));
+        }
         let (_, bytes_max) = self.budget();
         Box::pin(transactions::resolve(
             self.call,
@@ -149,6 +167,7 @@ impl<'a> Scanner<'a> {
             "window": self.next_window.min(i64::from(u32::MAX)),
             "now_ms": self.now_ms,
             "missing_fields": self.filter.missing_fields(),
+            "undecoded": self.decoder.undecoded(),
         })
     }
 
@@ -252,12 +271,15 @@ impl<'a> Scanner<'a> {
             Ok(Err(error)) => (Some(describe_error(&error)), partition_of(&error)),
             Err(_) => (Some("the partition was not read in time".to_owned()), None),
         };
+        let undecided = self.undecided.take();
         for lane in &mut self.lanes {
             let Some(window) = windows.remove(&lane.partition) else {
                 continue;
             };
             let position = fetcher.position(&self.call.topic, lane.partition);
             let position = position.map_or(window.range.start, Offset::get);
+            let undecided = undecided.filter(|(partition, _)| *partition == lane.partition);
+            let position = undecided.map_or(position, |(_, offset)| offset);
             if position < window.range.end && only.is_none_or(|only| only == lane.partition) {
                 lane.error.clone_from(&failure);
             }
@@ -274,10 +296,11 @@ impl<'a> Scanner<'a> {
     ) -> Result<(), ClientError> {
         let direction = self.request.direction;
         let (mut memory, mut next_yield) = (self.memory(), self.scanned_bytes + YIELD_BYTES);
+        let mut decoded_bytes = 0;
         while memory < MATCHES_MEMORY_MAX {
             // Only between records: a timeout here must not drop one that the fetcher has passed.
-            if self.scanned_bytes >= next_yield {
-                next_yield = self.scanned_bytes + YIELD_BYTES;
+            if self.scanned_bytes + decoded_bytes >= next_yield {
+                next_yield = self.scanned_bytes + decoded_bytes + YIELD_BYTES;
                 tokio::task::yield_now().await;
             }
             let Some(record) = fetcher.next().await? else {
@@ -296,11 +319,19 @@ impl<'a> Scanner<'a> {
             };
             let rank = direction.rank(record.timestamp.as_millis());
             let view = content::view(&record, self.encodings);
+            self.undecided = Some((record.partition, view.offset));
+            let decodings = self.decoder.decode(&view).await;
+            self.undecided = None;
+            decoded_bytes += content::decoded_size(&decodings);
+            let view = Record {
+                decodings: Some(&decodings),
+                ..view
+            };
             let found = (self.filter.matches(&view) && self.search.matches(&view)).then(|| {
                 let (kept, memory) = if self.keeps_records {
                     (
-                        Kept::Record(record.clone().detached()),
-                        content::memory(&record),
+                        Kept::Record(record.clone().detached(), Box::new(decodings.clone())),
+                        content::memory(&record) + content::decoded_size(&decodings),
                     )
                 } else {
                     let (json, memory) = content::render(&view, &self.columns, self.request.full);

@@ -6,6 +6,7 @@ import { ago, counted, duration, MISSING, size } from "../format";
 import type { Item } from "../openapi";
 import { href, useLocation } from "../route";
 import { Badge, Empty, Loaded, Message, Notice, Section } from "../ui/basics";
+import { PRINCIPAL } from "../ui/names";
 import { type Column, Table } from "../ui/table";
 
 type Instance = Item<"GET /client-metrics">;
@@ -29,17 +30,7 @@ const INSTANCE_COLUMNS: Column<Instance>[] = [
       </>
     ),
   },
-  {
-    label: "Principal",
-    kind: "wide",
-    value: (row) => row.principal,
-    cell: (row) => (
-      <>
-        {row.principal}
-        <small>from {row.address}</small>
-      </>
-    ),
-  },
+  PRINCIPAL,
   { label: "Instance", value: (row) => row.instance_id },
   { label: "Node", value: (row) => row.node },
   { label: "Interval", kind: "number", value: (row) => row.interval_ms, cell: (row) => duration(row.interval_ms) },

@@ -199,6 +199,12 @@ function Gaps({ scan }: { scan: Scan }): JSX.Element {
           are missing. <Message text={failed[0]?.error ?? ""} />
         </Notice>
       )}
+      {scan.undecoded && (
+        <Notice tone="warn">
+          {counted(scan.undecoded.count, "record")} could not be decoded, so the search and filters see only the bytes.{" "}
+          <Message text={scan.undecoded.reason} />
+        </Notice>
+      )}
       {!!scan.missingFields?.length && (
         <Notice tone="warn">
           No scanned record has the field <code>{scan.missingFields.join(", ")}</code>. Names are case-sensitive, and

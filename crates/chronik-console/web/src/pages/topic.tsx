@@ -1,4 +1,4 @@
-// One topic: its records, partitions, consumers and configuration.
+// One topic: its records, partitions, consumers, schemas and configuration.
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
@@ -12,12 +12,19 @@ import { type Column, Table } from "../ui/table";
 import { GroupTable } from "./groups";
 import { Records } from "./records";
 import { Produce } from "./records/produce";
+import { TopicSubjects } from "./subjects";
 
 export type Topic = Response<"GET /topics/{topic}">;
 type Partition = Topic["partitions"][number];
 type Config = Item<"GET /topics/{topic}/configs">;
 
-const TABS = { records: "Records", partitions: "Partitions", consumers: "Consumers", configuration: "Configuration" };
+const TABS = {
+  records: "Records",
+  partitions: "Partitions",
+  consumers: "Consumers",
+  schemas: "Schemas",
+  configuration: "Configuration",
+};
 
 const records = (partition: Partition): number | null =>
   partition.high_watermark === null || partition.log_start_offset === null
@@ -61,6 +68,7 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
         {(topic) => {
           if (tab === "partitions") return <Partitions topic={topic} reload={query.reload} />;
           if (tab === "consumers") return <Consumers name={name} />;
+          if (tab === "schemas") return <TopicSubjects topic={name} />;
           if (tab === "configuration") return <Configuration topic={topic} />;
           return <Records topic={topic} produced={produced} />;
         }}

@@ -7,7 +7,7 @@ import type { Item } from "../openapi";
 import { groupHref, href, topicHref, useParameter } from "../route";
 import { Badge, Empty, Filter, Header, Loaded, Message, Notice, Tabs, type Tone } from "../ui/basics";
 import { Cause } from "../ui/cause";
-import { PARTITION } from "../ui/names";
+import { PARTITION, PRINCIPAL } from "../ui/names";
 import { type Column, Table } from "../ui/table";
 import { ClientMetrics } from "./client-metrics";
 import { rebalanceCount, rebalancesOften } from "./group/rebalances";
@@ -28,18 +28,6 @@ const PAGES: Record<string, [string, () => JSX.Element]> = {
   denials: ["Why a request was denied", Denials],
   clients: ["Which clients are connected, and what they have sent", Clients],
   "client-metrics": ["What clients report about themselves", ClientMetrics],
-};
-
-const PRINCIPAL: Column<{ principal: string; address: string }> = {
-  label: "Principal",
-  kind: "wide",
-  value: (row) => row.principal,
-  cell: (row) => (
-    <>
-      {row.principal}
-      <small>from {row.address}</small>
-    </>
-  ),
 };
 
 export function WhyPage({ tab }: { tab: string }): JSX.Element {

@@ -1,4 +1,4 @@
-// Names of topics and partitions, which must leave space for the other columns.
+// Names of topics, partitions and principals, which must leave space for the other columns.
 
 import type { JSX } from "preact";
 import { topicHref } from "../route";
@@ -31,5 +31,17 @@ export const PARTITION: Column<{ topic: string; partition: number }> = {
     <a href={topicHref(row.topic, "partitions")}>
       <Name name={row.topic} suffix={`-${row.partition}`} />
     </a>
+  ),
+};
+
+export const PRINCIPAL: Column<{ principal: string; address: string }> = {
+  label: "Principal",
+  kind: "wide",
+  value: (row) => row.principal,
+  cell: (row) => (
+    <>
+      {row.principal}
+      <small>from {row.address}</small>
+    </>
   ),
 };

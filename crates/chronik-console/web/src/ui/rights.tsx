@@ -16,10 +16,12 @@ const CHANGED = "chronik.refusals";
 /** The disabled actions on the page. */
 const refusals = new Set<{ label: string; reason: string }>();
 
-/** Loads the rights on the cluster, and on the topic or group of the current page. */
+/** Loads the rights on the cluster, and on the topic, group or subject of the current page. */
 export function WithRights({ children }: { children: ComponentChildren }): JSX.Element {
   const [section, name] = useLocation().path;
-  const target = section === "topics" ? { topic: name || undefined } : section === "groups" ? { name } : {};
+  const target = { topics: { topic: name || undefined }, groups: { name }, schemas: { options: { subject: name } } }[
+    section ?? ""
+  ];
   const { data } = useQuery("GET /rights", 10_000, target);
   return <RightsContext.Provider value={data ?? {}}>{children}</RightsContext.Provider>;
 }

@@ -2,12 +2,16 @@
 
 import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
-import { size } from "../../format";
+import { schemaType, size } from "../../format";
+import { subjectHref } from "../../route";
+import { Message, Notice } from "../../ui/basics";
 import { Copy } from "./clipboard";
 import type { KafkaRecord } from "./scan";
 
 export type Bytes = KafkaRecord["value"];
 type View = "JSON" | "Integer" | "UUID" | "Text" | "Hex";
+
+const DECODED_VIEWS: Record<string, View> = { integer: "Integer", uuid: "UUID", json: "JSON" };
 
 /** More than this is shown only on request, so that a large record does not freeze the page. */
 const SHOWN_BYTES = 32 << 10;
@@ -112,6 +116,24 @@ export function Preview({ bytes, search = "" }: { bytes: Bytes; search?: string 
   );
 }
 
+function SchemaLink({ schema }: { schema: NonNullable<NonNullable<Bytes>["schema"]> }): JSX.Element {
+  const { id, type, subject, version } = schema;
+  return (
+    <p class="muted schema-link">
+      {schemaType(type)} schema {id}
+      {subject !== null && (
+        <>
+          :{" "}
+          <a href={subjectHref(subject, "versions", { version: version ?? undefined })}>
+            {subject}
+            {version !== null && `, version ${version}`}
+          </a>
+        </>
+      )}
+    </p>
+  );
+}
+
 export function Content({
   label,
   bytes,
@@ -121,19 +143,15 @@ export function Content({
   bytes: NonNullable<Bytes>;
   isWhole: boolean;
 }): JSX.Element {
-  const first: View | false = bytes.decoded
-    ? bytes.format === "uuid"
-      ? "UUID"
-      : "Integer"
-    : isJson(bytes.text) && "JSON";
+  const first = DECODED_VIEWS[bytes.format] ?? (isJson(bytes.text) && "JSON");
   const views: View[] = first ? [first, "Text", "Hex"] : ["Text", "Hex"];
   const [chosen, choose] = useState<View>();
   const [limit, setLimit] = useState(SHOWN_BYTES);
   const view = chosen ?? (bytes.format === "hex" ? "Hex" : views[0]);
   const shown = decode(bytes).subarray(0, limit);
-  const text = view === "Integer" || view === "UUID" ? (bytes.decoded ?? "") : textOf(shown);
-  const whole = (): string =>
-    view === "Hex" ? hex(decode(bytes)) : view === "Text" || view === "JSON" ? textOf(decode(bytes)) : text;
+  const decoded = view === first ? bytes.decoded : undefined;
+  const text = decoded?.slice(0, limit) ?? textOf(shown);
+  const whole = (): string => decoded ?? (view === "Hex" ? hex(decode(bytes)) : textOf(decode(bytes)));
   return (
     <div class="content">
       <div>
@@ -150,7 +168,13 @@ export function Content({
         </span>
       </div>
       <pre>{view === "JSON" ? prettyJson(text) : view === "Hex" ? hexDump(shown) : text}</pre>
-      {bytes.size > limit && (
+      {bytes.schema && <SchemaLink schema={bytes.schema} />}
+      {bytes.undecoded && (
+        <Notice tone="warn">
+          <strong>Not decoded.</strong> <Message text={bytes.undecoded} />
+        </Notice>
+      )}
+      {(decoded?.length ?? bytes.size) > limit && (
         <button type="button" class="link" onClick={() => setLimit(limit * 4)}>
           Showing {size(limit)}. Show more
         </button>

@@ -235,7 +235,7 @@ function FieldChoices({ scan, columns }: { scan: Scan; columns: string }): JSX.E
     .filter(Boolean);
   for (const { value, headers } of scan.records.slice(0, 20)) {
     try {
-      for (const name of fieldsOf(JSON.parse(value?.text ?? ""), [])) seen.add(name);
+      for (const name of fieldsOf(JSON.parse(value?.decoded ?? value?.text ?? ""), [])) seen.add(name);
     } catch {
       // Only whole JSON has choices; other fields can be typed.
     }

@@ -3,7 +3,7 @@
 import type { JSX } from "preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { asError } from "../../api";
-import { count, dateTime, MISSING, sum } from "../../format";
+import { count, dateTime, MISSING, sentence, sum } from "../../format";
 import { topicHref } from "../../route";
 import { Badge, Icon, Message, Notice } from "../../ui/basics";
 import { Copy } from "./clipboard";
@@ -114,6 +114,11 @@ function Row(props: Props & { record: KafkaRecord }): JSX.Element {
           {transaction && transaction !== "committed" && (
             <span title={TRANSACTIONS[transaction]}>
               <Badge tone={transaction === "aborted" ? "bad" : "warn"}>{transaction}</Badge>{" "}
+            </span>
+          )}
+          {record.value?.undecoded && (
+            <span title={sentence(record.value.undecoded)}>
+              <Badge tone="warn">not decoded</Badge>{" "}
             </span>
           )}
           <Preview bytes={record.value} search={request.search} />

@@ -50,6 +50,8 @@ export interface Scan {
   columns: string[];
   /** The filter's fields that no record has had; undefined until one is read. */
   missingFields?: string[];
+  /** The records whose schema could not be applied, so that a search or filter saw only their bytes. */
+  undecoded?: { count: number; reason: string };
   readBytes: number;
   /** What the filter's relative times count from. */
   nowMs?: number;
@@ -69,6 +71,9 @@ function advance(scan: Scan, page: Page): Scan {
     coverage: extend(scan.coverage, page),
     columns: page.columns,
     missingFields: page.read_records > 0 ? missing : scan.missingFields,
+    undecoded: page.undecoded
+      ? { count: page.undecoded.count + (scan.undecoded?.count ?? 0), reason: page.undecoded.reason }
+      : scan.undecoded,
     nowMs: page.now_ms,
     readBytes: scan.readBytes + page.read_bytes,
   };

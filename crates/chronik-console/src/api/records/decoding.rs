@@ -1,0 +1,195 @@
+//! Decodes the records of one scan with their schemas, and finds the subjects that a list links to.
+//!
+//! Keeps: all lookups of a scan together take at most [`LOOKUPS_TIME_MAX`], so that a registry that hangs
+//! leaves the records readable as bytes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_io::Clock;
+use chronik_io::sync::Mutex;
+use chronik_io::task::BoxFuture;
+use chronik_records::{Decoding, Decodings, Record};
+use chronik_registry_client::{Decoder, Registry, Request, Response, Transport, escape};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use crate::api::Call;
+
+/// Less than the time of a scan's round.
+const LOOKUPS_TIME_MAX: Duration = Duration::from_secs(4);
+const LINKS_TIMEOUT: Duration = Duration::from_secs(2);
+const NO_REGISTRY: &str =
+    "the bytes may begin with a schema id, but no schema registry is configured";
+
+/// See the module's documentation.
+pub(super) struct ScanDecoder {
+    /// `None` without a registry.
+    decoder: Option<(Decoder, Arc<Limited>)>,
+    undecoded_count: u64,
+    first_reason: Option<String>,
+}
+
+/// A transport with a limit on the time of all its requests.
+struct Limited {
+    registry: Arc<dyn Transport>,
+    clock: Clock,
+    usage: Mutex<Usage>,
+}
+
+#[derive(Default)]
+struct Usage {
+    time: Duration,
+    has_failed: bool,
+}
+
+impl ScanDecoder {
+    pub(super) fn new(call: &Call) -> Self {
+        let decoder = call.registry_access.as_ref().map(|access| {
+            let limited = Arc::new(Limited {
+                registry: Arc::clone(&access.transport),
+                clock: call.clock.clone(),
+                usage: Mutex::default(),
+            });
+            (Decoder::new(Registry::new(limited.clone())), limited)
+        });
+        Self {
+            decoder,
+            undecoded_count: 0,
+            first_reason: None,
+        }
+    }
+
+    /// It may be cancelled.
+    pub(super) async fn decode(&mut self, record: &Record<'_>) -> Decodings {
+        let Some((decoder, _)) = &self.decoder else {
+            return without_registry(record);
+        };
+        let decodings = decoder.decode(record).await;
+        let mut parts = decodings.value.iter().chain(&decodings.key);
+        if let Some(reason) = parts.find_map(|part| part.json.as_ref().err()) {
+            self.undecoded_count += 1;
+            self.first_reason.get_or_insert_with(|| reason.clone());
+        }
+        decodings
+    }
+
+    /// Whether records were left undecoded because the registry was unavailable.
+    pub(super) fn has_outage(&self) -> bool {
+        let has_failed = |(_, limited): &(_, Arc<Limited>)| limited.usage.lock().has_failed;
+        self.undecoded_count > 0 && self.decoder.as_ref().is_some_and(has_failed)
+    }
+
+    /// The number of undecoded records with the first reason, or null.
+    pub(super) fn undecoded(&self) -> Value {
+        let reason = self.first_reason.as_ref();
+        reason
+            .map(|reason| json!({ "count": self.undecoded_count, "reason": reason }))
+            .into()
+    }
+}
+
+/// Only a hint on the value: a key or a 64-bit integer often begins like a schema id.
+fn without_registry(record: &Record<'_>) -> Decodings {
+    let value_only = Record {
+        key: None,
+        value: record.value.filter(|bytes| bytes.len() != 8),
+        ..*record
+    };
+    Decodings {
+        key: None,
+        value: Decoder::has_schema_id(&value_only).then(|| Decoding {
+            schema_id: String::new(),
+            format: None,
+            json: Err(NO_REGISTRY.to_owned()),
+        }),
+    }
+}
+
+impl Transport for Limited {
+    fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, String>> {
+        Box::pin(async move {
+            let left = LOOKUPS_TIME_MAX.saturating_sub(self.usage.lock().time);
+            let began = self.clock.now();
+            let response = timeout(left, self.registry.send(request)).await;
+            let response = response.unwrap_or_else(|_| {
+                let seconds = LOOKUPS_TIME_MAX.as_secs();
+                Err(format!("it did not return the schemas within {seconds} s"))
+            });
+            let mut usage = self.usage.lock();
+            usage.time += self.clock.now().since(began);
+            usage.has_failed |=
+                !matches!(&response, Ok(response) if !matches!(response.status, 401 | 429 | 500..));
+            response
+        })
+    }
+}
+
+#[derive(Deserialize, Clone)]
+struct Holder {
+    subject: String,
+    version: i32,
+}
+
+/// Adds the subject and the version to the `schema` of each rendered key and value.
+pub(super) async fn add_links(call: &Call, records: &mut [Value]) {
+    let Ok(registry) = call.registry() else {
+        return;
+    };
+    let add = async {
+        let mut holders = BTreeMap::new();
+        for (record, part) in
+            (0..records.len()).flat_map(|index| [(index, "key"), (index, "value")])
+        {
+            let Some(schema) = records[record][part].get_mut("schema") else {
+                continue;
+            };
+            let key = (part, schema["id"].as_str().unwrap_or_default().to_owned());
+            if !holders.contains_key(&key) {
+                let usual = format!("{}-{part}", call.topic);
+                holders.insert(
+                    key.clone(),
+                    find_holder(call, &registry, &key.1, &usual).await,
+                );
+            }
+            if let Some(Holder { subject, version }) = holders[&key].clone() {
+                schema["subject"] = subject.into();
+                schema["version"] = version.into();
+            }
+        }
+    };
+    // A late link is left out.
+    let _ = timeout(LINKS_TIMEOUT, Box::pin(add)).await;
+}
+
+/// A readable version with this id or GUID, if possible of the subject `usual`.
+async fn find_holder(call: &Call, registry: &Registry, id: &str, usual: &str) -> Option<Holder> {
+    let (id, hint) = match id.parse::<i64>() {
+        Ok(id) => (id, usual.to_owned()),
+        Err(_) => {
+            let ids: Value = registry
+                .get(format!("/schemas/guids/{id}/ids"))
+                .await
+                .ok()?;
+            (
+                ids[0]["id"].as_i64()?,
+                format!(":{}:{usual}", ids[0]["context"].as_str()?),
+            )
+        }
+    };
+    let query = format!("subject={}", escape(&hint));
+    let is_readable = |holder: &Holder| call.may_read_subject(&holder.subject);
+    // The list is the second choice, because thousands of subjects can share a schema.
+    let named = registry
+        .get::<Holder>(format!("/schemas/ids/{id}?{query}"))
+        .await;
+    if let Some(holder) = named.ok().filter(is_readable) {
+        return Some(holder);
+    }
+    let path = format!("/schemas/ids/{id}/versions?deleted=true&{query}");
+    let holders: Vec<Holder> = registry.get(path).await.ok()?;
+    let readable = holders.into_iter().filter(is_readable);
+    readable.min_by_key(|holder| holder.subject != usual)
+}

@@ -1,0 +1,148 @@
+//! The schema registry as one user sees it, for the length of one API request.
+//!
+//! Keeps: no schema outlives the request, so a change of the ACLs applies to the next one. The built-in
+//! registry checks the user's ACLs itself, and [`guarded`] does that for an external one.
+
+mod external;
+mod guarded;
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use chronik_controller::acl::{AclOperation, Resource};
+use chronik_io::task::BoxFuture;
+use chronik_registry_client::{RegistryError, Request, Response, Transport};
+use chronik_settings::ExternalRegistry;
+
+use self::external::External;
+use self::guarded::Guarded;
+use crate::error::ApiError;
+use crate::node::User;
+
+/// A user's way to the registry.
+pub(crate) struct RegistryAccess {
+    /// `built-in` or `external`.
+    pub(crate) kind: &'static str,
+    pub(crate) transport: Arc<dyn Transport>,
+}
+
+impl RegistryAccess {
+    /// `None` if there is no registry. Sends nothing yet.
+    pub(crate) fn new(user: &Arc<dyn User>, external: Option<&ExternalRegistry>) -> Option<Self> {
+        let user = Arc::clone(user);
+        match external {
+            Some(settings) => Some(Self {
+                kind: "external",
+                transport: Arc::new(Guarded::new(
+                    Box::new(External::new(settings.clone())),
+                    Box::new(move |right, topic| right.is_granted(&*user, topic)),
+                )),
+            }),
+            None if user.has_registry() => Some(Self {
+                kind: "built-in",
+                transport: Arc::new(BuiltIn(user)),
+            }),
+            None => None,
+        }
+    }
+}
+
+struct BuiltIn(Arc<dyn User>);
+
+impl Transport for BuiltIn {
+    fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, String>> {
+        let response = self.0.call_registry(request);
+        Box::pin(async move { Ok(response.await) })
+    }
+}
+
+/// What a user may do with the subjects of a topic.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Right {
+    Read,
+    Register,
+    Configure,
+    Delete,
+}
+
+impl Right {
+    pub(crate) fn is_granted(self, user: &dyn User, topic: &str) -> bool {
+        let may = |operation| user.may(operation, Resource::topic(topic));
+        match self {
+            Self::Read => may(AclOperation::Read) || may(AclOperation::Write),
+            Self::Register => may(AclOperation::Write),
+            Self::Configure => may(AclOperation::AlterConfigs),
+            Self::Delete => may(AclOperation::Delete),
+        }
+    }
+
+    /// The ACL operation on the topic.
+    pub(crate) const fn operation(self) -> &'static str {
+        match self {
+            Self::Read => "Read or Write",
+            Self::Register => "Write",
+            Self::Configure => "AlterConfigs",
+            Self::Delete => "Delete",
+        }
+    }
+}
+
+/// A subject without its context.
+fn unqualified(subject: &str) -> &str {
+    let qualified = subject.strip_prefix(":.");
+    qualified.map_or(subject, |rest| rest.split_once(':').unwrap_or_default().1)
+}
+
+/// The topic whose ACLs apply to a subject.
+pub(crate) fn topic_of(subject: &str) -> &str {
+    let name = unqualified(subject);
+    let topic = (name.strip_suffix("-value")).or_else(|| name.strip_suffix("-key"));
+    topic.filter(|topic| !topic.is_empty()).unwrap_or(name)
+}
+
+/// Whether a registry takes this name as one subject, and not as a context, a wildcard or a step in a path.
+pub(crate) fn is_subject(text: &str) -> bool {
+    let name = unqualified(text);
+    !matches!(name, "" | "." | "..") && !name.starts_with(":.") && !name.starts_with(":*")
+}
+
+impl From<RegistryError> for ApiError {
+    fn from(error: RegistryError) -> Self {
+        let (status, code) = match (error.status(), error.code()) {
+            // A 401 of the console would end the user's session.
+            (Some(401), _) => {
+                let text = format!("the schema registry rejects the console's login: {error}");
+                return Self::new(StatusCode::BAD_GATEWAY, "REGISTRY_LOGIN_REJECTED", text);
+            }
+            _ if error.is_outage() => return Self::unavailable(error.to_string()),
+            (Some(403), _) => (StatusCode::FORBIDDEN, "SUBJECT_NOT_ALLOWED"),
+            (_, Some(40401)) => (StatusCode::NOT_FOUND, "SUBJECT_NOT_FOUND"),
+            (Some(404), _) => (StatusCode::NOT_FOUND, "SCHEMA_NOT_FOUND"),
+            (Some(409), _) => (StatusCode::CONFLICT, "INCOMPATIBLE_SCHEMA"),
+            _ => (StatusCode::BAD_REQUEST, "REGISTRY_REFUSED"),
+        };
+        Self::new(status, code, error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_subject_has_the_acls_of_its_topic_in_every_context() {
+        for (subject, topic) in [
+            ("orders-value", "orders"),
+            (":.eu:orders-key", "orders"),
+            (":.:orders-key-value", "orders-key"),
+            ("shop.Order", "shop.Order"),
+            ("-value", "-value"),
+        ] {
+            assert!(is_subject(subject), "{subject}");
+            assert_eq!(topic_of(subject), topic);
+        }
+        for other in ["", ":.eu:", ":.eu", ":*:orders", ":.::.eu:orders", ".."] {
+            assert!(!is_subject(other), "{other}");
+        }
+    }
+}

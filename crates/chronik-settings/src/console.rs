@@ -1,0 +1,159 @@
+//! The settings of the external schema registry that the console uses.
+//!
+//! Absent: reading the password file and the trust store, which the console does for each use.
+
+use std::path::{Path, PathBuf};
+
+use chronik_tls::{Store, TlsSettings};
+
+use super::{InvalidSetting, Kind, NodeConfig, Setting, plain};
+
+const URL: &str = "chronik.console.registry.url";
+const USER: &str = "chronik.console.registry.user";
+const PASSWORD: &str = "chronik.console.registry.password";
+const PASSWORD_FILE: &str = "chronik.console.registry.password.file";
+const TRUSTSTORE: &str = "chronik.console.registry.truststore.location";
+
+pub(crate) const SETTINGS: &[Setting] = &[
+    plain(
+        URL,
+        "",
+        Kind::Text,
+        "http or https URL of an external schema registry, which the console then uses instead of the built-in one.",
+    ),
+    plain(
+        USER,
+        "",
+        Kind::Text,
+        "User name or API key with which the console logs in to the external schema registry.",
+    ),
+    plain(
+        PASSWORD,
+        "",
+        Kind::Password,
+        "Password of chronik.console.registry.user.",
+    ),
+    plain(
+        PASSWORD_FILE,
+        "",
+        Kind::Path,
+        "File that contains chronik.console.registry.password; a change applies without a restart.",
+    ),
+    plain(
+        TRUSTSTORE,
+        "",
+        Kind::Path,
+        "PEM file with the CA certificates that verify the external schema registry. Default: the system's.",
+    ),
+];
+
+/// An external schema registry. It has no `Debug`, because it holds a password.
+#[derive(Clone)]
+pub struct ExternalRegistry {
+    /// Without credentials and a query.
+    pub url: String,
+    /// If it is set, so is exactly one of the password and its file.
+    pub user: Option<String>,
+    /// `chronik.console.registry.password`
+    pub password: Option<String>,
+    /// `chronik.console.registry.password.file`
+    pub password_file: Option<PathBuf>,
+    /// Verifies an `https` server.
+    pub tls: TlsSettings,
+}
+
+impl NodeConfig {
+    /// The external schema registry of the console, if one is set.
+    pub fn console_registry(&self) -> Option<ExternalRegistry> {
+        let get = |name| self.unmasked(name).filter(|text| !text.is_empty());
+        Some(ExternalRegistry {
+            url: get(URL)?.to_owned(),
+            user: get(USER).map(str::to_owned),
+            password: get(PASSWORD).map(str::to_owned),
+            password_file: get(PASSWORD_FILE).map(PathBuf::from),
+            tls: TlsSettings {
+                truststore: get(TRUSTSTORE).map(|path| Store::File(path.into())),
+                ..TlsSettings::default()
+            },
+        })
+    }
+
+    pub(crate) fn console_registry_password_file(&self) -> Option<&Path> {
+        let path = self.text(PASSWORD_FILE);
+        (!path.is_empty()).then(|| Path::new(path))
+    }
+
+    /// No error repeats the URL, which may hold a password.
+    pub(crate) fn check_console_registry(&self) -> Result<(), InvalidSetting> {
+        let refuse = |name, problem: &str| Err(self.invalid(name, problem));
+        let url = self.text(URL);
+        if url.is_empty() {
+            return match SETTINGS.iter().find(|row| self.is_set(row.name)) {
+                Some(row) => refuse(row.name, &format!("has no effect without {URL}")),
+                None => Ok(()),
+            };
+        }
+        if url.contains('@') {
+            let problem = format!("must not contain a login; set {USER} and {PASSWORD_FILE}");
+            return refuse(URL, &problem);
+        }
+        let rest = (url.strip_prefix("https://")).or_else(|| url.strip_prefix("http://"));
+        if rest.is_none_or(|rest| rest.is_empty() || rest.contains([',', ' ', '?', '#'])) {
+            return refuse(URL, "must be one URL, such as https://registry:8081");
+        }
+        if self.is_set(TRUSTSTORE) && !url.starts_with("https://") {
+            return refuse(TRUSTSTORE, &format!("needs an https URL in {URL}"));
+        }
+        match [USER, PASSWORD, PASSWORD_FILE].map(|name| self.is_set(name)) {
+            [_, true, true] => refuse(
+                PASSWORD_FILE,
+                &format!("{PASSWORD} is set too; set only one of them"),
+            ),
+            [true, false, false] => refuse(USER, &format!("needs {PASSWORD} or its file")),
+            [false, true, _] | [false, _, true] => refuse(USER, "must be set with the password"),
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Source;
+
+    fn resolve(given: &[(&str, &str)]) -> Result<NodeConfig, String> {
+        let given = given.iter();
+        let given = given.map(|(name, value)| (name.to_string(), value.to_string(), Source::Flag));
+        NodeConfig::resolve(given).map_err(|problems| problems[0].to_string())
+    }
+
+    #[test]
+    fn an_incomplete_external_registry_is_refused_without_showing_its_password() {
+        let url = (URL, "http://registry:8081/api");
+        for (given, cause) in [
+            (&[(URL, "https://a:hidden@registry")][..], "contain a login"),
+            (&[(URL, "registry:8081")], "must be one URL"),
+            (&[(URL, "http://a,http://b")], "must be one URL"),
+            (&[(PASSWORD, "hidden")], "has no effect without"),
+            (&[url, (USER, "a")], "or its file"),
+            (&[url, (PASSWORD, "hidden")], "must be set with"),
+            (
+                &[url, (PASSWORD, "hidden"), (PASSWORD_FILE, "f")],
+                "only one",
+            ),
+            (&[url, (TRUSTSTORE, "ca.pem")], "needs an https URL"),
+        ] {
+            let error = resolve(given).unwrap_err();
+            assert!(
+                error.contains(cause) && !error.contains("hidden"),
+                "{error}"
+            );
+        }
+        let config = resolve(&[url, (USER, "a"), (PASSWORD, "hidden")]).unwrap();
+        assert_eq!(
+            config.console_registry().unwrap().password.unwrap(),
+            "hidden"
+        );
+        assert_eq!(config.text(PASSWORD), "");
+    }
+}
