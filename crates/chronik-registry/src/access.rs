@@ -1,5 +1,6 @@
 //! Which right a request needs. The subjects `T-key` and `T-value` take the ACLs of the topic `T`, any other
 //! subject those of a topic with its name, in every context. Settings of a context need the cluster's.
+//! So does a change of any mode, because IMPORT lets a request choose among the ids of the whole context.
 
 use crate::request::Request;
 use crate::route::{Endpoint, Route};
@@ -12,7 +13,6 @@ pub struct Access {
     pub right: Right,
     /// The operation's name in the audit log.
     pub action: &'static str,
-    pub subject: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,8 +61,8 @@ pub fn access(request: &Request) -> Access {
         SetConfig(scope) => on(scope, AlterConfigs, "SetSchemaConfig"),
         DeleteConfig(scope) => on(scope, AlterConfigs, "DeleteSchemaConfig"),
         GetMode(scope) => on(scope, Read, "GetSchemaMode"),
-        SetMode(scope) => on(scope, AlterConfigs, "SetSchemaMode"),
-        DeleteMode(scope) => on(scope, AlterConfigs, "DeleteSchemaMode"),
+        SetMode(scope) => on(&scope.whole_context(), AlterConfigs, "SetSchemaMode"),
+        DeleteMode(scope) => on(&scope.whole_context(), AlterConfigs, "DeleteSchemaMode"),
     }
 }
 
@@ -71,7 +71,6 @@ fn login(action: &'static str) -> Access {
         writes: false,
         right: Right::Login,
         action,
-        subject: None,
     }
 }
 
@@ -84,6 +83,5 @@ fn on(scope: &Subject, operation: Operation, action: &'static str) -> Access {
         writes: operation != Operation::Read,
         right,
         action,
-        subject: (!scope.is_top_level()).then(|| scope.to_string()),
     }
 }

@@ -1,5 +1,5 @@
 //! `GET /schemas/ids/...` and `GET /schemas/guids/...`. A schema that the client may read in no subject is
-//! not found. A soft-deleted schema is found, because records that name it can still exist.
+//! forbidden. A soft-deleted schema is found, because records that name it can still exist.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ impl<'a> Call<'a> {
 
     pub(super) fn schema_by_guid(&self, guid: Guid) -> Result<Outcome, Error> {
         let version = self.best(self.state.with_guid(guid));
-        let mut view = self.view(version.ok_or_else(|| not_found(guid))?)?;
+        let mut view = self.view(version.ok_or_else(|| self.missing_guid(guid))?)?;
         (view.subject, view.version, view.id) = (None, None, None);
         Ok(Outcome::json(&view))
     }
@@ -50,7 +50,7 @@ impl<'a> Call<'a> {
             .map(|version| (&*version.key.subject.context, version.id))
             .collect();
         if ids.is_empty() {
-            return Err(not_found(guid));
+            return Err(self.missing_guid(guid));
         }
         self.list(ids.into_iter(), |(context, id)| {
             Ok(json!({ "context": context, "id": id }))
@@ -65,10 +65,15 @@ impl<'a> Call<'a> {
             let versions = self.state.with_id(id, subject.clone());
             self.best(versions.take_while(|version| version.key.subject == subject))
         };
+        let in_context = || self.state.with_id(id, hint.whole_context());
         let preferred = self.with_fallbacks(&hint).find_map(in_subject);
         preferred
-            .or_else(|| self.best(self.state.with_id(id, hint.whole_context())))
-            .ok_or_else(|| not_found(id))
+            .or_else(|| self.best(in_context()))
+            .ok_or_else(|| missing(id, in_context().next()))
+    }
+
+    fn missing_guid(&self, guid: Guid) -> Error {
+        missing(guid, self.state.with_guid(guid).next())
     }
 
     fn holders(&self, id: i32) -> Result<impl Iterator<Item = &'a Version>, Error> {
@@ -91,6 +96,12 @@ impl<'a> Call<'a> {
     }
 }
 
-fn not_found(id: impl std::fmt::Display) -> Error {
-    Code::SchemaNotFound.with(format!("Schema {id} not found"))
+/// The error for an id without a readable version. It does not name the subject of a `hidden` one.
+fn missing(id: impl std::fmt::Display, hidden: Option<&Version>) -> Error {
+    match hidden {
+        None => Code::SchemaNotFound.with(format!("Schema {id} not found")),
+        Some(_) => Code::Forbidden.with(format!(
+            "Reading schema {id} needs Read or Write on the topic of a subject that has it."
+        )),
+    }
 }

@@ -25,6 +25,9 @@ fn a_subject_takes_the_rights_of_its_topic_and_a_context_those_of_the_cluster() 
         ("PUT /config/:.c:t-value", topic("t", AlterConfigs), true),
         ("PUT /config/:.:", Right::Cluster(AlterConfigs), true),
         ("PUT /contexts/.c/mode", Right::Cluster(AlterConfigs), true),
+        ("PUT /mode/t-value", Right::Cluster(AlterConfigs), true),
+        ("DELETE /mode/t-value", Right::Cluster(AlterConfigs), true),
+        ("GET /mode/t-value", topic("t", Read), false),
         ("DELETE /contexts/.c", Right::Cluster(AlterConfigs), true),
         ("GET /config", Right::Cluster(Read), false),
         ("GET /schemas/ids/1", Right::Login, false),
@@ -62,8 +65,9 @@ fn lists_and_reads_by_id_show_only_readable_subjects() {
         &by_guid,
         &format!("{by_guid}/ids"),
     ] {
-        assert_eq!(registry.get(url), Err(40403), "{url}");
+        assert_eq!(registry.get(url), Err(40301), "{url}");
     }
+    assert_eq!(registry.get("/schemas/ids/3"), Err(40403));
 }
 
 #[test]
