@@ -21,8 +21,9 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The runs that have a long and a short form.
-const NAMES: &[&str] = &["node", "storage", CLUSTER, TRANSACTIONS, AGED];
+const NAMES: &[&str] = &["node", "storage", CLUSTER, TRANSACTIONS, AGED, REGISTRY];
 const AGED: &str = "aged";
+const REGISTRY: &str = "registry";
 const TRANSACTIONS: &str = "transactions";
 const COMPARE: &str = "compare";
 
@@ -50,14 +51,14 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with = "again")]
     against_kafka: bool,
     /// For `upgrade`: start only from this binary instead of building the earlier releases. For
-    /// `transactions`: compare produce and fetch with it
+    /// `transactions`: compare produce and fetch with it. For `registry`: compare memory at rest with it
     #[arg(long, value_name = "PATH", conflicts_with = "against_kafka")]
     old_binary: Option<PathBuf>,
     /// For `cluster`: silent failover, resizing and rebalancing at full size, without Kafka or a page. For
-    /// `transactions`: four minutes, without a page
+    /// `transactions`: four minutes, without a page. For `registry`: small counts, without a page
     #[arg(long, conflicts_with_all = ["again", "against_kafka"])]
     quick: bool,
-    /// For `cluster --quick`, `transactions` and `aged`: measure this binary instead of building the release binary
+    /// For `cluster --quick`, `transactions`, `aged` and `registry`: measure this binary instead of building the release binary
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
     /// For `transactions`: measure Chronik alone
@@ -69,7 +70,7 @@ pub(crate) struct Args {
     /// For `aged`: the size of the large log alone, for a small disk. No page is written
     #[arg(long, value_name = "MB", conflicts_with_all = ["quick", "against_kafka"])]
     log_megabytes: Option<u32>,
-    /// For `transactions` and `aged`: build nothing, and use target/debug/accept
+    /// For `transactions`, `aged` and `registry`: build nothing, and use target/debug/accept
     #[arg(long, requires = "binary")]
     no_build: bool,
 }
@@ -89,16 +90,21 @@ pub(crate) fn run_shown(args: &Args) -> Result<(), String> {
         _ if args.scale.is_some() || args.log_megabytes.is_some() => {
             return Err("--scale and --log-megabytes are for `aged`".to_owned());
         }
+        REGISTRY if args.against_kafka || args.without_kafka => {
+            return Err("`registry` does not use Kafka".to_owned());
+        }
+        REGISTRY => registry(args)?,
         TRANSACTIONS if !args.against_kafka => transactions::runner(args)?,
         _ if args.without_kafka || args.no_build => {
             return Err("--without-kafka and --no-build are for `transactions`".to_owned());
         }
         name if name != UPGRADE && args.old_binary.is_some() => {
-            return Err("--old-binary is for `upgrade` and `transactions`".to_owned());
+            return Err("--old-binary is for `upgrade`, `transactions` and `registry`".to_owned());
         }
         _ if args.quick => quick(args)?,
         _ if args.binary.is_some() => {
-            return Err("--binary is for `cluster --quick`, `transactions` and `aged`".to_owned());
+            let runs = "`cluster --quick`, `transactions`, `aged` and `registry`";
+            return Err(format!("--binary is for {runs}"));
         }
         _ if args.against_kafka => on_kafka(args)?,
         UPGRADE if !args.only.is_empty() => {
@@ -144,10 +150,29 @@ fn aged(args: &Args) -> Result<Command, String> {
     Ok(run)
 }
 
+/// The load repeats one batch, so the `accept` program need not be optimised.
+fn registry(args: &Args) -> Result<Command, String> {
+    let binary = build_for_foreign_load(args)?;
+    let mut run = runs(REGISTRY, "debug", Some(binary), "work-registry", None)?;
+    if let Some(old) = &args.old_binary {
+        run.arg("--old-chronik").arg(existing(old)?);
+    }
+    if args.quick {
+        run.arg("--short");
+    } else {
+        // The commit does not determine the binary, so no earlier result is reused.
+        run.args(["--again", "--commit", &commit()?]);
+        write_results(&mut run, REGISTRY, None);
+    }
+    Ok(run)
+}
+
 /// The load comes from librdkafka, so the `accept` program itself need not be optimised.
 fn quick(args: &Args) -> Result<Command, String> {
     if args.name != CLUSTER {
-        return Err(format!("--quick is for `{CLUSTER}` and `{TRANSACTIONS}`"));
+        return Err(format!(
+            "--quick is for `{CLUSTER}`, `{TRANSACTIONS}` and `{REGISTRY}`"
+        ));
     }
     let binary = build_for_foreign_load(args)?;
     let mut runs = runs(CLUSTER, "debug", Some(binary), "work", librdkafka(CLUSTER))?;

@@ -13,6 +13,7 @@ mod parked;
 mod partitions;
 mod power;
 mod recovery;
+mod registry;
 mod rest;
 mod restart;
 mod security;
@@ -71,6 +72,12 @@ pub const RUNS: &[Run] = &[
         of: "a cluster that has aged",
         notes: aged::NOTES,
         parts: aged::PARTS,
+    },
+    Run {
+        name: "registry",
+        of: "the schema registry",
+        notes: registry::NOTES,
+        parts: registry::PARTS,
     },
     Run {
         name: "upgrade",

@@ -86,10 +86,18 @@ pub(crate) fn bytes_written(pid: u32) -> Result<u64, Failure> {
 
 /// Resident memory in bytes (VmRSS).
 pub(crate) fn resident_bytes(pid: u32) -> Result<u64, Failure> {
-    let text = read(pid, "status")?;
-    labelled(&text, "VmRSS:")
+    status_bytes(pid, "VmRSS:")
+}
+
+/// The part of the resident memory that no file backs (RssAnon).
+pub(crate) fn anonymous_bytes(pid: u32) -> Result<u64, Failure> {
+    status_bytes(pid, "RssAnon:")
+}
+
+fn status_bytes(pid: u32, label: &str) -> Result<u64, Failure> {
+    labelled(&read(pid, "status")?, label)
         .map(|kib| kib * 1024)
-        .ok_or_else(|| Failure::new("no VmRSS in /proc/PID/status"))
+        .ok_or_else(|| Failure::new(format!("/proc/{pid}/status has no line {label}")))
 }
 
 fn read(pid: u32, file: &str) -> Result<String, Failure> {

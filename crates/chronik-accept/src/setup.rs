@@ -49,7 +49,7 @@ impl Size {
 pub struct Setup {
     /// The binary to accept.
     pub chronik: PathBuf,
-    /// The binary that the run `upgrade` starts from, and that `transactions` compares with.
+    /// The binary that the run `upgrade` starts from, and that `transactions` and `registry` compare with.
     pub old_chronik: Option<PathBuf>,
     /// A folder on a real disk; parts make folders of their own in it and remove them.
     pub work: PathBuf,

@@ -21,7 +21,7 @@ struct Args {
     /// The binary to accept
     #[arg(long)]
     chronik: PathBuf,
-    /// The binary that the run `upgrade` starts from, and that `transactions` compares with
+    /// The binary that the run `upgrade` starts from, and that `transactions` and `registry` compare with
     #[arg(long)]
     old_chronik: Option<PathBuf>,
     /// The checkout

@@ -10,7 +10,7 @@ use crate::process::resident_bytes;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, SLACK, Setup, Size, bench};
 
-const EMPTY_MAX: u64 = 20 << 20;
+pub(super) const EMPTY_MAX: u64 = 20 << 20;
 const FILLED_MAX: u64 = 32 << 20;
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {

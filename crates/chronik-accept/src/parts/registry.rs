@@ -1,0 +1,121 @@
+//! The schema registry with 100,000 versions on three nodes, and what it costs a node that does not use it.
+//!
+//! - `versions`: what the registry holds. - `http`: its client.
+//! - `serving`: lookups and failover. - `checking`: produce throughput with id checks.
+//! - `unused`: memory with the registry off.
+
+mod checking;
+mod http;
+mod serving;
+mod unused;
+mod versions;
+
+use std::time::{Duration, Instant};
+
+use chronik_client::Connection;
+use chronik_testkit::Reserved;
+
+use self::http::Http;
+use self::versions::Versions;
+use super::Part;
+use crate::cli::Cli;
+use crate::cluster::{Cluster, NODES, System, View, index};
+use crate::requests::{GIVE_UP, PRODUCE, check_produced, produce_request};
+use crate::{Failure, Setup, Size};
+
+pub(super) const PARTS: &[Part] = &[
+    Part {
+        name: "serving",
+        about: "lookups by id, and the failover of the registry's leader",
+        run: serving::run,
+    },
+    Part {
+        name: "checking",
+        about: "produce throughput with and without the check of schema ids",
+        run: checking::run,
+    },
+    Part {
+        name: "unused",
+        about: "memory at rest with the registry off",
+        run: unused::run,
+    },
+];
+
+pub(super) const NOTES: &str = "\
+Three nodes and the client share one machine. The registry takes over a `_schemas` with ten versions for
+each subject. docs/performance.md describes the method.
+
+";
+
+const TOPIC: &str = "_schemas";
+const LISTENER: &str = "chronik.registry.listener";
+const POLL_PAUSE: Duration = Duration::from_millis(5);
+
+/// Three nodes that serve a filled registry.
+struct Registry {
+    cluster: Cluster,
+    /// In the order of [`NODES`].
+    listeners: Vec<Reserved>,
+    versions: Versions,
+}
+
+impl Registry {
+    /// Writes `_schemas` as another registry would have, and hands it over.
+    async fn start(setup: &Setup, size: Size, name: &str) -> Result<Self, Failure> {
+        let mut cluster = Cluster::of(setup, System::Chronik, name)?;
+        let mut listeners = Vec::new();
+        for id in NODES {
+            let port = Reserved::new()?;
+            let launcher = cluster.nodes.launcher_mut(index(id));
+            launcher.setting(LISTENER, port.address.to_string());
+            listeners.push(port);
+        }
+        cluster.start_all()?;
+        cluster.whole().await?;
+        cluster.create(TOPIC, 1).await?;
+        cluster.whole().await?;
+        let registry = Self {
+            cluster,
+            listeners,
+            versions: Versions::of_subjects(size.pick(10_000, 100)),
+        };
+        let leader = registry.cluster.address(registry.leader().await?);
+        let connection = Connection::connect(leader).await?;
+        for batch in registry.versions.batches() {
+            let request = produce_request(TOPIC, 0, batch?);
+            check_produced(&connection.call(&request, PRODUCE).await?)?;
+        }
+        let cli = Cli {
+            binary: setup.chronik(),
+            bootstrap: registry.cluster.bootstrap(),
+        };
+        cli.run("config set --topic _schemas chronik.registry.owned=true")?;
+        for id in NODES {
+            registry.wait_until_served(id).await?;
+        }
+        Ok(registry)
+    }
+
+    async fn leader(&self) -> Result<i32, Failure> {
+        let view = View::of_topic(self.cluster.address(NODES[0]), TOPIC).await?;
+        let leader = view.leader(TOPIC, 0);
+        leader.ok_or_else(|| Failure::new(format!("{TOPIC} has no leader")))
+    }
+
+    fn connect(&self, node: i32) -> Result<Http, Failure> {
+        Http::connect(self.listeners[index(node) - 1].address)
+    }
+
+    /// Polls a node for the newest schema. Until the node returns it, only a status of 5xx is correct.
+    async fn wait_until_served(&self, node: i32) -> Result<(), Failure> {
+        let (begun, id) = (Instant::now(), self.versions.count());
+        let mut http = self.connect(node)?;
+        loop {
+            let response = http.get(&format!("/schemas/ids/{id}"))?;
+            if response.status < 500 || begun.elapsed() > GIVE_UP {
+                return versions::check(id, &response);
+            }
+            tokio::time::sleep(POLL_PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Lookups by id on a kept connection, and the time until they work again after `kill -9` of the leader.
+
+use std::time::{Duration, Instant};
+
+use super::super::{mib, millis};
+use super::{Registry, versions};
+use crate::cluster::NODES;
+use crate::latencies::Latencies;
+use crate::process::resident_bytes;
+use crate::setup::{block_on, progress};
+use crate::{Failure, Outcome, Setup, Size};
+
+const LOOKUP_MAX: Duration = Duration::from_millis(2);
+const FAILOVER_MAX: Duration = Duration::from_secs(2);
+/// A prime, so that successive lookups are far apart and none repeats.
+const ID_STRIDE: u32 = 7919;
+/// For the nodes to finish loading, before a measurement.
+const SETTLE: Duration = Duration::from_secs(2);
+
+pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
+    block_on(Box::pin(measure(setup, size)))
+}
+
+async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
+    let mut registry = Registry::start(setup, size, "serving").await?;
+    tokio::time::sleep(SETTLE).await;
+    let count = registry.versions.count();
+    let mut outcome = Outcome::default();
+    let leader = registry.leader().await?;
+    let (lookups, percent) = (size.pick(20_000, 200), size.percentile());
+    let nodes = [(leader, "the leader"), (others(leader)[0], "another node")];
+    for (node, name) in nodes {
+        let times = look_up(&registry, node, lookups)?;
+        let at = |percent| times.percentile(percent).as_secs_f64() * 1e3;
+        outcome.judge(
+            format!("lookup by id among {count} versions at {name}, p{percent} of {lookups}"),
+            "within 2 ms",
+            format!(
+                "{:.2} ms, median {:.2} ms, worst {:.2} ms",
+                at(percent),
+                at(50),
+                at(100)
+            ),
+            times.percentile(percent) <= size.bound(LOOKUP_MAX),
+        );
+    }
+    let mut memory = Vec::new();
+    for pid in registry.cluster.pids() {
+        memory.push(mib(resident_bytes(pid)?));
+    }
+    outcome.figure("VmRSS of the three nodes", memory.join(", "));
+    fail_over(&mut registry, size, &mut outcome).await?;
+    Ok(outcome)
+}
+
+/// One request after the other. The check of each response is not timed.
+fn look_up(registry: &Registry, node: i32, lookups: u32) -> Result<Latencies, Failure> {
+    let mut http = registry.connect(node)?;
+    let mut times = Vec::new();
+    for number in 0..lookups {
+        let id = (number * ID_STRIDE + node.unsigned_abs()) % registry.versions.count() + 1;
+        let path = format!("/schemas/ids/{id}");
+        let begun = Instant::now();
+        let response = http.get(&path)?;
+        times.push(begun.elapsed());
+        versions::check(id, &response)?;
+    }
+    Latencies::new(times)
+}
+
+async fn fail_over(
+    registry: &mut Registry,
+    size: Size,
+    outcome: &mut Outcome,
+) -> Result<(), Failure> {
+    let kills = size.pick(8, 1);
+    let (mut reads, mut writes, mut controllers) = (Vec::new(), Vec::new(), 0);
+    let mut highest_id = u64::from(registry.versions.count());
+    for kill in 1..=kills {
+        let leader = registry.leader().await?;
+        controllers += u32::from(registry.cluster.controller().await? == leader);
+        let begun = Instant::now();
+        registry.cluster.kill(leader)?;
+        for node in others(leader) {
+            registry.wait_until_served(node).await?;
+        }
+        let read = begun.elapsed();
+        reads.push(read);
+        highest_id = register(registry, others(leader)[0], kill, highest_id)?;
+        writes.push(begun.elapsed());
+        progress(format_args!("serving: node {leader}: {}", millis(read)));
+        registry.cluster.start(leader)?;
+        registry.cluster.whole().await?;
+        tokio::time::sleep(SETTLE).await;
+    }
+    let reads = Latencies::new(reads)?;
+    outcome.judge(
+        format!("from `kill -9` of the leader until both other nodes serve, median of {kills}"),
+        "always within 2 s",
+        reads.told(50),
+        reads.percentile(100) <= size.bound(FAILOVER_MAX),
+    );
+    let writes = Latencies::new(writes)?.told(50);
+    outcome.figure("the same until a new schema is registered", writes);
+    let what = "kills in which the leader was also the controller";
+    outcome.figure(what, format!("{controllers} of {kills}"));
+    Ok(())
+}
+
+/// Registers a new schema, and returns its id, which must be above all earlier ones.
+fn register(registry: &Registry, node: i32, number: u32, highest_id: u64) -> Result<u64, Failure> {
+    let schema = versions::schema_member(registry.versions.count() + number);
+    let path = format!("/subjects/new-{number}/versions");
+    let response = registry
+        .connect(node)?
+        .post(&path, &format!("{{{schema}}}"))?;
+    let body: serde_json::Value = serde_json::from_str(&response.body).unwrap_or_default();
+    let id = body["id"].as_u64().filter(|id| *id > highest_id);
+    id.ok_or_else(|| Failure::new(format!("expected an id above {highest_id}: {response:?}")))
+}
+
+fn others(node: i32) -> Vec<i32> {
+    NODES.into_iter().filter(|other| *other != node).collect()
+}
