@@ -40,7 +40,8 @@ CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 
 
 class Test:
-    def __init__(self, name, run, needs, programs, seconds_max, files, installed, alone, undisturbed, secured, long):
+    def __init__(self, name, run, needs, programs, seconds_max, files, installed, alone, undisturbed, secured, long,
+                 registry):
         self.name = name
         self.run = run
         self.needs = needs
@@ -52,18 +53,19 @@ class Test:
         self.undisturbed = undisturbed
         self.secured = secured
         self.long = long
+        self.registry = registry
 
 
 TESTS = {}
 
 
 def test(name, needs, programs=(), seconds_max=60, each=None, files=False, installed=None, alone=None, undisturbed=False,
-         secured=False, long=False):
+         secured=False, long=False, registry=False):
     """Registers a test; with `each`, one per value, which it gets as its second argument. With `files` it reads the
     broker's data directory; `installed` is a path that setup makes for it; `alone` says whether it expects a sole
     broker or three, None that it does not matter. No other test runs beside one that is `undisturbed`. One that is
     `secured` runs against a broker with TLS, SASL and ACLs, and no other does. The gate leaves out one that is `long`,
-    which may also list some values of `each`."""
+    which may also list some values of `each`. With `registry` it uses the schema registry and the `chronik` command."""
 
     def register(function):
         for value in each or [None]:
@@ -71,7 +73,7 @@ def test(name, needs, programs=(), seconds_max=60, each=None, files=False, insta
             run = function if value is None else (lambda context, value=value: function(context, value))
             assert full not in TESTS, f"two tests are called {full}"
             TESTS[full] = Test(full, run, needs, programs, seconds_max, files, installed, alone, undisturbed, secured,
-                               long if isinstance(long, bool) else value in long)
+                               long if isinstance(long, bool) else value in long, registry)
         return function
 
     return register
@@ -80,7 +82,7 @@ def test(name, needs, programs=(), seconds_max=60, each=None, files=False, insta
 class Context:
     """What a running test knows of its surroundings."""
 
-    def __init__(self, bootstrap, kafka_libs, work, data_dir=None, record=False, secured=None):
+    def __init__(self, bootstrap, kafka_libs, work, data_dir=None, record=False, secured=None, registry=None, chronik=None):
         self.bootstrap = bootstrap
         self.kafka_libs = kafka_libs
         self.work = work
@@ -89,6 +91,9 @@ class Context:
         self.record = record
         # JSON with the secured listeners of the broker and the credentials for them.
         self.secured = secured
+        # The URL of the broker's schema registry, and the path of the `chronik` binary.
+        self.registry = registry
+        self.chronik = chronik
 
     def topic(self, about):
         """A name nobody used before."""
@@ -192,6 +197,8 @@ def why_not(test, offered, context):
             return f"needs {name}, which the broker does not advertise"
     if test.files and not context.data_dir:
         return "needs the broker's files: --data-dir"
+    if test.registry and not (context.registry and context.chronik):
+        return "needs Chronik's schema registry: --registry and --chronik"
     for program in test.programs:
         if not shutil.which(program):
             return f"needs {program}, which is not installed"

@@ -2,7 +2,7 @@
 """Runs the client tests against a running broker.
 
     run.py --bootstrap HOST:PORT [--kafka-libs DIR] [--data-dir DIR] [--work DIR] [--only NAME]... [--jobs N]
-           [--cluster | --single-node-only] [--short] [--record] [--secured JSON]
+           [--cluster | --single-node-only] [--short] [--record] [--secured JSON] [--registry URL --chronik PATH]
     run.py --list | --write-table
 
 A test whose needs the broker does not advertise (ApiVersions) is skipped by name, so it turns itself
@@ -39,6 +39,8 @@ def main():
     parser.add_argument("--short", action="store_true", help="leave out the long tests")
     parser.add_argument("--record", action="store_true", help="write the expected text of transcripts")
     parser.add_argument("--secured", help="run the tests of TLS and SASL, with these listeners and credentials")
+    parser.add_argument("--registry", help="the URL of the broker's schema registry")
+    parser.add_argument("--chronik", help="the binary whose commands the tests of the registry run")
     parser.add_argument("--list", action="store_true")
     parser.add_argument("--write-table", action="store_true", help="write the table of clients in docs/compatibility.md")
     args = parser.parse_args()
@@ -58,7 +60,7 @@ def main():
     if not args.bootstrap or not chosen:
         parser.error("--bootstrap names the broker, --only at least one test")
     context = harness.Context(args.bootstrap, args.kafka_libs, args.work or tempfile.mkdtemp(), args.data_dir, args.record,
-                              args.secured)
+                              args.secured, args.registry, args.chronik)
     return run_all(context, chosen, args.jobs)
 
 

@@ -12,7 +12,7 @@ use crate::process::{
 };
 use crate::rdkafka;
 use crate::setup;
-use chronik_testkit::{Addresses, Cluster, Launcher, Node};
+use chronik_testkit::{Addresses, Cluster, Launcher, Node, Reserved};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -73,6 +73,25 @@ impl Broker {
     }
 }
 
+/// A running broker, as the drivers reach it.
+struct Endpoints<'a> {
+    bootstrap: &'a str,
+    /// Its data directory, where it is a single node on this machine.
+    data: Option<&'a Path>,
+    /// The listener of its schema registry, where it is the built binary.
+    registry: Option<&'a Reserved>,
+}
+
+impl<'a> Endpoints<'a> {
+    const fn at(bootstrap: &'a str) -> Self {
+        Self {
+            bootstrap,
+            data: None,
+            registry: None,
+        }
+    }
+}
+
 pub(crate) struct Options {
     pub(crate) broker: Broker,
     pub(crate) only: Vec<String>,
@@ -126,7 +145,7 @@ pub(crate) fn run(options: &Options, log: &Path) -> Result<(), String> {
 /// The tests on a broker without security.
 fn run_open(options: &Options, log: &Path) -> Result<(), String> {
     match &options.broker {
-        Broker::At(bootstrap) => drive(bootstrap, None, options, log),
+        Broker::At(bootstrap) => drive(&Endpoints::at(bootstrap), options, log),
         Broker::Kafka { nodes } => {
             let mut set = SETTINGS
                 .map(|(name, value)| format!("{name}={value}"))
@@ -139,7 +158,12 @@ fn run_open(options: &Options, log: &Path) -> Result<(), String> {
             }
             let kafka = kafka::Running::start_for_clients(*nodes, set)?;
             let data = (*nodes == 1).then(|| kafka.data_dir());
-            drive(&kafka.bootstrap(), data.as_deref(), options, log)
+            let endpoints = Endpoints {
+                bootstrap: &kafka.bootstrap(),
+                data: data.as_deref(),
+                registry: None,
+            };
+            drive(&endpoints, options, log)
         }
         Broker::Built | Broker::Cluster => {
             run_logged(&mut build_tested(), log, BUILD_MAX)?;
@@ -167,9 +191,15 @@ fn on_one(data: &Path, options: &Options, log: &Path) -> Result<(), String> {
     for (name, value) in AUTHORIZER {
         launcher.setting(name, value);
     }
+    let registry = enable_registry(&mut launcher)?;
     let node = launcher.setting("node.id", "0").start()?;
     node.check_ready()?;
-    let driven = drive(&node.kafka, Some(data), options, log);
+    let endpoints = Endpoints {
+        bootstrap: &node.kafka,
+        data: Some(data),
+        registry: Some(&registry),
+    };
+    let driven = drive(&endpoints, options, log);
     let stopped = stop(node);
     driven.and(stopped)
 }
@@ -177,15 +207,21 @@ fn on_one(data: &Path, options: &Options, log: &Path) -> Result<(), String> {
 fn on_cluster(data: &Path, options: &Options, log: &Path) -> Result<(), String> {
     // Ids begin at 0, as those of a real Kafka's nodes in a run.
     let mut cluster = Cluster::of_voters(Addresses::loopback(0)?, &binary(), data);
+    let mut registries = Vec::new();
     for id in cluster.addresses.ids() {
         configure(cluster.launcher_mut(id), log, &format!("node{id}"));
+        registries.push(enable_registry(cluster.launcher_mut(id))?);
     }
     cluster.start_all()?;
     cluster
         .running()
         .try_for_each(|(_, node)| node.check_ready())?;
     let through = usize::from(healthy(&cluster)? == 0);
-    let driven = drive(cluster.addresses.kafka_of(through), None, options, log);
+    let endpoints = Endpoints {
+        registry: Some(&registries[through]),
+        ..Endpoints::at(cluster.addresses.kafka_of(through))
+    };
+    let driven = drive(&endpoints, options, log);
     let left = healthy(&cluster).map(drop);
     let stopped = cluster.addresses.ids().map(|id| stop(cluster.take(id)?));
     let stopped = stopped.fold(Ok(()), Result::and);
@@ -218,6 +254,12 @@ fn configure(launcher: &mut Launcher, log: &Path, name: &str) {
     launcher.setting("advertised.listeners", "127.0.0.1:0");
 }
 
+fn enable_registry(launcher: &mut Launcher) -> Result<Reserved, String> {
+    let port = Reserved::new()?;
+    launcher.setting("chronik.registry.listener", port.address.to_string());
+    Ok(port)
+}
+
 /// Fails if the node has died during the run, or does not shut down cleanly.
 fn stop(mut node: Node) -> Result<(), String> {
     node.timeout = STOP_MAX;
@@ -234,19 +276,12 @@ fn skip(log: &Path, what: &str) -> Result<(), String> {
 }
 
 /// Both kinds of drivers, each as far as it is installed and asked for.
-///
-/// `data` is the broker's data directory, where it is on this machine.
-fn drive(
-    bootstrap: &str,
-    data: Option<&Path>,
-    options: &Options,
-    log: &Path,
-) -> Result<(), String> {
+fn drive(endpoints: &Endpoints<'_>, options: &Options, log: &Path) -> Result<(), String> {
     let python = if !options.only.is_empty() && options.only.iter().all(|name| rdkafka::ours(name))
     {
         Ok(())
     } else {
-        drive_python(bootstrap, data, None, options, log)
+        drive_python(endpoints, None, options, log)
     };
     // It repeats the scenarios of confluent-kafka, which has the same C library.
     let is_left_out = options.single_node_only || options.is_short;
@@ -255,15 +290,14 @@ fn drive(
     } else if let Some(program) = rdkafka::missing() {
         skip(log, &format!("rdkafka: {program} is not installed"))
     } else {
-        rdkafka::drive(bootstrap, &options.only, log)
+        rdkafka::drive(endpoints.bootstrap, &options.only, log)
     };
     python.and(rdkafka)
 }
 
 /// With `secured`, which describes the broker's secured listeners, it runs the tests of those instead.
 fn drive_python(
-    bootstrap: &str,
-    data: Option<&Path>,
+    endpoints: &Endpoints<'_>,
     secured: Option<&str>,
     options: &Options,
     log: &Path,
@@ -282,7 +316,7 @@ fn drive_python(
             return Err(format!("{program} is not installed"));
         }
     }
-    if in_ci() && !foreign::ready() {
+    if in_ci() && !foreign::ready(!options.is_short) {
         return Err("clients in other languages are not set up".to_owned());
     }
     let mut drivers = command(python);
@@ -290,14 +324,20 @@ fn drive_python(
     drivers
         .arg("-B")
         .arg(root().join("tests/clients/run.py"))
-        .args(["--bootstrap", bootstrap, "--work"])
+        .args(["--bootstrap", endpoints.bootstrap, "--work"])
         .arg(&work)
         .stdin(Stdio::null());
     if let Some(libs) = setup::kafka_libs() {
         drivers.arg("--kafka-libs").arg(libs);
     }
-    if let Some(data) = data {
+    if let Some(data) = endpoints.data {
         drivers.arg("--data-dir").arg(data);
+    }
+    if let Some(registry) = endpoints.registry {
+        let url = format!("http://{}", registry.address);
+        drivers
+            .args(["--registry", &url, "--chronik"])
+            .arg(binary());
     }
     if matches!(
         options.broker,

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 const STEP_MAX: Duration = Duration::from_secs(600);
 
-/// Whether all of them are set up.
-pub(crate) fn ready() -> bool {
+/// Whether all of them are set up; those of the long tests count only `with_long`.
+pub(crate) fn ready(with_long: bool) -> bool {
     let stamps = [
         "kafkajs/installed.json",
         "go/sarama",
@@ -23,8 +23,10 @@ pub(crate) fn ready() -> bool {
         "go/transactions",
         "kafka_python_own/installed.txt",
     ];
+    let long = ["schemaregistry/installed.json", "go/franzregistry"];
+    let mut stamps = stamps.iter().chain(long.iter().filter(|_| with_long));
     let clients = target().join("clients");
-    stamps.iter().all(|stamp| clients.join(stamp).is_file())
+    stamps.all(|stamp| clients.join(stamp).is_file())
 }
 
 /// The franz-go program of the chaos run, once it is built.
@@ -34,7 +36,18 @@ pub(crate) fn franz() -> Option<PathBuf> {
 
 /// kafkajs and its codecs.
 pub(crate) fn kafkajs(log: &Path) -> Result<(), String> {
-    let (sources, folder) = places("kafkajs");
+    node_modules("kafkajs", log)
+}
+
+/// The schema registry's clients in JavaScript and Go, which only long tests use.
+pub(crate) fn serializers(log: &Path) -> Result<(), String> {
+    let javascript = node_modules("schemaregistry", log);
+    let go = go_programs(&["./franzregistry"], log);
+    javascript.and(go)
+}
+
+fn node_modules(client: &str, log: &Path) -> Result<(), String> {
+    let (sources, folder) = places(client);
     let pins = sources.join("package-lock.json");
     let stamp = folder.join("installed.json");
     if same(&pins, &stamp) {
@@ -54,22 +67,27 @@ pub(crate) fn kafkajs(log: &Path) -> Result<(), String> {
 
 /// The programs in Go; what is built already is its cache's business.
 pub(crate) fn go(log: &Path) -> Result<(), String> {
+    let programs = [
+        "./sarama",
+        "./oldsarama",
+        "./kafkago",
+        "./franz",
+        "./franzgroups",
+        "./franzshare",
+        "./secured",
+        "./transactions",
+    ];
+    go_programs(&programs, log)
+}
+
+fn go_programs(programs: &[&str], log: &Path) -> Result<(), String> {
     need("go")?;
     let (sources, folder) = places("go");
     create_dir(&folder)?;
     let mut go = command("go");
     go.args(["build", "-buildvcs=false", "-o"])
         .arg(&folder)
-        .args([
-            "./sarama",
-            "./oldsarama",
-            "./kafkago",
-            "./franz",
-            "./franzgroups",
-            "./franzshare",
-            "./secured",
-            "./transactions",
-        ])
+        .args(programs)
         .current_dir(&sources);
     run_logged(&mut go, log, STEP_MAX)
 }

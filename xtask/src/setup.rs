@@ -42,6 +42,13 @@ const SYSTEM: &[(&str, &[&str])] = &[
 /// The same for programs that only `verify --full` needs.
 const SYSTEM_FULL: &[(&str, &[&str])] = &[("chromium", &["chromium"])];
 
+/// Which tests are to be set up.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Gate,
+    Full,
+}
+
 /// The interpreter of the client drivers, once it is set up.
 pub(crate) fn clients_python() -> Option<PathBuf> {
     venv_python(&target().join("clients/venv"))
@@ -80,13 +87,13 @@ fn venv_python(venv: &Path) -> Option<PathBuf> {
 pub(crate) fn run_shown(system: bool) -> Result<(), String> {
     let log = target().join("verify/setup.log");
     let _ = std::fs::remove_file(&log);
-    let result = run(&log, system);
+    let result = run(&log, Scope::Full, system);
     println!("{}", tail(&log, if result.is_ok() { 12 } else { 60 }));
     result
 }
 
 /// Sets up all parts. Outside CI a part that cannot be had is noted in the log, not an error.
-pub(crate) fn run(log: &Path, system: bool) -> Result<(), String> {
+pub(crate) fn run(log: &Path, scope: Scope, system: bool) -> Result<(), String> {
     run_logged(&mut cargo(["fetch", "--locked"]), log, STEP_MAX)?;
     let parts: [(&str, Part); 8] = [
         ("system packages", &|log| {
@@ -115,8 +122,10 @@ pub(crate) fn run(log: &Path, system: bool) -> Result<(), String> {
             )
         }),
     ];
+    let long: [(&str, Part); 1] = [("serializers in JavaScript and Go", &foreign::serializers)];
+    let long = long.into_iter().filter(|_| scope == Scope::Full);
     let mut missing = Vec::new();
-    for (name, part) in parts {
+    for (name, part) in parts.into_iter().chain(long) {
         let outcome = part(log);
         let word = outcome.as_ref().err().map_or("ready", String::as_str);
         note(log, &format!("{name}: {word}"))?;

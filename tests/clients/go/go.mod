@@ -6,8 +6,11 @@ require (
 	github.com/IBM/sarama v1.61.1
 	github.com/Shopify/sarama v1.38.1
 	github.com/segmentio/kafka-go v0.4.51
+	github.com/twmb/avro v1.11.0
 	github.com/twmb/franz-go v1.22.3
+	github.com/twmb/franz-go/pkg/sr v1.9.0
 	github.com/xdg-go/scram v1.4.1
+	google.golang.org/protobuf v1.36.12
 )
 
 require (

@@ -36,6 +36,7 @@ CAPABILITIES = {
     "Telemetry": r"telemetry\.CLIENT",
     "Topic administration": r"CLIENT\.(topics|topic_command)",
     "TLS and SASL": r"security\.CLIENT\.",
+    "Schema registry": r"registry\.CLIENT\.",
 }
 
 

@@ -3,7 +3,9 @@
 //! Chronik and Kafka get the same security settings, and the built `chronik` prepares both. The tests
 //! administer the broker through a plaintext listener, whose anonymous principal is a super user.
 
-use super::{BUILD_MAX, Broker, Options, SETTINGS, binary, configure, drive_python, scratch, stop};
+use super::{
+    BUILD_MAX, Broker, Endpoints, Options, SETTINGS, binary, configure, drive_python, scratch, stop,
+};
 use crate::kafka;
 use crate::process::{build_tested, command, create_dir, run_logged};
 use chronik_testkit::{Launcher, Reserved};
@@ -65,7 +67,8 @@ fn run_in(dir: &Path, options: &Options, log: &Path) -> Result<(), String> {
     });
     let drive = |bootstrap: &str| {
         chronik(&["user", "create", USER, "--bootstrap", bootstrap])?;
-        drive_python(bootstrap, None, Some(&secured.to_string()), options, log)
+        let endpoints = Endpoints::at(bootstrap);
+        drive_python(&endpoints, Some(&secured.to_string()), options, log)
     };
     if matches!(options.broker, Broker::Kafka { .. }) {
         let common = SETTINGS.map(|(name, value)| format!("{name}={value}"));

@@ -64,7 +64,10 @@ pub(super) const STAGES: &[Stage] = &[
         after: &[],
         is_long: false,
         minutes_max: 15,
-        run: |run| setup::run(&run.log, run.is_full && in_ci()),
+        run: |run| match run.is_full {
+            true => setup::run(&run.log, setup::Scope::Full, in_ci()),
+            false => setup::run(&run.log, setup::Scope::Gate, false),
+        },
     },
     FMT,
     TIDY,
@@ -391,7 +394,10 @@ fn lint(run: &Run) -> Result<(), String> {
             None => skip("ruff"),
         },
     };
-    let go = match lint::files(".go") {
+    // `go vet` compiles a program's libraries, and the gate needs these for nothing else.
+    let mut go = lint::files(".go");
+    go.retain(|file| run.is_full || !file.contains("/franzregistry/"));
+    let go = match go {
         files if files.is_empty() => Ok(()),
         files if installed("go") => lint::go_vet(&files, &run.log),
         _ => skip("go vet"),

@@ -35,6 +35,8 @@ type Words struct {
 	Committed bool   `json:"committed"`
 	// For share groups; suites/share_groups.py describes them.
 	Types []string `json:"types"`
+	// For the schema registry; serializers.py describes it.
+	Serializer json.RawMessage `json:"serializer"`
 }
 
 // Record is one record; nil bytes are null.
