@@ -122,7 +122,10 @@ pub(crate) fn run(log: &Path, scope: Scope, system: bool) -> Result<(), String> 
             )
         }),
     ];
-    let long: [(&str, Part); 1] = [("serializers in JavaScript and Go", &foreign::serializers)];
+    let long: [(&str, Part); 2] = [
+        ("serializers in JavaScript and Go", &foreign::serializers),
+        ("Avro's Java library", &avro_library),
+    ];
     let long = long.into_iter().filter(|_| scope == Scope::Full);
     let mut missing = Vec::new();
     for (name, part) in parts.into_iter().chain(long) {
@@ -240,6 +243,12 @@ fn java_clients(log: &Path) -> Result<(), String> {
         install_jars(&text, &target().join("clients").join(name), log)?;
     }
     Ok(())
+}
+
+/// The reference for the schema registry's verdicts on Avro schemas.
+fn avro_library(log: &Path) -> Result<(), String> {
+    let text = read_pom("../registry/avro-oracle/pom.xml")?;
+    install_jars(&text, &target().join("clients/avro-oracle"), log)
 }
 
 fn read_pom(name: &str) -> Result<String, String> {

@@ -47,7 +47,7 @@ const commands = {
     const deserializer = new DESERIALIZERS[serializer.format](connect(), sr.SerdeType.VALUE, { validate: true })
     const byName = Object.fromEntries(headers.map(([name, data]) => [name, bytes(data)]))
     const message = await deserializer.deserialize(topic, bytes(value), byName)
-    return serializer.format === 'PROTOBUF' ? toJson(descriptors(serializer).getMessage(message.$typeName), message) : message
+    return serializer.format === 'PROTOBUF' ? toJson(deserializer.fileRegistry.getMessage(message.$typeName), message) : message
   },
 }
 

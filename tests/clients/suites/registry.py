@@ -23,7 +23,10 @@ from suites.validation import INVALID_RECORD, topic_and_leader
 
 FRANZ = os.path.join(harness.INSTALLED, "go", "franzregistry")
 MODULES = os.path.join(harness.INSTALLED, "schemaregistry", "node_modules")
-JAVASCRIPT = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "schemaregistry", "main.js")
+AVRO_LIBS = os.path.join(harness.INSTALLED, "avro-oracle", "libs")
+SOURCES = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+JAVASCRIPT = os.path.join(SOURCES, "schemaregistry", "main.js")
+AVRO_ORACLE = os.path.join(SOURCES, "..", "registry", "avro-oracle", "AvroOracle.java")
 
 CHECK_IDS = {"confluent.value.schema.validation": "true"}
 CHECK_PAYLOADS = {**CHECK_IDS, "chronik.schema.payload.validation": "true"}
@@ -189,3 +192,9 @@ def validation(context: Context, format_name: str) -> None:
         confluent.produce(context, topic, [Record(None, bad["no id"], [], None)])
     confluent.produce(context, topic, [Record(b"key", value, [], None) for value in (good, None)])
     assert [record.value for record in confluent.consume(context, topic)[1]] == [good, None]
+
+
+@test("registry.avro_oracle", [], ["java", "javac"], 300, installed=AVRO_LIBS, alone=True, long=True, registry=True)
+def avro_oracle(context: Context) -> None:
+    """On generated pairs of schemas, the registry's verdicts are those of Avro's Java library."""
+    context.run([*context.java_machine(libs=AVRO_LIBS), AVRO_ORACLE, context.registry, "1000"], seconds_max=290)
