@@ -10,7 +10,17 @@ const DESERIALIZERS = { AVRO: sr.AvroDeserializer, JSON: sr.JsonDeserializer, PR
 // Each command has a new client, so that no cache stands in for the registry.
 const connect = () => new sr.SchemaRegistryClient({ baseURLs: [process.argv[2]] })
 const bytes = text => Buffer.from(text, 'base64')
-const descriptors = serializer => createFileRegistry(fromBinary(FileDescriptorSetSchema, bytes(serializer.descriptors)))
+
+// As in this library's generated code, every field gets a JSON name, which the serializer then sends.
+function descriptors(serializer) {
+  const set = fromBinary(FileDescriptorSetSchema, bytes(serializer.descriptors))
+  const addNames = message => {
+    for (const field of message.field) field.jsonName = field.name
+    message.nestedType.forEach(addNames)
+  }
+  set.file.flatMap(file => file.messageType).forEach(addNames)
+  return createFileRegistry(set)
+}
 
 // The Avro and JSON serializers take no schema: they infer one from the value, or use a registered one.
 async function schemaId(client, topic, { format, text, references, register }) {
@@ -47,7 +57,8 @@ const commands = {
     const deserializer = new DESERIALIZERS[serializer.format](connect(), sr.SerdeType.VALUE, { validate: true })
     const byName = Object.fromEntries(headers.map(([name, data]) => [name, bytes(data)]))
     const message = await deserializer.deserialize(topic, bytes(value), byName)
-    return serializer.format === 'PROTOBUF' ? toJson(deserializer.fileRegistry.getMessage(message.$typeName), message) : message
+    if (serializer.format !== 'PROTOBUF') return message
+    return toJson(deserializer.fileRegistry.getMessage(message.$typeName), message, { useProtoFieldName: true })
   },
 }
 
