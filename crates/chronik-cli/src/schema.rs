@@ -16,6 +16,7 @@ use clap::{Arg, ArgMatches, Command};
 use super::connection::registry::RegistrySettings;
 use super::connection::with_registry_options;
 use super::load_test::option;
+use super::output::note;
 use super::{Failure, Outcome, cluster};
 
 pub(crate) fn command() -> Command {
@@ -59,6 +60,15 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
 
 async fn connect(args: &ArgMatches) -> Result<Registry, Failure> {
     Box::pin(RegistrySettings::read(args)?.connect(args)).await
+}
+
+/// A killed import leaves this mode. A user who may not read the mode gets no warning.
+async fn warn_of_import_mode(registry: &Registry) {
+    if registry.mode("").await.is_ok_and(|mode| mode == "IMPORT") {
+        note(
+            "chronik: warning: the registry is in the mode IMPORT and refuses new schemas; finish the import, or run `chronik schema mode --set READWRITE`",
+        );
+    }
 }
 
 fn subject_arg(help: &'static str) -> Arg {

@@ -8,12 +8,13 @@ mod cache;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_io::Clock;
 use chronik_io::sync::Mutex;
 use chronik_protocol::RecordHeader;
 use chronik_records::{Decoding, Decodings, Encoding, Record};
 use chronik_schema::Schema;
 use chronik_schema::wire::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::{Registry, RegistryError};
 use cache::{Cache, Key, Lookup};
@@ -25,6 +26,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Decoder {
     registry: Registry,
     cache: Arc<Mutex<Cache>>,
+    clock: Clock,
 }
 
 /// The schemas of one record, so that it can be decoded on another thread.
@@ -46,6 +48,7 @@ impl Decoder {
         Self {
             registry,
             cache: Arc::new(Mutex::new(Cache::default())),
+            clock: Clock::real(),
         }
     }
 
@@ -75,7 +78,7 @@ impl Decoder {
             part,
             topic: record.topic.to_owned(),
         };
-        let start = Instant::now();
+        let start = self.now();
         let cached = self.cache.lock().get(&key, start);
         if cached.is_some() {
             return cached;
@@ -85,11 +88,11 @@ impl Decoder {
             let cause = format!("the lookup timed out after {LOOKUP_TIMEOUT:?}");
             Err(RegistryError::Unreachable(cause))
         });
-        Some(
-            self.cache
-                .lock()
-                .insert(key, fetched, start..Instant::now()),
-        )
+        Some(self.cache.lock().insert(key, fetched, start..self.now()))
+    }
+
+    fn now(&self) -> Duration {
+        Duration::from_nanos(self.clock.now().as_nanos())
     }
 
     async fn fetch(&self, key: &Key) -> Result<(Schema, usize), RegistryError> {

@@ -73,9 +73,9 @@ impl RegistryError {
         }
     }
 
-    /// Whether the subject, version, schema or setting does not exist.
+    /// Whether the subject, version, schema or setting does not exist. The code 404 is a missing route.
     pub fn is_not_found(&self) -> bool {
-        self.status() == Some(404)
+        self.status() == Some(404) && self.code() != Some(404)
     }
 
     /// Whether requests for other schemas would fail in the same way.

@@ -16,6 +16,8 @@ use crate::{Definition, RegistryError, Request, Transport, Version};
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 const PAGE_NAMES: usize = 100_000;
 const PAGE_SCHEMAS: usize = 1000;
+/// No registry limits its pages to fewer items, so a shorter page is the last.
+const PAGE_ITEMS_MIN: usize = 100;
 const LIST_ITEMS_MAX: usize = 2_000_000;
 
 type Result<T> = std::result::Result<T, RegistryError>;
@@ -293,9 +295,9 @@ impl Registry {
                 .get(format!("{path}&offset={offset}&limit={limit}"))
                 .await?;
             offset += page.len();
-            let known = items.len();
+            let (known, is_last) = (items.len(), page.len() < PAGE_ITEMS_MIN);
             items.extend(page.into_iter().map(|item| (key(&item), item)));
-            if items.len() == known {
+            if is_last || items.len() == known {
                 return Ok(items.into_values().collect());
             }
         }

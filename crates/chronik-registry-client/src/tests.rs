@@ -154,17 +154,14 @@ async fn a_cycle_of_references_ends() {
 
 #[tokio::test]
 async fn a_list_is_complete_whether_the_registry_has_short_pages_or_none() {
+    let names: Vec<_> = (100..250).map(|number| number.to_string()).collect();
     let pages = vec![
-        ("/subjects?deleted=false&offset=0", json!(["b"])),
-        ("/subjects?deleted=false&offset=1", json!(["a"])),
-        ("/subjects", json!([])),
+        ("/subjects?deleted=false&offset=0", json!(names[..100])),
+        ("/subjects?deleted=false&offset=100", json!(names[100..])),
     ];
-    for responses in [pages, vec![("/subjects", json!(["b", "a"]))]] {
+    for responses in [pages, vec![("/subjects", json!(names))]] {
         let (registry, _) = scripted(responses, false);
-        assert_eq!(
-            registry.subjects("", Deleted::Hidden).await.unwrap(),
-            ["a", "b"]
-        );
+        assert_eq!(registry.subjects("", Deleted::Hidden).await.unwrap(), names);
     }
 }
 

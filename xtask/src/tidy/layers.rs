@@ -127,6 +127,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-http",
             "chronik-settings",
             "chronik-records",
+            "chronik-schema",
+            "chronik-registry-client",
             "chronik-client",
             "chronik-verify",
             "chronik-bench",

@@ -217,6 +217,7 @@ pub(crate) fn words(error: &RegistryError, prefix: &str) -> String {
         (RegistryError::Unreachable(_) | RegistryError::Unexpected(_), _) if prefix == "registry" => {
             "check the address, or name another with --registry-url URL".to_owned()
         }
+        (_, Some(404)) => "check the path of the URL".to_owned(),
         (_, Some(40401)) => "`chronik schema list` lists the subjects".to_owned(),
         (_, Some(40402)) => "`chronik schema list SUBJECT` lists the versions".to_owned(),
         _ => return error.to_string(),

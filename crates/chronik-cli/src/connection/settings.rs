@@ -302,9 +302,12 @@ impl Settings {
         let is_moved = match (urls(self), urls(later)) {
             (Some(Ok(own)), Some(Ok(named))) => !named.iter().all(|url| own.contains(url)),
             (Some(_), Some(_)) => true,
-            // These settings are for the registry of their cluster.
-            (None, Some(_)) => self.get(BOOTSTRAP).is_some(),
-            (_, None) => false,
+            // These settings allow the Kafka login only for the registry of their cluster.
+            (None, Some(_)) if self.get(BOOTSTRAP).is_some() => {
+                self.remove(&[REGISTRY_KAFKA_LOGIN]);
+                false
+            }
+            (None, _) | (_, None) => false,
         };
         if is_moved {
             self.0

@@ -136,6 +136,12 @@ impl Printer {
         &mut self,
         fetcher: &mut Fetcher,
     ) -> Result<Result<Option<FetchedRecord>, ClientError>, Failure> {
+        if self.decoding.is_some() {
+            self.finish_decoding().await?;
+            if self.is_done() {
+                return Ok(Ok(None));
+            }
+        }
         if self.buffer.len() >= BUFFER_BYTES {
             self.start_write().await?;
         }

@@ -98,9 +98,20 @@ impl Selection {
 
     /// Finds the registry, if records are to be decoded.
     pub(super) async fn connect(&mut self, args: &ArgMatches, target: &Target) -> Outcome {
-        if args.get_flag("decode") || (target.registry.is_named() && !args.get_flag("no-decode")) {
-            self.decoder = Some(Decoder::new(target.registry.connect_beside(target).await?));
-            self.may_suggest_decoding = false;
+        let is_named = target.registry.is_named() && !args.get_flag("no-decode");
+        if !is_named && !args.get_flag("decode") {
+            return Ok(());
+        }
+        self.may_suggest_decoding = false;
+        let is_required = args.get_flag("decode") || args.value_source("registry-url").is_some();
+        match target.registry.connect_beside(target).await {
+            Ok(registry) => self.decoder = Some(Decoder::new(registry)),
+            Err(failure) if is_required => return Err(failure),
+            // A client.properties may name a registry in a way that only its application understands.
+            Err(failure) => note(&format!(
+                "chronik: warning: records are not decoded: {}",
+                failure.message
+            )),
         }
         Ok(())
     }

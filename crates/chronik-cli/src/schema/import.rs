@@ -16,7 +16,7 @@ use serde_json::json;
 
 use self::plan::Plan;
 use self::snapshot::Snapshot;
-use super::{connect, counted};
+use super::{connect, counted, warn_of_import_mode};
 use crate::connection::registry::{RegistrySettings, words};
 use crate::load_test::{ProgressLine, Signals, failure, flag, option, value};
 use crate::output::{self, note, printable};
@@ -55,6 +55,9 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let progress = ProgressLine::new(args);
     let plan = Box::pin(prepare(&source, &target, &progress)).await;
     drop(progress);
+    if plan.is_err() {
+        warn_of_import_mode(&target).await;
+    }
     let plan = plan?;
     let is_dry_run = args.get_flag("dry-run");
     if !is_dry_run {

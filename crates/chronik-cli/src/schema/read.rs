@@ -5,7 +5,7 @@ use chronik_schema::wire::SchemaId;
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
-use super::{connect, subject_arg, version_option};
+use super::{connect, subject_arg, version_option, warn_of_import_mode};
 use crate::connection::registry::explain;
 use crate::load_test::{flag, option};
 use crate::output::{self, note, printable, table};
@@ -65,12 +65,7 @@ pub(super) async fn list(args: &ArgMatches) -> Outcome {
         Some(subject) => versions(&registry, subject, deleted(args)).await?,
         None => subjects(&registry, prefix, deleted(args)).await?,
     };
-    // A user who may not read the mode still gets the list.
-    if registry.mode("").await.is_ok_and(|mode| mode == "IMPORT") {
-        note(
-            "chronik: warning: the registry is in the mode IMPORT and refuses new schemas; finish the import, or run `chronik schema mode --set READWRITE`",
-        );
-    }
+    warn_of_import_mode(&registry).await;
     let json = rows.iter().map(|(version, is_deleted)| {
         json!({
             "subject": version.subject,
@@ -101,7 +96,7 @@ async fn subjects(
     prefix: &str,
     deleted: Deleted,
 ) -> Result<Vec<Row>, Failure> {
-    let mut live = registry.latest_versions(prefix).await.map_err(explain)?;
+    let live = registry.latest_versions(prefix).await.map_err(explain)?;
     let mut rows = Vec::new();
     if deleted == Deleted::Included {
         for subject in registry.subjects(prefix, deleted).await.map_err(explain)? {
@@ -120,7 +115,7 @@ async fn subjects(
             }
         }
     }
-    rows.extend(live.drain(..).map(|version| (version, false)));
+    rows.extend(live.into_iter().map(|version| (version, false)));
     rows.sort_by(|(one, _), (other, _)| one.subject.cmp(&other.subject));
     Ok(rows)
 }

@@ -1,4 +1,6 @@
 //! The schemas and the recent failures of a decoder. The oldest entries leave first.
+//!
+//! A time is counted from the start of the decoder.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -7,7 +9,6 @@ use std::time::Duration;
 
 use chronik_schema::Schema;
 use chronik_schema::wire::SchemaId;
-use tokio::time::Instant;
 
 use super::Part;
 use crate::RegistryError;
@@ -45,13 +46,13 @@ pub(super) struct Cache {
     order: VecDeque<(Key, usize)>,
     bytes: usize,
     /// Each with the time until which it is remembered.
-    failures: BTreeMap<Key, (Lookup, Instant)>,
-    outage: Option<(Lookup, Instant)>,
+    failures: BTreeMap<Key, (Lookup, Duration)>,
+    outage: Option<(Lookup, Duration)>,
 }
 
 impl Cache {
     /// `None` if the registry is to be queried.
-    pub(super) fn get(&mut self, key: &Key, now: Instant) -> Option<Lookup> {
+    pub(super) fn get(&mut self, key: &Key, now: Duration) -> Option<Lookup> {
         if let Some(schema) = self.schemas.get(key) {
             return Some(Lookup::Found(schema.clone()));
         }
@@ -75,7 +76,7 @@ impl Cache {
         &mut self,
         key: Key,
         fetched: Result<(Schema, usize), RegistryError>,
-        span: Range<Instant>,
+        span: Range<Duration>,
     ) -> Lookup {
         let error = match fetched {
             Ok((schema, bytes)) => return Lookup::Found(self.insert_schema(key, schema, bytes)),
@@ -130,7 +131,7 @@ mod tests {
 
     #[test]
     fn the_oldest_schemas_leave_when_the_cache_is_full() {
-        let (mut cache, now) = (Cache::default(), Instant::now());
+        let (mut cache, now) = (Cache::default(), Duration::ZERO);
         for id in 1..=3 {
             let schema = Schema::parse(Format::Protobuf, "syntax = \"proto3\";", &[]).unwrap();
             cache.insert(key(id), Ok((schema, SCHEMA_BYTES_MAX / 2)), now..now);
@@ -141,7 +142,7 @@ mod tests {
 
     #[test]
     fn an_outage_is_remembered_for_all_ids_and_longer_than_it_took_to_detect() {
-        let (mut cache, start) = (Cache::default(), Instant::now());
+        let (mut cache, start) = (Cache::default(), Duration::ZERO);
         let at = |seconds| start + Duration::from_secs(seconds);
         let outage = RegistryError::Unreachable("timeout".to_owned());
         cache.insert(key(1), Err(outage), start..at(10));

@@ -36,6 +36,7 @@ mod registry;
 mod retention;
 mod sample;
 mod sasl;
+mod schema_commands;
 mod secured_commands;
 mod share_commands;
 mod small_volumes;

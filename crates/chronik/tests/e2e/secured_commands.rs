@@ -2,6 +2,7 @@
 
 mod administration;
 mod connecting;
+mod schemas;
 mod security_check;
 
 use std::fs::Permissions;
