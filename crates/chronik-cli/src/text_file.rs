@@ -1,7 +1,7 @@
 //! Reads the text files that a command is given, with the decoders of `chronik_io::text`.
 
 use std::fs::File;
-use std::io::Read as _;
+use std::io::Read;
 use std::path::Path;
 
 use chronik_io::text::NotText;
@@ -19,8 +19,17 @@ pub(crate) fn read(path: impl AsRef<Path>, decode: Decoder) -> Result<String, St
 
 /// As [`read`], with only the cause as the error, for a path that may be a misplaced secret.
 pub(crate) fn read_unnamed(path: &Path, decode: Decoder) -> Result<String, String> {
+    read_all(File::open(path).map_err(|error| error.to_string())?, decode)
+}
+
+/// As [`read`], for standard input, which may be a socket that has no path.
+pub(crate) fn read_standard_input(decode: Decoder) -> Result<String, String> {
+    read_all(std::io::stdin(), decode).map_err(|why| format!("cannot read standard input: {why}"))
+}
+
+fn read_all(source: impl Read, decode: Decoder) -> Result<String, String> {
     let (mut bytes, bytes_max) = (Vec::new(), FILE_MIB_MAX << 20);
-    match File::open(path).and_then(|file| file.take(bytes_max + 1).read_to_end(&mut bytes)) {
+    match source.take(bytes_max + 1).read_to_end(&mut bytes) {
         Ok(size) if size as u64 > bytes_max => Err(format!("it is larger than {FILE_MIB_MAX} MiB")),
         Ok(_) => decode(&bytes).map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),

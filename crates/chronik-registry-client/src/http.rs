@@ -3,17 +3,22 @@
 //! A request goes to the URL that responded last, and then to the others. No redirect is followed, so a
 //! login reaches only these URLs.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chronik_http::{Client, JsonRequest, Url};
 use chronik_io::task::BoxFuture;
+use tokio::time::timeout;
 
 use crate::{Request, Response, Transport};
 
 const RESPONSE_MIB_MAX: usize = 32;
+/// A read that takes longer tries the other URLs before it waits for this one again.
+const DEFER_AFTER: Duration = Duration::from_secs(2);
 
 /// Returns the token for a request that begins now.
 pub type RenewedToken = dyn Fn() -> BoxFuture<'static, Result<String, String>> + Send + Sync;
@@ -116,17 +121,25 @@ impl Transport for HttpTransport {
             let authorization = self.authorization().await?;
             let (first, count) = (self.preferred.load(Ordering::Relaxed), self.bases.len());
             let (mut unavailable, mut causes) = (None, Vec::new());
-            for index in (first..first + count).map(|index| index % count) {
+            let may_defer = request.method == "GET" && count > 1;
+            let indexes = (first..first + count).map(|index| (index % count, may_defer));
+            let mut attempts = VecDeque::from_iter(indexes);
+            while let Some((index, may_defer)) = attempts.pop_front() {
                 // If the caller stops waiting for this URL, its next request starts at the following one.
                 self.preferred.store((index + 1) % count, Ordering::Relaxed);
-                let base = &self.bases[index];
-                match self.send_to(base, &request, authorization.as_deref()).await {
-                    Ok(response) if response.status >= 500 => unavailable = Some(response),
-                    Ok(response) => {
+                let sending = self.send_to(&self.bases[index], &request, authorization.as_deref());
+                let sent = match may_defer {
+                    true => timeout(DEFER_AFTER, sending).await.ok(),
+                    false => Some(sending.await),
+                };
+                match sent {
+                    None => attempts.push_back((index, false)),
+                    Some(Ok(response)) if response.status >= 500 => unavailable = Some(response),
+                    Some(Ok(response)) => {
                         self.preferred.store(index, Ordering::Relaxed);
                         return Ok(response);
                     }
-                    Err(cause) => causes.push(cause),
+                    Some(Err(cause)) => causes.push(cause),
                 }
             }
             unavailable.ok_or_else(|| causes.join("; "))

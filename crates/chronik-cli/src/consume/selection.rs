@@ -74,7 +74,8 @@ pub(super) struct Selection {
     value: Option<Encoding>,
     decoder: Option<Decoder>,
     has_read: bool,
-    /// Whether a record with a schema id has yet to get the note on `--decode`.
+    /// Whether a record with a schema id has yet to get the note on `--decode`. Without a terminal,
+    /// only a filter gets it, which would find no field in such a record.
     may_suggest_decoding: bool,
     /// The reasons that have been reported for keys and values that were not decoded.
     reasons: BTreeSet<String>,
@@ -91,7 +92,8 @@ impl Selection {
             value: args.get_one("value-format").copied(),
             decoder: None,
             has_read: false,
-            may_suggest_decoding: is_watched && !args.get_flag("no-decode"),
+            may_suggest_decoding: (is_watched || args.contains_id("filter"))
+                && !args.get_flag("no-decode"),
             reasons: BTreeSet::new(),
         }
     }

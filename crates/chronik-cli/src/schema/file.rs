@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use chronik_io::text::decode;
 use chronik_registry_client::{Definition, Format, Reference};
 use clap::{Arg, ArgAction, ArgMatches};
 use serde_json::Value;
@@ -26,9 +27,11 @@ pub(super) fn options() -> [Arg; 2] {
 
 /// `-` is standard input.
 pub(super) fn read(args: &ArgMatches, path: &str) -> Result<Definition, Failure> {
-    let file = if path == "-" { "/dev/stdin" } else { path };
-    let text = text_file::read(file, chronik_io::text::decode).map_err(usage)?;
-    let text = text.replace("\r\n", "\n");
+    let (file, text) = match path {
+        "-" => ("standard input", text_file::read_standard_input(decode)),
+        path => (path, text_file::read(path, decode)),
+    };
+    let text = text.map_err(usage)?.replace("\r\n", "\n");
     if text.trim().is_empty() {
         return Err(usage(format!("{file} is empty")));
     }

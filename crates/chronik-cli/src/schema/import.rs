@@ -97,7 +97,7 @@ async fn prepare(
     let show = |side: &str, count| {
         progress.show(&format!(
             "reading the {side}: {}",
-            counted(count, "subject")
+            counted(count, "version")
         ))
     };
     let wanted = Snapshot::read(source, &[], &|count| show("source", count)).await;

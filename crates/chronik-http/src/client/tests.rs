@@ -54,8 +54,8 @@ async fn another_protocol_a_large_body_and_silence_are_errors() {
     for other in ["", "SSH-2.0-server\r\n"] {
         assert!(matches!(get(other).await, Err(HttpError::NotHttp)));
     }
-    let largest = format!("HTTP/1.1 200 OK\r\n\r\n{}", "x".repeat(BODY_BYTES_MAX));
-    assert_eq!(get(&largest).await.unwrap().1.len(), BODY_BYTES_MAX);
+    let largest = format!("HTTP/1.1 200 OK\r\n\r\n{}", "x".repeat(BODY_MIB_MAX << 20));
+    assert_eq!(get(&largest).await.unwrap().1.len(), BODY_MIB_MAX << 20);
     let larger = get(&(largest + "x")).await;
     assert!(matches!(larger, Err(HttpError::TooLarge(1))));
 

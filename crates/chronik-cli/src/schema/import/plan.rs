@@ -45,6 +45,14 @@ impl Plan {
             {
                 plan.deletions.push(key);
             }
+            if version.deleted != Some(true)
+                && existing.is_some_and(|own| own.deleted == Some(true))
+            {
+                let (number, name) = (version.version, describe(&version.subject));
+                plan.warnings.push(format!(
+                    "warning: version {number} of {name} stays soft-deleted in the target"
+                ));
+            }
             match existing {
                 Some(_) => plan.present += 1,
                 None => plan.versions.push(version),

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_io::task::spawn;
 use chronik_registry_client::{Config, Deleted, Registry, RegistryError, Version, context_of};
 
 /// The context whose settings apply to all others. Registries do not list it.
 const GLOBAL_CONTEXT: &str = ":.__GLOBAL:";
+const SCOPES_AT_ONCE: usize = 8;
 
 /// A subject and a version's number.
 pub(super) type Key = (String, i32);
@@ -26,7 +28,7 @@ impl Snapshot {
     pub(super) async fn read(
         registry: &Registry,
         more_scopes: &[String],
-        on_subject: &dyn Fn(usize),
+        on_versions: &dyn Fn(usize),
     ) -> Result<Self, RegistryError> {
         let mut subjects = BTreeSet::from_iter(registry.subjects("", Deleted::Included).await?);
         let mut scopes = BTreeSet::from([String::new(), GLOBAL_CONTEXT.to_owned()]);
@@ -36,18 +38,43 @@ impl Snapshot {
             subjects.extend(registry.subjects(&prefix, Deleted::Included).await?);
             scopes.insert(prefix);
         }
+        scopes.extend(
+            subjects
+                .iter()
+                .map(|subject| context_of(subject).to_owned()),
+        );
+        scopes.extend(subjects.iter().chain(more_scopes).cloned());
         let mut snapshot = Self::default();
-        for (count, subject) in subjects.iter().enumerate() {
-            on_subject(count);
-            snapshot.read_versions(registry, subject).await?;
-            snapshot.read_settings(registry, subject).await?;
-            scopes.insert(context_of(subject).to_owned());
-        }
-        scopes.extend(more_scopes.iter().cloned());
-        for scope in scopes.difference(&subjects) {
-            snapshot.read_settings(registry, scope).await?;
+        for some in Vec::from_iter(scopes).chunks(SCOPES_AT_ONCE) {
+            let start = |scope: &String| {
+                spawn(Self::of_scope(
+                    registry.clone(),
+                    scope.clone(),
+                    subjects.contains(scope),
+                ))
+            };
+            for reading in some.iter().map(start).collect::<Vec<_>>() {
+                let part = reading.await.expect("the task is never aborted")?;
+                snapshot.versions.extend(part.versions);
+                snapshot.configs.extend(part.configs);
+                snapshot.modes.extend(part.modes);
+            }
+            on_versions(snapshot.versions.len());
         }
         Ok(snapshot)
+    }
+
+    async fn of_scope(
+        registry: Registry,
+        scope: String,
+        has_versions: bool,
+    ) -> Result<Self, RegistryError> {
+        let mut part = Self::default();
+        if has_versions {
+            part.read_versions(&registry, &scope).await?;
+        }
+        part.read_settings(&registry, &scope).await?;
+        Ok(part)
     }
 
     /// The scopes that have versions or settings.

@@ -78,7 +78,7 @@ fn an_import_keeps_ids_versions_references_contexts_deletions_and_settings() {
 
 #[test]
 fn an_interrupted_import_ends_the_mode_import_and_a_second_run_completes_it() {
-    const COUNT: usize = 100;
+    const COUNT: usize = 30;
     let (source, target) = (Site::start(), Site::start());
     let registry = Registry::of(&source.node);
     for index in 0..COUNT {

@@ -83,6 +83,12 @@ fn what_cannot_be_decoded_is_printed_as_bytes_with_the_reason() {
     ] {
         assert!(ended.error.contains(reason), "{}", ended.error);
     }
+    // This port accepts connections and never responds.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let urls = format!("http://{},{}", silent.local_addr().unwrap(), site.url());
+    let line = format!("consume t -p 0 -o 0 -n 1 --registry-url {urls}");
+    assert_eq!(site.ok(&line), format!("{FIRST}\n"));
+
     let closed = Reserved::new().unwrap();
     let line = format!(
         "consume t -p 0 -o 0 -n 2 --json --registry-url http://{}",
