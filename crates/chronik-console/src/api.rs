@@ -254,7 +254,7 @@ impl Call {
 
     fn registry(&self) -> Result<Registry, ApiError> {
         let access = self.registry_access.as_ref().ok_or_else(|| {
-            let text = "no schema registry is configured; start the node with --registry, or set chronik.console.registry.url";
+            let text = "no schema registry is configured; set chronik.console.registry.url, or start the node with --registry; an existing topic _schemas also needs chronik.registry.owned=true";
             ApiError::new(StatusCode::NOT_FOUND, "NO_REGISTRY", text)
         })?;
         Ok(Registry::new(Arc::clone(&access.transport)))

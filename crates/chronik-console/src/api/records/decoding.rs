@@ -42,7 +42,8 @@ struct Limited {
 #[derive(Default)]
 struct Usage {
     time: Duration,
-    has_failed: bool,
+    /// The time of the requests that found the registry unavailable; `None` without one.
+    outage: Option<Duration>,
 }
 
 impl ScanDecoder {
@@ -78,8 +79,13 @@ impl ScanDecoder {
 
     /// Whether records were left undecoded because the registry was unavailable.
     pub(super) fn has_outage(&self) -> bool {
-        let has_failed = |(_, limited): &(_, Arc<Limited>)| limited.usage.lock().has_failed;
-        self.undecoded_count > 0 && self.decoder.as_ref().is_some_and(has_failed)
+        self.undecoded_count > 0 && self.outage().is_some()
+    }
+
+    /// How long the scan has waited for a registry that was unavailable.
+    pub(super) fn outage(&self) -> Option<Duration> {
+        let (_, limited) = self.decoder.as_ref()?;
+        limited.usage.lock().outage
     }
 
     /// The number of undecoded records with the first reason, or null.
@@ -119,9 +125,12 @@ impl Transport for Limited {
                 Err(format!("it did not return the schemas within {seconds} s"))
             });
             let mut usage = self.usage.lock();
-            usage.time += self.clock.now().since(began);
-            usage.has_failed |=
-                !matches!(&response, Ok(response) if !matches!(response.status, 401 | 429 | 500..));
+            let time = self.clock.now().since(began);
+            usage.time += time;
+            let status = response.as_ref().map(|response| response.status);
+            if matches!(status, Err(_) | Ok(401 | 429 | 500..)) {
+                *usage.outage.get_or_insert_default() += time;
+            }
             response
         })
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use chronik_client::{ClientError, Fetcher, FetcherOptions, PartitionRange, Start, Stop};
 use chronik_records::{Columns, Encodings, Filter, Record, Search, SyntaxError};
-use chronik_types::{CollectBTree, ErrorCode, IsolationLevel, Offset, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, Instant, IsolationLevel, Offset, PartitionId};
 use serde_json::{Value, json};
 
 use super::decoding::ScanDecoder;
@@ -181,7 +181,7 @@ impl<'a> Scanner<'a> {
 
     async fn rounds(&mut self) -> Result<(), ApiError> {
         let (time_max, bytes_max) = self.budget();
-        let deadline = self.call.clock.now() + time_max;
+        let start = self.call.clock.now();
         let round_bytes = bytes_max / 4;
         let small = (2 * self.limit / self.lanes.len().max(1)).clamp(1, 8) as i64;
         let (mut offsets, mut partition_bytes) = match self.request.window {
@@ -195,7 +195,7 @@ impl<'a> Scanner<'a> {
                 return Ok(());
             }
             let span: i64 = windows.values().map(|w| w.range.end - w.range.start).sum();
-            let (before, began) = (self.scanned_bytes, self.call.clock.now());
+            let (before, began) = (self.scanned_bytes, self.time_since(start));
             let (stable, unstable): (Windows, Windows) = windows
                 .into_iter()
                 .partition(|(_, window)| window.is_stable);
@@ -210,7 +210,11 @@ impl<'a> Scanner<'a> {
             }
             let offset_bytes = ((self.scanned_bytes - before) as i64 / span).max(1);
             let affordable = (round_bytes / count) as i64 / offset_bytes;
-            let elapsed = self.call.clock.now().since(began).as_millis().max(1);
+            let elapsed = self
+                .time_since(start)
+                .saturating_sub(began)
+                .as_millis()
+                .max(1);
             let in_time = offsets * ROUND_TIME.as_millis() as i64 / elapsed as i64;
             offsets = (offsets * WINDOW_GROWTH)
                 .min(affordable)
@@ -220,11 +224,17 @@ impl<'a> Scanner<'a> {
             self.next_window = offsets;
             if self.scanned_bytes >= bytes_max
                 || self.memory() >= MATCHES_MEMORY_MAX
-                || self.call.clock.now() >= deadline
+                || self.time_since(start) >= time_max
             {
                 return Ok(());
             }
         }
+    }
+
+    /// Without the wait for an unavailable registry, which would shrink the windows of every request.
+    fn time_since(&self, start: Instant) -> Duration {
+        let outage = self.decoder.outage().unwrap_or_default();
+        self.call.clock.now().since(start).saturating_sub(outage)
     }
 
     /// The next windows of the lanes that may still have one of the first `limit` matches.

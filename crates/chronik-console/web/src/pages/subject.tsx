@@ -100,7 +100,9 @@ function Actions({ subject, reload }: { subject: Subject; reload: () => void }):
   };
   return (
     <>
+      {/* The key closes an open dialog, so that a soft delete never turns into a permanent one. */}
       <Action
+        key={permanent}
         label={permanent ? "Delete subject permanently" : "Delete subject"}
         title={permanent ? "Delete this subject permanently?" : "Delete this subject?"}
         kind="danger"

@@ -345,6 +345,16 @@ fn acls_apply_to_both_kinds_of_registry_and_an_outage_leaves_the_bytes() {
     std::fs::write(&password, "rotated").unwrap();
     assert_eq!(admin.get("/subjects")["total"], 2);
 
+    // A registry that hangs costs a scan one wait, and none of its records.
+    for _ in 0..10 {
+        admin.ok(
+            "POST /topics/mine/records",
+            encoded("mine-value", r#"{"open":1}"#),
+        );
+    }
+    registry.pause().unwrap();
+    let seen = values(&admin, "mine");
+    assert!(has_text(&seen[11]["undecoded"], "within 4 s"), "{seen}");
     registry.kill().unwrap();
     assert!(has_text(
         &values(&admin, "mine")[0]["undecoded"],

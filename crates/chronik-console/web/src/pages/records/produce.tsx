@@ -63,7 +63,7 @@ function Form({ topic, subjects }: { topic: Topic; subjects: Item<"GET /subjects
   const formats = (part: "key" | "value"): Record<string, string> => {
     const other = `${topic.name}-${part === "key" ? "value" : "key"}`;
     const offered = subjects.filter(({ name }) => name !== other);
-    return Object.fromEntries(offered.map(({ name }) => [SUBJECT + name, `JSON, encoded with ${name}`]));
+    return Object.fromEntries(offered.map(({ name }) => [SUBJECT + name, `Schema ${name}`]));
   };
   // Consumers of a topic that has a schema fail on plain text, so the schema is the default.
   const format = (part: "key" | "value"): string => {
@@ -78,7 +78,10 @@ function Form({ topic, subjects }: { topic: Topic; subjects: Item<"GET /subjects
   return (
     <>
       <div class="row">
-        <Field label="Key" hint="An empty key is sent as null.">
+        <Field
+          label="Key"
+          hint={`${format("key") === "text" ? "" : "JSON, so text needs quotes. "}An empty key is sent as null.`}
+        >
           <input name="key" />
         </Field>
         {Object.keys(formats("key")).length > 0 && (

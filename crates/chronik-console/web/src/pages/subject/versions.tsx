@@ -149,6 +149,7 @@ function DeleteVersion(props: { name: string; version: number; permanent: boolea
   };
   return (
     <Action
+      key={permanent}
       label={permanent ? "Delete version permanently" : "Delete version"}
       title={`Delete version ${version}${permanent ? " permanently" : ""}?`}
       kind="danger"
