@@ -36,8 +36,8 @@ export function NoRegistry(): JSX.Element {
       <Empty title="No schema registry is configured">
         With a registry, the console decodes Avro, Protobuf and JSON Schema records. Start the node with{" "}
         <code>--registry</code> for the built-in one, or set <code>chronik.console.registry.url</code> to use another.
-        If the topic <code>_schemas</code> exists, the built-in registry also needs{" "}
-        <code>chronik.registry.owned=true</code> on it.
+        If the topic <code>_schemas</code> exists, the built-in registry uses it only after you stop the registry that
+        wrote it and set <code>chronik.registry.owned=true</code> on it.
       </Empty>
     </div>
   );
