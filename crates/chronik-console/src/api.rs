@@ -40,7 +40,7 @@ use crate::error::ApiError;
 use crate::guard::Options;
 use crate::limits::Limits;
 use crate::node::{LoginError, Node, User};
-use crate::registry::{RegistryAccess, Right, topic_of};
+use crate::registry::{RegistryAccess, Right};
 use crate::response;
 
 const PREFIX: &str = "/api/v1";
@@ -261,7 +261,7 @@ impl Call {
     }
 
     fn may_read_subject(&self, subject: &str) -> bool {
-        Right::Read.is_granted(&*self.user, topic_of(subject))
+        Right::Read.is_granted(&*self.user, subject)
     }
 
     /// The name of a group, a subject or a user. It is in the query, because a path cannot hold every name.

@@ -35,7 +35,7 @@ impl RegistryAccess {
                 kind: "external",
                 transport: Arc::new(Guarded::new(
                     Box::new(External::new(settings.clone())),
-                    Box::new(move |right, topic| right.is_granted(&*user, topic)),
+                    Box::new(move |right, subject| right.is_granted(&*user, subject)),
                 )),
             }),
             None if user.has_registry() => Some(Self {
@@ -56,7 +56,7 @@ impl Transport for BuiltIn {
     }
 }
 
-/// What a user may do with the subjects of a topic.
+/// What a user may do with a subject.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Right {
     Read,
@@ -66,7 +66,10 @@ pub(crate) enum Right {
 }
 
 impl Right {
-    pub(crate) fn is_granted(self, user: &dyn User, topic: &str) -> bool {
+    pub(crate) fn is_granted(self, user: &dyn User, subject: &str) -> bool {
+        let Some(topic) = topic_of(subject) else {
+            return false;
+        };
         let may = |operation| user.may(operation, Resource::topic(topic));
         match self {
             Self::Read => may(AclOperation::Read) || may(AclOperation::Write),
@@ -76,34 +79,31 @@ impl Right {
         }
     }
 
-    /// The ACL operation on the topic.
-    pub(crate) const fn operation(self) -> &'static str {
-        match self {
+    /// The ACL that grants it, for a message.
+    pub(crate) fn permission(self, subject: &str) -> String {
+        let operation = match self {
             Self::Read => "Read or Write",
             Self::Register => "Write",
             Self::Configure => "AlterConfigs",
             Self::Delete => "Delete",
-        }
+        };
+        let topic = topic_of(subject).unwrap_or(subject);
+        format!("{operation} permission on topic {topic}")
     }
 }
 
-/// A subject without its context.
-fn unqualified(subject: &str) -> &str {
-    let qualified = subject.strip_prefix(":.");
-    qualified.map_or(subject, |rest| rest.split_once(':').unwrap_or_default().1)
-}
-
-/// The topic whose ACLs apply to a subject.
-pub(crate) fn topic_of(subject: &str) -> &str {
-    let name = unqualified(subject);
+/// The topic whose ACLs apply to a subject. `None` for a context, a wildcard, a step in a path, and a name
+/// with two contexts, which registries may read differently: no right is granted on these.
+pub(crate) fn topic_of(subject: &str) -> Option<&str> {
+    let name = match subject.strip_prefix(":.") {
+        Some(qualified) => qualified.split_once(':')?.1,
+        None => subject,
+    };
+    if matches!(name, "" | "." | "..") || name.starts_with(":.") || name.starts_with(":*") {
+        return None;
+    }
     let topic = (name.strip_suffix("-value")).or_else(|| name.strip_suffix("-key"));
-    topic.filter(|topic| !topic.is_empty()).unwrap_or(name)
-}
-
-/// Whether a registry takes this name as one subject, and not as a context, a wildcard or a step in a path.
-pub(crate) fn is_subject(text: &str) -> bool {
-    let name = unqualified(text);
-    !matches!(name, "" | "." | "..") && !name.starts_with(":.") && !name.starts_with(":*")
+    Some(topic.filter(|topic| !topic.is_empty()).unwrap_or(name))
 }
 
 impl From<RegistryError> for ApiError {
@@ -138,11 +138,10 @@ mod tests {
             ("shop.Order", "shop.Order"),
             ("-value", "-value"),
         ] {
-            assert!(is_subject(subject), "{subject}");
-            assert_eq!(topic_of(subject), topic);
+            assert_eq!(topic_of(subject), Some(topic));
         }
         for other in ["", ":.eu:", ":.eu", ":*:orders", ":.::.eu:orders", ".."] {
-            assert!(!is_subject(other), "{other}");
+            assert_eq!(topic_of(other), None, "{other}");
         }
     }
 }

@@ -6,7 +6,7 @@ use chronik_controller::acl::{AclOperation, Resource};
 use serde_json::{Value, json};
 
 use super::{Call, Outcome};
-use crate::registry::{Right, topic_of};
+use crate::registry::Right;
 
 /// For each action, null or the reason why it would be refused.
 pub(super) async fn list(call: &Call) -> Outcome {
@@ -44,14 +44,14 @@ pub(super) async fn list(call: &Call) -> Outcome {
             set(action, is_allowed, &needs);
         }
     }
-    if let Some(topic) = call.parameter("subject")?.as_deref().map(topic_of) {
+    if let Some(subject) = call.parameter("subject")? {
         for (action, right) in [
             ("register_schema", Right::Register),
             ("configure_subject", Right::Configure),
             ("delete_subject", Right::Delete),
         ] {
-            let needs = format!("{} permission on topic {topic}", right.operation());
-            set(action, right.is_granted(&*call.user, topic), &needs);
+            let needs = right.permission(&subject);
+            set(action, right.is_granted(&*call.user, &subject), &needs);
         }
     }
     if let Some(name) = &group {

@@ -19,7 +19,7 @@ pub(super) use self::comparison::compare;
 pub(super) use self::versions::{check, register, schema};
 use super::{Call, Outcome};
 use crate::error::ApiError;
-use crate::registry::{Right, is_subject, topic_of};
+use crate::registry::{Right, topic_of};
 
 const PAGE: usize = 50;
 /// The latest versions of a page are read this many at once, and within this time.
@@ -48,7 +48,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
                 && prefix
                     .as_ref()
                     .is_none_or(|prefix| is_named_after(prefix, name))
-                && Right::Read.is_granted(&*user, topic_of(name))
+                && Right::Read.is_granted(&*user, name)
         });
         names
     });
@@ -136,7 +136,7 @@ pub(super) async fn delete(call: &Call) -> Outcome {
 
 fn name(call: &Call) -> Result<String, ApiError> {
     let name = call.name()?;
-    match is_subject(&name) {
+    match topic_of(&name).is_some() {
         true => Ok(name),
         false => Err(ApiError::invalid(format!(
             "`{name}` is not the name of a subject"

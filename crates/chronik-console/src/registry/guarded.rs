@@ -10,12 +10,12 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Right, is_subject, topic_of};
+use super::Right;
 
 /// The contexts in which a GUID is searched.
 const CONTEXTS_MAX: usize = 8;
 
-/// Whether the user has a right on a topic.
+/// Whether the user has a right on a subject.
 type Rights = dyn Fn(Right, &str) -> bool + Send + Sync;
 
 pub(super) struct Guarded {
@@ -88,7 +88,7 @@ impl Guarded {
     }
 
     fn may(&self, right: Right, subject: &str) -> bool {
-        is_subject(subject) && (self.rights)(right, topic_of(subject))
+        (self.rights)(right, subject)
     }
 
     async fn by_id(&self, path: &str, query: &str) -> Result<Response, String> {
@@ -147,8 +147,7 @@ impl Guarded {
 }
 
 fn denial(right: Right, subject: &str) -> Response {
-    let (operation, topic) = (right.operation(), topic_of(subject));
-    let text = format!("this needs the {operation} permission on topic {topic}");
+    let text = format!("this needs the {}", right.permission(subject));
     refusal(403, 40301, &text)
 }
 
@@ -169,6 +168,7 @@ mod tests {
     use chronik_io::task::block_on;
 
     use super::*;
+    use crate::registry::topic_of;
 
     /// Like older registries, it does not name the subject of an id.
     struct Canned;
@@ -194,8 +194,8 @@ mod tests {
 
     #[test]
     fn only_requests_within_the_users_rights_return_a_schema() {
-        let rights = |right: Right, topic: &str| {
-            topic == "mine" && matches!(right, Right::Read | Right::Register)
+        let rights = |right: Right, subject: &str| {
+            topic_of(subject) == Some("mine") && matches!(right, Right::Read | Right::Register)
         };
         let guarded = Guarded::new(Box::new(Canned), Box::new(rights));
         for (method, path, status) in [
@@ -205,6 +205,11 @@ mod tests {
             ("GET", "/schemas/guids/a", 200),
             ("GET", "/schemas/guids/b", 404),
             ("GET", "/subjects/%3A.eu%3Amine-value/versions/1", 200),
+            (
+                "GET",
+                "/subjects/%3A.%3A%3A.eu%3Amine-value/versions/1",
+                403,
+            ),
             ("GET", "/subjects/theirs-value/versions/1", 403),
             ("GET", "/subjects/mine-key/versions/9", 403),
             ("POST", "/subjects/mine-key/versions", 200),

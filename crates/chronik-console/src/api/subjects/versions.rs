@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::{name, problems};
 use crate::api::{Call, Outcome};
 use crate::error::ApiError;
-use crate::registry::{Right, is_subject, topic_of};
+use crate::registry::Right;
 
 const REFERRERS_MAX: usize = 20;
 const REFERRERS_TIMEOUT: Duration = Duration::from_secs(4);
@@ -118,13 +118,10 @@ pub(in crate::api) async fn register(call: &Call) -> Outcome {
 fn definition(call: &Call) -> Result<Definition, ApiError> {
     let new: NewSchema = call.body()?;
     let mut subjects = new.references.iter().map(|reference| &reference.subject);
-    if let Some(subject) =
-        subjects.find(|subject| !is_subject(subject) || !call.may_read_subject(subject))
-    {
+    if let Some(subject) = subjects.find(|subject| !call.may_read_subject(subject)) {
         return Err(ApiError::invalid(format!(
-            "a reference to {subject} needs the {} permission on topic {}",
-            Right::Read.operation(),
-            topic_of(subject)
+            "a reference to {subject} needs the {}",
+            Right::Read.permission(subject)
         )));
     }
     Ok(Definition {
