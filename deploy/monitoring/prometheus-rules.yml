@@ -140,6 +140,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} archives records of a share group without dead letters."
           description: "The log event dead_letters_dropped has the group and the cause."
+      - alert: ChronikRegistryReadOnly
+        expr: chronik_registry_read_only > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The schema registry on {{ $labels.instance }} refuses changes."
+          description: "The log event registry_read_only has the unreadable offset of _schemas."
       - alert: ChronikConsumerLagGrowing
         expr: |
           sum by (job, group) (chronik_group_lag) > 1000

@@ -61,7 +61,8 @@ impl Handler for Produce {
         let deadline = context.node.env.clock.now() + timeout;
         let mut writer = Writer {
             context: &context,
-            allowance: Allowance::new(context.node.env.clock.now()),
+            allowance: Allowance::new(context.node.env.clock.now())
+                .with_request_bytes(records_bytes(&request)),
             acks,
             transactional_id: verification::authorized_id(&context, &request),
             verified: Verified::new(),
@@ -94,6 +95,12 @@ impl Handler for Produce {
             }
         }))
     }
+}
+
+fn records_bytes(request: &ProduceRequest) -> usize {
+    let batches = (request.topic_data.iter()).flat_map(|topic| &topic.partition_data);
+    let sizes = batches.filter_map(|data| Some(data.records.as_ref()?.len()));
+    sizes.sum()
 }
 
 /// A partition's answer, with what it still waits for.

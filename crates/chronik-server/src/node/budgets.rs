@@ -18,7 +18,7 @@ pub(super) struct Budgets {
     pub(super) client_metrics: usize,
     /// As much as the groups: the schema registry's state.
     pub(super) schemas: usize,
-    /// An eighth as much: for validation, each of the cache, the codecs and the waiting batches.
+    /// An eighth as much: for validation, each of the cache, the codecs and the waiting requests.
     pub(super) validation: usize,
 }
 

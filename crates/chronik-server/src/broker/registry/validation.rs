@@ -5,7 +5,7 @@
 //!                                             └─► second pass: decode payloads, list the bad records
 //! ```
 //! The request waits here, so no later batch of its connection overtakes it. Keeps I14: the second pass has
-//! its own threads and codec memory, and batches that would wait beyond a limit are refused, so that they
+//! its own threads and codec memory, and requests that would wait beyond a limit are refused, so that they
 //! leave the memory for requests to other topics.
 
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ const REFUSALS_MAX: usize = 8;
 const REASON_CHARS_MAX: usize = 500;
 
 const UNREACHABLE: Rejected = Rejected::SchemasUnchecked("the leader of _schemas is not available");
-const BUSY: Rejected = Rejected::SchemasUnchecked("too many batches are waiting for validation");
+const BUSY: Rejected = Rejected::SchemasUnchecked("too many requests are waiting for validation");
 
 /// What validation keeps on a node. It has no task, and allocates only as topics use it.
 pub(crate) struct SchemaValidation {
@@ -49,12 +49,12 @@ pub(crate) struct SchemaValidation {
     pub(super) lookups: Semaphore,
     passes: Semaphore,
     codecs: CodecPool,
-    /// The batches that wait for a lookup or a second pass.
+    /// The requests that wait for a lookup or a second pass.
     waiting: Budget,
 }
 
 impl SchemaValidation {
-    /// The cache, the codecs and the waiting batches each get `bytes`.
+    /// The cache, the codecs and the waiting requests each get `bytes`.
     pub(crate) fn new(env: &Env, bytes: usize) -> Self {
         Self {
             cache: Mutex::new(SchemaCache::new(bytes)),
@@ -66,8 +66,8 @@ impl SchemaValidation {
         }
     }
 
-    fn admit(&self, batch: &Bytes) -> Result<Reservation, Rejected> {
-        let bytes = batch.len().min(self.waiting.total());
+    fn admit(&self, request_bytes: usize) -> Result<Reservation, Rejected> {
+        let bytes = request_bytes.min(self.waiting.total());
         self.waiting.try_reserve(bytes).ok_or(BUSY)
     }
 }
@@ -124,7 +124,7 @@ impl Broker {
             return Ok(());
         }
 
-        let _waiting = validation.admit(batch)?;
+        let _waiting = validation.admit(allowance.request_bytes)?;
         let (mut verdicts, mut refusals) = (BTreeMap::new(), 0);
         for key in keys.collect::<Vec<_>>() {
             if self.env.clock.now() >= allowance.deadline {
@@ -229,5 +229,23 @@ impl Pass {
             Some(Ok(None)) | None => Ok(()),
             Some(Err(reason)) => Err(reason.clone()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_wait_within_a_budget_and_a_larger_one_waits_alone() {
+        let validation = SchemaValidation::new(&Env::process(), 100);
+        let first = validation.admit(60).unwrap();
+        assert!(validation.admit(40).is_ok());
+        for bytes in [41, 5000] {
+            let refused = validation.admit(bytes);
+            assert!(matches!(refused, Err(Rejected::SchemasUnchecked(_))));
+        }
+        drop(first);
+        assert!(validation.admit(5000).is_ok());
     }
 }

@@ -64,6 +64,17 @@ pub(super) struct Snapshot {
 }
 
 impl RegistryShard {
+    fn of(state: Box<dyn RegistryState>) -> Self {
+        Self {
+            state,
+            next: Offset::new(0),
+            changed: Offset::new(0),
+            pending: BTreeMap::new(),
+            due: VecDeque::new(),
+            has_due_failed: false,
+        }
+    }
+
     pub(super) fn state(&self) -> &dyn RegistryState {
         &*self.state
     }
@@ -85,14 +96,7 @@ impl CoordinatorShard for RegistryShard {
     type FollowUp = Option<(Ticket, Option<Reply>)>;
 
     fn new(registry: Self::Settings) -> Self {
-        Self {
-            state: registry.empty_state(),
-            next: Offset::new(0),
-            changed: Offset::new(0),
-            pending: BTreeMap::new(),
-            due: VecDeque::new(),
-            has_due_failed: false,
-        }
+        Self::of(registry.empty_state())
     }
 
     fn replay(&mut self, key: Option<&Bytes>, value: Option<&Bytes>) -> Result<(), ReplayError> {
@@ -279,3 +283,6 @@ impl ServedShard for RegistryShard {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

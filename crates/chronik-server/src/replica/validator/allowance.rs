@@ -23,6 +23,8 @@ pub(crate) struct Allowance {
     pub(crate) errors: usize,
     /// After this, a batch that would wait for codec memory is refused.
     pub(crate) deadline: Instant,
+    /// The bytes of all batches, which stay in memory while any of them waits.
+    pub(crate) request_bytes: usize,
     /// Decompressed since the last yield.
     inline_bytes: usize,
 }
@@ -33,8 +35,15 @@ impl Allowance {
         Self {
             errors: ERRORS_MAX,
             deadline: now + WAIT_MAX,
+            request_bytes: 0,
             inline_bytes: 0,
         }
+    }
+
+    /// The same for a request whose batches have this size together.
+    pub(crate) const fn with_request_bytes(mut self, bytes: usize) -> Self {
+        self.request_bytes = bytes;
+        self
     }
 
     /// Counts bytes decompressed on the worker thread, and yields it after enough of them.

@@ -25,7 +25,7 @@ fn after_a_corrupt_batch_the_other_schemas_are_served_and_no_id_is_given_out() {
         Registry::of(&node).id_of(name, name);
     }
     assert_eq!(node.terminate(), Some(0));
-    let log = dir.path().join("data/_schemas-0/00000000000000000000.log");
+    let log = dir.path().join("_schemas-0/00000000000000000000.log");
     let mut bytes = std::fs::read(&log).unwrap();
     let (last, _) = BatchIter::new(&bytes).last().unwrap().unwrap();
     bytes[last - 10] ^= 1;
