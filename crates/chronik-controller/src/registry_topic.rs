@@ -2,13 +2,16 @@
 //!
 //! Without the topic configuration [`OWNED`], `_schemas` is an ordinary topic that another registry may use.
 //! With it, the topic keeps one partition and the configurations that no schema id is lost under.
+//! That the registry has ever owned it is kept as [`OWNED`] on the metadata log, whose configuration no
+//! client can read or change.
 //! Absent: the check for a running registry, which needs the group coordinator.
 
 use std::collections::BTreeMap;
 
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, TopicName};
 
 use crate::image::{Capability, MetadataImage, TopicImage};
+use crate::record::{ConfigResource, MetadataRecord};
 use crate::response::{ApiError, ItemResult};
 
 /// The topic that holds the registry's records.
@@ -24,6 +27,8 @@ const FIXED: [(&str, &str); 4] = [
     ("unclean.leader.election.enable", "false"),
 ];
 
+const MIN_ISR: &str = "min.insync.replicas";
+
 type Configs = BTreeMap<String, String>;
 
 impl MetadataImage {
@@ -31,10 +36,16 @@ impl MetadataImage {
     #[must_use]
     pub fn registry_topic(&self) -> Option<&TopicImage> {
         let topic = self.topic(TOPIC)?;
-        let resource = crate::ConfigResource::Topic(topic.name.clone());
+        let resource = ConfigResource::Topic(topic.name.clone());
         self.config(&resource, OWNED)
             .is_some_and(is_true)
             .then_some(topic)
+    }
+
+    /// Whether the built-in registry has ever owned a `_schemas`. A new, empty one would repeat its ids.
+    #[must_use]
+    pub fn has_had_registry_topic(&self) -> bool {
+        self.config(&metadata_log(), OWNED).is_some()
     }
 
     /// Whether the built-in registry owns this topic, so that clients may only read it.
@@ -52,6 +63,19 @@ pub fn is_true(value: &str) -> bool {
 
 pub(crate) fn is_owned(configs: &Configs) -> bool {
     configs.get(OWNED).is_some_and(|value| is_true(value))
+}
+
+fn metadata_log() -> ConfigResource {
+    ConfigResource::Topic(TopicName::new("__cluster_metadata").expect("the name is legal"))
+}
+
+/// The record that notes the first ownership, if these configurations of a topic begin it.
+pub(crate) fn first_ownership(image: &MetadataImage, configs: &Configs) -> Option<MetadataRecord> {
+    (is_owned(configs) && !image.has_had_registry_topic()).then(|| MetadataRecord::ConfigChanged {
+        resource: metadata_log(),
+        name: OWNED.to_owned(),
+        value: Some("true".to_owned()),
+    })
 }
 
 /// Checks the new configurations of a topic, and adds the fixed ones if the registry gets it now.
@@ -75,6 +99,13 @@ pub(crate) fn complete(
         ));
     }
     let was_owned = image.registry_topic().is_some();
+    // An id on a single disk would be lost with it.
+    if configs.get(MIN_ISR).and_then(|min| min.trim().parse().ok()) == Some(1) {
+        configs.remove(MIN_ISR);
+        if was_owned {
+            return Err(refusal(&format!("{MIN_ISR} cannot be set to 1")));
+        }
+    }
     for (name, value) in FIXED {
         let wanted = configs.insert(name.to_owned(), value.to_owned());
         if was_owned && wanted.as_deref().map(str::trim) != Some(value) {

@@ -18,10 +18,15 @@ pub const VALUE_VALIDATION: &str = "confluent.value.schema.validation";
 pub const KEY_STRATEGY: &str = "confluent.key.subject.name.strategy";
 /// The [`SubjectStrategy`] of values.
 pub const VALUE_STRATEGY: &str = "confluent.value.subject.name.strategy";
+/// The registry's context that has the topic's subjects.
+pub const CONTEXT: &str = "confluent.schema.validation.context.name";
+/// The value of [`CONTEXT`] for the default context, besides `.`.
+pub const DEFAULT_CONTEXT: &str = "default";
 /// Whether a key or value whose id is checked must also conform to its schema.
 pub const PAYLOAD_VALIDATION: &str = "chronik.schema.payload.validation";
 
-pub(crate) const NAMES: [&str; 5] = [
+pub(crate) const NAMES: [&str; 6] = [
+    CONTEXT,
     KEY_VALIDATION,
     VALUE_VALIDATION,
     KEY_STRATEGY,

@@ -88,6 +88,8 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
         "Whether the key of a produced record must have the id of a schema of its subject in the built-in schema registry. Listed only where it is set."),
     row(schemas::KEY_STRATEGY, Text, DEFAULT_STRATEGY, OneOf(STRATEGIES), "",
         "How validation derives the subject of a key: TopicNameStrategy, RecordNameStrategy or TopicRecordNameStrategy, with the package of the default. Listed only where it is set."),
+    row(schemas::CONTEXT, Text, schemas::DEFAULT_CONTEXT, Any, "",
+        "The context of the schema registry that has the subjects for validation, such as .eu. Listed only where it is set."),
     row(schemas::VALUE_VALIDATION, Boolean, "false", Any, "",
         "Whether the value of a produced record must have the id of a schema of its subject in the built-in schema registry. Listed only where it is set."),
     row(schemas::VALUE_STRATEGY, Text, DEFAULT_STRATEGY, OneOf(STRATEGIES), "",

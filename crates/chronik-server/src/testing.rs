@@ -70,6 +70,7 @@ pub(crate) fn rules() -> ProduceConfig {
         segment_bytes: 1 << 30,
         compression: None,
         schemas: chronik_settings::topic::SchemaRules::default(),
+        schema_context: None,
     }
 }
 

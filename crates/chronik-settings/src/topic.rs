@@ -3,6 +3,8 @@
 //! A value is looked for on the topic, then among the cluster's and this broker's dynamic
 //! defaults, then in the node's own settings under the broker's name for it, then in the table.
 
+use std::sync::Arc;
+
 use chronik_controller::registry_topic::is_true;
 use chronik_controller::schema_validation::{self as schemas, SubjectStrategy};
 use chronik_controller::topic_config::{list, topic_config};
@@ -33,6 +35,8 @@ pub struct ProduceConfig {
     /// `compression.type` with its level; `None` keeps what the producer chose.
     pub compression: Option<Compression>,
     pub schemas: SchemaRules,
+    /// `confluent.schema.validation.context.name`; `None` is the default context.
+    pub schema_context: Option<Arc<str>>,
 }
 
 /// What is checked against the schema registry.
@@ -239,6 +243,9 @@ pub fn produce_rules(
         segment_bytes: usize::try_from(read.number("segment.bytes", 1 << 30)).unwrap_or(usize::MAX),
         compression: read.compression(),
         schemas: read.schemas(),
+        schema_context: Some(read.text(schemas::CONTEXT))
+            .filter(|name| *name != schemas::DEFAULT_CONTEXT)
+            .map(Arc::from),
     }
 }
 

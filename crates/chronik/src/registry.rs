@@ -105,7 +105,7 @@ impl RegistryState for Schemas {
                 SubjectStrategy::RecordName => Strategy::RecordName,
                 SubjectStrategy::TopicRecordName => Strategy::TopicRecordName,
             },
-            context: None,
+            context: Some(&used.context),
         };
         if !used.wants_source {
             return self.0.check_id(id, usage).map(|()| None);

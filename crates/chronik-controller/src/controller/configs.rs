@@ -108,7 +108,11 @@ fn alter_one(
     check_sizes(&after)?;
     check_kept(resource, &before, &after)?;
     validate(settings, image, resource, &after)?;
-    Ok(differences(resource, &before, &after))
+    let mut records = differences(resource, &before, &after);
+    if let ConfigResource::Topic(_) = resource {
+        records.extend(registry_topic::first_ownership(image, &after));
+    }
+    Ok(records)
 }
 
 /// Whether there is such a resource, or can be.

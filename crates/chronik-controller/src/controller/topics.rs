@@ -145,6 +145,7 @@ fn create_one(
             value: Some(value.clone()),
         });
     }
+    records.extend(registry_topic::first_ownership(image, &created.configs));
     let new = new_partitions(image, id, PartitionId::new(0), replicas);
     records.extend(new);
     Ok((records, created))

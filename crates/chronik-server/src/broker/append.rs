@@ -6,6 +6,7 @@ use chronik_log::{AppendError, VerificationGuard};
 
 use super::Broker;
 use super::refused_batches::SequencedBatch;
+use super::registry::ValidatedTopic;
 use crate::replica::partition::{Append, ProduceError};
 use crate::replica::validator::{Allowance, AppendRequest, BatchValidator, Rejected, Validated};
 use crate::resources::disk_space::ReserveUse;
@@ -32,7 +33,11 @@ impl Broker {
         let Validated { batch, schemas } = validator.check(&request).await?;
         if let Some(used) = schemas {
             // Boxed, so that the state of a request to another topic stays small.
-            let topic = (request.topic, &partition.topic);
+            let topic = ValidatedTopic {
+                id: request.topic,
+                name: &partition.topic,
+                context: &rules.schema_context,
+            };
             Box::pin(self.validate_schemas(topic, &batch, &used, validator.allowance)).await?;
         }
         let has_grown = batch.len() > request.records.len();

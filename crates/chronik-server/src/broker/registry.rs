@@ -4,7 +4,6 @@
 //! Keeps I17: a 404 is sent only by a leader that has confirmed its leadership, because clients take it as final.
 
 mod cache;
-mod console;
 mod lookup;
 mod metrics;
 mod ownership;
@@ -22,7 +21,7 @@ use chronik_io::task;
 use chronik_types::{LeaderEpoch, NodeId, Principal};
 
 pub(crate) use self::metrics::RegistryMetrics;
-pub(crate) use self::validation::SchemaValidation;
+pub(crate) use self::validation::{SchemaValidation, ValidatedTopic};
 use self::wire::Call;
 use super::Broker;
 use crate::coordinator::registry::interface::{
@@ -65,6 +64,21 @@ impl Broker {
         let response = self.admit_and_send_to_registry(call).await;
         self.registry_metrics.count_response(response.status);
         response
+    }
+
+    /// Like [`Self::call_registry`], but only while the registry is in use.
+    pub(crate) async fn call_registry_for_console(
+        self: &Arc<Self>,
+        call: RegistryCall,
+    ) -> RegistryResponse {
+        if !self.has_registry() {
+            return RegistryResponse::error(
+                503,
+                50301,
+                "The built-in schema registry is not in use",
+            );
+        }
+        self.call_registry(call).await
     }
 
     async fn admit_and_send_to_registry(self: &Arc<Self>, call: RegistryCall) -> RegistryResponse {
@@ -178,9 +192,6 @@ impl Broker {
         let may_repeat = call.request.method != "DELETE";
         let mut may_be_written = false;
         loop {
-            if let Err(refusal) = Box::pin(self.ensure_registry_topic()).await {
-                return refusal;
-            }
             match self.attempt_registry(call).await {
                 Ok(response) => return response,
                 Err(Unserved::NotLeader) => {}
@@ -203,6 +214,11 @@ impl Broker {
         self: &Arc<Self>,
         call: &RegistryCall,
     ) -> Result<RegistryResponse, Unserved> {
+        if self.image().registry_topic().is_none()
+            && let Some(response) = Box::pin(self.serve_without_topic(call)).await?
+        {
+            return Ok(response);
+        }
         let (leader, _) = registry_leader(&self.image()).ok_or(Unserved::NotLeader)?;
         if leader == self.config.node_id {
             let served = tokio::time::timeout(ATTEMPT_MAX, self.lead_registry(call)).await;

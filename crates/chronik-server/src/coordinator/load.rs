@@ -132,6 +132,9 @@ pub(super) async fn load<S: ServedShard>(
         clock.sleep_until(clock.now() + RETRY).await;
     }
     loaded.shard.advance_to(offsets.log_end);
+    if offsets.log_start > Offset::ZERO {
+        loaded.shard.prefix_removed(offsets.log_start);
+    }
     Some(loaded)
 }
 

@@ -101,7 +101,7 @@ impl RegistryCoordinator {
         &self,
         usage: Option<SchemaUse>,
     ) -> Result<(Offset, SchemaVerdict), Unserved> {
-        let Snapshot { state, changed, .. } = self.snapshot().await?;
+        let Snapshot { state, changed, .. } = self.snapshot(self.read_request()).await?;
         let Some(usage) = usage else {
             return Ok((changed, Ok(None)));
         };
@@ -118,18 +118,19 @@ impl RegistryCoordinator {
         self.runtime.settings.access(request)
     }
 
-    /// The response of a registry without schemas to a request that only reads.
+    /// The response of a registry without schemas; `None` if the request would append records.
     pub(crate) async fn serve_empty(
         &self,
         request: RegistryRequest,
         environment: RegistryEnvironment,
-    ) -> RegistryResponse {
+    ) -> Option<RegistryResponse> {
         let permit = Arc::clone(&self.checks).acquire_owned().await;
         let state = self.runtime.settings.empty_state();
         let now = self.runtime.env.clock.wall();
         task::blocking(move || {
             let _permit = permit;
-            state.handle(&request, now, &environment).0
+            let (response, records) = state.handle(&request, now, &environment);
+            records.is_empty().then_some(response)
         })
         .await
     }
@@ -176,7 +177,12 @@ impl RegistryCoordinator {
         environment: RegistryEnvironment,
         writes: bool,
     ) -> Result<RegistryResponse, Unserved> {
-        let Snapshot { state, end, .. } = self.snapshot().await?;
+        let wanted = if writes {
+            Request::Snapshot
+        } else {
+            self.read_request()
+        };
+        let Snapshot { state, end, .. } = self.snapshot(wanted).await?;
         if writes && self.reload_if_behind(image, end) {
             return Err(Unserved::NotLeader);
         }
@@ -195,8 +201,16 @@ impl RegistryCoordinator {
         self.append(end, records, response).await
     }
 
-    async fn snapshot(&self) -> Result<Snapshot, Unserved> {
-        match self.runtime.ask(PARTITION, Request::Snapshot, None).await {
+    /// Requests a snapshot that does not wait for an uncommitted change.
+    fn read_request(&self) -> Request {
+        let topic = *self.topic.lock();
+        let held = topic.and_then(|id| self.runtime.replicas.get(id, PARTITION).ok());
+        let positions = held.and_then(|held| held.positions(None).ok());
+        positions.map_or(Request::Snapshot, |at| Request::Read(at.high_watermark))
+    }
+
+    async fn snapshot(&self, request: Request) -> Result<Snapshot, Unserved> {
+        match self.runtime.ask(PARTITION, request, None).await {
             Ok(Reply::Snapshot(snapshot)) => Ok(snapshot),
             Ok(_) | Err(_) => Err(Unserved::NotLeader),
         }

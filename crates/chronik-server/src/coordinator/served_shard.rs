@@ -15,6 +15,9 @@ pub(super) trait ServedShard: CoordinatorShard {
     /// Called while the log is read: the next record, or the log's end, is at this offset.
     fn advance_to(&mut self, _offset: Offset) {}
 
+    /// Called once the log is read, if it starts after offset 0. Compaction never moves the start.
+    fn prefix_removed(&mut self, _log_start: Offset) {}
+
     /// Called while the log is read: records from this offset on are corrupt or unreadable.
     fn records_skipped(&mut self, _offset: Offset) {}
 

@@ -238,3 +238,35 @@ fn a_full_registry_accepts_only_deletes() {
     assert_eq!(registry.call("DELETE /subjects/s0?permanent=true").0, 200);
     assert_eq!(register(stored).0, 200);
 }
+
+#[test]
+fn only_the_first_change_ever_creates_the_topic() {
+    let dir = data_dir();
+    let node = Node::start_with(dir.path(), &FLAGS);
+    let registry = Registry::of(&node);
+    assert_eq!(registry.call("GET /subjects"), (200, json!([])));
+    for line in ["GET /nothing", "GET /schemas/ids/1", "DELETE /subjects/s"] {
+        assert_eq!(registry.call(line).0, 404, "{line}");
+    }
+    assert!(!node.run("topic list", "").contains("_schemas"));
+    assert_eq!(registry.id_of("a", "A"), 1);
+
+    let own = "config set --topic _schemas chronik.registry.owned";
+    node.run(&format!("{own}=false"), "");
+    node.run("topic delete _schemas", "");
+    node.kill();
+    let node = Node::start_with(dir.path(), &FLAGS);
+    let registry = Registry::of(&node);
+    for (status, body) in [
+        registry.call("GET /subjects"),
+        registry.register("b", "B").unwrap(),
+    ] {
+        assert!(
+            status == 500 && body.to_string().contains("was deleted"),
+            "{body}"
+        );
+    }
+    node.run("topic create _schemas --partitions 1", "");
+    node.run(&format!("{own}=true"), "");
+    assert_eq!(registry.id_of("b", "B"), 1);
+}

@@ -51,3 +51,22 @@ fn a_configuration_that_would_validate_nothing_is_refused() {
     assert_eq!(set(world, "t", PAYLOAD_VALIDATION, "true"), Ok(()));
     assert_eq!(set(world, "t", VALUE_VALIDATION, "false"), invalid);
 }
+
+#[test]
+fn the_first_ownership_outlasts_the_topic_and_a_snapshot() {
+    let world = &mut at_level(ChronikVersion::Registry);
+    let min_isr = "min.insync.replicas";
+    assert_eq!(set(world, TOPIC, min_isr, "1"), Ok(()));
+    assert!(!world.image.has_had_registry_topic());
+    assert_eq!(set(world, TOPIC, OWNED, "true"), Ok(()));
+    let resource = ConfigResource::Topic(TopicName::new(TOPIC).unwrap());
+    assert_eq!(world.image.config(&resource, min_isr), None);
+    let refused = Err(ErrorCode::PolicyViolation);
+    assert_eq!(set(world, TOPIC, min_isr, "1"), refused);
+
+    assert_eq!(set(world, TOPIC, OWNED, "false"), Ok(()));
+    world.delete(vec![TopicRef::Id(world.topic_id(TOPIC))]);
+    assert!(set(world, "__cluster_metadata", OWNED, "false").is_err());
+    let image = MetadataImage::decode(&world.image.encode()).unwrap();
+    assert!(image.topic(TOPIC).is_none() && image.has_had_registry_topic());
+}

@@ -40,13 +40,14 @@ pub(super) struct Generation {
 }
 
 /// An id with everything that its verdict depends on.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct CacheKey {
     pub(super) id: SchemaId,
     pub(super) topic: TopicId,
     pub(super) part: RecordPart,
     pub(super) strategy: SubjectStrategy,
     pub(super) decodes: bool,
+    pub(super) context: Option<Arc<str>>,
 }
 
 /// An accepted id, with its schema if payloads are decoded.
@@ -108,7 +109,7 @@ impl SchemaCache {
             self.entries.remove(&oldest);
             self.bytes -= freed;
         }
-        self.entries.insert(key, accepted);
+        self.entries.insert(key.clone(), accepted);
         self.order.push_back((key, bytes));
         self.bytes += bytes;
     }
@@ -127,6 +128,7 @@ mod tests {
             part: RecordPart::Value,
             strategy: SubjectStrategy::TopicName,
             decodes: false,
+            context: None,
         }
     }
 

@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const PARSED_FACTOR: usize = 16;
 
 const NOT_IN_USE: &str =
-    "the topic validates schemas, but the built-in schema registry is not in use";
+    "the topic validates schemas, but the built-in schema registry is not in use or has no schemas";
 
 /// The response of the leader of `_schemas`.
 #[derive(PartialEq, Eq, Debug)]
@@ -96,6 +96,7 @@ impl Broker {
         }
         let usage = SchemaUse {
             topic: topic.to_string(),
+            context: key.context.as_deref().unwrap_or(".").to_owned(),
             part: key.part,
             strategy: key.strategy,
             id: key.id,

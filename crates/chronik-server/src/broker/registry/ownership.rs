@@ -1,4 +1,4 @@
-//! How the registry gets `_schemas`: it creates a missing topic, and an operator hands over an existing one.
+//! How the registry gets `_schemas`: its first change ever creates the topic, and an operator hands over any other.
 
 use std::sync::Arc;
 
@@ -11,8 +11,9 @@ use chronik_controller::{
 use chronik_coordinator::{Reply, Request};
 use chronik_types::{CONSUMER_OFFSETS, ErrorCode};
 
-use super::{PEER, wire};
+use super::{PEER, RegistryCall, wire};
 use crate::broker::Broker;
+use crate::coordinator::registry::Unserved;
 use crate::coordinator::registry::interface::RegistryResponse;
 
 /// The group in which the instances of other registries elect their leader, unless it was renamed.
@@ -20,25 +21,55 @@ const GROUP: &str = "schema-registry";
 const CREATE_TIMEOUT_MS: i32 = 5_000;
 
 impl Broker {
-    /// Returns once the registry owns `_schemas`, which is created if it does not exist.
-    pub(super) async fn ensure_registry_topic(self: &Arc<Self>) -> Result<(), RegistryResponse> {
-        if self.image().registry_topic().is_some() {
-            return Ok(());
+    /// Whether the registry owns `_schemas`, or a change through this node's listener would create it.
+    pub(crate) fn has_registry(&self) -> bool {
+        let image = self.image();
+        let may_create = || image.topic(TOPIC).is_none() && !image.has_had_registry_topic();
+        image.registry_topic().is_some() || (self.config.registry.is_some() && may_create())
+    }
+
+    /// Serves a request from an empty registry, or refuses it. `None` once the registry owns `_schemas`,
+    /// which only a request with records creates.
+    pub(super) async fn serve_without_topic(
+        self: &Arc<Self>,
+        call: &RegistryCall,
+    ) -> Result<Option<RegistryResponse>, Unserved> {
+        if !(self.knows_its_cluster().await && self.confirm_metadata().await) {
+            return Err(Unserved::NotLeader);
         }
-        let failed = |text: &str| RegistryResponse::error(500, 50001, text);
-        let refused = |error: ApiError| failed(&format!("Cannot create {TOPIC}: {error}"));
-        self.knows_its_cluster().await;
-        self.wait_for_read_barrier().await;
-        if self.image().topic(TOPIC).is_none() {
-            let level = self.image().check_level(Capability::Registry);
-            level.map_err(refused)?;
-            self.create_registry_topic().await.map_err(refused)?;
+        let image = self.image();
+        let Some(registry) = self
+            .registry
+            .as_ref()
+            .filter(|_| image.registry_topic().is_none())
+        else {
+            return Ok(None);
+        };
+        let failed = |text: String| Ok(Some(RegistryResponse::error(500, 50001, &text)));
+        let hand_over = format!("run `chronik config set --topic {TOPIC} {OWNED}=true`");
+        if image.topic(TOPIC).is_some() {
+            return failed(format!(
+                "The topic {TOPIC} exists and may belong to another schema registry. Stop that one, then {hand_over}"
+            ));
         }
-        match self.image().registry_topic() {
-            Some(_) => Ok(()),
-            None => Err(failed(&format!(
-                "The topic {TOPIC} exists and may belong to another schema registry. Stop that one, then run `chronik config set --topic {TOPIC} {OWNED}=true`"
-            ))),
+        if image.has_had_registry_topic() {
+            return failed(format!(
+                "The topic {TOPIC} was deleted, and an empty one would give its ids to other schemas. Create it with cleanup.policy=compact, copy its records back, then {hand_over}"
+            ));
+        }
+        if let Err(error) = image.check_level(Capability::Registry) {
+            return failed(format!("Cannot create {TOPIC}: {error}"));
+        }
+        let environment = self.registry_environment(call);
+        if let Some(response) = registry
+            .serve_empty(call.request.clone(), environment)
+            .await
+        {
+            return Ok(Some(response));
+        }
+        match self.create_registry_topic().await {
+            Ok(()) => Ok(None),
+            Err(error) => failed(format!("Cannot create {TOPIC}: {error}")),
         }
     }
 
@@ -103,9 +134,10 @@ impl Broker {
         if self.has_registry() {
             return Ok(());
         }
-        let remedy = match self.image().topic(TOPIC) {
-            Some(_) => format!("It does not own {TOPIC}; see {OWNED}"),
-            None => "Start a node with --registry, and register a schema".to_owned(),
+        let image = self.image();
+        let remedy = match image.topic(TOPIC).is_some() || image.has_had_registry_topic() {
+            true => format!("It does not own {TOPIC}; see {OWNED}"),
+            false => "Start a node with --registry, and register a schema".to_owned(),
         };
         let text = format!(
             "Schema validation needs the built-in schema registry, which is not in use. {remedy}."

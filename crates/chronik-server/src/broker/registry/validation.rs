@@ -72,11 +72,20 @@ impl SchemaValidation {
     }
 }
 
+/// The topic of a batch.
+#[derive(Clone, Copy)]
+pub(crate) struct ValidatedTopic<'a> {
+    pub(crate) id: TopicId,
+    pub(crate) name: &'a TopicName,
+    /// `None` is the default context.
+    pub(crate) context: &'a Option<Arc<str>>,
+}
+
 impl Broker {
     /// Returns once every record of the batch has a valid schema.
     pub(in crate::broker) async fn validate_schemas(
         self: &Arc<Self>,
-        topic: (TopicId, &TopicName),
+        topic: ValidatedTopic<'_>,
         batch: &Bytes,
         used: &UsedSchemas,
         allowance: &mut Allowance,
@@ -93,7 +102,7 @@ impl Broker {
 
     async fn check_schemas(
         self: &Arc<Self>,
-        (topic, name): (TopicId, &TopicName),
+        topic: ValidatedTopic<'_>,
         batch: &Bytes,
         used: &UsedSchemas,
         allowance: &Allowance,
@@ -111,7 +120,8 @@ impl Broker {
             };
             Some(CacheKey {
                 id,
-                topic,
+                topic: topic.id,
+                context: topic.context.clone(),
                 part,
                 strategy,
                 decodes: rules.decodes,
@@ -130,10 +140,11 @@ impl Broker {
             if self.env.clock.now() >= allowance.deadline {
                 return Err(BUSY);
             }
-            let verdict = self.resolve_schema(key, name).await;
+            let used = (key.part, key.id);
+            let verdict = self.resolve_schema(key, topic.name).await;
             let verdict = verdict.map_err(|Unreachable| UNREACHABLE)?;
             refusals += usize::from(verdict.is_err());
-            verdicts.insert((key.part, key.id), verdict);
+            verdicts.insert(used, verdict);
             if refusals == REFUSALS_MAX {
                 break;
             }

@@ -3,8 +3,8 @@
 //! ```text
 //! request:  version u8, kind u8, then for kind 0 (an HTTP request) the principal, the client's address,
 //!           the method, the path and the query as strings, and the body; kind 1 has nothing more;
-//!           kind 2 (a lookup) has optionally the topic, is-value bool, strategy u8, wants-source bool, and
-//!           the id as a record has it
+//!           kind 2 (a lookup) has optionally the topic, the context, is-value bool, strategy u8,
+//!           wants-source bool, and the id as a record has it
 //! response: for kind 0 an outcome u8 (0 served, 1 not the leader, 2 unknown), then if served the
 //!           status u16 and the body; for kind 1 a byte that says whether another registry is running;
 //!           for kind 2 optionally (not from a node that does not lead) the topic id of `_schemas`, the leader
@@ -105,6 +105,7 @@ pub(super) fn encode_lookup(usage: Option<&SchemaUse>) -> Bytes {
     w.u8(2);
     w.option(usage, |w, usage| {
         w.str(&usage.topic);
+        w.str(&usage.context);
         w.bool(usage.part == RecordPart::Value);
         w.u8(match usage.strategy {
             SubjectStrategy::TopicName => 0,
@@ -126,6 +127,7 @@ fn decode_usage(r: &mut Reader<'_>) -> Result<SchemaUse, DecodeError> {
     let what = "a schema lookup";
     Ok(SchemaUse {
         topic: r.str()?,
+        context: r.str()?,
         part: match r.bool()? {
             false => RecordPart::Key,
             true => RecordPart::Value,
@@ -237,6 +239,7 @@ mod tests {
     fn stored_lookups_of_version_0_are_read() {
         let by_id = SchemaUse {
             topic: "t".to_owned(),
+            context: ".".to_owned(),
             part: RecordPart::Value,
             strategy: SubjectStrategy::TopicName,
             id: SchemaId::Id(258),
@@ -251,9 +254,12 @@ mod tests {
         };
         for (stored, usage) in [
             (&b"\0\x02\0"[..], None),
-            (b"\0\x02\x01\0\0\0\x01t\x01\0\0\0\0\0\x01\x02", Some(by_id)),
             (
-                b"\0\x02\x01\0\0\0\x01t\0\x02\x01\x010123456789abcdef",
+                b"\0\x02\x01\0\0\0\x01t\0\0\0\x01.\x01\0\0\0\0\0\x01\x02",
+                Some(by_id),
+            ),
+            (
+                b"\0\x02\x01\0\0\0\x01t\0\0\0\x01.\0\x02\x01\x010123456789abcdef",
                 Some(by_guid),
             ),
         ] {

@@ -87,6 +87,8 @@ pub struct RegistrySize {
 pub struct SchemaUse {
     /// The topic's name.
     pub topic: String,
+    /// The context of the topic's subjects; `.` is the default one.
+    pub context: String,
     /// Where the id is.
     pub part: RecordPart,
     /// The topic's strategy for that part.

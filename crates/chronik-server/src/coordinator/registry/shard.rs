@@ -1,7 +1,7 @@
 //! The registry's state as a coordinator shard: it hands out snapshots, and appends records that were
 //! decided on the latest one.
 //!
-//! Keeps I17: both responses wait until all that the state holds is committed, so no client learns an id
+//! Keeps I17: a response shows only committed records, so no client learns an id
 //! that a failover could give to another schema.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -25,6 +25,8 @@ pub(super) struct RegistryShard {
     next: Offset,
     /// The offset after the last record that added no version, and so may have removed one.
     changed: Offset,
+    /// The state before the latest append, for reads while that is not committed.
+    previous: Option<Snapshot>,
     /// Records of open transactions, which a tool that copied the topic may have used.
     pending: BTreeMap<ProducerId, Vec<Pending>>,
     /// Batches that a new leader appends by itself, in this order and before any other.
@@ -40,7 +42,10 @@ struct Pending {
 }
 
 pub(super) enum Request {
+    /// The latest state, once it is committed.
     Snapshot,
+    /// A committed state that has all records below this high watermark, at once if there is one.
+    Read(Offset),
     /// Appends one batch, if the log still ends at this offset.
     Append(Offset, Vec<Record>),
 }
@@ -69,6 +74,7 @@ impl RegistryShard {
             state,
             next: Offset::new(0),
             changed: Offset::new(0),
+            previous: None,
             pending: BTreeMap::new(),
             due: VecDeque::new(),
             has_due_failed: false,
@@ -77,6 +83,26 @@ impl RegistryShard {
 
     pub(super) fn state(&self) -> &dyn RegistryState {
         &*self.state
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        Snapshot {
+            state: self.state.snapshot(),
+            end: self.next,
+            changed: self.changed,
+        }
+    }
+
+    fn read(&self, high_watermark: Offset) -> Snapshot {
+        match &self.previous {
+            Some(previous) if previous.end <= high_watermark && high_watermark < self.next => {
+                Snapshot {
+                    state: previous.state.snapshot(),
+                    ..*previous
+                }
+            }
+            _ => self.snapshot(),
+        }
     }
 
     fn apply(&mut self, offset: Offset, key: Option<&[u8]>, value: Option<&[u8]>) {
@@ -146,14 +172,8 @@ impl CoordinatorShard for RegistryShard {
 
     fn handle(&mut self, _now: Now, request: Request, ticket: Ticket) -> Decision<Self::FollowUp> {
         let (records, reply) = match request {
-            Request::Snapshot => {
-                let snapshot = Reply::Snapshot(Snapshot {
-                    state: self.state.snapshot(),
-                    end: self.next,
-                    changed: self.changed,
-                });
-                (Vec::new(), Some(snapshot))
-            }
+            Request::Snapshot => (Vec::new(), Some(Reply::Snapshot(self.snapshot()))),
+            Request::Read(committed) => (Vec::new(), Some(Reply::Snapshot(self.read(committed)))),
             Request::Append(..) if !self.due.is_empty() => {
                 (self.due[0].clone(), Some(Reply::Stale))
             }
@@ -183,6 +203,9 @@ impl CoordinatorShard for RegistryShard {
         decision: Decision<Self::FollowUp>,
         appended: Result<(), AppendFailed>,
     ) -> Vec<Answer<Reply>> {
+        if !decision.records.is_empty() && appended.is_ok() {
+            self.previous = Some(self.snapshot());
+        }
         for Record { key, value } in decision.records.iter().filter(|_| appended.is_ok()) {
             self.apply(self.next, Some(key), value.as_deref());
             self.next = self.next.next();
@@ -196,8 +219,9 @@ impl CoordinatorShard for RegistryShard {
         let Some((ticket, reply)) = decision.follow_up else {
             return Vec::new();
         };
+        let is_previous = matches!(&reply, Some(Reply::Snapshot(read)) if read.end < self.next);
         let (reply, after) = match appended {
-            Ok(()) if BrokenVariant::SchemaIdBeforeCommit.is_active() => {
+            Ok(()) if is_previous || BrokenVariant::SchemaIdBeforeCommit.is_active() => {
                 (reply.unwrap_or(Reply::Appended(self.next)), After::Now)
             }
             Ok(()) => (
@@ -232,6 +256,12 @@ impl ServedShard for RegistryShard {
 
     fn advance_to(&mut self, offset: Offset) {
         self.next = offset;
+    }
+
+    fn prefix_removed(&mut self, log_start: Offset) {
+        let reason =
+            format!("retention or a trim has removed the records before offset {log_start}");
+        self.state.mark_damaged(0, &reason);
     }
 
     fn records_skipped(&mut self, offset: Offset) {

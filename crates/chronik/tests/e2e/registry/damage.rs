@@ -97,3 +97,18 @@ fn an_unreadable_record_of_another_registry_blocks_changes() {
     node.run(OWN, "");
     assert_read_only(&node, "offset 0");
 }
+
+#[tokio::test]
+async fn a_topic_that_has_lost_its_first_records_blocks_changes() {
+    let dir = data_dir();
+    let node = Node::start_with(dir.path(), &FLAGS);
+    node.run("topic create _schemas --partitions 1", "");
+    let record = json!({"key": r#"{"keytype":"NOOP","magic":0}"#, "value": null});
+    node.run("produce _schemas --json", &format!("{record}\n{record}"));
+    let connection = Connection::connect(&node.kafka).await.unwrap();
+    let trim = wire::delete_request(&[("_schemas", 0)], 30_000);
+    let trimmed = connection.call(&trim, 2).await.unwrap();
+    assert_eq!(wire::deleted(&trimmed), [(0, 1)]);
+    node.run(OWN, "");
+    assert_read_only(&node, "removed the records before offset 1");
+}

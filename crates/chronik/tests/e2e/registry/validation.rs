@@ -254,3 +254,22 @@ fn validation_cannot_be_turned_on_without_the_registry() {
     assert_refused(&node, &format!("config set --topic t {on}"), reason);
     assert!(!node.run("topic list", "").contains("_schemas"));
 }
+
+#[tokio::test]
+async fn an_id_counts_only_in_the_context_of_the_topic() {
+    let dir = data_dir();
+    let (node, registry, connection) = start(&dir).await;
+    assert_eq!(registry.id_of("t-value", "A"), 1);
+    assert_eq!(registry.id_of(":.eu:other", "A"), 1);
+    assert_eq!(registry.id_of(":.eu:t-value", "B"), 2);
+    wire::create_topic(&connection, "t", &[VALUES]).await;
+    let both = batch(Codec::None, &[framed(1, b""), framed(2, b"")]);
+    let outcome = produce(&connection, "t", both.clone()).await;
+    assert_invalid(&outcome, &[(1, "subject 't-value'")]);
+    node.run(
+        "config set --topic t confluent.schema.validation.context.name=.eu",
+        "",
+    );
+    let outcome = produce(&connection, "t", both).await;
+    assert_invalid(&outcome, &[(0, "subject ':.eu:t-value'")]);
+}

@@ -81,7 +81,8 @@ fn a_new_leader_appends_its_id_records_in_order_before_any_change_also_after_a_f
     let mut shard = shard();
     shard.loaded(NOW);
     let first = shard.due(NOW).unwrap();
-    shard.finish(NOW, first, Err(AppendFailed::NotEnoughReplicas));
+    let failed = Err(AppendFailed::NotEnoughReplicas);
+    assert!(shard.finish(NOW, first, failed).is_empty());
     assert!(shard.next_deadline().is_none() && shard.due(NOW).is_none());
     assert!(matches!(change(&mut shard), (1, Reply::Stale)));
     assert!(matches!(change(&mut shard), (2, Reply::Stale)));
@@ -97,4 +98,21 @@ fn only_a_record_that_adds_no_version_invalidates_cached_ids() {
         shard.changed.get()
     });
     assert_eq!(changed, [0, 2, 2]);
+}
+
+#[test]
+fn a_read_gets_the_committed_state_at_once_while_a_change_is_not_committed() {
+    let mut shard = shard();
+    change(&mut shard);
+    change(&mut shard);
+    // The versions that it shows, and whether it is sent at once.
+    let reads = [0, 1, 2].map(|committed| {
+        let decision = shard.handle(NOW, Request::Read(Offset::new(committed)), Ticket(0));
+        let Answer { reply, after, .. } = shard.finish(NOW, decision, Ok(())).remove(0);
+        let Reply::Snapshot(read) = reply else {
+            panic!("another reply")
+        };
+        (read.state.size().versions, matches!(after, After::Now))
+    });
+    assert_eq!(reads, [(2, false), (1, true), (2, false)]);
 }
