@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use chronik_client::Connection;
 use chronik_testkit::Reserved;
 
-use self::http::Http;
+use self::http::{Http, Response};
 use self::versions::Versions;
 use super::Part;
 use crate::cli::Cli;
@@ -106,16 +106,24 @@ impl Registry {
         Http::connect(self.listeners[index(node) - 1].address)
     }
 
-    /// Polls a node for the newest schema. Until the node returns it, only a status of 5xx is correct.
+    /// Waits until a node returns the newest schema.
     async fn wait_until_served(&self, node: i32) -> Result<(), Failure> {
-        let (begun, id) = (Instant::now(), self.versions.count());
-        let mut http = self.connect(node)?;
-        loop {
-            let response = http.get(&format!("/schemas/ids/{id}"))?;
-            if response.status < 500 || begun.elapsed() > GIVE_UP {
-                return versions::check(id, &response);
-            }
-            tokio::time::sleep(POLL_PAUSE).await;
+        let (id, mut http) = (self.versions.count(), self.connect(node)?);
+        let response = until_available(|| http.get(&format!("/schemas/ids/{id}"))).await?;
+        versions::check(id, &response)
+    }
+}
+
+/// Repeats a request while its status is 5xx, the only correct one while the registry has no leader.
+async fn until_available(
+    mut request: impl FnMut() -> Result<Response, Failure>,
+) -> Result<Response, Failure> {
+    let begun = Instant::now();
+    loop {
+        let response = request()?;
+        if response.status < 500 || begun.elapsed() > GIVE_UP {
+            return Ok(response);
         }
+        tokio::time::sleep(POLL_PAUSE).await;
     }
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::super::{mib, millis};
-use super::{Registry, versions};
+use super::{Registry, until_available, versions};
 use crate::cluster::NODES;
 use crate::latencies::Latencies;
 use crate::process::resident_bytes;
@@ -86,7 +86,7 @@ async fn fail_over(
         }
         let read = begun.elapsed();
         reads.push(read);
-        highest_id = register(registry, others(leader)[0], kill, highest_id)?;
+        highest_id = register(registry, others(leader)[0], kill, highest_id).await?;
         writes.push(begun.elapsed());
         progress(format_args!("serving: node {leader}: {}", millis(read)));
         registry.cluster.start(leader)?;
@@ -108,12 +108,16 @@ async fn fail_over(
 }
 
 /// Registers a new schema, and returns its id, which must be above all earlier ones.
-fn register(registry: &Registry, node: i32, number: u32, highest_id: u64) -> Result<u64, Failure> {
+async fn register(
+    registry: &Registry,
+    node: i32,
+    number: u32,
+    highest_id: u64,
+) -> Result<u64, Failure> {
     let schema = versions::schema_member(registry.versions.count() + number);
     let path = format!("/subjects/new-{number}/versions");
-    let response = registry
-        .connect(node)?
-        .post(&path, &format!("{{{schema}}}"))?;
+    let (mut http, request) = (registry.connect(node)?, format!("{{{schema}}}"));
+    let response = until_available(|| http.post(&path, &request)).await?;
     let body: serde_json::Value = serde_json::from_str(&response.body).unwrap_or_default();
     let id = body["id"].as_u64().filter(|id| *id > highest_id);
     id.ok_or_else(|| Failure::new(format!("expected an id above {highest_id}: {response:?}")))
