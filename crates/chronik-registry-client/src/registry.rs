@@ -53,6 +53,21 @@ impl Registry {
         Self(transport)
     }
 
+    /// The id of the Kafka cluster that stores the registry, if the registry names one.
+    pub async fn kafka_cluster_id(&self) -> Result<Option<String>> {
+        let metadata: Value = self.get("/v1/metadata/id".to_owned()).await?;
+        let id = metadata["scope"]["clusters"]["kafka-cluster"].as_str();
+        Ok(id.map(str::to_owned))
+    }
+
+    /// The highest id that the context of a version has ever given out, if the registry names it.
+    pub async fn highest_id(&self, version: &Version) -> Result<Option<i32>> {
+        let (id, subject) = (version.id, escape(&version.subject));
+        let path = format!("/schemas/ids/{id}?fetchMaxId=true&subject={subject}");
+        let highest = self.get::<Value>(path).await?["maxId"].as_i64();
+        Ok(highest.and_then(|id| id.try_into().ok()))
+    }
+
     /// The names of the contexts: `.` and `.name`.
     pub async fn contexts(&self) -> Result<Vec<String>> {
         self.get("/contexts".to_owned()).await

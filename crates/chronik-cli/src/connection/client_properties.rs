@@ -172,6 +172,9 @@ fn apply_registry(given: &BTreeMap<String, String>, settings: &mut Settings) {
         settings.set(s::REGISTRY_URL, &urls);
         decoded = Some(percent_encoding::percent_decode_str(login).decode_utf8_lossy());
     }
+    if let Some(urls) = settings.get(s::REGISTRY_URL).map(str::to_owned) {
+        settings.set(s::REGISTRY_URL_IN_FILE, &urls);
+    }
     user_info = user_info.or(decoded.as_deref());
     match (
         source,

@@ -14,6 +14,7 @@ use chronik_registry_client::{HttpTransport, Login, Registry, RegistryError};
 use chronik_tls::rustls::ClientConfig;
 use chronik_tls::{Store, TlsSettings};
 use clap::ArgMatches;
+use tokio::time::timeout;
 
 use super::super::load_test::{failure, usage};
 use super::super::output::printable;
@@ -65,14 +66,20 @@ impl RegistrySettings {
     }
 
     /// Whether a flag, a variable, a profile or a file names the registry.
-    pub(crate) fn is_named(&self) -> bool {
+    fn is_named(&self) -> bool {
         self.settings.get(s::REGISTRY_URL).is_some()
+    }
+
+    /// Whether it is named for these commands. A client.properties may name it for an application.
+    pub(crate) fn is_named_for_commands(&self) -> bool {
+        let url = self.settings.get(s::REGISTRY_URL);
+        url.is_some() && url != self.settings.get(s::REGISTRY_URL_IN_FILE)
     }
 
     /// For a command that needs the cluster only to find the registry or for its login.
     pub(crate) async fn connect(&self, args: &ArgMatches) -> Result<Registry, Failure> {
         if self.is_named() && !self.settings.is_on(s::REGISTRY_KAFKA_LOGIN) {
-            return self.open(None, None);
+            return self.open_named(None);
         }
         let target = Target::with_settings(self.settings.clone(), || Ok(cluster::named(args)))?;
         self.connect_beside(&target).await
@@ -82,17 +89,48 @@ impl RegistrySettings {
     pub(crate) async fn connect_beside(&self, target: &Target) -> Result<Registry, Failure> {
         let is_requested = self.settings.is_on(s::REGISTRY_KAFKA_LOGIN);
         if self.is_named() {
-            return self.open(None, is_requested.then_some(&target.security));
+            return self.open_named(is_requested.then_some(&target.security));
         }
-        let found = Box::pin(discovery::find(target)).await?;
-        let shared = (is_requested || found.may_receive_login).then_some(&target.security);
-        self.open(Some(&found.urls), shared)
+        let (cluster_id, found) = Box::pin(discovery::find(target)).await?;
+        let is_shared = is_requested || found.iter().all(|one| one.may_receive_login);
+        let (urls, shared) = (
+            found.iter().map(|one| one.url.as_str()),
+            is_shared.then_some(&target.security),
+        );
+        let access = self.access(&Vec::from_iter(urls).join(","), shared)?;
+        // A changed port mapping can put another cluster's registry at such an address.
+        let (mut own, mut reason) = (Vec::new(), String::new());
+        for url in found.iter().map(|one| one.url.as_str()) {
+            let registry = access.open(url)?;
+            match timeout(discovery::TIMEOUT, registry.kafka_cluster_id()).await {
+                Ok(Ok(id)) if id.is_some() && id == cluster_id => own.push(url),
+                Ok(Ok(_)) => {
+                    reason = format!(
+                        "the schema registry at {url} belongs to another cluster; name this cluster's with --registry-url URL"
+                    )
+                }
+                Ok(Err(error)) => reason = words(&error, self.prefix),
+                Err(_) => {
+                    reason = format!(
+                        "the schema registry at {url} did not respond within {:?}",
+                        discovery::TIMEOUT
+                    )
+                }
+            }
+        }
+        match own.is_empty() {
+            true => Err(failure(reason)),
+            false => access.open(&own.join(",")),
+        }
+    }
+
+    fn open_named(&self, shared: Option<&Security>) -> Result<Registry, Failure> {
+        let urls = self.settings.get(s::REGISTRY_URL).unwrap_or_default();
+        self.access(urls, shared)?.open(urls)
     }
 
     /// The registry's own login and certificates take precedence over those of `shared`.
-    fn open(&self, found: Option<&str>, shared: Option<&Security>) -> Result<Registry, Failure> {
-        let urls = found.or_else(|| self.settings.get(s::REGISTRY_URL));
-        let urls = urls.unwrap_or_default();
+    fn access(&self, urls: &str, shared: Option<&Security>) -> Result<Access, Failure> {
         let bases = HttpTransport::parse_urls(urls).map_err(usage)?;
         let has_tls = bases
             .iter()
@@ -106,8 +144,7 @@ impl RegistrySettings {
             tls,
             timeout: REQUEST_TIMEOUT,
         };
-        let transport = HttpTransport::new(urls, client, login).map_err(usage)?;
-        Ok(Registry::new(Arc::new(transport)))
+        Ok(Access { client, login })
     }
 
     fn own_login(&self) -> Result<Option<Login>, Failure> {
@@ -173,6 +210,19 @@ impl RegistrySettings {
         let prefix = self.prefix;
         (tls.client_config())
             .map_err(|error| usage(format!("the TLS settings of the {prefix}: {error}")))
+    }
+}
+
+/// The TLS settings and the login for a registry.
+struct Access {
+    client: chronik_http::Client,
+    login: Login,
+}
+
+impl Access {
+    fn open(&self, urls: &str) -> Result<Registry, Failure> {
+        let transport = HttpTransport::new(urls, self.client.clone(), self.login.clone());
+        Ok(Registry::new(Arc::new(transport.map_err(usage)?)))
     }
 }
 

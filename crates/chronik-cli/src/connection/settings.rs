@@ -46,6 +46,7 @@ pub(super) const SCOPE: &str = "sasl-scope";
 pub(super) const URL_ENCODE: &str = "sasl-url-encode";
 pub(super) const DELEGATION: &str = "sasl-delegation-token";
 pub(crate) const REGISTRY_URL: &str = "registry-url";
+pub(super) const REGISTRY_URL_IN_FILE: &str = "registry-url-in-file";
 pub(super) const REGISTRY_USERNAME: &str = "registry-username";
 pub(super) const REGISTRY_PASSWORD: &str = "registry-password";
 pub(super) const REGISTRY_PASSWORD_FILE: &str = "registry-password-file";
@@ -291,6 +292,9 @@ impl Settings {
             ]);
         }
         self.forget_replaced_registry_login(&later);
+        if later.has_any(&[REGISTRY_URL]) {
+            self.remove(&[REGISTRY_URL_IN_FILE]);
+        }
         for (name, value) in &later.0 {
             self.set(name, value);
         }

@@ -44,7 +44,7 @@ pub(super) fn options() -> [Arg; 8] {
             "Print only records with this text in their key, value or headers, in any case",
         )
         .allow_hyphen_values(true),
-        flag("decode", "Print keys and values that have a schema id as JSON, and filter on that; this is the default if a registry is named"),
+        flag("decode", "Print keys and values that have a schema id as JSON, and filter on that; this is the default if --registry-url, its variable or a profile names a registry"),
         flag("no-decode", "Print the bytes even if a registry is named").conflicts_with("decode"),
         encoding(
             "key-format",
@@ -100,20 +100,10 @@ impl Selection {
 
     /// Finds the registry, if records are to be decoded.
     pub(super) async fn connect(&mut self, args: &ArgMatches, target: &Target) -> Outcome {
-        let is_named = target.registry.is_named() && !args.get_flag("no-decode");
-        if !is_named && !args.get_flag("decode") {
-            return Ok(());
-        }
-        self.may_suggest_decoding = false;
-        let is_required = args.get_flag("decode") || args.value_source("registry-url").is_some();
-        match target.registry.connect_beside(target).await {
-            Ok(registry) => self.decoder = Some(Decoder::new(registry)),
-            Err(failure) if is_required => return Err(failure),
-            // A client.properties may name a registry in a way that only its application understands.
-            Err(failure) => note(&format!(
-                "chronik: warning: records are not decoded: {}",
-                failure.message
-            )),
+        let is_default = target.registry.is_named_for_commands() && !args.get_flag("no-decode");
+        if is_default || args.get_flag("decode") {
+            self.decoder = Some(Decoder::new(target.registry.connect_beside(target).await?));
+            self.may_suggest_decoding = false;
         }
         Ok(())
     }

@@ -179,6 +179,18 @@ async fn copy(
             return Err(refused(scope, "set the mode of", &error));
         }
     }
+    for subject in &plan.leftovers {
+        remove(target, subject).await?;
+    }
+    for placeholder in &plan.placeholders {
+        go_on()?;
+        let (subject, action) = (
+            &placeholder.subject,
+            format!("reserve the id {} with", placeholder.id),
+        );
+        (target.import(placeholder).await).map_err(|error| refused(subject, &action, &error))?;
+        remove(target, subject).await?;
+    }
     for (index, version) in plan.versions.iter().enumerate() {
         go_on()?;
         progress.show(&format!(
@@ -207,6 +219,17 @@ async fn copy(
         go_on()?;
         let set = target.set_config(scope, config).await;
         set.map_err(|error| refused(scope, "configure", &error))?;
+    }
+    Ok(())
+}
+
+/// Deletes a subject permanently, whether it is soft-deleted or not.
+async fn remove(target: &Registry, subject: &str) -> Outcome {
+    for is_permanent in [false, true] {
+        match target.delete_subject(subject, is_permanent).await {
+            Err(error) if !error.is_not_found() => return Err(refused(subject, "delete", &error)),
+            _ => {}
+        }
     }
     Ok(())
 }

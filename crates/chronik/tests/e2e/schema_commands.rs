@@ -212,3 +212,36 @@ fn a_registry_is_named_by_a_flag_a_file_or_a_profile_and_is_never_guessed() {
             .contains("hunter2")
     );
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_registry_of_another_cluster_at_the_advertised_address_is_refused() {
+    let (site, dir) = (Site::start(), data_dir());
+    // As in a container, the second node has an address of its own, and only its Kafka port is forwarded.
+    let (kafka, port) = (Reserved::new().unwrap(), site.port.address.port());
+    let own = format!("127.0.0.2:{}", kafka.address.port());
+    let forwarder = std::net::TcpListener::bind(kafka.address).unwrap();
+    let flags = format!(
+        "--registry 127.0.0.2:{port} --set advertised.listeners={}",
+        kafka.address
+    );
+    let target = own.clone();
+    std::thread::spawn(move || {
+        for client in forwarder.incoming().flatten() {
+            let Ok(server) = std::net::TcpStream::connect(&target) else {
+                continue;
+            };
+            let (requests, responses) = (client.try_clone().unwrap(), server.try_clone().unwrap());
+            for (mut from, mut to) in [(requests, server), (responses, client)] {
+                std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+            }
+        }
+    });
+    let _node = Node::start_on(&own, dir.path(), &flags.split(' ').collect::<Vec<_>>());
+    site.fails(
+        &format!("schema list -b {own}"),
+        "",
+        1,
+        "belongs to another cluster",
+    );
+}

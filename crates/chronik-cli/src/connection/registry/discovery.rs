@@ -11,12 +11,12 @@ use crate::connection::Target;
 use crate::load_test::failure;
 use crate::{Failure, cluster};
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 const URLS_MAX: usize = 3;
 
+/// The registry listener of one broker.
 pub(super) struct Found {
-    /// With commas between them.
-    pub(super) urls: String,
+    pub(super) url: String,
     /// Whether the Kafka login is as safe on the way there as on the way to the brokers.
     pub(super) may_receive_login: bool,
 }
@@ -28,7 +28,8 @@ struct Path {
     has_tls: bool,
 }
 
-pub(super) async fn find(target: &Target) -> Result<Found, Failure> {
+/// The cluster's id, and at least one address.
+pub(super) async fn find(target: &Target) -> Result<(Option<String>, Vec<Found>), Failure> {
     let client = cluster::connect_within(target, TIMEOUT).await?;
     let is_loopback =
         |address: &String| Endpoint::parse(address).is_ok_and(|own| own.is_loopback());
@@ -62,11 +63,7 @@ pub(super) async fn find(target: &Target) -> Result<Found, Failure> {
             "{reason}; to name a registry, pass --registry-url URL"
         )));
     }
-    let urls: Vec<_> = found.iter().map(|one| one.urls.as_str()).collect();
-    Ok(Found {
-        urls: urls.join(","),
-        may_receive_login: found.iter().all(|one| one.may_receive_login),
-    })
+    Ok((client.cluster().id.clone(), found))
 }
 
 /// The registry of the broker that clients reach at `advertised`.
@@ -108,7 +105,7 @@ fn locate(entries: &[ConfigEntry], advertised: &str, path: Path) -> Result<Optio
     let is_https = get("chronik.http.tls").eq_ignore_ascii_case("true");
     let scheme = if is_https { "https" } else { "http" };
     Ok(Some(Found {
-        urls: format!("{scheme}://{}", endpoint.address()),
+        url: format!("{scheme}://{}", endpoint.address()),
         may_receive_login: (is_https && path.has_tls)
             || (listener.is_loopback() && endpoint.is_loopback()),
     }))
@@ -141,7 +138,7 @@ mod tests {
             has_tls,
         };
         match locate(&entries.map(entry), advertised, path) {
-            Ok(Some(found)) => format!("{} {}", found.urls, found.may_receive_login),
+            Ok(Some(found)) => format!("{} {}", found.url, found.may_receive_login),
             Ok(None) => "none".to_owned(),
             Err(reason) => reason,
         }

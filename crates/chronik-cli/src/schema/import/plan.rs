@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_registry_client::{
-    Config, Definition, Deleted, Registry, Version, context_of, qualify,
+    Config, Definition, Deleted, Format, Registry, Version, context_of, qualify,
 };
 
 use super::snapshot::{Key, Snapshot};
@@ -13,6 +13,8 @@ use crate::Outcome;
 use crate::connection::registry::explain;
 use crate::load_test::failure;
 
+/// The subject that holds an id for a moment, so that the target never gives it out.
+const PLACEHOLDER: &str = "_chronik-import-placeholder";
 const CONFLICTS_SHOWN_MAX: usize = 10;
 
 /// The steps, in the order of the fields.
@@ -20,6 +22,10 @@ const CONFLICTS_SHOWN_MAX: usize = 10;
 pub(super) struct Plan {
     /// The scopes that get the mode IMPORT, with the own mode that they have now.
     pub(super) opened: BTreeMap<String, Option<String>>,
+    /// Placeholders that a killed run has left.
+    pub(super) leftovers: Vec<String>,
+    /// Each is registered and deleted.
+    pub(super) placeholders: Vec<Version>,
     pub(super) versions: Vec<Version>,
     pub(super) deletions: Vec<Key>,
     pub(super) configs: BTreeMap<String, Config>,
@@ -35,6 +41,7 @@ impl Plan {
     pub(super) fn new(mut source: Snapshot, target: &Snapshot) -> Self {
         let mut plan = Self::default();
         let scopes = source.scopes();
+        plan.reserve_ids(&source, target);
         for key in order(&source) {
             let version = source
                 .versions
@@ -74,9 +81,40 @@ impl Plan {
         plan
     }
 
+    /// Records may still carry the ids of versions that the source has removed or hides.
+    fn reserve_ids(&mut self, source: &Snapshot, target: &Snapshot) {
+        let mut highest = target.highest_ids.clone();
+        for version in source.versions.values() {
+            let known = highest
+                .entry(context_of(&version.subject).to_owned())
+                .or_default();
+            *known = version.id.max(*known);
+        }
+        for (context, id) in &source.highest_ids {
+            let subject = format!("{context}{PLACEHOLDER}");
+            if target.versions.contains_key(&(subject.clone(), 1)) {
+                self.leftovers.push(subject.clone());
+            }
+            if Some(id) > highest.get(context) {
+                let text = format!(r#"{{"type":"fixed","name":"Placeholder{id}","size":1}}"#);
+                self.placeholders.push(Version {
+                    subject,
+                    version: 1,
+                    id: *id,
+                    guid: None,
+                    deleted: None,
+                    definition: Definition::new(Format::Avro, text),
+                });
+            }
+        }
+    }
+
     /// A whole context is opened, so that no producer takes an id that the import needs.
     fn open_scopes(&mut self, target: &Snapshot) {
-        let subjects = self.versions.iter().map(|version| &version.subject);
+        let subjects = self.versions.iter().chain(&self.placeholders);
+        let subjects = subjects
+            .map(|version| &version.subject)
+            .chain(&self.leftovers);
         let subjects = subjects.chain(self.deletions.iter().map(|(subject, _)| subject));
         for scope in subjects.chain(self.configs.keys()) {
             let context = context_of(scope);

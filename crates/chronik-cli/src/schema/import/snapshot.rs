@@ -21,6 +21,8 @@ pub(super) struct Snapshot {
     pub(super) configs: BTreeMap<String, Config>,
     /// The scopes that have a mode of their own.
     pub(super) modes: BTreeMap<String, String>,
+    /// The highest id that each context with versions has given out, also to versions that are gone.
+    pub(super) highest_ids: BTreeMap<String, i32>,
 }
 
 impl Snapshot {
@@ -60,6 +62,15 @@ impl Snapshot {
                 snapshot.modes.extend(part.modes);
             }
             on_versions(snapshot.versions.len());
+        }
+        let versions = snapshot.versions.values();
+        for (context, version) in
+            BTreeMap::from_iter(versions.map(|one| (context_of(&one.subject), one)))
+        {
+            let highest = supported(registry.highest_id(version).await)?.flatten();
+            snapshot
+                .highest_ids
+                .extend(highest.map(|id| (context.to_owned(), id)));
         }
         Ok(snapshot)
     }

@@ -23,7 +23,9 @@ fn an_import_keeps_ids_versions_references_contexts_deletions_and_settings() {
         "schema register all - --reference Order=o:2",
         r#"["null","Order"]"#,
     );
+    source.feed("schema register last -", &schema("Last"));
     for line in [
+        "delete last --permanent --yes",
         "delete gone --yes",
         "delete o --version 1 --yes",
         "compatibility --set FULL",
@@ -72,7 +74,7 @@ fn an_import_keeps_ids_versions_references_contexts_deletions_and_settings() {
     assert!(
         target
             .feed("schema register new -", &schema("New"))
-            .ends_with("id 5\n")
+            .ends_with("id 6\n")
     );
 }
 

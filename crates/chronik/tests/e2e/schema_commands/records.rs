@@ -60,6 +60,14 @@ fn values_stay_exact_in_output_filters_and_copies() {
     assert_eq!(site.ok(&named), lines);
     assert_eq!(site.ok(&format!("{named} --no-decode")), bytes("t"));
 
+    site.write(
+        "app.properties",
+        &format!("schema.registry.url={}", site.url()),
+    );
+    let with_file = "consume t --from-beginning --json --command-config app.properties";
+    assert_eq!(site.ok(with_file), bytes("t"));
+    assert_eq!(site.ok(&format!("{with_file} --decode")), lines);
+
     let wrong = format!("{FIRST}\n{}\n", r#"{"id":"x","total":1}"#);
     let ended = site.fails("produce t --encode", &wrong, 1, "line 2: value: ");
     assert!(ended.error.contains("id") && ended.error.contains("1 records acknowledged"));
