@@ -14,9 +14,8 @@ use crate::node::Node;
 
 /// The budget of these tests' nodes, in bytes: small, so that what is not charged shows.
 const BUDGET: usize = 64 << 20;
-/// What a node takes besides its budget, in MiB. The release build's bound is 32; this build is
-/// not optimised and takes 39 before the first client comes.
-const REST_MIB: usize = 48;
+/// What a node takes besides its budget and its executable, in MiB.
+const REST_MIB: usize = 16;
 
 /// A node with a small budget, and settings of a test's own as lines of its file.
 fn start(dir: &tempfile::TempDir, settings: &str) -> Node {
@@ -33,10 +32,10 @@ fn start_with_budget(dir: &tempfile::TempDir, budget: usize, settings: &str) -> 
 
 /// Memory never went above what the node takes itself and its budget.
 fn assert_bounded(node: &Node, budget: usize) {
-    let kib = node.vm_hwm_kib();
+    let kib = node.peak_memory_kib();
     let max = (REST_MIB << 10) + (budget >> 10);
-    println!("VmHWM {kib} KiB of {max}");
-    assert!(kib < max, "VmHWM is {kib} KiB, the bound {max}");
+    println!("peak memory {kib} KiB of {max}");
+    assert!(kib < max, "the peak memory is {kib} KiB, the bound {max}");
 }
 
 /// Lets this process open thousands of connections.

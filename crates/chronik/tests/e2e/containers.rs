@@ -128,8 +128,9 @@ async fn producers_and_consumers_of_many_partitions_keep_a_small_node_within_128
         });
     }
     clients.join_all().await;
-    let peak = node.vm_hwm_kib();
-    assert!(peak < 128 << 10, "{peak} KiB");
+    // The executable of a release build takes the rest.
+    let peak = node.peak_memory_kib();
+    assert!(peak < 112 << 10, "{peak} KiB");
 }
 
 #[test]

@@ -100,9 +100,19 @@ impl<P: Borrow<Process>> Node<P> {
 
     /// The peak resident memory of the process, in KiB.
     pub(crate) fn vm_hwm_kib(&self) -> usize {
+        self.status_kib("VmHWM")
+    }
+
+    /// The same without the pages of the executable: an unoptimised build has many, and their
+    /// number depends on the page cache.
+    pub(crate) fn peak_memory_kib(&self) -> usize {
+        self.vm_hwm_kib() - self.status_kib("RssFile")
+    }
+
+    fn status_kib(&self, label: &str) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
         let mut lines = status.lines();
-        let line = lines.find(|line| line.starts_with("VmHWM")).unwrap();
+        let line = lines.find(|line| line.starts_with(label)).unwrap();
         line.split_whitespace().nth(1).unwrap().parse().unwrap()
     }
 
