@@ -56,6 +56,12 @@ fn operations_have_dry_runs_and_a_node_that_dies_is_named_as_the_cause() {
     });
 
     cluster.take(3).unwrap().kill().unwrap();
+    // Metadata lists a node only for a short time after it was fenced, so this comes first.
+    let fenced = json!({ "node": 3, "reason": "the node is fenced" });
+    let incomplete = json!({ "items": [], "unavailable": [fenced] });
+    wait_for("a group's history to name node 3", || {
+        (console.get("/group/history?name=none") == incomplete).then_some(())
+    });
     let status = wait_for("node 3 to be fenced", || {
         Some(console.get("/cluster")).filter(|status| status["nodes"][2]["state"] == "fenced")
     });
@@ -83,12 +89,6 @@ fn operations_have_dry_runs_and_a_node_that_dies_is_named_as_the_cause() {
     assert!(records == 4 && seconds > 0.0, "{records}, {seconds}");
     let history = console.get("/traffic/history");
     assert_eq!(column(&history["nodes"], "node"), json!([1, 2]));
-    let history = console.get("/group/history?name=none");
-    let fenced = json!({ "node": 3, "reason": "the node is fenced" });
-    // Metadata lists a node only for a short time after it was fenced.
-    let expected =
-        [json!([fenced]), json!([])].map(|nodes| json!({ "items": [], "unavailable": nodes }));
-    assert!(expected.contains(&history), "{history}");
 }
 
 #[test]
