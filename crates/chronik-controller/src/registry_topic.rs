@@ -13,6 +13,7 @@ use chronik_types::{ErrorCode, TopicName};
 use crate::image::{Capability, MetadataImage, TopicImage};
 use crate::record::{ConfigResource, MetadataRecord};
 use crate::response::{ApiError, ItemResult};
+use crate::topic_config::{CLUSTER_METADATA, MIN_ISR};
 
 /// The topic that holds the registry's records.
 pub const TOPIC: &str = "_schemas";
@@ -26,8 +27,6 @@ const FIXED: [(&str, &str); 4] = [
     ("max.message.bytes", "1048588"),
     ("unclean.leader.election.enable", "false"),
 ];
-
-const MIN_ISR: &str = "min.insync.replicas";
 
 type Configs = BTreeMap<String, String>;
 
@@ -66,7 +65,7 @@ pub(crate) fn is_owned(configs: &Configs) -> bool {
 }
 
 fn metadata_log() -> ConfigResource {
-    ConfigResource::Topic(TopicName::new("__cluster_metadata").expect("the name is legal"))
+    ConfigResource::Topic(TopicName::new(CLUSTER_METADATA).expect("the name is legal"))
 }
 
 /// The record that notes the first ownership, if these configurations of a topic begin it.

@@ -12,6 +12,10 @@ pub use crate::config_def::{ConfigType, Effect, list};
 use crate::response::ApiError;
 use crate::schema_validation::{self as schemas, DEFAULT_STRATEGY, STRATEGIES};
 
+/// The name of Kafka's metadata log, which no client can create or configure as a topic.
+pub(crate) const CLUSTER_METADATA: &str = "__cluster_metadata";
+pub(crate) const MIN_ISR: &str = "min.insync.replicas";
+
 /// One configuration of a topic.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct TopicConfig {

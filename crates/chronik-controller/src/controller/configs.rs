@@ -17,7 +17,7 @@ use crate::record::{ConfigResource, MetadataRecord};
 use crate::registry_topic;
 use crate::request::{AlterConfigOp, ConfigAlteration, IncrementalAlterConfigs};
 use crate::response::{ApiError, ItemResult};
-use crate::topic_config::{ConfigType, list, topic_config, validate_topic};
+use crate::topic_config::{ConfigType, MIN_ISR, list, topic_config, validate_topic};
 
 /// The longest name or value of a configuration, in bytes: what Kafka's own records can hold.
 const TEXT_BYTES_MAX: usize = 32_767;
@@ -29,8 +29,6 @@ const CONFIGS_BYTES_MAX: usize = 1 << 20;
 /// The most groups and client metrics subscriptions with configurations: unlike topics and
 /// brokers they need not exist.
 pub(super) const NAMED_RESOURCES_MAX: usize = 100_000;
-/// What the cluster says for all topics alike.
-const MIN_ISR: &str = "min.insync.replicas";
 
 pub(super) fn alter(
     settings: &ControllerSettings,

@@ -17,10 +17,7 @@ use crate::record::{ConfigResource, MetadataRecord, PartitionRegistration};
 use crate::registry_topic;
 use crate::request::{CreatableTopic, CreateTopics, DeleteTopics, TopicRef};
 use crate::response::{ApiError, CreatedTopic, DeletedTopic, ItemResult};
-use crate::topic_config::validate_topic;
-
-/// The topic that Kafka keeps its metadata in: clients know it for one that cannot be created.
-const CLUSTER_METADATA: &str = "__cluster_metadata";
+use crate::topic_config::{CLUSTER_METADATA, validate_topic};
 
 pub(super) fn create(
     controller: &Controller,
