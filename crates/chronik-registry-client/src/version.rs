@@ -77,8 +77,7 @@ impl Definition {
     /// Fails for a type that only another registry knows.
     pub fn format(&self) -> Result<Format, RegistryError> {
         let name = self.type_name();
-        let mut formats = [Format::Avro, Format::Protobuf, Format::Json].into_iter();
-        let format = formats.find(|format| format.name() == name);
+        let format = Format::from_name(name);
         format.ok_or_else(|| RegistryError::Schema(format!("the schema type {name} is unknown")))
     }
 }

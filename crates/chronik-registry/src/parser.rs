@@ -43,15 +43,11 @@ impl<'a> Parser<'a> {
     }
 
     pub(crate) fn source(&self, context: &str, content: &Content) -> Result<Source, Error> {
-        let format = match content.schema_type.as_str() {
-            AVRO => Format::Avro,
-            JSON => Format::Json,
-            PROTOBUF => Format::Protobuf,
-            other => {
-                return Err(invalid(format!(
-                    "the type '{other}' is none of {AVRO}, {JSON} and {PROTOBUF}"
-                )));
-            }
+        let name = &content.schema_type;
+        let Some(format) = Format::from_name(name) else {
+            return Err(invalid(format!(
+                "the type '{name}' is none of {AVRO}, {JSON} and {PROTOBUF}"
+            )));
         };
         self.charge(content.text.len())?;
         let imports = self.imports(context, &content.references)?.into_iter();

@@ -37,6 +37,12 @@ impl Format {
             Self::Json => "JSON",
         }
     }
+
+    /// The inverse of [`Format::name`].
+    pub fn from_name(name: &str) -> Option<Self> {
+        let mut formats = [Self::Avro, Self::Protobuf, Self::Json].into_iter();
+        formats.find(|format| format.name() == name)
+    }
 }
 
 /// A schema that another one refers to, under the name that the reference gives it.

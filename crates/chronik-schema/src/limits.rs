@@ -11,6 +11,16 @@ pub const IMPORTS_MAX: usize = 1_000;
 pub const IMPORT_BYTES_MAX: usize = 16 << 20;
 const STEPS_MAX: usize = 2_000_000;
 const STEPS_PER_PAYLOAD_BYTE: usize = 64;
+const DECODED_BYTES_BASE: usize = 2 * TEXT_BYTES_MAX;
+const DECODED_BYTES_PER_PAYLOAD_BYTE: usize = 256;
+const DECODED_BYTES_MAX: usize = 128 << 20;
+
+/// The JSON that a payload of this size may decode to. Defaults and names make the text larger than the
+/// record: two bytes can hold a message of a thousand fields.
+pub(crate) fn decoded_bytes_max(payload_bytes: usize) -> usize {
+    let allowance = payload_bytes.saturating_mul(DECODED_BYTES_PER_PAYLOAD_BYTE);
+    DECODED_BYTES_MAX.min(DECODED_BYTES_BASE.saturating_add(allowance))
+}
 
 /// The steps that one operation has left.
 pub(crate) struct Budget {

@@ -43,8 +43,7 @@ impl SchemaRegistry for Registry {
     }
 
     fn parse(&self, source: SchemaSource) -> Result<Arc<dyn PayloadSchema>, String> {
-        let mut formats = [Format::Avro, Format::Protobuf, Format::Json].into_iter();
-        let format = formats.find(|format| format.name() == source.format);
+        let format = Format::from_name(&source.format);
         let format = format.ok_or_else(|| format!("its schema has the type {}", source.format))?;
         let imports = source.imports.into_iter();
         let imports: Vec<_> = imports.map(|(name, text)| Import { name, text }).collect();

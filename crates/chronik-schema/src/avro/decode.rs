@@ -10,25 +10,22 @@ use super::model::{Id, Kind, Record, Type, Types};
 use super::scalar::{self, Scalar};
 use super::union::{self, Choice, Shape};
 use crate::json::Json;
-use crate::{Budget, Invalid, TEXT_BYTES_MAX};
+use crate::limits::decoded_bytes_max;
+use crate::{Budget, Invalid};
 
 /// Levels of JSON in a decoded value. A caller can put it in an envelope and still parse it.
 const NESTING_MAX: usize = 100;
 const VALUES_BASE: usize = 2048;
 const VALUES_PER_BYTE: usize = 16;
-const JSON_BYTES_BASE: usize = 2 * TEXT_BYTES_MAX;
-const JSON_BYTES_PER_BYTE: usize = 256;
-const JSON_BYTES_MAX: usize = 128 << 20;
 
 pub(super) fn validate(types: &Types, root: Id, payload: &[u8]) -> Result<(), Invalid> {
     Ok(Reader::new(types, payload, None).whole(root)?)
 }
 
 pub(super) fn decode(types: &Types, root: Id, payload: &[u8]) -> Result<String, Invalid> {
-    let bytes_max = JSON_BYTES_BASE + JSON_BYTES_PER_BYTE * payload.len();
     let output = Output {
         json: String::new(),
-        bytes_max: bytes_max.min(JSON_BYTES_MAX),
+        bytes_max: decoded_bytes_max(payload.len()),
         budget: Budget::for_payload(payload.len()),
     };
     let mut reader = Reader::new(types, payload, Some(output));

@@ -13,19 +13,13 @@ use super::layout::{Field, Kind, Layout, Message, Shape};
 use super::raw::{self, Raw};
 use super::well_known::{self, Form};
 use super::{scalar, validate};
-
-/// Defaults and names make the text larger than the record: two bytes can hold a message of a
-/// thousand fields.
-const OUTPUT_BYTES_BASE: usize = 2 << 20;
-const OUTPUT_BYTES_PER_INPUT_BYTE: usize = 256;
-const OUTPUT_BYTES_MAX: usize = 128 << 20;
+use crate::limits::decoded_bytes_max;
 
 pub(super) fn write(layout: &Layout, message: usize, bytes: &[u8]) -> Result<String, Fault> {
-    let allowance = bytes.len().saturating_mul(OUTPUT_BYTES_PER_INPUT_BYTE);
     let mut writer = Writer {
         layout,
         out: String::new(),
-        bytes_max: OUTPUT_BYTES_MAX.min(OUTPUT_BYTES_BASE.saturating_add(allowance)),
+        bytes_max: decoded_bytes_max(bytes.len()),
     };
     writer.message(message, &[(0, Raw::Bytes(bytes))], 0)?;
     Ok(writer.out)
