@@ -66,32 +66,28 @@ fn is_registry_option(arg: &Arg) -> bool {
     arg.get_help_heading() == Some(super::connection::REGISTRY_HEADING)
 }
 
-fn registry_options(commands: &[(String, &Command)]) -> String {
-    let found = commands.iter().find(|(path, _)| path == "chronik produce");
-    let args = found.unwrap().1.get_arguments();
-    let rows: String = args
-        .filter(|arg| is_registry_option(arg))
-        .map(row)
-        .collect();
+fn connection_options(commands: &[(String, &Command)]) -> String {
     format!(
-        "\n## Schema registry options\n\n`chronik schema`, `consume` and `produce` accept these; see \
-         [Naming a registry](schema-registry.md#naming-a-registry).\n\n\
-         | Argument | Default | Variable | Description |\n|---|---|---|---|\n{rows}"
+        "\n## Connection options\n\nEvery command with `--bootstrap` accepts these; see \
+         [Connecting to a secured cluster](security/clients.md).\n\n{}",
+        shared_options(commands, is_connection_option)
     )
 }
 
-fn connection_options(commands: &[(String, &Command)]) -> String {
+fn registry_options(commands: &[(String, &Command)]) -> String {
+    format!(
+        "\n## Schema registry options\n\n`chronik schema`, `consume` and `produce` accept these; see \
+         [Naming a registry](schema-registry.md#naming-a-registry).\n\n{}",
+        shared_options(commands, is_registry_option)
+    )
+}
+
+/// The table of options that several commands have.
+fn shared_options(commands: &[(String, &Command)], is_listed: fn(&Arg) -> bool) -> String {
     let found = commands.iter().find(|(path, _)| path == "chronik produce");
     let args = found.unwrap().1.get_arguments();
-    let rows: String = args
-        .filter(|arg| is_connection_option(arg))
-        .map(row)
-        .collect();
-    format!(
-        "\n## Connection options\n\nEvery command with `--bootstrap` accepts these; see \
-         [Connecting to a secured cluster](security/clients.md).\n\n\
-         | Argument | Default | Variable | Description |\n|---|---|---|---|\n{rows}"
-    )
+    let rows: String = args.filter(|arg| is_listed(arg)).map(row).collect();
+    format!("| Argument | Default | Variable | Description |\n|---|---|---|---|\n{rows}")
 }
 
 /// The commands that can be run, each with its full name.

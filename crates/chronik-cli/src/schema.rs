@@ -9,6 +9,7 @@ mod read;
 mod register;
 mod setting;
 
+use chronik_client::health::counted;
 use chronik_registry_client::Registry;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Arg, ArgMatches, Command};
@@ -87,9 +88,4 @@ fn parse_version(text: &str) -> Result<Option<i32>, &'static str> {
         _ if text == "latest" => Ok(None),
         _ => Err("expected a version from 1, or latest"),
     }
-}
-
-/// `1 version`, `2 versions`.
-fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

@@ -13,6 +13,7 @@ use chronik_controller::acl::{AclOperation, Resource};
 use chronik_io::task::BoxFuture;
 use chronik_registry_client::{RegistryError, Request, Response, Transport};
 use chronik_settings::ExternalRegistry;
+use serde::Deserialize;
 
 use self::external::External;
 use self::guarded::Guarded;
@@ -45,6 +46,13 @@ impl RegistryAccess {
             None => None,
         }
     }
+}
+
+/// A version that has a schema id, as the registry lists it.
+#[derive(Deserialize, Clone)]
+pub(crate) struct Holder {
+    pub(crate) subject: String,
+    pub(crate) version: i32,
 }
 
 struct BuiltIn(Arc<dyn User>);

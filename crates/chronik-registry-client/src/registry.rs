@@ -85,6 +85,11 @@ impl Registry {
         self.pages(&path, PAGE_NAMES, i32::clone).await
     }
 
+    /// The same for the versions that are not deleted; empty if the subject has none.
+    pub async fn live_versions(&self, subject: &str) -> Result<Vec<i32>> {
+        Ok(found(self.versions(subject, Deleted::Hidden).await)?.unwrap_or_default())
+    }
+
     /// The latest version of each subject that starts with `prefix`, sorted by subject.
     pub async fn latest_versions(&self, prefix: &str) -> Result<Vec<Version>> {
         let selected = if prefix.is_empty() { ":*:" } else { prefix };

@@ -35,10 +35,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         .versions(&subject, Deleted::Included)
         .await
         .map_err(explain)?;
-    let live = match registry.versions(&subject, Deleted::Hidden).await {
-        Err(error) if error.is_not_found() => Vec::new(),
-        live => live.map_err(explain)?,
-    };
+    let live = registry.live_versions(&subject).await.map_err(explain)?;
     let number = match args.get_one::<Option<i32>>("version") {
         None => None,
         Some(chosen) => {

@@ -1,5 +1,6 @@
 //! One reason why a schema is incompatible, from a message of the registry.
 
+use chronik_registry_client::Finding;
 use serde::Serialize;
 
 /// Only Chronik's messages have a rule and a path that can be taken apart.
@@ -11,20 +12,11 @@ pub(super) struct Problem<'a> {
 }
 
 impl<'a> Problem<'a> {
-    /// Reads `WHICH VERSIONS: RULE at PATH: TEXT`, in which the path is optional.
     pub(super) fn new(message: &'a str) -> Self {
-        let finding = message.split(": ").nth(1).unwrap_or_default();
-        let (rule, path) = match finding.split_once(" at ") {
-            Some((rule, path)) => (rule, Some(path)),
-            None => (finding, None),
-        };
-        let is_rule = !rule.is_empty()
-            && rule
-                .bytes()
-                .all(|byte| byte.is_ascii_uppercase() || byte == b'_');
+        let finding = Finding::parse(message);
         Self {
-            rule: is_rule.then_some(rule),
-            path: path.filter(|_| is_rule),
+            rule: finding.map(|finding| finding.rule),
+            path: finding.and_then(|finding| finding.path),
             message,
         }
     }

@@ -93,10 +93,7 @@ async fn read_latest(registry: &Registry, names: &[String], latest: &mut BTreeMa
 pub(super) async fn describe(call: &Call) -> Outcome {
     let (registry, name) = (call.registry()?, name(call)?);
     let mut deleted = registry.versions(&name, Deleted::Included).await?;
-    let live = match registry.versions(&name, Deleted::Hidden).await {
-        Err(error) if error.is_not_found() => Vec::new(),
-        live => live?,
-    };
+    let live = registry.live_versions(&name).await?;
     deleted.retain(|version| live.binary_search(version).is_err());
     let own = registry.own_config(&name).await.ok().flatten();
     Ok(json!({

@@ -111,10 +111,7 @@ impl Snapshot {
     ) -> Result<(), RegistryError> {
         let all = registry.versions(subject, Deleted::Included).await?;
         // It is read second, so that a version that is registered meanwhile does not appear deleted.
-        let live = match registry.versions(subject, Deleted::Hidden).await {
-            Err(error) if error.is_not_found() => Vec::new(),
-            live => live?,
-        };
+        let live = registry.live_versions(subject).await?;
         for number in all {
             let mut version = registry
                 .version(subject, Some(number), Deleted::Included)

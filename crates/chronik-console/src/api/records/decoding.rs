@@ -12,11 +12,11 @@ use chronik_io::sync::Mutex;
 use chronik_io::task::BoxFuture;
 use chronik_records::{Decoding, Decodings, Record};
 use chronik_registry_client::{Decoder, Registry, Request, Response, Transport, escape};
-use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::api::Call;
+use crate::registry::Holder;
 
 /// Less than the time of a scan's round.
 const LOOKUPS_TIME_MAX: Duration = Duration::from_secs(4);
@@ -134,12 +134,6 @@ impl Transport for Limited {
             response
         })
     }
-}
-
-#[derive(Deserialize, Clone)]
-struct Holder {
-    subject: String,
-    version: i32,
 }
 
 /// Adds the subject and the version to the `schema` of each rendered key and value.

@@ -1,8 +1,6 @@
-//! The messages of a compatibility check, split into their parts.
-//!
-//! The built-in registry writes `DIRECTION: RULE at FIELD: TEXT`, where ` at FIELD` may be absent. Any
-//! other message is returned whole.
+//! The messages of a compatibility check as JSON. One that is not a [`Finding`] is returned whole.
 
+use chronik_registry_client::Finding;
 use serde_json::{Value, json};
 
 pub(super) fn json(messages: &[String]) -> Value {
@@ -15,15 +13,15 @@ pub(super) fn json(messages: &[String]) -> Value {
 }
 
 fn split(message: &str) -> Option<Value> {
-    let (direction, finding) = message.split_once(": ")?;
-    let (cause, text) = finding.split_once(": ")?;
-    let (rule, field) = match cause.split_once(" at ") {
-        Some((rule, field)) => (rule, Some(field)),
-        None => (cause, None),
-    };
-    let is_rule = rule.chars().all(|c| c.is_ascii_uppercase() || c == '_');
-    (is_rule && direction.contains(" cannot read "))
-        .then(|| json!({ "rule": rule, "field": field, "direction": direction, "message": text }))
+    let Finding {
+        direction,
+        rule,
+        path,
+        text,
+    } = Finding::parse(message)?;
+    direction
+        .contains(" cannot read ")
+        .then(|| json!({ "rule": rule, "field": path, "direction": direction, "message": text }))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::{name, problems};
 use crate::api::{Call, Outcome};
 use crate::error::ApiError;
-use crate::registry::Right;
+use crate::registry::{Holder, Right};
 
 const REFERRERS_MAX: usize = 20;
 const REFERRERS_TIMEOUT: Duration = Duration::from_secs(4);
@@ -26,12 +26,6 @@ struct NewSchema {
     text: String,
     #[serde(default)]
     references: Vec<Reference>,
-}
-
-#[derive(Deserialize)]
-struct Holder {
-    subject: String,
-    version: i32,
 }
 
 pub(in crate::api) async fn schema(call: &Call) -> Outcome {

@@ -1,0 +1,33 @@
+//! A message of a compatibility check, split into its parts.
+
+/// The built-in registry writes `DIRECTION: RULE at PATH: TEXT`, where ` at PATH` may be absent.
+#[derive(Clone, Copy, Debug)]
+pub struct Finding<'a> {
+    /// Which version cannot read the data of which other.
+    pub direction: &'a str,
+    /// The name of the broken rule.
+    pub rule: &'a str,
+    /// The field or keyword that breaks it.
+    pub path: Option<&'a str>,
+    /// The explanation.
+    pub text: &'a str,
+}
+
+impl<'a> Finding<'a> {
+    /// `None` for a message in another form.
+    pub fn parse(message: &'a str) -> Option<Self> {
+        let (direction, finding) = message.split_once(": ")?;
+        let (cause, text) = finding.split_once(": ")?;
+        let (rule, path) = match cause.split_once(" at ") {
+            Some((rule, path)) => (rule, Some(path)),
+            None => (cause, None),
+        };
+        let is_rule = !rule.is_empty() && rule.chars().all(|c| c.is_ascii_uppercase() || c == '_');
+        is_rule.then_some(Self {
+            direction,
+            rule,
+            path,
+            text,
+        })
+    }
+}
