@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Cluster, in_time, pause};
+use super::{Cluster, pause};
 
 /// By event, the nodes that told of it.
 type Told = BTreeMap<String, BTreeSet<usize>>;
@@ -80,7 +80,12 @@ impl Cluster {
                 pause().await;
             }
         };
-        in_time(&format!("node {id} tells {text:?}"), told).await;
+        let told = tokio::time::timeout(super::DEADLINE, told).await;
+        assert!(
+            told.is_ok(),
+            "node {id} did not log {text:?} in time\n{}",
+            self.bad_lines()
+        );
     }
 
     /// For the message of a failed test.
