@@ -226,7 +226,7 @@ fn on_kafka(args: &Args) -> Result<Command, String> {
     if args.name != CLUSTER {
         return Err(format!("only `{CLUSTER}` runs on Kafka"));
     }
-    run_shown_to_end(&mut cargo(["build", "--locked", "-p", "chronik-accept"]))?;
+    run_shown_to_end(&mut build_tested())?;
     let mut runs = runs(CLUSTER, "debug", None, "work", librdkafka(CLUSTER))?;
     runs.args(["--short", "--against-kafka"]);
     Ok(runs)

@@ -51,7 +51,7 @@ pub(crate) fn run(what: &Console) -> Result<(), String> {
         }
         Console::Check => run_shown_to_end(&mut check()),
         Console::Test { screenshots } => {
-            run_shown_to_end(&mut cargo(["build", "-p", "chronik"]))?;
+            run_shown_to_end(&mut cargo(["b"]))?;
             let mut test = browser_tests();
             if *screenshots {
                 test.env("CONSOLE_SCREENSHOTS", target().join("screenshots"));

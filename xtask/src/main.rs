@@ -97,6 +97,10 @@ enum Task {
 }
 
 fn main() -> ExitCode {
+    if let Err(message) = process::check_own_checkout() {
+        eprintln!("{message}");
+        return ExitCode::FAILURE;
+    }
     let result = match Cli::parse().task {
         Task::Verify(args) => return verify::run(&args),
         Task::Sim { args } => return sim(&args),

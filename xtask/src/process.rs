@@ -27,7 +27,20 @@ pub(crate) fn built(profile: &str, name: &str) -> PathBuf {
     root().join(folder).join(profile).join(name)
 }
 
-/// The machine that gates a change: a missing tool is a failure there, not a skipped suite.
+/// Fails if cargo has started the task runner of another checkout, which would check that one's files.
+pub(crate) fn check_own_checkout() -> Result<(), String> {
+    let is_run_by_cargo = std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == "xtask");
+    match std::env::var_os("CARGO_MANIFEST_DIR") {
+        Some(folder) if is_run_by_cargo && folder != env!("CARGO_MANIFEST_DIR") => Err(format!(
+            "this task runner was built in {}. Give each checkout a target directory of its own; \
+             after moving a checkout, run `cargo clean -p xtask`",
+            root().display()
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Whether a missing tool is a failure instead of a skipped suite. It changes no build.
 pub(crate) fn in_ci() -> bool {
     std::env::var_os("CI").is_some_and(|value| value == "true")
 }
@@ -67,8 +80,6 @@ pub(crate) fn cargo_in_background<const N: usize>(args: [&str; N]) -> Command {
 }
 
 fn set_cargo_variables(command: &mut Command) {
-    // CI builds from nothing, where writing incremental caches only costs time.
-    command.envs(in_ci().then_some(("CARGO_INCREMENTAL", "0")));
     // `cargo run` has set these for the task runner. ring's build script watches them, so ring and all
     // crates above it would compile again after every change between `cargo` and `cargo xtask`.
     let is_inherited = |name: &str| name.starts_with("CARGO_PKG_") || name == "CARGO_MANIFEST_DIR";
@@ -222,8 +233,22 @@ fn parents() -> Vec<(u32, u32)> {
         .collect()
 }
 
+/// Runs a command to its end, and returns its standard output.
+pub(crate) fn output(command: &mut Command) -> Result<String, String> {
+    let shown = show(command);
+    let output = command.output();
+    let output = output.map_err(|error| format!("cannot start {shown}: {error}"))?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => Err(format!(
+            "{shown}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        )),
+    }
+}
+
 /// The command as a person would type it, without the wrapper.
-fn show(command: &Command) -> String {
+pub(crate) fn show(command: &Command) -> String {
     let mut words = vec![command.get_program().to_string_lossy().into_owned()];
     words.extend(command.get_args().map(|a| a.to_string_lossy().into_owned()));
     if words[0] == "setpriv" {

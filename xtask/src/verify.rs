@@ -8,8 +8,8 @@
 //! Writes nothing outside `target/`; `cargo xtask fix` is the command that edits.
 
 mod changed;
+mod messages;
 mod stages;
-mod warnings;
 
 use crate::process::{create_dir, tail, target};
 use stages::{QUICK, Run, STAGES, Stage};
@@ -82,12 +82,15 @@ pub(crate) struct Args {
     /// Add the long stages, and run every client test against a single node too
     #[arg(long)]
     full: bool,
-    /// For the time between two edits: rustfmt, tidy, clippy, the tests of changed crates, a few seeds
+    /// For the time between two edits: rustfmt, tidy, and the tests and lints of the changed crates
     #[arg(long, conflicts_with_all = ["full", "against_kafka"])]
     quick: bool,
     /// Test the crates that differ from this commit [default: HEAD, or HEAD~ in a clean checkout]
     #[arg(long, value_name = "COMMIT", requires = "quick")]
     since: Option<String>,
+    /// Add two seeds of every simulation scenario
+    #[arg(long, requires = "quick")]
+    seeds: bool,
     /// Print the stages and run none
     #[arg(long)]
     list: bool,
@@ -100,7 +103,11 @@ pub(crate) fn run(args: &Args) -> ExitCode {
     let stages = if args.quick { QUICK } else { STAGES };
     if args.list {
         for stage in stages {
-            let when = if stage.is_long { " (--full)" } else { "" };
+            let when = match (stage.is_long, args.quick) {
+                (false, _) => "",
+                (true, false) => " (--full)",
+                (true, true) => " (--seeds)",
+            };
             println!("{:8} {}{when}", stage.name, stage.about);
         }
         return ExitCode::SUCCESS;
@@ -112,7 +119,7 @@ pub(crate) fn run(args: &Args) -> ExitCode {
     }
     let started = Instant::now();
     let is_chosen = |stage: &&Stage| match args.only.is_empty() {
-        true => args.full || !stage.is_long,
+        true => args.full || args.seeds || !stage.is_long,
         false => args.only.iter().any(|name| name == stage.name),
     };
     let chosen: Vec<&Stage> = stages.iter().filter(is_chosen).collect();
@@ -177,7 +184,6 @@ fn run_stage(stage: &Stage, args: &Args) -> (Counts, Result<(), String>) {
         deadline: Duration::from_secs(stage.minutes_max * 60),
         against_kafka: args.against_kafka,
         is_full: args.full,
-        is_quick: args.quick,
         since: args.since.clone(),
     };
     let _ = std::fs::remove_file(&log);

@@ -6,7 +6,7 @@ use clap::{Arg, Command};
 const INTRODUCTION: &str = "\
 # Command-line reference
 
-<!-- Generated from the command tree. Update with: UPDATE_EXPECT=1 cargo test -p chronik-cli reference -->
+<!-- Generated from the command tree. Update with: UPDATE_EXPECT=1 cargo t -p chronik-cli reference -->
 
 Every command prints its part of this page with `--help`. `chronik --version` prints the version, the commit,
 the Kafka protocol version and the disk format. Errors go to standard error.

@@ -11,7 +11,7 @@ use super::{Kind, SETTINGS, Setting, is_kept_by_cluster};
 
 const INTRODUCTION: &str = r#"# Configuration reference
 
-<!-- Generated from the tables of settings. Update with: UPDATE_EXPECT=1 cargo test -p chronik-settings reference -->
+<!-- Generated from the tables of settings. Update with: UPDATE_EXPECT=1 cargo t -p chronik-settings reference -->
 
 Settings have their Kafka names; those that only Chronik has start with `chronik.`.
 

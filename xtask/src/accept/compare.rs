@@ -1,7 +1,7 @@
 //! `cargo xtask compare`: builds what the acceptance run `compare` needs, and starts it.
 
 use super::{COMPARE, release_or, runs, write_results};
-use crate::process::{cargo, run_shown_to_end, tail, target};
+use crate::process::{build_tested, run_shown_to_end, tail, target};
 use crate::{rdkafka, setup};
 use std::path::PathBuf;
 
@@ -70,7 +70,7 @@ impl Compare {
 pub(crate) fn run_compare(args: &Compare) -> Result<(), String> {
     let binary = release_or(args.binary.as_deref())?;
     // The load comes from the librdkafka client, so `accept` itself needs no optimisation.
-    run_shown_to_end(&mut cargo(["build", "--locked", "-p", "chronik-accept"]))?;
+    run_shown_to_end(&mut build_tested())?;
     let log = target().join("accept/librdkafka.log");
     let client = rdkafka::build(&log).map_err(|reason| format!("{}\n{reason}", tail(&log, 40)))?;
     let mut run = runs(COMPARE, "debug", Some(binary), "work-compare", Some(client))?;

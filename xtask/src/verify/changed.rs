@@ -1,45 +1,98 @@
-//! The stage of `verify --quick` that runs the tests of the crates with changed files.
+//! The stages of `verify --quick` that build, run and lint the tests of the crates with changed files.
 //!
-//! It builds with the gate's package selection and then runs the test programs itself: `cargo test -p`
-//! would unify other features, and compile the dependencies again.
-//! Absent: doc tests, and the simulator's tests, for which a few seeds stand in.
+//! They build through `cargo t`, which shares every unit with the gate. That alias also selects `chronik`
+//! and `xtask`, so the test targets are named one by one.
+//! Absent: doc tests, and the crates that only depend on a changed one.
 
-use super::stages::{Run, all, append, repeatable};
-use crate::process::{command, on_tested, root};
+use super::messages;
+use super::stages::{Run, all, append, for_tests, sim, sim_tests};
+use crate::process::{cargo, command, output, root};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-/// The packages with a binary. Two of them link the whole node, so they are built only when changed.
-const PROGRAMS: [&str; 3] = ["crates/chronik", "crates/chronik-accept", "xtask"];
+const SIMULATOR: &str = "chronik-sim";
 
 pub(super) fn test(run: &Run) -> Result<(), String> {
-    let files = changed_files(run.since.as_deref())?;
-    let packages = packages_of(&files);
-    if packages.is_empty() {
-        return append(&run.log, "no crate has changed");
+    let changed = Changed::find(run)?;
+    if changed == Changed::default() {
+        return append(&run.log, "no crate with tests has changed");
     }
-    let has_program = PROGRAMS.iter().any(|name| packages.contains(name));
-    let build = || {
-        let mut build = on_tested(["test", "--no-run"]);
-        build.args(match has_program {
-            true => ["--tests"].as_slice(),
-            false => ["--lib", "--test", "it"].as_slice(),
-        });
-        build
-    };
-    run.cargo(build())?;
-    let messages = output(build().arg("--message-format=json"))?;
-    let is_changed = |folder: &Path| packages.iter().any(|name| folder == root().join(name));
-    let programs = messages.lines().filter_map(test_program);
-    let programs = programs.filter(|(folder, _)| is_changed(folder));
-    all(programs.map(|(folder, program)| {
-        // As cargo runs them.
-        let mut test = command(program);
-        test.current_dir(&folder).env("CARGO_MANIFEST_DIR", &folder);
-        run.cargo(repeatable(test))
-    }))
+    let others =
+        (changed.has_others()).then(|| run.cargo(for_tests(changed.cargo("--no-fail-fast"))));
+    let simulator = changed.has_simulator.then(|| sim(run));
+    all(others.into_iter().chain(simulator))
+}
+
+pub(super) fn clippy(run: &Run) -> Result<(), String> {
+    let changed = Changed::find(run)?;
+    let others = (changed.has_others())
+        .then(|| messages::forbid_warnings(run, || Ok(changed.cargo("--no-run"))));
+    let simulator = (changed.has_simulator)
+        .then(|| messages::forbid_warnings(run, || Ok(sim_tests("--no-run"))));
+    all(others.into_iter().chain(simulator))
+}
+
+/// The tests of the changed packages.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Changed {
+    /// Cargo's options that select the packages and their test targets, apart from the simulator's.
+    options: BTreeSet<String>,
+    has_simulator: bool,
+}
+
+impl Changed {
+    fn find(run: &Run) -> Result<Self, String> {
+        let files = changed_files(run.since.as_deref())?;
+        let metadata = output(&mut cargo(["metadata", "--no-deps", "--format-version=1"]))?;
+        let metadata = serde_json::from_str(&metadata);
+        let metadata = metadata.map_err(|error| format!("cargo metadata: {error}"))?;
+        Ok(Self::among(&metadata, &files))
+    }
+
+    /// `files` has one path on each line, relative to the repository.
+    fn among(metadata: &Value, files: &str) -> Self {
+        let mut changed = Self::default();
+        for package in metadata["packages"].as_array().into_iter().flatten() {
+            let name = package["name"].as_str().unwrap_or_default();
+            let manifest = Path::new(package["manifest_path"].as_str().unwrap_or_default());
+            let folder = manifest.parent().unwrap_or(manifest);
+            if !(files.lines()).any(|file| root().join(file).starts_with(folder)) {
+                continue;
+            }
+            if name == SIMULATOR {
+                changed.has_simulator = true;
+                continue;
+            }
+            let targets = package["targets"].as_array().into_iter().flatten();
+            for target in targets.filter_map(test_option) {
+                changed.options.insert(format!("--package={name}"));
+                changed.options.insert(target);
+            }
+        }
+        changed
+    }
+
+    fn has_others(&self) -> bool {
+        !self.options.is_empty()
+    }
+
+    /// `cargo t` on the tests outside the simulator.
+    fn cargo(&self, mode: &str) -> Command {
+        let mut test = cargo(["t", "--locked", mode]);
+        test.args(&self.options);
+        test
+    }
+}
+
+/// The option that selects a target of `cargo metadata`, if it has tests.
+fn test_option(target: &Value) -> Option<String> {
+    let name = target["name"].as_str().filter(|_| target["test"] == true)?;
+    Some(match target["kind"][0].as_str()? {
+        "lib" => "--lib".to_owned(),
+        kind => format!("--{kind}={name}"),
+    })
 }
 
 /// The files that differ from `since`, one on each line. By default these are the uncommitted ones,
@@ -56,60 +109,31 @@ fn changed_files(since: Option<&str>) -> Result<String, String> {
     }
 }
 
-/// The folders of the packages that contain these files.
-fn packages_of(files: &str) -> BTreeSet<&str> {
-    let folders = files.lines().filter_map(|file| {
-        let depth = match file.split('/').next()? {
-            "crates" | "third-party" => 2,
-            "xtask" => 1,
-            _ => return None,
-        };
-        let (end, _) = file.match_indices('/').nth(depth - 1)?;
-        Some(&file[..end])
-    });
-    folders.collect()
-}
-
-/// (package folder, program), if one of cargo's JSON messages is about a test program.
-fn test_program(message: &str) -> Option<(PathBuf, PathBuf)> {
-    let message: Value = serde_json::from_str(message).ok()?;
-    let program = message["executable"].as_str()?;
-    let folder = Path::new(message["manifest_path"].as_str()?).parent()?;
-    (message["profile"]["test"] == true).then(|| (folder.to_owned(), program.into()))
-}
-
-pub(super) fn output(command: &mut Command) -> Result<String, String> {
-    let output = command.output();
-    let output = output.map_err(|error| format!("cannot start {command:?}: {error}"))?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(format!(
-            "{command:?}: {}",
-            String::from_utf8_lossy(&output.stderr)
-        )),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_file_belongs_to_the_package_above_it_and_a_page_to_none() {
-        let files = "crates/chronik-server/src/api.rs\ncrates/chronik-server/Cargo.toml\n\
-                     crates/chronik/tests/e2e/main.rs\nxtask/src/main.rs\ndocs/limits.md\nREADME.md\n";
-        let expected = ["crates/chronik", "crates/chronik-server", "xtask"];
-        assert_eq!(packages_of(files), expected.into());
+    fn changed_by(files: &str) -> (Vec<String>, bool) {
+        let metadata = output(&mut cargo(["metadata", "--no-deps", "--format-version=1"]));
+        let changed = Changed::among(&serde_json::from_str(&metadata.unwrap()).unwrap(), files);
+        (changed.options.into_iter().collect(), changed.has_simulator)
     }
 
     #[test]
-    fn a_binary_is_not_run_as_a_test() {
-        let message = |is_test| {
-            let profile = serde_json::json!({ "test": is_test });
-            serde_json::json!({ "manifest_path": "/a/Cargo.toml", "executable": "/t/a", "profile": profile })
-        };
-        let found = test_program(&message(true).to_string());
-        assert_eq!(found, Some(("/a".into(), "/t/a".into())));
-        assert_eq!(test_program(&message(false).to_string()), None);
+    fn a_change_selects_only_the_tests_of_its_own_package() {
+        let (options, has_simulator) = changed_by("crates/chronik-server/src/api.rs\nREADME.md\n");
+        assert_eq!(options, ["--lib", "--package=chronik-server", "--test=it"]);
+        assert!(!has_simulator);
+        let (options, _) = changed_by("crates/chronik/tests/e2e/main.rs\n");
+        assert_eq!(
+            options,
+            ["--bin=chronik", "--package=chronik", "--test=e2e"]
+        );
+    }
+
+    #[test]
+    fn the_simulator_is_kept_out_of_the_build_of_the_node() {
+        let changed = changed_by("crates/chronik-sim/src/lib.rs\ndocs/limits.md\n");
+        assert_eq!(changed, (Vec::new(), true));
     }
 }

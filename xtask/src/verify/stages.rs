@@ -1,6 +1,6 @@
 //! The stages of `cargo xtask verify`: what each runs, and which stages it waits for.
 
-use super::warnings;
+use super::{changed, messages};
 use crate::clients::{self, Broker};
 use crate::process::{
     PACKAGES, build_tested, cargo, cargo_in_background, command, in_ci, installed, on_simulator,
@@ -18,7 +18,7 @@ pub(super) struct Stage {
     pub(super) about: &'static str,
     /// The stages that it waits for, where they run too. All stand above it in the table.
     pub(super) after: &'static [&'static str],
-    /// Whether it runs only with `--full`, or when it is named.
+    /// Whether it runs only with `--full` or `--seeds`, or when it is named.
     pub(super) is_long: bool,
     /// For each of its commands.
     pub(super) minutes_max: u64,
@@ -43,14 +43,8 @@ const TIDY: Stage = Stage {
     run: |run| tidy_logged(&run.log),
 };
 
-const CLIPPY: Stage = Stage {
-    name: "clippy",
-    about: "no warning in any target",
-    after: &["build", "simbuild"],
-    is_long: false,
-    minutes_max: 25,
-    run: clippy,
-};
+/// A cold build of the simulator gets the CPU only after that of the node.
+const BUILD_MINUTES_MAX: u64 = 45;
 
 /// Downloads overlap the builds. No build runs beside the process tests: they use session timeouts of
 /// two seconds, which a sync behind a linker's writes can exceed. The simulation writes
@@ -97,19 +91,19 @@ pub(super) const STAGES: &[Stage] = &[
     },
     Stage {
         name: "build",
-        about: "the node and its tests compile",
+        about: "the node and its tests compile, and `cargo b` and `cargo t` share that build",
         after: &[],
         is_long: false,
-        minutes_max: 25,
-        run: |run| all([run.cargo(build_tested()), run.cargo(rdkafka_build()?)]),
+        minutes_max: BUILD_MINUTES_MAX,
+        run: build,
     },
     Stage {
         name: "simbuild",
-        about: "the simulator and its tests compile",
+        about: "the simulator and its tests compile, and `cargo xtask sim` shares that build",
         after: &[],
         is_long: false,
-        minutes_max: 25,
-        run: |run| sim(run, "--no-run"),
+        minutes_max: BUILD_MINUTES_MAX,
+        run: simbuild,
     },
     Stage {
         name: "test",
@@ -157,9 +151,16 @@ pub(super) const STAGES: &[Stage] = &[
         after: &["build", "simbuild"],
         is_long: false,
         minutes_max: 25,
-        run: |run| sim(run, "--no-fail-fast"),
+        run: sim,
     },
-    CLIPPY,
+    Stage {
+        name: "clippy",
+        about: "no warning in any target",
+        after: &["build", "simbuild"],
+        is_long: false,
+        minutes_max: 25,
+        run: clippy,
+    },
     Stage {
         name: "doc",
         about: "rustdoc without a warning",
@@ -228,7 +229,7 @@ pub(super) const STAGES: &[Stage] = &[
     },
     Stage {
         name: "upgrade",
-        about: "rolling upgrades of three nodes from the preview and from 0.1.0, under load",
+        about: "rolling upgrades of three nodes from the preview and from each release, under load",
         after: &[
             "setup",
             "build",
@@ -262,7 +263,7 @@ pub(super) const STAGES: &[Stage] = &[
     },
 ];
 
-/// The stages of `--quick`. Clippy's stage builds all targets, so it waits for the tests' own build.
+/// The stages of `--quick`.
 pub(super) const QUICK: &[Stage] = &[
     FMT,
     TIDY,
@@ -271,20 +272,24 @@ pub(super) const QUICK: &[Stage] = &[
         about: "the tests of the changed crates",
         after: &[],
         is_long: false,
-        minutes_max: 25,
-        run: super::changed::test,
+        minutes_max: BUILD_MINUTES_MAX,
+        run: changed::test,
+    },
+    Stage {
+        name: "clippy",
+        about: "no warning in the changed crates",
+        after: &["test"],
+        is_long: false,
+        minutes_max: BUILD_MINUTES_MAX,
+        run: changed::clippy,
     },
     Stage {
         name: "seeds",
         about: "two seeds of every simulation scenario",
         after: &[],
-        is_long: false,
-        minutes_max: 25,
+        is_long: true,
+        minutes_max: BUILD_MINUTES_MAX,
         run: |run| simulator(run, &["--seeds", "1..2"]),
-    },
-    Stage {
-        after: &["test"],
-        ..CLIPPY
     },
 ];
 
@@ -294,7 +299,6 @@ pub(super) struct Run {
     pub(super) deadline: Duration,
     pub(super) against_kafka: bool,
     pub(super) is_full: bool,
-    pub(super) is_quick: bool,
     /// The commit that `--quick` compares with.
     pub(super) since: Option<String>,
 }
@@ -327,6 +331,17 @@ fn fmt(run: &Run) -> Result<(), String> {
     all([run.cargo(ours), run.cargo(rdkafka)])
 }
 
+fn build(run: &Run) -> Result<(), String> {
+    let aliases = [cargo(["b"]), cargo(["t", "--no-run"])];
+    let node = messages::build_shared(run, build_tested, aliases);
+    all([node, run.cargo(rdkafka_build()?)])
+}
+
+fn simbuild(run: &Run) -> Result<(), String> {
+    let simulator = on_simulator(cargo_in_background(["build"]));
+    messages::build_shared(run, || sim_tests("--no-run"), [simulator])
+}
+
 /// A cargo command on the tests of the program around librdkafka.
 fn rdkafka_tests(mode: &str) -> Result<Command, String> {
     let mut command = rdkafka::cargo_without_c("test")?;
@@ -346,17 +361,12 @@ fn beside_tests(subcommand: &str, packages: &[&str]) -> Command {
     command
 }
 
-/// The gate runs few seeds, for which optimising our crates costs more time than it saves.
-fn sim_tests(run: &Run, mode: &str) -> Command {
-    let mut command = on_simulator(cargo_in_background(["test", mode]));
-    if !run.is_full && !run.is_quick {
-        command.args(["--config", "profile.sim.opt-level=0"]);
-    }
-    command
+pub(super) fn sim_tests(mode: &str) -> Command {
+    on_simulator(cargo_in_background(["test", mode]))
 }
 
-fn sim(run: &Run, mode: &str) -> Result<(), String> {
-    let mut test = sim_tests(run, mode);
+pub(super) fn sim(run: &Run) -> Result<(), String> {
+    let mut test = sim_tests("--no-fail-fast");
     test.envs(run.is_full.then_some(("SIM_ALL_SEEDS", "1")));
     run.cargo(test)
 }
@@ -372,9 +382,9 @@ fn clippy(run: &Run) -> Result<(), String> {
     let mut featured = beside_tests("clippy", &["-p", "chronik-io", "-p", "chronik-variants"]);
     featured.args(["--features=sim", "--all-targets", "--", "-D", "warnings"]);
     all([
-        warnings::check(run, || Ok(build_tested())),
-        warnings::check(run, || Ok(sim_tests(run, "--no-run"))),
-        warnings::check(run, rdkafka_build),
+        messages::forbid_warnings(run, || Ok(build_tested())),
+        messages::forbid_warnings(run, || Ok(sim_tests("--no-run"))),
+        messages::forbid_warnings(run, rdkafka_build),
         run.cargo(featured),
     ])
 }
@@ -424,21 +434,20 @@ fn browser(run: &Run) -> Result<(), String> {
 }
 
 /// Property tests draw the same cases every time: what turns a change red must be the change. Run
-/// by hand, `cargo test` draws new ones.
-pub(super) fn repeatable(mut command: Command) -> Command {
+/// by hand, `cargo t` draws new ones.
+pub(super) fn for_tests(mut command: Command) -> Command {
     command.env("PROPTEST_RNG_SEED", "1");
+    if std::env::var_os("RUST_TEST_THREADS").is_none() {
+        // The process tests wait for most of their time.
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        command.env("RUST_TEST_THREADS", (cores + 1).to_string());
+    }
     command
 }
 
 fn test(run: &Run) -> Result<(), String> {
-    let mut test = on_tested(["test", "--no-fail-fast"]);
-    if std::env::var_os("RUST_TEST_THREADS").is_none() {
-        // The process tests wait for most of their time.
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        test.env("RUST_TEST_THREADS", (cores + 1).to_string());
-    }
     all([
-        run.cargo(repeatable(test)),
+        run.cargo(for_tests(on_tested(["test", "--no-fail-fast"]))),
         rdkafka_tests("--no-fail-fast").and_then(|test| run.cargo(test)),
     ])
 }
