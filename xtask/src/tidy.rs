@@ -8,6 +8,7 @@ mod admission;
 mod code;
 mod events;
 mod layers;
+mod links;
 mod modules;
 mod rules;
 #[cfg(test)]
@@ -67,6 +68,7 @@ pub(crate) fn paths() -> Vec<String> {
 fn check_files(files: &[SourceFile]) -> Report {
     let mut findings = rules::check(files);
     findings.extend(layers::check(files));
+    findings.extend(links::check(files));
     findings.extend(modules::check(files));
     findings.extend(admission::check(files));
     findings.extend(events::check(files));

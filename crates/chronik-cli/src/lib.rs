@@ -10,6 +10,8 @@ mod config;
 mod confirm;
 mod connection;
 mod consume;
+#[cfg(test)]
+mod documented;
 mod epoch;
 mod format;
 mod given;

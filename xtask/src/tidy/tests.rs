@@ -151,6 +151,17 @@ fn a_page_has_one_title() {
 }
 
 #[test]
+fn a_link_leads_to_a_page_and_a_heading_that_exist() {
+    let page = |link| format!("# A\n## The `_b`, or c\n[text]({link})\n```sh\n# d\n```\n");
+    for link in ["#the-_b-or-c", "../docs/a.md#a", "https://a.example/b.md"] {
+        silent("docs/a.md", &page(link));
+    }
+    for link in ["#d", "a.md#b", "b.md", "../a.md"] {
+        says("docs/a.md", &page(link), "3: the link to");
+    }
+}
+
+#[test]
 fn nothing_names_a_place_outside() {
     let place = concat!("/wo", "rk/somewhere");
     says(

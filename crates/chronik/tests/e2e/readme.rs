@@ -1,43 +1,62 @@
-//! The README: its commands work as written, and it names the releases as the other pages do.
+//! The README and the guide to share groups: their commands work as written. And all files name one version.
 
+use std::path::Path;
 use std::process::Command;
+
+use chronik_testkit::repository_file;
 
 use crate::node::{BINARY, Node, data_dir};
 
-#[test]
-fn readmes_commands_work_as_written() {
-    let readme = chronik_testkit::repository_file("README.md");
+/// Runs the lines of a page's shell blocks that call `chronik` on a new node, and returns their outputs.
+fn run_commands(page: &str) -> Vec<String> {
+    let page = repository_file(page);
+    let blocks = page.split("```sh\n").skip(1);
+    let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "```"));
     let is_command = |line: &&str| line.starts_with("chronik ") || line.contains("| chronik ");
-    let commands = readme.lines().filter(is_command);
-    let commands: Vec<&str> = commands.filter(|line| !line.contains(" start")).collect();
-    assert_eq!(commands.len(), 3, "{commands:?}");
+    let commands = lines
+        .filter(is_command)
+        .filter(|it| !it.contains("chronik start"));
     let dir = data_dir();
     let node = Node::start(dir.path());
-    let mut last = String::new();
-    for command in commands {
-        let script = command.replace("chronik ", &format!("{BINARY} "));
-        let output = Command::new("sh")
-            .args(["-c", &script])
+    let folder = Path::new(BINARY).parent().unwrap().display();
+    let path = format!("{folder}:{}", std::env::var("PATH").unwrap());
+    let run = |command| {
+        let mut shell = Command::new("timeout");
+        shell.args(["60", "sh", "-c", command]).env("PATH", &path);
+        let output = shell
             .env("CHRONIK_BOOTSTRAP", &node.kafka)
             .output()
             .unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{command}: {error}");
-        last = String::from_utf8_lossy(&output.stdout).into_owned();
-    }
-    assert!(last.contains("hello"), "{last}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    commands.map(run).collect()
 }
 
 #[test]
-fn the_readme_the_changelog_and_the_upgrade_guide_name_the_same_releases() {
+fn readmes_commands_work_as_written() {
+    let outputs = run_commands("README.md");
+    assert_eq!(outputs.len(), 3, "{outputs:?}");
+    assert_eq!(outputs[2], "hello\n");
+}
+
+#[test]
+fn the_commands_of_the_guide_to_share_groups_work_as_written() {
+    let outputs = run_commands("docs/share-groups.md");
+    let consumed: Vec<_> = outputs
+        .iter()
+        .filter(|it| it.starts_with("resize"))
+        .collect();
+    let (two, third) = ("resize 1.png\nresize 2.png\n", "resize 3.png\n");
+    assert_eq!(consumed, [two, &format!("{two}{third}")], "{outputs:?}");
+}
+
+#[test]
+fn the_changelog_the_chart_and_the_compose_files_name_this_version() {
     let version = env!("CARGO_PKG_VERSION");
-    let readme = chronik_testkit::repository_file("README.md");
-    let (_, section) = readme.split_once("## Releases\n\n").unwrap();
-    let releases = section.lines().next().unwrap();
-    assert!(releases.contains(version), "{releases}");
     for (page, text) in [
-        ("CHANGELOG.md", releases),
-        ("docs/operations.md", releases),
+        ("CHANGELOG.md", &format!("\n## {version}")),
         (
             "docs/deployment.md",
             &format!("localhost/chronik:{version}"),
@@ -55,7 +74,7 @@ fn the_readme_the_changelog_and_the_upgrade_guide_name_the_same_releases() {
             &format!("appVersion: {version}"),
         ),
     ] {
-        let found = chronik_testkit::repository_file(page).contains(text);
+        let found = repository_file(page).contains(text);
         assert!(found, "{page} lacks: {text}");
     }
 }
