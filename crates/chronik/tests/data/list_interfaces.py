@@ -83,10 +83,35 @@ quota set --user admin request_percentage=1000
 quota set --user alice producer_byte_rate=1MB
 quota list
 quota delete --user alice
-user delete alice""".splitlines()
+user delete alice
+security check""".splitlines()
+WITH_REGISTRY = """schema list
+schema list t-value
+schema get t-value
+schema check t-value new.avsc
+schema register t-value new.avsc
+schema diff t-value
+schema compatibility t-value --set FULL
+schema mode
+consume t --from-beginning --decode
+schema register u-value new.avsc
+schema delete u-value --yes
+group list
+group describe s
+config describe --group s
+group reset-offsets s --topic t --to earliest --execute
+group delete-offsets s --topic t
+bench share --records 100 --warmup 0s --partitions 1
+verify --duration 1s --partitions 1 --groups 1 --consumers 1 --group-protocol consumer --share-groups 1""".splitlines()
+REGISTRY_ROUTES = """/ /subjects /subjects/t-value/versions /subjects/t-value/versions/1
+/subjects/t-value/versions/1/schema /subjects/t-value/versions/1/referencedby /schemas /schemas/types /schemas/ids/1
+/schemas/ids/1/schema /schemas/ids/1/subjects /schemas/ids/1/versions /config /mode /contexts /v1/metadata/id
+/v1/metadata/version""".split()
+SCHEMA_PAGES = "/api/v1/subjects /api/v1/subject?name=t-value /api/v1/group?name=s".split()
 ROUTES = """/livez /readyz /caught-up /caught-up/1 /metrics /groups /groups/g / /api/v1/session /api/v1/cluster
 /api/v1/traffic /api/v1/topics /api/v1/topics/t /api/v1/topics/t/configs /api/v1/groups /api/v1/group?name=g
-/api/v1/replicas /api/v1/transactions /api/v1/denials /api/v1/users /api/v1/quotas""".split()
+/api/v1/replicas /api/v1/transactions /api/v1/denials /api/v1/users /api/v1/quotas /api/v1/rights
+/api/v1/clients /api/v1/client-metrics""".split()
 SECURITY = [
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "chronik.admin.password.file=password",
@@ -169,6 +194,11 @@ def get(url: str) -> str:
         return response.read().decode()
 
 
+def routes(url: str, paths: list[str]) -> dict:
+    pages = {path: get(url + path) for path in paths}
+    return {path: sorted(keys(json.loads(text))) if text[:1] in "[{" else [] for path, text in pages.items()}
+
+
 def metrics(http: str) -> dict:
     rows = {}
     for name, labels in re.findall(r"(?m)^(\w+)(\{.*\})? ", get(f"{http}/metrics")):
@@ -186,8 +216,8 @@ def apis(address: str) -> dict:
 
 
 @contextlib.contextmanager
-def node(data: str, protocol: str, given: list[str]) -> Iterator[tuple[str, str]]:
-    """Yields the addresses of the Kafka listener and the HTTP listener."""
+def node(data: str, protocol: str, given: list[str]) -> Iterator[list[str]]:
+    """Yields the addresses of the Kafka listener, the HTTP listener and, if it is on, the schema registry."""
     words = [CHRONIK, "start", "--data-dir", data, "--listen", f"{protocol}://127.0.0.1:0", "--http", "127.0.0.1:0"]
     words += [word for setting in given for word in ["--set", setting]]
     with subprocess.Popen(words, stderr=subprocess.PIPE, text=True) as process:
@@ -197,7 +227,8 @@ def node(data: str, protocol: str, given: list[str]) -> Iterator[tuple[str, str]
                 line = process.stderr.readline()
                 assert line, log
                 log += line
-            yield re.search(r"kafka=([\d.:]+)", log)[1], re.search(r"http=([\d.:]+)", log)[1]
+            found = [re.search(rf"{name}=([\d.:]+)", log) for name in ["kafka", "http", "registry"]]
+            yield [address[1] for address in found if address]
         finally:
             process.terminate()
             process.communicate()
@@ -215,9 +246,7 @@ def open_node() -> set[str]:
         producer.begin_transaction()
         producer.produce("t", b"b")
         producer.flush()
-        pages = {path: get(url + path) for path in ROUTES}
-        routes = {path: sorted(keys(json.loads(text))) if text[:1] in "[{" else [] for path, text in pages.items()}
-        section("routes", "path: JSON keys", routes)
+        section("routes", "path: JSON keys", routes(url, ROUTES))
         paths = json.loads(get(f"{url}/api/v1/openapi.json"))["paths"]
         section("console", "path in /api/v1/openapi.json: methods", {path: list(it) for path, it in paths.items()})
         section("json", "command, with topic t, group g and the open transaction x: keys", outputs(OPEN, variables))
@@ -236,6 +265,21 @@ def secured_node(known: set[str]) -> set[str]:
         served = metrics(f"http://{http}")
         section("secured metrics", "series: labels", {name: it for name, it in served.items() if name not in known})
     return set(served)
+
+
+def registry_node() -> None:
+    given = ["chronik.registry.listener=127.0.0.1:0", "group.initial.rebalance.delay.ms=0"]
+    with node("registry", "PLAINTEXT", given) as (kafka, http, registry):
+        variables = {"CHRONIK_BOOTSTRAP": kafka, "CHRONIK_REGISTRY_URL": f"http://{registry}"}
+        Path("new.avsc").write_text('{"type": "record", "name": "A", "fields": []}')
+        run("schema register t-value -", stdin='{"type": "record", "name": "A", "doc": "a", "fields": []}', **variables)
+        run("produce t --encode", stdin="{}\n", **variables)
+        run("config set --group s share.auto.offset.reset=earliest", **variables)
+        run("consume t --share-group s --count 1", **variables)
+        section("registry routes", "path: JSON keys", routes(f"http://{registry}", REGISTRY_ROUTES))
+        section("registry console", "path: JSON keys", routes(f"http://{http}", SCHEMA_PAGES))
+        about = "command, with a schema of topic t and the share group s: keys"
+        section("registry json", about, outputs(WITH_REGISTRY, variables))
 
 
 def documented_metrics(served: set[str]) -> dict:
@@ -272,6 +316,7 @@ def main() -> None:
     section("settings", "name: variable, and a value that was valid", settings())
     served = open_node()
     served |= secured_node(served)
+    registry_node()
     section("documented metrics", "series that those nodes do not have: labels", documented_metrics(served))
     section("log events", "event: fields", events())
     section("loggers", "logger: its events", loggers(events()))

@@ -17,11 +17,13 @@ use chronik_types::{PartitionId, TransactionVersion};
 use serde_json::Value;
 
 use crate::node::{BINARY, Node, data_dir};
+use crate::registry::{self, Registry};
 
-/// The preview, and release 0.1.0.
-const LISTS: [&str; 2] = [
+/// The preview, and every release.
+const LISTS: [&str; 3] = [
     include_str!("../data/interfaces-67ca4b9.txt"),
     include_str!("../data/interfaces-58fd2c22.txt"),
+    include_str!("../data/interfaces-bbbae4e2.txt"),
 ];
 
 /// What stands before the colon, and the words after it.
@@ -131,7 +133,15 @@ fn json_keys(text: &str) -> BTreeSet<String> {
 
 /// Runs the commands of a section in `dir`, and checks the keys of their output.
 fn check_json(name: &str, dir: &Path, variables: &[(&str, &str)]) {
+    // Commands depend on earlier ones, so each runs once, with the keys of all releases.
+    let mut rows: Vec<Row> = Vec::new();
     for (line, keys) in section(name) {
+        match rows.iter_mut().find(|(known, _)| *known == line) {
+            Some((_, known)) => known.extend(keys),
+            None => rows.push((line, keys)),
+        }
+    }
+    for (line, keys) in rows {
         let mut command = Command::new(BINARY);
         command.args(line.split(' ')).current_dir(dir);
         command.env("XDG_CONFIG_HOME", dir);
@@ -156,13 +166,16 @@ fn check_metrics(name: &str, node: &Node) {
     }
 }
 
-fn check_routes(node: &Node) {
-    for (path, keys) in section("routes") {
-        let body = get_ok(&node.http, path).unwrap();
+fn check_routes(name: &str, address: &str) {
+    for (path, keys) in section(name) {
+        let body = get_ok(address, path).unwrap();
         for key in keys {
             assert!(json_keys(&body).contains(key), "{path}: no {key} in {body}");
         }
     }
+}
+
+fn check_console_methods(node: &Node) {
     let description = get_ok(&node.http, "/api/v1/openapi.json").unwrap();
     let description: Value = serde_json::from_str(&description).unwrap();
     for (path, methods) in section("console") {
@@ -208,7 +221,8 @@ async fn every_json_key_route_metric_and_api_version_is_served() {
     );
     let _producer = open_transaction(&node).await;
 
-    check_routes(&node);
+    check_routes("routes", &node.http);
+    check_console_methods(&node);
     let addresses = [
         ("CHRONIK_BOOTSTRAP", node.kafka.as_str()),
         ("CHRONIK_HTTP_LISTENER", node.http.as_str()),
@@ -257,6 +271,34 @@ fn every_json_key_and_metric_of_a_secured_node_is_served() {
     ];
     check_json("secured json", dir.path(), &login);
     check_metrics("secured metrics", &node);
+}
+
+#[test]
+fn every_json_key_and_route_of_the_registry_and_of_share_groups_is_served() {
+    let dir = data_dir();
+    let no_delay = ["--set", "group.initial.rebalance.delay.ms=0"];
+    let flags = [registry::FLAGS, no_delay].concat();
+    let node = Node::start_with(&dir.path().join("data"), &flags);
+    let address = Registry::of(&node).address;
+    let url = format!("http://{address}");
+    let schema = r#"{"type": "record", "name": "A", "fields": []}"#;
+    std::fs::write(dir.path().join("new.avsc"), schema).unwrap();
+    let first = schema.replace(r#""fields""#, r#""doc": "a", "fields""#);
+    node.run(
+        &format!("schema register t-value - --registry-url {url}"),
+        &first,
+    );
+    node.run(&format!("produce t --encode --registry-url {url}"), "{}\n");
+    node.run("config set --group s share.auto.offset.reset=earliest", "");
+    node.run("consume t --share-group s --count 1 --format %o", "");
+
+    check_routes("registry routes", &address);
+    check_routes("registry console", &node.http);
+    let addresses = [
+        ("CHRONIK_BOOTSTRAP", node.kafka.as_str()),
+        ("CHRONIK_REGISTRY_URL", url.as_str()),
+    ];
+    check_json("registry json", dir.path(), &addresses);
 }
 
 /// The nodes of the other tests have no series of these metrics.

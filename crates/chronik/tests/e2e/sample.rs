@@ -12,6 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::node::{BINARY, Node, data_dir};
+use crate::registry::{self, Registry};
 
 fn run(program: &str, arguments: &[&str], node: Option<&Node>) -> String {
     let mut command = Command::new(program);
@@ -176,4 +177,51 @@ fn a_directory_of_release_0_1_0_keeps_its_users_acls_quotas_and_transactions() {
     run(BINARY, &["log", "check", &path("data")], None);
     let read = Secured::start(dir.path()).json_as("alice", LEDGER);
     assert_eq!(read.as_array().unwrap().len(), 9, "{read}");
+}
+
+#[test]
+fn a_directory_of_release_0_2_0_keeps_its_groups_of_each_type_and_its_schemas() {
+    let dir = unpack("release-0.2.0.tar.gz");
+    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
+    let settings = path("chronik.toml");
+    let flags = [["--config", &settings], registry::FLAGS].concat();
+    let start = || Node::start_with(&dir.path().join("data"), &flags);
+    let json = |node: &Node, line: &str, input: &str| -> Value {
+        let mut line = format!("{line} --json");
+        if line.starts_with("schema ") || line.contains(" --decode") {
+            line += &format!(" --registry-url http://{}", Registry::of(node).address);
+        }
+        let text = node.run(&line, input);
+        let lines = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
+        lines.map(Result::unwrap).collect()
+    };
+    let expected = std::fs::read_to_string(path("expected.json")).unwrap();
+    let expected: Value = serde_json::from_str(&expected).unwrap();
+
+    // The second start reads what the first has recovered.
+    let mut node = start();
+    for _ in 0..2 {
+        for (line, then) in expected.as_object().unwrap() {
+            let now = json(&node, line, "");
+            assert!(is_unchanged(then, &now), "{line}: {then} became {now}");
+        }
+        assert_eq!(node.terminate(), Some(0));
+        run(BINARY, &["log", "check", &path("data")], None);
+        node = start();
+    }
+
+    // The sample's member had released two jobs, and finished the others.
+    node.run("produce jobs", "job-6\n");
+    let jobs = node.run(
+        "consume jobs --share-group share --count 3 --timeout 60s",
+        "",
+    );
+    assert_eq!(jobs, "job-1\njob-4\njob-6\n");
+
+    let (code, refusal) = node.command(&["produce", "orders", "--file", &settings]);
+    assert_eq!(code, Some(1), "{refusal}");
+    assert!(refusal.contains("schema id"), "{refusal}");
+    // The id 6 was deleted permanently.
+    let registered = json(&node, "schema register new - --type avro", r#""int""#);
+    assert_eq!(registered[0]["id"], 7, "{registered}");
 }

@@ -1,24 +1,27 @@
 //! The rolling upgrade of a cluster that uses TLS between its nodes, logins, ACLs, quotas and
-//! transactions.
+//! transactions. If the old release has them, it also uses consumer and share groups and the schema registry.
 //!
 //! ```text
 //! transactions begin ─► three nodes are replaced ─► the controller goes back and forward
 //!                                                   ─► `cluster upgrade` ─► the transactions end
 //! ```
 //!
-//! Each node has two listeners. The old binary's commands and its `chronik verify --transactions`
+//! Each node has two listeners. The old binary's commands and its `chronik verify`
 //! log in on SASL_SSL. The load of [`super`] and the open transactions use PLAINTEXT, as a super user.
 
+mod schemas;
 mod security;
 mod transactions;
 
 use std::path::Path;
+use std::process::Command;
 
 use super::finalise::{cli, restart};
 use super::{Clients, explain, judge_topics, read_back, restore_leaders, roll, start_old};
 use crate::cluster::{Cluster, NODES, System};
 use crate::load::connect;
-use crate::{Failure, Outcome, Setup};
+use crate::{Failure, Outcome, Setup, tools};
+use schemas::Schemas;
 use security::Security;
 use transactions::OpenTransactions;
 
@@ -26,6 +29,7 @@ use transactions::OpenTransactions;
 struct Checks<'a> {
     clients: &'a Clients,
     security: Security<'a>,
+    schemas: Option<Schemas>,
     transactions: OpenTransactions<'a>,
 }
 
@@ -37,6 +41,9 @@ impl Checks<'_> {
         outcome: &mut Outcome,
     ) -> Result<(), Failure> {
         self.security.check(cluster, phase, outcome).await?;
+        if let Some(schemas) = &mut self.schemas {
+            schemas.check(&self.security, phase, outcome).await?;
+        }
         self.transactions.extend(phase, outcome).await
     }
 
@@ -59,15 +66,28 @@ impl Checks<'_> {
 pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
     let mut cluster = Cluster::of(setup, System::Chronik, "upgrade-secured")?;
     let security = Security::configure(setup, old, &mut cluster)?;
+    // The registry and Kafka 4's groups came with the same release.
+    let has_registry = tools::run(Command::new(old).args(["schema", "--help"])).is_ok();
+    let schemas = has_registry.then(|| Schemas::configure(&mut cluster));
+    let schemas = schemas.transpose()?;
     let (clients, mut topics) = start_old(&mut cluster, old).await?;
     let mut outcome = Outcome::default();
     let rolled = async {
         let mut checks = Checks {
             clients: &clients,
             security,
+            schemas,
             transactions: OpenTransactions::begin(&cluster, cli(setup, &cluster)).await?,
         };
-        let application = checks.security.start_application(setup).await?;
+        checks.security.add_application_user().await?;
+        let start = |name, options| checks.security.start_application(setup, name, options);
+        let mut applications = vec![start("transactions", "--transactions")?];
+        if has_registry {
+            applications.push(start(
+                "groups",
+                "--group-protocol consumer --share-groups 1",
+            )?);
+        }
         for n in 0..=NODES.len() {
             roll(setup, &mut cluster, &clients, n, &mut topics, &mut outcome).await?;
             let phase = format!("{n} of 3 nodes upgraded");
@@ -86,7 +106,9 @@ pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failur
         clients.check_progress(phase, &mut outcome).await?;
         checks.run(&cluster, phase, &mut outcome).await?;
         checks.transactions.end(&mut outcome).await?;
-        application.finish(&mut outcome)?;
+        for application in applications {
+            application.finish(&mut outcome)?;
+        }
         judge_topics(&cluster, &topics, &mut outcome).await
     };
     let rolled = Box::pin(rolled).await;

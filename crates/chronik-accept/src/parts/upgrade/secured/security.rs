@@ -82,11 +82,8 @@ impl<'a> Security<'a> {
         })
     }
 
-    /// Starts `chronik verify --transactions` as a user with ACLs and a quota of its own.
-    pub(super) async fn start_application(
-        &mut self,
-        setup: &Setup,
-    ) -> Result<Application, Failure> {
+    /// Creates the applications' user, with ACLs and a quota of its own.
+    pub(super) async fn add_application_user(&mut self) -> Result<(), Failure> {
         let names = "--topic chronik- --group chronik- --transactional-id chronik- --prefixed";
         self.add_user(APPLICATION, &format!("--operation all {names}"))?;
         for listener in &self.listeners {
@@ -94,15 +91,29 @@ impl<'a> Security<'a> {
         }
         // The quota was set last.
         self.entries = eventually(|| self.entries_with_quota_of(APPLICATION, 0)).await?;
-        let log = setup.work.join("logs/upgrade-secured-verify.log");
+        Ok(())
+    }
+
+    /// Starts `chronik verify` with these options, as the applications' user.
+    pub(super) fn start_application(
+        &self,
+        setup: &Setup,
+        name: &str,
+        options: &'static str,
+    ) -> Result<Application, Failure> {
+        let log = setup.work.join(format!("logs/upgrade-secured-{name}.log"));
         let addresses: Vec<_> = self.listeners.iter().map(address).collect();
         let mut verify = Launcher::foreign(self.binary);
-        verify.args("verify --transactions --duration 1h --rate 50 --json".split(' '));
+        verify.args(format!("verify {options} --duration 1h --rate 50 --json").split(' '));
         verify.args(["--bootstrap", &addresses.join(",")]);
         verify.envs(self.login(APPLICATION));
         let process = verify.log_file(&log).timeout(NODE_TIMEOUT).spawn()?;
         process.wait_for_line("cause faults now")?;
-        Ok(Application { process, log })
+        Ok(Application {
+            options,
+            process,
+            log,
+        })
     }
 
     /// Adds a user, and checks through each node that all users, ACLs and quotas are in effect.
@@ -148,13 +159,22 @@ impl<'a> Security<'a> {
         Ok(())
     }
 
+    /// Runs a command of the old binary in the folder of [`Self::path`].
+    pub(super) fn json_as_admin(&self, words: &str) -> Result<Value, Failure> {
+        self.json(ADMIN, &self.listeners[0], words)
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
     fn add_user(&self, user: &str, rights: &str) -> Result<(), Failure> {
         for words in [
             format!("user create {user} --password-file {PASSWORD_FILE}"),
             format!("acl add --principal User:{user} {rights}"),
             format!("quota set --user {user} producer_byte_rate=10MB"),
         ] {
-            self.json(ADMIN, &self.listeners[0], &words)?;
+            self.json_as_admin(&words)?;
         }
         Ok(())
     }
@@ -206,6 +226,7 @@ impl<'a> Security<'a> {
 
 /// A running `chronik verify`.
 pub(super) struct Application {
+    options: &'static str,
     process: Node,
     /// Has its progress and its verdict.
     log: PathBuf,
@@ -218,7 +239,10 @@ impl Application {
         let log = std::fs::read_to_string(&self.log).map_err(Failure::io(self.log.display()))?;
         let verdict = log.lines().find(|line| line.starts_with('{'));
         outcome.judge(
-            "`chronik verify --transactions` over SASL_SSL, through all phases",
+            format!(
+                "`chronik verify {}` over SASL_SSL, through all phases",
+                self.options
+            ),
             "passed",
             verdict.map_or_else(
                 || format!("{status}; see {}", self.log.display()),
