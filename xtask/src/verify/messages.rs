@@ -38,13 +38,13 @@ pub(super) fn forbid_warnings(
 pub(super) fn build_shared(
     run: &Run,
     build: impl Fn() -> Command,
-    others: impl IntoIterator<Item = Command>,
+    others: &[&dyn Fn() -> Command],
 ) -> Result<(), String> {
     run.cargo(build())?;
     let built = of(build())?;
     for other in others {
-        let shown = show(&other);
-        let needed = of(other)?;
+        run.cargo(other())?;
+        let (shown, needed) = (show(&other()), of(other())?);
         let extra = extra_units(&built, &needed);
         if !extra.is_empty() {
             return Err(format!(

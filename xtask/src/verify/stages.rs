@@ -332,14 +332,14 @@ fn fmt(run: &Run) -> Result<(), String> {
 }
 
 fn build(run: &Run) -> Result<(), String> {
-    let aliases = [cargo(["b"]), cargo(["t", "--no-run"])];
-    let node = messages::build_shared(run, build_tested, aliases);
+    let (binary, tests) = (|| cargo(["b"]), || cargo(["t", "--no-run"]));
+    let node = messages::build_shared(run, build_tested, &[&binary, &tests]);
     all([node, run.cargo(rdkafka_build()?)])
 }
 
 fn simbuild(run: &Run) -> Result<(), String> {
-    let simulator = on_simulator(cargo_in_background(["build"]));
-    messages::build_shared(run, || sim_tests("--no-run"), [simulator])
+    let simulator = || on_simulator(cargo_in_background(["build"]));
+    messages::build_shared(run, || sim_tests("--no-run"), &[&simulator])
 }
 
 /// A cargo command on the tests of the program around librdkafka.
