@@ -91,26 +91,19 @@ fn check_whole(root: &Command, words: &[String]) -> Result<(), String> {
     }
 }
 
-/// What follows each `chronik` that a line of a script runs.
+/// What follows each `chronik`, or each container image of it, that a line of a script runs.
 fn invocations(line: &str) -> impl Iterator<Item = &str> {
-    const BEFORE: [&str; 11] = [
-        "",
-        "$",
-        "|",
-        "&&",
-        "||",
-        ";",
-        "$(",
-        "do",
-        "until",
-        "CONTAINER",
-        "Example:",
-    ];
-    line.match_indices("chronik ").filter_map(|(at, name)| {
+    const KEYWORDS: [&str; 5] = ["", "do", "until", "CONTAINER", "Example:"];
+    let commands = line.match_indices("chronik ").filter_map(|(at, name)| {
         let last = line[..at].split_whitespace().last().unwrap_or_default();
         let is_variable = last.contains('=') && line[..at].ends_with(' ');
-        (BEFORE.contains(&last) || is_variable).then(|| &line[at + name.len()..])
-    })
+        let is_command = KEYWORDS.contains(&last) || last.ends_with(['$', '|', '&', ';', '(', '{']);
+        (is_command || is_variable).then(|| &line[at + name.len()..])
+    });
+    let image = line
+        .split_once("/chronik:")
+        .and_then(|(_, tag)| tag.split_once(' '));
+    commands.chain(image.map(|(_, arguments)| arguments))
 }
 
 fn join_continued_lines(text: &str) -> String {
@@ -146,6 +139,14 @@ fn check_sentences(root: &Command, text: &str, is_page: bool) -> Vec<(String, Re
         let words = match words.split_first()? {
             (first, rest) if first == "chronik" => rest,
             _ if is_bare_command(&words) => &words,
+            (first, [flag, ..]) if is_page && flag.starts_with("--") => {
+                // A subcommand without its family, such as `remove-node --shrink`.
+                let families = root
+                    .get_subcommands()
+                    .filter(|it| it.get_name() != "help" && it.find_subcommand(first).is_some());
+                let results = families.map(|family| check_names(family, &words));
+                return Some((span.to_owned(), results.reduce(Result::or)?));
+            }
             _ => return None,
         };
         // Another tool's spelling is known only to the parser.
@@ -218,7 +219,11 @@ fn every_command_in_the_manual_is_one_that_the_parser_accepts() {
 fn every_command_that_a_message_or_an_alert_recommends_exists() {
     let mut files = Vec::new();
     files_below(&repository().join("crates"), &["rs", "tsx"], &mut files);
-    files_below(&repository().join("deploy"), &["yml", "yaml"], &mut files);
+    files_below(
+        &repository().join("deploy"),
+        &["yml", "yaml", "toml", "tpl", "txt"],
+        &mut files,
+    );
     // Tests and the advice for other tools' spellings quote wrong commands on purpose.
     files.retain(|path| !path.ends_with("documented.rs") && !path.ends_with("spellings.rs"));
     files.retain(|path| path.components().all(|part| part.as_os_str() != "tests"));
