@@ -12,6 +12,8 @@ pub(crate) mod registry;
 pub(crate) mod sasl;
 pub(crate) mod secret;
 pub(crate) mod settings;
+#[cfg(test)]
+mod tests;
 mod tls;
 
 use chronik_client::{Client, ClientError, ClientOptions, Security};
@@ -106,6 +108,14 @@ pub(crate) fn with_registry_options(command: Command) -> Command {
 }
 
 fn layered(args: &ArgMatches) -> Result<Settings, Failure> {
+    layered_on(args, Profiles::load)
+}
+
+/// `profiles` is called only if a profile may apply, so that a damaged file stops no other command.
+fn layered_on(
+    args: &ArgMatches,
+    profiles: impl Fn() -> Result<Profiles, Failure>,
+) -> Result<Settings, Failure> {
     let profile = args.get_one::<String>("profile");
     let profile = profile.filter(|name| !name.is_empty());
     let has_address = args.value_source(BOOTSTRAP) > Some(ValueSource::DefaultValue);
@@ -119,7 +129,7 @@ fn layered(args: &ArgMatches) -> Result<Settings, Failure> {
     let mut settings = Settings::default();
     for source in [ValueSource::EnvVariable, ValueSource::CommandLine] {
         if let Some(name) = profile.filter(|_| args.value_source("profile") == Some(source)) {
-            let profile = complete(Profiles::load()?.get(name)?)?;
+            let profile = complete(profiles()?.get(name)?)?;
             settings.forget_registry_of_other_cluster(&profile);
             settings.overlay(profile);
         }
@@ -128,11 +138,11 @@ fn layered(args: &ArgMatches) -> Result<Settings, Failure> {
             has_address,
         )?);
     }
-    let has_node_file = args.try_contains_id("config").unwrap_or(false);
+    let has_node_file = args.try_contains_id(super::given::FILE).unwrap_or(false);
     if profile.is_some() || has_node_file || settings.get(COMMAND_CONFIG).is_some() {
         return Ok(settings);
     }
-    let Some(default) = Profiles::load()?.default_profile() else {
+    let Some(default) = profiles()?.default_profile() else {
         return Ok(settings);
     };
     let mut default = complete(default)?;

@@ -51,9 +51,12 @@ pub(crate) struct Configured {
     pub(crate) remarks: Vec<String>,
 }
 
+/// The id of [`file_option`]. It differs from the flag, which other commands use for a topic's settings.
+pub(crate) const FILE: &str = "node-file";
+
 /// The option that names a node's file.
 pub(crate) fn file_option() -> Arg {
-    Arg::new("config")
+    Arg::new(FILE)
         .long("config")
         .value_name("FILE")
         .value_hint(ValueHint::FilePath)

@@ -106,7 +106,7 @@ struct Probe {
 
 impl Probe {
     fn new(args: &ArgMatches) -> Result<Self, Failure> {
-        let settings = given::read_unvalidated(args.get_one("config").map(String::as_str))?;
+        let settings = given::read_unvalidated(args.get_one(given::FILE).map(String::as_str))?;
         let default = Setting::by_name(LISTENER).map_or("", |setting| setting.default);
         let address = args.get_one("http").or_else(|| settings.get(LISTENER));
         let endpoints = parse_endpoints(address.map_or(default, String::as_str));

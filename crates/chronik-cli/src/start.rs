@@ -42,7 +42,7 @@ pub(crate) fn command() -> Command {
 }
 
 pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
-    let file = args.get_one::<String>("config").map(String::as_str);
+    let file = args.get_one::<String>(given::FILE).map(String::as_str);
     let defaults = match args.get_flag("dev") {
         true => development_defaults(),
         false => Given::new(),

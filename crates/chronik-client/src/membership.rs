@@ -96,6 +96,11 @@ impl Membership {
         }
     }
 
+    /// The group's id.
+    pub fn group(&self) -> &str {
+        &self.group
+    }
+
     /// The member id; `None` until the coordinator has issued one.
     pub fn member_id(&self) -> Option<&str> {
         Some(self.member_id.as_str()).filter(|id| !id.is_empty())

@@ -52,7 +52,7 @@ pub(super) fn find(args: &ArgMatches) -> Result<Vec<String>, Failure> {
     if !named.is_empty() {
         return Ok(named);
     }
-    let file: Option<&String> = args.get_one("config");
+    let file: Option<&String> = args.get_one(given::FILE);
     if file.is_none() && !args.contains_id("bootstrap") {
         return Ok(vec![DEFAULT.to_owned()]);
     }

@@ -15,6 +15,13 @@ pub(crate) fn explain(error: &ClientError) -> Option<String> {
     }
 }
 
+/// As [`explain`], for a member of a group. It needs Read, also where the denied request needs only Describe.
+pub(crate) fn explain_to_member(error: &ClientError, group: &str) -> Option<String> {
+    let code = ErrorCode::GroupAuthorizationFailed;
+    let advice = refusal(ApiKey::JoinGroup, group, code).filter(|_| error.code() == Some(code));
+    advice.map(|advice| format!("{advice} ({code})"))
+}
+
 fn remedy(error: &SecurityError) -> &'static str {
     match error {
         SecurityError::TlsRequired => {
@@ -88,8 +95,27 @@ fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
     let name = match api {
         // These name a partition.
         ApiKey::Produce | ApiKey::Fetch | ApiKey::ListOffsets | ApiKey::DeleteRecords => topic,
-        ApiKey::OffsetCommit | ApiKey::OffsetFetch if kind == "topic" => topic,
-        ApiKey::OffsetCommit => "",
+        ApiKey::OffsetCommit
+        | ApiKey::OffsetFetch
+        | ApiKey::ShareFetch
+        | ApiKey::ShareAcknowledge
+        | ApiKey::AlterShareGroupOffsets
+        | ApiKey::DescribeShareGroupOffsets
+            if kind == "topic" =>
+        {
+            topic
+        }
+        ApiKey::OffsetCommit | ApiKey::ShareFetch | ApiKey::ShareAcknowledge => "",
+        // These name their group, whichever resource is denied.
+        ApiKey::ConsumerGroupHeartbeat
+        | ApiKey::ConsumerGroupDescribe
+        | ApiKey::ShareGroupHeartbeat
+        | ApiKey::ShareGroupDescribe
+        | ApiKey::StreamsGroupDescribe
+            if kind == "topic" =>
+        {
+            ""
+        }
         _ => subject,
     };
     let (resource, name) = match name {
@@ -123,10 +149,16 @@ fn disabled(code: ErrorCode) -> Option<&'static str> {
 
 fn topic_operation(api: ApiKey) -> &'static str {
     match api {
-        ApiKey::Produce => "write",
-        ApiKey::Fetch | ApiKey::OffsetCommit | ApiKey::OffsetDelete | ApiKey::DescribeProducers => {
-            "read"
-        }
+        ApiKey::Produce | ApiKey::AddPartitionsToTxn => "write",
+        ApiKey::Fetch
+        | ApiKey::OffsetCommit
+        | ApiKey::OffsetDelete
+        | ApiKey::TxnOffsetCommit
+        | ApiKey::DescribeProducers
+        | ApiKey::ShareFetch
+        | ApiKey::ShareAcknowledge
+        | ApiKey::AlterShareGroupOffsets
+        | ApiKey::DeleteShareGroupOffsets => "read",
         ApiKey::CreateTopics => "create",
         ApiKey::DeleteTopics | ApiKey::DeleteRecords => "delete",
         ApiKey::CreatePartitions => "alter",
@@ -142,8 +174,15 @@ fn group_operation(api: ApiKey) -> &'static str {
         | ApiKey::SyncGroup
         | ApiKey::Heartbeat
         | ApiKey::LeaveGroup
-        | ApiKey::OffsetCommit => "read",
-        ApiKey::DeleteGroups | ApiKey::OffsetDelete => "delete",
+        | ApiKey::OffsetCommit
+        | ApiKey::AddOffsetsToTxn
+        | ApiKey::TxnOffsetCommit
+        | ApiKey::ConsumerGroupHeartbeat
+        | ApiKey::ShareGroupHeartbeat
+        | ApiKey::ShareFetch
+        | ApiKey::ShareAcknowledge
+        | ApiKey::AlterShareGroupOffsets => "read",
+        ApiKey::DeleteGroups | ApiKey::OffsetDelete | ApiKey::DeleteShareGroupOffsets => "delete",
         ApiKey::DescribeConfigs => "describe-configs",
         ApiKey::IncrementalAlterConfigs => "alter-configs",
         _ => "describe",

@@ -20,6 +20,7 @@ use chronik_types::{CollectBTree, ErrorCode, IsolationLevel, Offset, PartitionId
 use tokio::time::{Instant, MissedTickBehavior, sleep, timeout};
 
 use super::super::cluster::{explain, words};
+use super::super::connection::advice;
 use super::super::load_test::failure;
 use super::super::output::note;
 use super::super::{Failure, Outcome, partitions};
@@ -130,7 +131,8 @@ impl Member {
             _ => {
                 let since = *self.failing_since.get_or_insert_with(Instant::now);
                 if !error.is_retriable() || since.elapsed() > self.client.options().patience {
-                    return Err(explain(error));
+                    let advice = advice::explain_to_member(&error, self.membership.group());
+                    return Err(advice.map_or_else(|| explain(error), failure));
                 }
             }
         }

@@ -11,6 +11,7 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 
 use super::super::cluster::{explain, words};
+use super::super::connection::advice;
 use super::super::load_test::failure;
 use super::super::output::note;
 use super::super::{Failure, Outcome};
@@ -71,6 +72,9 @@ impl ShareMember {
     }
 
     fn explain(&self, error: ClientError) -> Failure {
+        if let Some(advice) = advice::explain_to_member(&error, &self.group) {
+            return failure(advice);
+        }
         match (error.code(), error.root()) {
             (Some(ErrorCode::GroupIdNotFound), _) => failure(format!(
                 "group {} exists and is not a share group: use another name, or --group for a consumer group",

@@ -296,3 +296,26 @@ fn a_denied_command_names_the_missing_right() {
         "{text}"
     );
 }
+
+#[test]
+fn a_denied_share_consumer_works_once_it_has_followed_the_advice() {
+    let node = Secured::start("");
+    node.ok(&format!("topic create jobs {ADMIN}"));
+    let mut advised = Vec::new();
+    let consume = format!("consume jobs --share-group workers --timeout 3s {ALICE}");
+    for _ in 0..4 {
+        let (_, said) = node.run(&consume);
+        let Some((_, advice)) = said.split_once("User:<USER> ") else {
+            break;
+        };
+        let (right, _) = advice.split_once('`').unwrap();
+        node.ok(&format!("acl add --principal alice {right} {ADMIN}"));
+        advised.push(right.to_owned());
+    }
+    let expected = [
+        "--operation describe --topic jobs",
+        "--operation read --group workers",
+        "--operation read --topic jobs",
+    ];
+    assert_eq!(advised, expected);
+}

@@ -76,6 +76,10 @@ fn every_source_of_settings_connects_with_its_own_principal() {
     assert!(!sees_all(
         "CHRONIK_BOOTSTRAP=@OPEN topic list --profile alice"
     ));
+    // Here `--config` is a topic's setting, and not a node's file.
+    node.ok("topic create profiled --config retention.ms=1d --bootstrap @OPEN");
+    let (_, denied) = node.run("topic alter profiled --config retention.ms=1h");
+    assert!(denied.contains("not authorized"), "{denied}");
     // The default profile does not apply to other brokers.
     assert!(sees_all("topic list --bootstrap @OPEN"));
     node.ok("profile delete alice");
