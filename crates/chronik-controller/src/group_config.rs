@@ -8,6 +8,7 @@ use chronik_types::ErrorCode;
 
 use crate::broker_config::broker_config;
 use crate::config_def::{Bounds, ConfigType, Effect, check_value};
+use crate::regex_dialect::{Dialect, translate};
 use crate::response::ApiError;
 
 /// One configuration of a group or of a client metrics subscription.
@@ -72,7 +73,7 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
     row("consumer.session.timeout.ms", Int, "45000", at_least(1.0),
         "Time without a heartbeat after which a member of a consumer group is removed, in milliseconds."),
     row("errors.deadletterqueue.copy.record.enable", Boolean, "false", Any,
-        "Whether a dead letter has the key and value of its record, and not only the headers that locate it."),
+        "Whether a dead letter has the key, the value and the schema ids of its record, and not only the headers that locate it."),
     row(DEAD_LETTER_TOPIC, Text, "", Any,
         "Topic that receives the records that a share group rejects or fails to process."),
     row("share.assignment.interval.ms", Int, "1000", at_least(0.0),
@@ -319,7 +320,7 @@ fn check_patterns(value: &str) -> Result<(), ApiError> {
 fn is_regex(pattern: &str) -> bool {
     let mut builder = regex_syntax::ParserBuilder::new();
     let mut parser = builder.unicode(false).utf8(false).build();
-    parser.parse(pattern).is_ok()
+    parser.parse(&translate(pattern, Dialect::Java)).is_ok()
 }
 
 #[cfg(test)]
@@ -330,6 +331,7 @@ mod tests {
     fn a_subscription_needs_valid_regular_expressions() {
         let is_legal = |value| validate_client_metrics([("match", value)].into_iter()).is_ok();
         assert!(is_legal(r"client_id=(?i)app-\d+,client_software_name=.*"));
+        assert!(is_legal(r"client_id=[\w-.]+\p{Alnum}"));
         assert!(!is_legal("client_id=app-["));
         assert!(!is_legal("client_id=a)(b"));
     }

@@ -31,6 +31,7 @@ mod quota;
 mod readiness;
 mod reassignment;
 mod record;
+pub mod regex_dialect;
 pub mod registry_topic;
 mod request;
 mod response;

@@ -193,7 +193,7 @@ def static_member(context):
 @test("consumer_protocol.regex", NEEDS, long=True)
 def regex(context):
     group = Group(context)
-    member = Librdkafka(context, group.name, f"^{group.topic}(-[0-9]+)?", "consumer")
+    member = Librdkafka(context, group.name, rf"^{group.topic}(-[\d-.]+)?", "consumer")
     group.members.append(member)
     group.settle()
     for created in group.admin.create_topics([confluent.NewTopic(f"{group.topic}-{end}", 1) for end in "1x"]).values():

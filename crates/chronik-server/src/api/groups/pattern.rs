@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use chronik_controller::regex_dialect::{Dialect, translate};
 use chronik_coordinator::{PatternMatch, Refusal};
 use chronik_io::task;
 use chronik_protocol::Str;
@@ -74,44 +75,31 @@ async fn run(context: &Context, pattern: Str) -> Result<Vec<Str>, Refusal> {
     matched.await
 }
 
-/// Compiles an expression that must match a whole name. Classes are ASCII, as in RE2.
+/// Compiles an expression that must match a whole name.
 fn compile(pattern: &str) -> Result<Regex, String> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(format!("it is longer than {PATTERN_BYTES_MAX} bytes"));
     }
-    let build = |text: &str| {
+    let build = |text: &str, is_unicode| {
         let mut builder = RegexBuilder::new(text);
-        let regex = builder
-            .unicode(false)
-            .size_limit(COMPILED_BYTES_MAX)
-            .build();
+        builder.unicode(is_unicode).size_limit(COMPILED_BYTES_MAX);
         // The last line of a syntax error is its cause.
         let cause = |text: String| text.lines().last().unwrap_or_default().to_owned();
-        regex.map_err(|error| cause(error.to_string()).trim_end_matches('.').to_owned())
+        (builder.build()).map_err(|error| cause(error.to_string()).trim_end_matches('.').to_owned())
     };
-    let pattern = expand_quotes(pattern);
+    // Topic names are ASCII. Unicode makes classes far larger, so it is on only where the syntax needs it,
+    // and named classes are cut down to ASCII.
+    let build = |text: &str| build(text, false).or_else(|_| build(text, true));
+    let pattern = translate(pattern, Dialect::Re2);
+    let escapes =
+        regex::Regex::new(r"\\\\|(\\[dDsSwW]|\\[pP]\{[A-Za-z_]+\})").expect("it is valid");
+    let pattern = escapes.replace_all(&pattern, |found: &regex::Captures<'_>| match found.get(1) {
+        Some(class) => format!("[{}&&[:ascii:]]", class.as_str()),
+        None => found[0].to_owned(),
+    });
     // Alone first, because `a)(b` is valid only inside the parentheses.
     build(&pattern)?;
     build(&format!("^(?:{pattern})$"))
-}
-
-/// Escapes the text between `\Q` and `\E`, which RE2 knows and Java's `Pattern.quote` writes.
-fn expand_quotes(pattern: &str) -> String {
-    let (mut expanded, mut rest) = (String::new(), pattern);
-    while let Some((before, escaped)) = rest.split_once('\\') {
-        expanded.push_str(before);
-        if let Some(quoted) = escaped.strip_prefix('Q') {
-            let (literal, after) = quoted.split_once("\\E").unwrap_or((quoted, ""));
-            expanded.push_str(&regex::escape(literal));
-            rest = after;
-        } else {
-            let mut chars = escaped.chars();
-            expanded.push('\\');
-            expanded.extend(chars.next());
-            rest = chars.as_str();
-        }
-    }
-    expanded + rest
 }
 
 #[cfg(test)]
@@ -126,6 +114,9 @@ mod tests {
         assert!(!matches("a|b", "ab"));
         assert!(matches(r"(?i)\Qa.b\E\..*", "A.B.c"));
         assert!(!matches(r"\Qa.b", "a-b"));
+        assert!(matches(r"orders-[\w-.]+", "orders-eu.west-1"));
+        assert!(matches(r"[\p{Ll}é]+\d{1,249}", "orders1"));
+        assert!(matches(r"[\p{L}\d._-]{1,249}\PL", "orders-1"));
         assert!(!matches("(a+)+b", &"a".repeat(249)));
     }
 

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use chronik_controller::acl::AclOperation;
+use chronik_controller::regex_dialect::{Dialect, translate};
 use chronik_coordinator::transaction::{ListFilter, TransactionState};
 use chronik_io::task;
 use chronik_protocol::generated::list_transactions_response::TransactionState as Listed;
@@ -96,7 +97,8 @@ fn compile(pattern: &str) -> Option<Regex> {
             .size_limit(COMPILED_BYTES_MAX)
             .build()
     };
+    let pattern = translate(pattern, Dialect::Re2);
     // Alone first, because `a)(b` is valid only inside the parentheses.
-    build(pattern).ok()?;
+    build(&pattern).ok()?;
     build(&format!("^(?:{pattern})$")).ok()
 }

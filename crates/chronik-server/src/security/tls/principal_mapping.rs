@@ -6,6 +6,7 @@
 //! The first rule whose pattern matches the whole subject applies. Absent: the look-around and
 //! backreferences of Java's patterns, which are refused.
 
+use chronik_controller::regex_dialect::{Dialect, translate};
 use regex::{Captures, Regex};
 
 /// The rules, in order.
@@ -67,9 +68,10 @@ impl Rule {
                 format!("the pattern {pattern:?} is not supported ({cause})")
             })
         };
+        let translated = translate(pattern, Dialect::Java);
         Ok(Self::Replace {
-            pattern: compile(pattern)?,
-            whole: compile(&format!("^(?:{pattern})$"))?,
+            pattern: compile(&translated)?,
+            whole: compile(&format!("^(?:{translated})$"))?,
             replacement: replacement.to_owned(),
             case,
         })
@@ -144,7 +146,7 @@ mod tests {
     #[test]
     fn the_first_rule_that_matches_the_whole_subject_gives_the_name() {
         let rules = r"RULE:^CN=(.*?),OU=Services.*$/$1/L, RULE:^CN=(.*),OU=(.*),O=a\/b$/$1_x@$2\/$12$3/U ,
-            RULE:CN=part/no/, RULE:^UID=(?<id>\d+)$/u${id}/";
+            RULE:CN=part/no/, RULE:^UID=(?<id>[\d-.]+)$/u${id}/";
         let mapping = PrincipalMapping::parse(rules).unwrap();
         for (subject, name) in [
             ("CN=Duke,OU=Services,O=Org", Some("duke")),

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_controller::regex_dialect::{Dialect, translate};
 use chronik_controller::{ConfigResource, MetadataImage};
 use chronik_types::LogIndex;
 use regex::bytes::{Regex, RegexBuilder};
@@ -176,8 +177,9 @@ fn compile(pattern: &str) -> Result<Regex, String> {
         builder.unicode(false).size_limit(COMPILED_BYTES_MAX);
         builder.build().map_err(|error| error.to_string())
     };
+    let pattern = translate(pattern, Dialect::Java);
     // The pattern is also checked alone, because `a)(b` is valid only inside the parentheses.
-    build(pattern)?;
+    build(&pattern)?;
     build(&format!("^(?:{pattern})$"))
 }
 
