@@ -152,7 +152,7 @@ impl Group {
         }
         self.start_timers(sh, now);
         let interval = sh.settings.offsets_retention_check_interval;
-        let wait = self.share_of(sh, interval.min(FIRST_EXPIRY_CHECK_MAX));
+        let wait = now.grace(interval) + self.share_of(sh, interval.min(FIRST_EXPIRY_CHECK_MAX));
         sh.arm(&self.id, Kind::Expiry, now.instant + wait);
     }
 

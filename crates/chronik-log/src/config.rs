@@ -104,6 +104,8 @@ pub struct LogManagerOptions {
     pub recovery_threads: usize,
     /// Whether the cleaner runs by itself; else only when [`crate::LogManager::clean`] asks.
     pub cleaner_enable: bool,
+    /// `producer.id.expiration.check.interval.ms`: no producer of a recovered log expires for this long.
+    pub producer_grace: Duration,
     /// Bytes that a compaction, or the journal file of a recovery, leaves free on the disk.
     pub cleaner_free_bytes_min: u64,
     /// Bytes that a further journal file leaves free on its disk.
@@ -132,6 +134,7 @@ impl Default for LogManagerOptions {
             codec_memory_bytes: 32 << 20,
             producer_memory_bytes: usize::MAX,
             recovery_threads: 1,
+            producer_grace: Duration::from_secs(600),
             cleaner_enable: true,
             cleaner_free_bytes_min: 0,
             journal_free_bytes_min: 0,

@@ -14,6 +14,7 @@
 //!   checks a whole segment and rebuilds its indexes.
 //! - `snapshots`: when the producer state is written, and which of its files stay.
 //! - `old_log`: what a replica keeps while it is rebuilt.
+//! - `state`: everything behind the lock.
 //! - `closed`: totals of the closed segments.
 //! - `expiry`: producers that have stopped writing.
 //! - `transactions`: markers, the last stable offset and aborted transactions.
@@ -34,52 +35,44 @@ mod scan;
 mod scrub;
 mod segment;
 mod snapshots;
+mod state;
 mod time;
 mod transactions;
 mod verifier;
 
-use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use chronik_io::fs::File;
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_types::{
-    Durability, Instant, LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, TopicName,
-    TopicPartition, debug_check,
+    Durability, LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, TopicName, TopicPartition,
+    debug_check,
 };
 
 pub use append::{AppendAsLeader, Appended};
 pub(crate) use checkpoint::{Scope, sync};
-use closed::ClosedSegments;
-use compact::Cleaning;
 pub(crate) use compact::{CleanError, Cleanability, Pace, decode_cleaned, finish_swaps};
 pub use compact::{CleanupOffsets, Compaction, CompactionProgress, CompactionRun, ReplicaStanding};
 pub use damage::Finding;
 pub(crate) use old_log::find_old_logs;
-use read::Mark;
 pub use read::{LogRead, region::FileRegion};
 pub use recover::Loss;
-use recover::RebuiltProducers;
 pub(crate) use recover::{Failed, Found, dir_name_of, is_partition_dir};
 pub use retention::{NextDeletion, Retained};
 pub use scrub::SegmentScrub;
 use segment::Segment;
 pub use segment::SegmentInfo;
-use snapshots::Snapshots;
+use state::{Gate, State, Written};
 pub use transactions::StableView;
-use transactions::Transactions;
 pub use verifier::Damage;
 
 use crate::config::LogConfig;
-use crate::epochs::LeaderEpochs;
 use crate::error::FileError;
 use crate::journal::queue;
-use crate::journal::record::{LogId, Record, RecoveryPoint, State as JournalState};
-use crate::producers::{ActiveProducer, Producers};
+use crate::journal::record::{LogId, Record, State as JournalState};
+use crate::producers::ActiveProducer;
 use crate::shared::SharedState;
-use crate::shared::producer_memory::ProducerCharge;
 
 /// What a log shares with the other logs of its data directory.
 pub(crate) type Shared = SharedState<PartitionLog>;
@@ -137,96 +130,6 @@ pub struct PartitionLog {
     written: AtomicU64,
 }
 
-/// A file that was written and not synced: its path, and its bytes.
-type Written = (PathBuf, Arc<dyn File>, u64);
-
-/// Why nothing may be appended right now.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Gate {
-    Open,
-    /// Truncating, resetting, switching class, or waiting for a directory of the same name.
-    Busy,
-    Deleted,
-    Offline,
-}
-
-#[derive(Debug)]
-struct State {
-    gate: Gate,
-    /// Whether the journal knows of it.
-    created: bool,
-    class: Durability,
-    config: LogConfig,
-    /// When it got its first settings; `None` from its recovery until then.
-    configured_at: Option<Instant>,
-    segments: VecDeque<Segment>,
-    closed: ClosedSegments,
-    log_start: Offset,
-    /// The start as the journal has it: never ahead of the operations in front of it.
-    journaled_start: Offset,
-    durable_end: Offset,
-    log_end: Offset,
-    epochs: LeaderEpochs,
-    epochs_dirty: bool,
-    producers: Producers,
-    producer_charge: ProducerCharge,
-    /// What they will be after the pending truncation.
-    prepared_producers: Option<Box<RebuiltProducers>>,
-    transactions: Transactions,
-    /// The greatest operation number given out.
-    assigned: u64,
-    /// A truncation or reset whose record is not durable yet.
-    pending: Option<u64>,
-    /// Operations up to this one need no redo.
-    covered: u64,
-    /// The same according to the newest state record that is durable.
-    journaled_covered: u64,
-    /// A full disk made the last checkpoint leave out a derived file.
-    is_checkpoint_partial: bool,
-    recovery_point: RecoveryPoint,
-    /// The recovery point that the journal is known to have.
-    journaled_point: RecoveryPoint,
-    /// The one that the last checkpoint to begin is to bring.
-    coming_point: RecoveryPoint,
-    /// Journaled operations that are not covered: file sequence and the last number in it.
-    uncovered: VecDeque<(u64, u64)>,
-    listed_dirty: bool,
-    /// Changes whenever bytes that were readable may have changed.
-    generation: u64,
-    /// Changes whenever a compaction, a repair or a scrub has rewritten files.
-    rewrites: u64,
-    /// A compaction is replacing segments: none may go meanwhile.
-    swapping: bool,
-    /// Compaction has been below this offset.
-    cleaned: Offset,
-    /// The lowest offset that a truncation went to since a compaction began.
-    lowest_cut: Option<Offset>,
-    cleaning: Cleaning,
-    /// The corrupt ranges that are not repaired, by their first offsets.
-    findings: BTreeMap<Offset, Finding>,
-    /// Whether nothing of others can be in the directory.
-    dir_is_own: bool,
-    /// Whether the directory and its `partition.metadata` are there.
-    dir_made: bool,
-    /// Whether names in the directory changed since its last sync.
-    names_dirty: bool,
-    /// Log end at the newest producer snapshot that is synced or will be.
-    snapshot_at: Option<Offset>,
-    /// At one that is known to be synced, while those before it are still there.
-    synced_snapshot: Option<Offset>,
-    /// The one of the last roll, for the next checkpoint to sync.
-    rolled_snapshot: Option<Written>,
-    snapshots: Snapshots,
-    /// Bytes appended since the indexes were last written for a checkpoint.
-    since_index_sync: u64,
-    /// Where recent appends begin: log end and node-wide appended bytes, at intervals.
-    recent: VecDeque<(Offset, u64)>,
-    /// Where reads ended, the latest last.
-    marks: VecDeque<Mark>,
-    /// Random, fixed per log: 0..2^16 parts of `segment.jitter.ms`.
-    jitter: u16,
-}
-
 impl PartitionLog {
     /// A log without any data.
     pub(crate) fn new(
@@ -237,57 +140,12 @@ impl PartitionLog {
     ) -> Self {
         let dir_name = dir_name_of(&key.topic, key.partition);
         let jitter = (shared.env.rng.next_u64() & 0xffff) as u16;
+        let state = State::new(class, config, shared.producer_memory.new_charge(), jitter);
         Self {
             dir: shared.layout.partition(&dir_name),
             dir_name,
             key,
-            state: Mutex::new(State {
-                gate: Gate::Open,
-                created: false,
-                class,
-                config,
-                configured_at: Some(shared.env.clock.now()),
-                segments: VecDeque::new(),
-                closed: ClosedSegments::default(),
-                log_start: Offset::ZERO,
-                journaled_start: Offset::ZERO,
-                durable_end: Offset::ZERO,
-                log_end: Offset::ZERO,
-                epochs: LeaderEpochs::default(),
-                epochs_dirty: false,
-                producers: Producers::default(),
-                producer_charge: shared.producer_memory.new_charge(),
-                prepared_producers: None,
-                snapshots: Snapshots::default(),
-                transactions: Transactions::default(),
-                assigned: 0,
-                pending: None,
-                covered: 0,
-                journaled_covered: 0,
-                is_checkpoint_partial: false,
-                recovery_point: RecoveryPoint::NONE,
-                journaled_point: RecoveryPoint::NONE,
-                coming_point: RecoveryPoint::NONE,
-                uncovered: VecDeque::new(),
-                listed_dirty: false,
-                generation: 0,
-                rewrites: 0,
-                swapping: false,
-                cleaned: Offset::ZERO,
-                lowest_cut: None,
-                cleaning: Cleaning::default(),
-                findings: BTreeMap::new(),
-                dir_is_own: false,
-                dir_made: false,
-                names_dirty: false,
-                snapshot_at: None,
-                synced_snapshot: None,
-                rolled_snapshot: None,
-                since_index_sync: 0,
-                recent: VecDeque::new(),
-                marks: VecDeque::new(),
-                jitter,
-            }),
+            state: Mutex::new(state),
             shared,
             rewriting: tokio::sync::Mutex::default(),
             written: AtomicU64::new(0),
@@ -366,13 +224,13 @@ impl PartitionLog {
 
     /// Whether a checkpoint has made an operation durable, so that it needs no journal record.
     pub(crate) fn is_checkpointed(&self, operation: u64) -> bool {
-        operation <= self.lock().journaled_covered
+        operation <= self.lock().journal.journaled_covered
     }
 
     /// Whether a checkpoint has synced the records below `end`, as far as the log still has them.
     pub(crate) fn is_synced_below(&self, end: Offset) -> bool {
         let state = self.lock();
-        state.journaled_point.offset >= end.min(state.log_end)
+        state.checkpoints.journaled_point.offset >= end.min(state.log_end)
     }
 
     /// See [`LogManager::wait_for_journal_space`](crate::LogManager::wait_for_journal_space).
@@ -406,7 +264,7 @@ impl PartitionLog {
         {
             let mut state = self.lock();
             state.config = config;
-            state.configured_at.get_or_insert(now);
+            state.grace.begin(now);
         }
         if compact {
             self.shared.cleaner.add_candidate(self.id(), self);
@@ -492,9 +350,9 @@ impl PartitionLog {
             name: self.key.topic.clone(),
             class: state.class,
             offline: state.gate == Gate::Offline,
-            covered: state.covered,
+            covered: state.journal.covered,
             journaled: self.written.load(Ordering::Relaxed),
-            recovery_point: state.recovery_point,
+            recovery_point: state.checkpoints.recovery_point,
             log_start: state.journaled_start,
         }
     }
@@ -523,14 +381,14 @@ impl PartitionLog {
     ) -> Result<Option<Offset>, FileError> {
         let mut state = self.lock();
         assert!(
-            operation <= state.assigned,
+            operation <= state.journal.assigned,
             "operation {operation} of {} is durable but was never queued",
             self.dir_name
         );
-        if operation > state.covered {
-            match state.uncovered.back_mut() {
+        if operation > state.journal.covered {
+            match state.journal.uncovered.back_mut() {
                 Some(last) if last.0 == sequence => last.1 = operation,
-                _ => state.uncovered.push_back((sequence, operation)),
+                _ => state.journal.uncovered.push_back((sequence, operation)),
             }
             self.list_dirty(&mut state);
         }
@@ -548,12 +406,12 @@ impl PartitionLog {
                 self.continue_deletion(&mut state, *start)?;
             }
             Record::State(journaled) => {
-                state.journaled_point = journaled.recovery_point;
-                state.journaled_covered = journaled.covered;
+                state.checkpoints.journaled_point = journaled.recovery_point;
+                state.journal.journaled_covered = journaled.covered;
                 state.note_journaled_snapshot();
             }
             Record::Delete { .. } => self.apply_delete(&mut state)?,
-            Record::Create { .. } => state.created = true,
+            Record::Create { .. } => state.journal.is_created = true,
             Record::Epoch { .. } => {}
         }
         state.check_invariants();
@@ -561,8 +419,8 @@ impl PartitionLog {
     }
 
     fn list_dirty(self: &Arc<Self>, state: &mut State) {
-        if !state.listed_dirty {
-            state.listed_dirty = true;
+        if !state.journal.listed_dirty {
+            state.journal.listed_dirty = true;
             self.shared.housekeeper.add_dirty(self.id(), self);
         }
     }
@@ -574,11 +432,11 @@ impl PartitionLog {
         record: Record,
         done: Option<tokio::sync::oneshot::Sender<()>>,
     ) -> bool {
-        state.assigned += 1;
+        state.journal.assigned += 1;
         self.list_dirty(state);
         self.shared.journal.queue.push(Entry {
             log: Arc::clone(self),
-            operation: state.assigned,
+            operation: state.journal.assigned,
             record,
             done,
             index: 0,
@@ -611,7 +469,7 @@ impl PartitionLog {
 impl State {
     /// Changes whenever what a reader has found may be there no more.
     fn generations(&self) -> (u64, u64) {
-        (self.generation, self.rewrites)
+        (self.changes.generation, self.changes.rewrites)
     }
 
     fn active(&mut self) -> Option<&mut Segment> {
@@ -629,8 +487,8 @@ impl State {
     /// it is and as a restart would find it, and below the producer snapshot that a restart would load.
     fn is_below_recovery_point(&self, next: Offset) -> bool {
         let below = |segment: Option<Offset>| segment.is_some_and(|segment| next <= segment);
-        below(self.recovery_point.segment)
-            && below(self.journaled_point.segment)
+        below(self.checkpoints.recovery_point.segment)
+            && below(self.checkpoints.journaled_point.segment)
             && self.snapshots.covers(next)
     }
 
@@ -649,7 +507,7 @@ impl State {
             "the log start offset is beyond the log end offset"
         );
         debug_check!(
-            self.covered <= self.assigned,
+            self.journal.covered <= self.journal.assigned,
             "a checkpoint covers an operation that was never made"
         );
         debug_check!(

@@ -21,7 +21,7 @@ mod transactions;
 mod warm;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use chronik_controller::{MetadataDelta, MetadataImage};
@@ -61,6 +61,8 @@ struct CoordinatorRuntime<S: ServedShard> {
     warm: Mutex<BTreeMap<PartitionId, Warm<S>>>,
     /// The latest metadata for a state machine that reads it; a new shard gets it first.
     metadata: Mutex<Option<Arc<dyn ClusterMetadata>>>,
+    /// When the first shard was loaded.
+    serving_since: Arc<OnceLock<chronik_types::Instant>>,
 }
 
 /// A shard's task, seen from outside. The task ends when this is dropped.
@@ -93,6 +95,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
             shards: RwLock::default(),
             warm: Mutex::default(),
             metadata: Mutex::default(),
+            serving_since: Arc::default(),
         }
     }
 
@@ -257,7 +260,14 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         }
         let _ = commands.try_send(Command::Elected(Box::new(image.clone())));
         let (loading, loaded) = watch::channel(None);
-        let task = ShardTask::new(self.env.clone(), held, since, self.settings.clone(), warm);
+        let task = ShardTask::new(
+            self.env.clone(),
+            held,
+            since,
+            self.settings.clone(),
+            warm,
+            Arc::clone(&self.serving_since),
+        );
         let run = task.run(queue, loading);
         task::spawn_owner(&self.env.exit, "coordinator", run);
         let shard = Shard {

@@ -11,6 +11,7 @@ pub(crate) mod liveness_probe;
 pub(crate) mod metadata_publisher;
 pub(crate) mod moves;
 pub(crate) mod partition_maintenance;
+pub(crate) mod rebuilds;
 pub(crate) mod repair;
 pub(crate) mod retention;
 pub(crate) mod scrub;

@@ -614,6 +614,12 @@ const GENERAL: &[Setting] = &[
         "Replication factor of a topic created without one. Default: the number of brokers, up to 3.",
     ),
     plain(
+        "producer.id.expiration.check.interval.ms",
+        "600000",
+        Kind::Int(1, i32::MAX as i64),
+        "Longest interval between checks for expired producer IDs, in milliseconds. None expires within this time after a start.",
+    ),
+    plain(
         "producer.id.expiration.ms",
         "86400000",
         Kind::Int(1, i32::MAX as i64),

@@ -95,6 +95,8 @@ pub struct NodeConfig {
     pub delete_topic: bool,
     /// `log.retention.check.interval.ms`
     pub retention_check_interval: Duration,
+    /// `producer.id.expiration.check.interval.ms`
+    pub producer_check_interval: Duration,
     /// `socket.request.max.bytes`
     pub request_bytes_max: usize,
     /// `chronik.partitions.per.node.max`.
@@ -305,6 +307,9 @@ impl NodeConfig {
             delete_topic: read.parsed("delete.topic.enable")?,
             retention_check_interval: Duration::from_millis(
                 read.parsed("log.retention.check.interval.ms")?,
+            ),
+            producer_check_interval: Duration::from_millis(
+                read.parsed("producer.id.expiration.check.interval.ms")?,
             ),
             partitions_per_node_max: read.parsed("chronik.partitions.per.node.max")?,
             request_bytes_max: read.parsed("socket.request.max.bytes")?,

@@ -506,6 +506,7 @@ impl Host {
             ("chronik.scrub.interval.ms", "3000"),
             ("chronik.scrub.bytes.per.second", "67108864"),
             ("log.retention.check.interval.ms", "1000"),
+            ("producer.id.expiration.check.interval.ms", "125"),
             // All groups in one log, which is compacted the sooner.
             ("offsets.topic.num.partitions", "1"),
             ("offset.metadata.max.bytes", "16384"),

@@ -38,10 +38,12 @@ const BACKLOG_AGE_MAX: Duration = Duration::from_secs(15);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The settings of the nodes in both kinds of run.
-pub(super) const SETTINGS: [(&str, &str); 5] = [
+pub(super) const SETTINGS: [(&str, &str); 6] = [
     // Otherwise a producer would create the deleted topic again.
     ("auto.create.topics.enable", "false"),
     ("group.initial.rebalance.delay.ms", "300"),
+    // Producers can expire on a node that a fault has just restarted.
+    ("producer.id.expiration.check.interval.ms", "25"),
     // Small files, so that the light load rolls segments and causes checkpoints.
     ("log.segment.bytes", "1048576"),
     ("chronik.journal.file.bytes", "8388608"),

@@ -16,6 +16,10 @@ pub(super) fn add_to(health: &mut Health, overview: &Overview) {
             match percent.unwrap_or(0) {
                 // A full disk is a problem of its own.
                 _ if name == "disk_space" && node.is_full() => {}
+                _ if name == "rebuild_space" => {
+                    let (needed, room) = (budget.used.div_ceil(1 << 20), budget.limit >> 20);
+                    health.problems.push(format!("node {id} cannot rebuild a replica beside its old log: it needs {needed} MiB more and can use {room} MiB; {remedy}"));
+                }
                 EXHAUSTED_PERCENT.. if budget.is_critical => {
                     let problem = format!("node {id} has used up its {name} budget: {remedy}");
                     health.problems.push(problem);

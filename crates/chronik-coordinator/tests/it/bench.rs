@@ -33,6 +33,7 @@ pub(crate) struct Bench {
     /// How far the wall clock has jumped ahead.
     pub(crate) wall_jump: Duration,
     pub(crate) is_expiry_suspended: bool,
+    pub(crate) serving_since: Option<Instant>,
     pub(crate) log: Vec<Record>,
     /// The entries of `log` that are transactional or markers, by index. A marker has an empty record.
     kinds: BTreeMap<usize, BatchKind>,
@@ -141,6 +142,7 @@ impl Bench {
             now_ms: 1_000,
             wall_jump: Duration::ZERO,
             is_expiry_suspended: false,
+            serving_since: None,
             log: Vec::new(),
             kinds: BTreeMap::new(),
             largest_batch: 0,
@@ -158,6 +160,7 @@ impl Bench {
             instant: Instant::from_nanos(self.now_ms * 1_000_000),
             wall: Timestamp::from_millis(WALL_START + i64::try_from(wall_ms).unwrap()),
             is_expiry_suspended: self.is_expiry_suspended,
+            serving_since: self.serving_since,
         }
     }
 

@@ -228,6 +228,22 @@ fn offsets_expire_although_the_coordinator_restarts_more_often_than_it_checks() 
 }
 
 #[test]
+fn after_a_long_shutdown_groups_have_a_whole_check_interval_to_return() {
+    let mut bench = Bench::new();
+    bench.commit(commit("orders", 0, 1));
+    bench.wall_jump = WEEK;
+    bench.serving_since = Some(bench.now().instant);
+    bench.restart();
+    bench.pass(CHECK - seconds(1));
+    assert_eq!(bench.fetch("orders", 0), 1);
+    bench.pass(seconds(1));
+    // A later change of the coordinator does not begin the wait again.
+    bench.restart();
+    bench.pass(seconds(60));
+    assert_eq!(bench.fetch("orders", 0), -1);
+}
+
+#[test]
 fn a_group_without_members_outlives_its_last_offset_until_the_next_check() {
     for is_topic_deleted in [false, true] {
         let mut bench = Bench::new();

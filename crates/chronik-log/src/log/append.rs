@@ -8,6 +8,7 @@ use chronik_io::ExitCode;
 use chronik_io::fs::OpenMode;
 use chronik_types::{Durability, LeaderEpoch, Offset, Timestamp};
 
+use super::compact::shows_compaction;
 use super::segment::Segment;
 use super::{Gate, OWNER_FILE, PartitionLog, State};
 use crate::batch::{Batches, Header, Place, headers};
@@ -173,6 +174,9 @@ impl PartitionLog {
                     base_offset: header.base_offset,
                 });
             }
+            if shows_compaction(&header, end) {
+                state.cleaning.removal.on_compacted_batches();
+            }
             end = header.next_offset();
             bytes += header.size;
         }
@@ -276,7 +280,7 @@ impl PartitionLog {
         let appears = active.size == 0;
         active.write(shared, batches)?;
         active.written_at = now.as_millis();
-        state.names_dirty |= appears;
+        state.directory.names_dirty |= appears;
         for (header, records) in batches.iter() {
             let active = state.active().expect("it was checked above");
             if let Err(error) = active.note(shared, &header, interval) {
@@ -299,7 +303,7 @@ impl PartitionLog {
         let bytes = batches.len() as u64;
         self.note_recent(state, first.base_offset, bytes);
         state.charge_producers();
-        state.since_index_sync += bytes;
+        state.checkpoints.since_index_sync += bytes;
         state.snapshots.note_appended(bytes, now.as_millis());
         state.log_end = last.next_offset();
         Ok(())
@@ -322,13 +326,13 @@ impl PartitionLog {
 
     /// Makes the directory and `partition.metadata` before the first file.
     pub(super) fn make_dir(&self, state: &mut State) -> Result<(), FileError> {
-        if state.dir_made {
+        if state.directory.is_made {
             return Ok(());
         }
         let disk = &*self.shared.env.disk;
-        if !state.dir_is_own {
+        if !state.directory.is_own {
             self.set_leftover_aside()?;
-            state.dir_is_own = true;
+            state.directory.is_own = true;
         }
         disk.create_dir_all(&self.dir)
             .map_err(|e| FileError::new("create", &self.dir, e))?;
@@ -338,8 +342,8 @@ impl PartitionLog {
         let text = format!("version: 0\ntopic_id: {}\n", self.key.topic_id);
         file.set_len(0).map_err(failed)?;
         file.write_at(&[Bytes::from(text)], 0).map_err(failed)?;
-        state.dir_made = true;
-        state.names_dirty = true;
+        state.directory.is_made = true;
+        state.directory.names_dirty = true;
         Ok(())
     }
 
@@ -432,7 +436,7 @@ impl PartitionLog {
         state
             .segments
             .push_back(Segment::new(&self.dir, base, now.as_millis()));
-        state.names_dirty = true;
+        state.directory.names_dirty = true;
         Ok(())
     }
 }

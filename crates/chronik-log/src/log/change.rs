@@ -61,7 +61,7 @@ impl PartitionLog {
             if !self.enqueue(&mut state, Record::Truncate { to: end }, Some(sender)) {
                 return Err(LogError::Closed);
             }
-            state.pending = Some(state.assigned);
+            state.journal.pending = Some(state.journal.assigned);
             state.prepared_producers = prepared;
             self.copy_if_large(&state)
         };
@@ -83,7 +83,7 @@ impl PartitionLog {
             if !self.enqueue(&mut state, Record::Reset { start }, Some(sender)) {
                 return Err(LogError::Closed);
             }
-            state.pending = Some(state.assigned);
+            state.journal.pending = Some(state.journal.assigned);
             (done, self.copy_if_large(&state))
         };
         done.await.map_err(|_| LogError::Closed)?;
@@ -246,7 +246,7 @@ impl PartitionLog {
         }
         let renamed = self.shared.remover.rename_aside(&self.dir_name, "-stray")?;
         state.gate = Gate::Deleted;
-        state.dir_is_own = false;
+        state.directory.is_own = false;
         Ok(renamed)
     }
 
@@ -299,8 +299,8 @@ impl PartitionLog {
         state.durable_end = state.durable_end.min(to);
         state.log_start = state.log_start.min(to);
         state.journaled_start = state.journaled_start.min(to);
-        if state.recovery_point.offset > to {
-            state.recovery_point = self.point_at_end(state);
+        if state.checkpoints.recovery_point.offset > to {
+            state.checkpoints.recovery_point = self.point_at_end(state);
         }
         if state.epochs.truncate_end(to) {
             state.epochs_dirty = true;
@@ -317,7 +317,7 @@ impl PartitionLog {
         while state.segments.len() > at + 1 {
             if let Some(segment) = state.segments.pop_back() {
                 self.remove_segment(segment)?;
-                state.names_dirty = true;
+                state.directory.names_dirty = true;
             }
         }
         let shared = &*self.shared;
@@ -327,7 +327,7 @@ impl PartitionLog {
             }
             self.reload_timestamps(segment, true)?;
         }
-        state.names_dirty = true;
+        state.directory.names_dirty = true;
         self.remove_snapshots(to, Offset::new(i64::MAX))
     }
 
@@ -343,7 +343,7 @@ impl PartitionLog {
     pub(super) fn apply_reset(&self, state: &mut State, start: Offset) -> Result<(), FileError> {
         while let Some(segment) = state.segments.pop_back() {
             self.remove_segment(segment)?;
-            state.names_dirty = true;
+            state.directory.names_dirty = true;
         }
         self.remove_snapshots(Offset::ZERO, Offset::new(i64::MAX))?;
         self.cut_cleaned(state, Offset::ZERO)?;
@@ -351,7 +351,7 @@ impl PartitionLog {
         state.journaled_start = start;
         state.log_end = start;
         state.durable_end = start;
-        state.recovery_point = RecoveryPoint {
+        state.checkpoints.recovery_point = RecoveryPoint {
             offset: start,
             segment: None,
             position: 0,
@@ -361,9 +361,9 @@ impl PartitionLog {
         state.producers.replace(Producers::default());
         state.charge_producers();
         state.forget_aborted();
-        state.snapshot_at = None;
+        state.snapshot_files.newest = None;
         state.snapshots.note_replaced(0);
-        state.synced_snapshot = None;
+        state.snapshot_files.synced = None;
         state.recent.clear();
         state.open_again();
         Ok(())
@@ -384,7 +384,7 @@ impl PartitionLog {
         start: Offset,
         count_max: usize,
     ) -> Result<bool, FileError> {
-        if state.swapping {
+        if state.changes.swapping {
             // A compaction renames files; it calls again when it is done.
             return Ok(false);
         }
@@ -402,8 +402,8 @@ impl PartitionLog {
                     state.transactions.invalidate_views();
                 }
                 self.delete_segment_later(segment)?;
-                state.names_dirty = true;
-                state.generation += 1;
+                state.directory.names_dirty = true;
+                state.changes.generation += 1;
             }
         }
         Ok(false)
@@ -429,9 +429,9 @@ impl PartitionLog {
             segment.dirty = false;
             segment.close_if_clean(&self.shared);
         }
-        state.generation += 1;
+        state.changes.generation += 1;
         state.forget_aborted();
-        if !state.dir_is_own {
+        if !state.directory.is_own {
             // Nothing of this log is on disk; a directory of its name is somebody else's.
             self.shared.remover.has_no_directory(&self.dir_name);
             return Ok(());
@@ -529,8 +529,8 @@ impl State {
     }
 
     fn open_again(&mut self) {
-        self.generation += 1;
-        self.pending = None;
+        self.changes.generation += 1;
+        self.journal.pending = None;
         if self.gate == Gate::Busy {
             self.gate = Gate::Open;
         }

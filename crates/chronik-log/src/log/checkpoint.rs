@@ -153,7 +153,7 @@ impl PartitionLog {
     ) -> Result<Option<CheckpointWork>, FileError> {
         let mut state = self.lock();
         // The state of a log the journal does not know would wait behind its creation.
-        if !state.created || matches!(state.gate, Gate::Deleted | Gate::Offline) {
+        if !state.journal.is_created || matches!(state.gate, Gate::Deleted | Gate::Offline) {
             return Ok(None);
         }
         self.begin(&mut state, scope).map(Some)
@@ -165,7 +165,7 @@ impl PartitionLog {
         self: &Arc<Self>,
     ) -> Result<Option<CheckpointWork>, FileError> {
         let mut state = self.lock();
-        let has_operations = state.assigned > 0;
+        let has_operations = state.journal.assigned > 0;
         has_operations
             .then(|| self.begin(&mut state, Scope::Journaled))
             .transpose()
@@ -191,9 +191,9 @@ impl PartitionLog {
         let with_indexes = with_active
             && (everything
                 || is_snapshot_due
-                || state.since_index_sync >= shared.options.index_sync_bytes);
+                || state.checkpoints.since_index_sync >= shared.options.index_sync_bytes);
         let (mut files, mut rename, mut large_snapshot) = (Vec::new(), None, None);
-        let is_written = state.snapshot_at == Some(state.log_end);
+        let is_written = state.snapshot_files.newest == Some(state.log_end);
         // One that a start has found is synced again before closed segments may go.
         let wants_snapshot = with_indexes
             && plan != SnapshotPlan::Skip
@@ -210,8 +210,8 @@ impl PartitionLog {
             // Deletion frees space, so it cannot wait for a snapshot that needs some.
             state.snapshots.cover(state.log_end);
         }
-        files.extend(state.rolled_snapshot.clone());
-        let wants_epochs = state.epochs_dirty && state.dir_made;
+        files.extend(state.snapshot_files.rolled.clone());
+        let wants_epochs = state.epochs_dirty && state.directory.is_made;
         if wants_epochs && let Some(written) = self.write_epochs(state)? {
             rename = Some((written.0.clone(), self.dir.join(epochs::FILE_NAME)));
             files.push(written);
@@ -219,7 +219,7 @@ impl PartitionLog {
         let take_epochs = rename.is_some();
         let mut is_partial = lacks_space || wants_epochs != take_epochs;
         let has_new_names = wants_epochs || wants_snapshot;
-        let take_names = (state.names_dirty || has_new_names) && state.dir_made;
+        let take_names = (state.directory.names_dirty || has_new_names) && state.directory.is_made;
         if take_names {
             let path = self.dir.join(OWNER_FILE);
             // Recovery on a full disk may have been unable to create it.
@@ -268,34 +268,37 @@ impl PartitionLog {
             }
         }
         if with_indexes && !is_partial {
-            state.since_index_sync = 0;
+            state.checkpoints.since_index_sync = 0;
         }
-        state.is_checkpoint_partial = is_partial;
+        state.checkpoints.is_partial = is_partial;
         if take_snapshot {
             state.note_snapshot(files[0].2);
         }
         // That of a roll may have been truncated away since.
-        let rolled = state.rolled_snapshot.take().map(|(path, ..)| path);
+        let rolled = state.snapshot_files.rolled.take().map(|(path, ..)| path);
         let is_rolled = |at| rolled.is_some_and(|path| path.ends_with(producers::file_name(at)));
         let snapshot = state
-            .snapshot_at
+            .snapshot_files
+            .newest
             .filter(|at| take_snapshot || is_rolled(*at));
         state.epochs_dirty &= !take_epochs;
-        state.names_dirty &= !take_names;
+        state.directory.names_dirty &= !take_names;
         let point = match (with_active, state.segments.back()) {
             (true, _) => self.point_at_end(state),
             // What was synced under the other class stays believed.
-            (false, Some(active)) if state.recovery_point.segment == Some(active.base) => {
-                state.recovery_point
+            (false, Some(active))
+                if state.checkpoints.recovery_point.segment == Some(active.base) =>
+            {
+                state.checkpoints.recovery_point
             }
             (false, Some(active)) => RecoveryPoint {
                 offset: active.base,
                 segment: Some(active.base),
                 position: 0,
             },
-            (false, None) => state.recovery_point,
+            (false, None) => state.checkpoints.recovery_point,
         };
-        state.coming_point = point;
+        state.checkpoints.coming_point = point;
         Ok(CheckpointWork {
             log: Arc::clone(self),
             files,
@@ -304,9 +307,12 @@ impl PartitionLog {
             snapshot,
             large_snapshot,
             point,
-            covered: state.pending.map_or(state.assigned, |pending| pending - 1),
+            covered: state
+                .journal
+                .pending
+                .map_or(state.journal.assigned, |pending| pending - 1),
             log_start: state.log_start,
-            generation: state.generation,
+            generation: state.changes.generation,
             is_partial,
         })
     }
@@ -342,12 +348,12 @@ impl PartitionLog {
 
     /// Raises the recovery point to what `work` synced, unless bytes were taken away meanwhile.
     pub(super) fn cover(&self, state: &mut State, work: &CheckpointWork) -> bool {
-        if state.generation != work.generation {
+        if state.changes.generation != work.generation {
             return false;
         }
-        state.recovery_point = work.point;
-        state.covered = work.covered;
-        state.synced_snapshot = work.snapshot.or(state.synced_snapshot);
+        state.checkpoints.recovery_point = work.point;
+        state.journal.covered = work.covered;
+        state.snapshot_files.synced = work.snapshot.or(state.snapshot_files.synced);
         state.journaled_start = state.journaled_start.max(work.log_start);
         true
     }
@@ -356,23 +362,24 @@ impl PartitionLog {
     /// the oldest journal file still needed.
     pub(crate) fn settle(self: &Arc<Self>) -> Option<u64> {
         let mut state = self.lock();
-        let covered = state.covered;
+        let covered = state.journal.covered;
         while state
+            .journal
             .uncovered
             .front()
             .is_some_and(|first| first.1 <= covered)
         {
-            state.uncovered.pop_front();
+            state.journal.uncovered.pop_front();
         }
-        let oldest = state.uncovered.front().map(|first| first.0);
+        let oldest = state.journal.uncovered.front().map(|first| first.0);
         let first = state.first_unsynced_segment();
         let clean = oldest.is_none()
-            && !(state.names_dirty && state.dir_made)
+            && !(state.directory.names_dirty && state.directory.is_made)
             && state.segments.range(first..).all(|segment| !segment.dirty)
-            && !state.is_checkpoint_partial
-            && state.assigned == covered;
+            && !state.checkpoints.is_partial
+            && state.journal.assigned == covered;
         if clean || state.gate == Gate::Deleted {
-            state.listed_dirty = false;
+            state.journal.listed_dirty = false;
             self.shared.housekeeper.remove_dirty(self.id(), self);
             return None;
         }

@@ -31,12 +31,13 @@ use chronik_io::{ExitCode, fs::read_up_to};
 use chronik_types::{Offset, Timestamp};
 
 use build::{Build, Step};
+pub(super) use filter::shows_compaction;
 use filter::{Counted, Filter};
 use offset_map::OffsetMap;
 pub(crate) use pace::Pace;
 use range::{Decision, Dirtiness, Facts, Limits, decide, groups, measure};
 pub use removal::{CleanupOffsets, ReplicaStanding};
-use removal::{Expiry, Removable, Removal};
+use removal::{Expiry, KeptMarkers, Removable, Removal};
 use rewrite::Rewrite;
 pub(crate) use source::CleanError;
 use source::{Source, Walk};
@@ -184,7 +185,8 @@ impl PartitionLog {
         if gone || !state.config.cleanup_compact || state.cleaning.uncleanable.is_some() {
             return Cleanability::Not;
         }
-        let limits = state.limits(stable, self.now_ms());
+        let mut limits = state.limits(stable, self.now_ms());
+        limits.expired_bytes = state.expired_marker_bytes(standing, limits.now);
         state.snapshots.note_committed(stable);
         let facts = state.facts();
         if state.lacks_roll_snapshot() {
@@ -249,7 +251,7 @@ impl PartitionLog {
             Ok(run) => state.cleaning.last_run = Some(*run),
             Err(CleanError::Changed) => {}
             // Reading beside a truncation finds anything.
-            Err(_) if state.generation != generation || state.gate == Gate::Deleted => {}
+            Err(_) if state.changes.generation != generation || state.gate == Gate::Deleted => {}
             Err(CleanError::File(error)) if error.is_full() => {}
             Err(error @ (CleanError::File(_) | CleanError::Corrupt(_))) => {
                 tracing::error!(event = "uncleanable", log = self.dir_name, %error, "the partition is uncleanable and is no longer compacted");
@@ -309,8 +311,8 @@ impl PartitionLog {
         if dirty.dirty_bytes == 0 && expiry != Expiry::Now {
             return None;
         }
-        let removable = state.plan_removal(standing);
-        state.lowest_cut = None;
+        let removable = state.plan_removal(standing, dirty.end);
+        state.changes.lowest_cut = None;
         let source = |segment: &Segment| Source {
             base: segment.base,
             path: segment.path.clone(),
@@ -330,7 +332,7 @@ impl PartitionLog {
             delete_retention_ms: i64::try_from(state.config.delete_retention_ms)
                 .map_or(i64::MAX, |ms| ms.saturating_add(horizon_delay)),
             index_interval: state.config.index_interval_bytes,
-            generation: state.generation,
+            generation: state.changes.generation,
             removable,
             segments,
             limits,
@@ -358,6 +360,7 @@ impl PartitionLog {
             delete_retention_ms: plan.delete_retention_ms,
             removable: plan.removable,
             kept: None,
+            kept_markers: KeptMarkers::default(),
             observed: Observed::default(),
             counted: Counted::default(),
         };
@@ -372,6 +375,7 @@ impl PartitionLog {
             bytes_after += rewritten.1;
         }
         self.note_cleaned(upto).await?;
+        self.lock().cleaning.removal.kept_markers = filter.kept_markers;
         self.note_kept(filter.kept).await?;
         let run = CompactionRun {
             ended: self.shared.env.clock.wall(),
@@ -523,7 +527,7 @@ impl PartitionLog {
     /// A failed sync ends the process, unless a deletion or a rebuild has taken the directory away.
     pub(super) async fn fatal(&self, error: FileError) -> Result<(), CleanError> {
         let is_missing = error.source.kind() == std::io::ErrorKind::NotFound;
-        if self.is_deleted() || (is_missing && self.lock().lowest_cut.is_some()) {
+        if self.is_deleted() || (is_missing && self.lock().changes.lowest_cut.is_some()) {
             return Err(CleanError::Changed);
         }
         let exit = &self.shared.env.exit;
@@ -556,7 +560,9 @@ impl PartitionLog {
         {
             let mut state = self.lock();
             // A directory of this name may be another topic's, and what was truncated is not clean.
-            if state.gate == Gate::Deleted || state.pending.is_some() || state.lowest_cut.is_some()
+            if state.gate == Gate::Deleted
+                || state.journal.pending.is_some()
+                || state.changes.lowest_cut.is_some()
             {
                 return Err(CleanError::Changed);
             }
@@ -590,11 +596,12 @@ impl PartitionLog {
 
     /// The log ends at `to` now, or begins anew there.
     pub(super) fn cut_cleaned(&self, state: &mut State, to: Offset) -> Result<(), FileError> {
-        state.lowest_cut = Some(state.lowest_cut.map_or(to, |lowest| lowest.min(to)));
+        state.changes.lowest_cut =
+            Some(state.changes.lowest_cut.map_or(to, |lowest| lowest.min(to)));
         state.cleaning.removal.on_cut();
         if to < state.cleaned {
             self.remove_if_there(CLEANED_FILE)?;
-            state.names_dirty = true;
+            state.directory.names_dirty = true;
             state.cleaned = to;
         }
         Ok(())
@@ -622,7 +629,7 @@ impl PartitionLog {
             Some(cleaned) if cleaned <= cut => state.cleaned = cleaned,
             _ => {
                 self.remove_if_there(CLEANED_FILE)?;
-                state.names_dirty = true;
+                state.directory.names_dirty = true;
             }
         }
         Ok(())
@@ -696,6 +703,7 @@ impl State {
             cleaned: self.cleaned.max(self.log_start),
             stable: unverified.map_or(stable, |start| start.min(stable)),
             now,
+            expired_bytes: 0,
             dirty_millionths_min: self.config.min_cleanable_dirty_millionths,
             lag_ms_min: self.config.min_compaction_lag_ms,
             lag_ms_max: self.config.max_compaction_lag_ms,

@@ -1,21 +1,36 @@
 //! Expires the producers that have not written for `producer.id.expiration.ms`.
 //!
 //! The time of a producer's last write survives a restart in the snapshot, and the time during which
-//! the node was down counts. Keeps I7: a producer gets time to retry after a start, whatever the
-//! snapshot says, and nothing expires before the server has applied its settings.
+//! the node was down counts. Keeps I7: after a start a producer has one
+//! `producer.id.expiration.check.interval.ms` to retry, whatever the snapshot says.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use chronik_types::Durability;
+use chronik_types::{Durability, Instant};
 
 use super::{Gate, PartitionLog, State};
 
-/// The fraction of the expiration by which a restart may delay an expiry, for each of two reasons: the
-/// grace after the start, and appends that no snapshot has yet.
+/// The fraction of the expiration by which a restart may delay an expiry, because of appends that no
+/// snapshot has yet.
 const DELAY_FRACTION: i64 = 8;
-/// The default of `delivery.timeout.ms`, after which a producer stops retrying.
-const GRACE_MS_MAX: i64 = 120_000;
+
+/// The time after a start in which no producer expires.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Grace {
+    /// This process has created the log.
+    NotNeeded,
+    /// The log was recovered, and the server has not applied its settings yet.
+    NotBegun,
+    Since(Instant),
+}
+
+impl Grace {
+    pub(super) const fn begin(&mut self, now: Instant) {
+        if let Self::NotBegun = self {
+            *self = Self::Since(now);
+        }
+    }
+}
 
 impl PartitionLog {
     /// One step of expiry, which holds the lock briefly. Returns whether it was the last.
@@ -58,10 +73,14 @@ impl PartitionLog {
     /// Returns whether every producer was checked.
     pub(super) fn drop_expired_producers(&self, state: &mut State, expiration_ms: u64) -> bool {
         let (now, expiration) = self.now_and_expiration(expiration_ms);
-        let grace = (expiration / DELAY_FRACTION).min(GRACE_MS_MAX);
-        let grace = Duration::from_millis(grace.unsigned_abs());
-        let since = state.configured_at;
-        if since.is_none_or(|since| self.shared.env.clock.now().since(since) < grace) {
+        let is_in_grace = match state.grace {
+            Grace::NotNeeded => false,
+            Grace::NotBegun => true,
+            Grace::Since(since) => {
+                self.shared.env.clock.now().since(since) < self.shared.options.producer_grace
+            }
+        };
+        if is_in_grace {
             return true;
         }
         let is_complete = state.producers.expire(now.saturating_sub(expiration));

@@ -118,6 +118,13 @@ impl PartitionLog {
         .await
     }
 
+    /// The directory of the old log, and the size of its files; 0 if an operator has deleted them.
+    pub fn old_log_size(&self) -> (PathBuf, u64) {
+        let dir = self.old_dir();
+        let files = self.shared.env.disk.list(&dir).unwrap_or_default();
+        (dir, files.iter().map(|file| file.len).sum())
+    }
+
     /// The last leader epoch and the end of the log that this replica would lead with, which during a
     /// rebuild may be the old one. The epoch is `None` if it is not known, as in a log that was reset.
     pub fn end_as_leader(&self) -> Result<(Option<LeaderEpoch>, Offset), LogError> {
@@ -243,8 +250,8 @@ impl PartitionLog {
         let journaled = {
             let mut state = self.lock();
             state.check_busy()?;
-            state.recovery_point = extent.end;
-            state.covered = state.assigned;
+            state.checkpoints.recovery_point = extent.end;
+            state.journal.covered = state.journal.assigned;
             let journaled = self.journal_state(&state);
             if !self.enqueue_unnumbered(Record::State(journaled.clone()), Some(sender)) {
                 return Err(LogError::Closed);
@@ -286,19 +293,12 @@ impl PartitionLog {
             Failed::File(error) => error.to_string(),
             Failed::Lost(loss) => format!("the old log of {} is corrupt: {loss}", self.dir_name),
         })?;
-        let (mut state, mut empty) = (self.lock(), loaded.lock());
+        let mut state = self.lock();
         state.check_busy().map_err(|error| error.to_string())?;
-        std::mem::swap(&mut *state, &mut *empty);
-        state.created = true;
-        state.config = empty.config.clone();
-        state.configured_at = empty.configured_at;
-        state.assigned = empty.assigned;
-        state.covered = empty.covered;
-        state.journaled_covered = empty.journaled_covered;
-        state.uncovered = std::mem::take(&mut empty.uncovered);
-        state.listed_dirty = empty.listed_dirty;
-        state.generation = empty.generation + 1;
-        state.lowest_cut = Some(Offset::ZERO);
+        state.swap_stored(&mut loaded.lock());
+        state.journal.is_created = true;
+        state.changes.generation += 1;
+        state.changes.lowest_cut = Some(Offset::ZERO);
         self.list_dirty(&mut state);
         state.check_invariants();
         // The file means nothing in this directory.
@@ -309,9 +309,9 @@ impl PartitionLog {
 
     /// The directory has another name now, and an old log exists. Ends a compaction that is under way.
     fn forget_directory(&self, state: &mut State) {
-        state.dir_made = false;
-        state.generation += 1;
-        state.lowest_cut = Some(Offset::ZERO);
+        state.directory.is_made = false;
+        state.changes.generation += 1;
+        state.changes.lowest_cut = Some(Offset::ZERO);
         state.cleaning = Cleaning {
             has_old_log: true,
             ..Cleaning::default()

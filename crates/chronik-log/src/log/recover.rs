@@ -25,6 +25,7 @@ use chronik_variants::BrokenVariant;
 pub(super) use producers::{RebuiltProducers, Versions};
 
 use super::append::DirOwner;
+use super::expiry::Grace;
 use super::read::region::LENT_TAIL_BYTES_MIN;
 use super::segment::{Segment, file_name};
 use super::{Gate, PartitionKey, PartitionLog, Shared, State};
@@ -218,7 +219,7 @@ impl PartitionLog {
         {
             let mut own = log.lock();
             own.gate = Gate::Offline;
-            own.recovery_point = state.recovery_point;
+            own.checkpoints.recovery_point = state.recovery_point;
             own.log_start = state.log_start;
             own.journaled_start = state.log_start;
             own.log_end = state.recovery_point.offset.max(state.log_start);
@@ -239,7 +240,7 @@ impl PartitionLog {
         let class = found.state.class;
         let log = Self::new(shared, key, class, LogConfig::default());
         let mut state = log.lock();
-        state.configured_at = None;
+        state.grace = Grace::NotBegun;
         let now = log.shared.env.clock.wall();
         let advanced = log.advance_past_compaction(found, now)?;
         let found = advanced.as_ref().unwrap_or(found);
@@ -250,16 +251,16 @@ impl PartitionLog {
             .front()
             .map_or(state.log_end, |segment| segment.base);
         state.log_start = found.log_start.max(first).min(state.log_end);
-        state.recovery_point = if keeps_tail {
+        state.checkpoints.recovery_point = if keeps_tail {
             found.state.recovery_point
         } else {
             log.point_at_end(&state)
         };
-        state.journaled_point = state.recovery_point;
+        state.checkpoints.journaled_point = state.checkpoints.recovery_point;
         if !found.empty {
             log.load_epochs(&mut state)?;
         }
-        if state.dir_is_own {
+        if state.directory.is_own {
             // Of a log that was reset the file may be left over.
             let cut = if found.empty { Offset::ZERO } else { found.cut };
             log.load_cleaned(&mut state, cut)?;
@@ -269,7 +270,7 @@ impl PartitionLog {
         }
         log.rebuild_producers(&mut state)?;
         // The checkpoint that took a snapshot at the log end has also written the indexes.
-        if state.snapshot_at == Some(state.log_end)
+        if state.snapshot_files.newest == Some(state.log_end)
             && let Some(active) = state.segments.back()
             && active.size > INDEXED_BYTES_MIN
             && (active.offsets.len() == 0 || active.times.len() == 0)
@@ -293,8 +294,8 @@ impl PartitionLog {
         }
         for (epoch, start) in state.epochs.entries().to_vec() {
             if !durable_epochs.contains(&(epoch, start)) {
-                state.assigned += 1;
-                keep(state.assigned, Record::Epoch { epoch, start })?;
+                state.journal.assigned += 1;
+                keep(state.journal.assigned, Record::Epoch { epoch, start })?;
                 state.epochs_dirty = true;
             }
         }
@@ -314,7 +315,7 @@ impl PartitionLog {
         }
         let start = state.log_start;
         log.apply_log_start(&mut state, start)?;
-        log.written.store(state.assigned, Ordering::Relaxed);
+        log.written.store(state.journal.assigned, Ordering::Relaxed);
         state.check_invariants();
         drop(state);
         Ok(log)
@@ -323,18 +324,18 @@ impl PartitionLog {
     /// The operations kept for this log are in journal file `sequence`.
     pub(crate) fn recovered_into(self: &Arc<Self>, sequence: u64) {
         let mut state = self.lock();
-        state.created = true;
+        state.journal.is_created = true;
         let has_rebuilt_index = (state.segments.iter()).any(|segment| {
             segment
                 .aborted
                 .as_ref()
                 .is_some_and(|index| index.is_dirty())
         });
-        if state.assigned > 0 {
-            let assigned = state.assigned;
-            state.uncovered.push_back((sequence, assigned));
+        if state.journal.assigned > 0 {
+            let assigned = state.journal.assigned;
+            state.journal.uncovered.push_back((sequence, assigned));
         }
-        if state.assigned > 0
+        if state.journal.assigned > 0
             || state.epochs_dirty
             || state.segments.iter().any(|segment| segment.dirty)
             || has_rebuilt_index
@@ -370,10 +371,10 @@ impl PartitionLog {
         }
         let batches = Batches::verbatim(batches);
         self.write_batches(state, &batches, now)?;
-        state.assigned += 1;
+        state.journal.assigned += 1;
         let base_offset = append.base_offset;
         keep(
-            state.assigned,
+            state.journal.assigned,
             Record::Append {
                 base_offset,
                 batches,
@@ -393,7 +394,7 @@ impl PartitionLog {
         let shared = &*self.shared;
         let disk = &*shared.env.disk;
         state.log_end = found.cut;
-        state.dir_is_own = true;
+        state.directory.is_own = true;
         let entries = match disk.list(&self.dir) {
             Ok(entries) => entries,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => Vec::new(),
@@ -403,7 +404,7 @@ impl PartitionLog {
         let last = point.segment.filter(|_| !found.empty);
         if last.is_none() && !self.dir_owner()?.is_ours() {
             // It is set aside when this log needs the name.
-            state.dir_is_own = false;
+            state.directory.is_own = false;
             return Ok(());
         }
         let mut bases = Vec::new();
@@ -424,29 +425,29 @@ impl PartitionLog {
             };
             if stale {
                 self.remove_if_there(&entry.name)?;
-                state.names_dirty = true;
+                state.directory.names_dirty = true;
             } else if suffix == "log" {
                 bases.push(base);
             }
         }
         let Some(last) = last else {
-            state.dir_made = keeps_tail && !bases.is_empty();
+            state.directory.is_made = keeps_tail && !bases.is_empty();
             for base in bases.into_iter().filter(|_| keeps_tail) {
                 let segment = self.open_untrusted(base, now)?;
                 state.segments.push_back(segment);
-                state.names_dirty = true;
+                state.directory.names_dirty = true;
             }
             return Ok(());
         };
         // The directory was synced when the recovery point was first put into a segment.
-        state.dir_made = true;
+        state.directory.is_made = true;
         let cut_below = found.cut < point.offset;
         if cut_below && bases.iter().any(|base| *base < found.cut) {
             // A truncation is still to be redone. What begins at its end or later may be of the
             // time after it, while the segment before may still have its tail of the time before.
             for base in bases.extract_if(.., |base| *base >= found.cut) {
                 self.remove_segment_files(base)?;
-                state.names_dirty = true;
+                state.directory.names_dirty = true;
             }
         }
         let dir_is_there = disk
@@ -470,12 +471,12 @@ impl PartitionLog {
             if base > last {
                 let segment = self.open_untrusted(base, now)?;
                 state.segments.push_back(segment);
-                state.names_dirty = true;
+                state.directory.names_dirty = true;
                 continue;
             }
             if point.position == 0 {
                 let path = self.dir.join(file_name(base, ".log"));
-                state.names_dirty = true;
+                state.directory.names_dirty = true;
                 disk.open(&path, OpenMode::CreateOrOpen)
                     .map_err(|e| FileError::new("open", &path, e))?;
             }
@@ -515,10 +516,10 @@ impl PartitionLog {
         }
         if reaches && !matches!(self.dir_owner()?, DirOwner::Own) {
             // The journal has a recovery point in this directory, so it is this log's.
-            state.dir_made = false;
+            state.directory.is_made = false;
             // On a full disk a later start writes it.
             let is_written = unless_out_of_space(self.make_dir(state))?.is_some();
-            state.dir_made = true;
+            state.directory.is_made = true;
             tracing::warn!(
                 event = "partition_metadata_rebuilt",
                 log = self.dir_name,
@@ -616,7 +617,7 @@ impl PartitionLog {
                 for segment in state.segments.drain(gone..).collect::<Vec<_>>() {
                     self.remove_segment(segment)?;
                 }
-                state.names_dirty = true;
+                state.directory.names_dirty = true;
                 break;
             }
         }
@@ -672,7 +673,7 @@ impl PartitionLog {
             unless_out_of_space(segment.finish(shared))?;
         }
         state.log_end = end;
-        state.since_index_sync += good - believed;
+        state.checkpoints.since_index_sync += good - believed;
         Ok(good == len)
     }
 

@@ -136,7 +136,10 @@ impl SegmentScrub {
         };
         extend(&mut built, &appended)?;
         let mut state = log.lock();
-        let Some(at) = self.find_segment(&state).filter(|_| !state.swapping) else {
+        let Some(at) = self
+            .find_segment(&state)
+            .filter(|_| !state.changes.swapping)
+        else {
             return Ok(false);
         };
         let is_closed = at + 1 < state.segments.len();
@@ -144,8 +147,8 @@ impl SegmentScrub {
         if built.size != state.segments[at].size {
             return Ok(false);
         }
-        state.rewrites += 1;
-        state.names_dirty = true;
+        state.changes.rewrites += 1;
+        state.directory.names_dirty = true;
         log.list_dirty(&mut state);
         let segment = &mut state.segments[at];
         segment.set_indexes(shared, built)?;

@@ -171,7 +171,7 @@ impl PartitionLog {
             state.snapshots.covered_upto = state.snapshots.covered_upto.or(base);
         } else if let Some(snapshot) = unless_out_of_space(self.write_snapshot(state))? {
             state.note_snapshot(snapshot.2);
-            state.rolled_snapshot = Some(snapshot);
+            state.snapshot_files.rolled = Some(snapshot);
         }
         Ok(())
     }
@@ -180,7 +180,7 @@ impl PartitionLog {
     pub(super) fn limit_deletion_to_snapshot(&self, state: &mut State) {
         if state.snapshots.covered_upto.is_some() || self.is_large_snapshot(state.snapshot_size()) {
             state.snapshots.covered_upto = Some(Offset::ZERO);
-            let synced = state.synced_snapshot.unwrap_or(Offset::ZERO);
+            let synced = state.snapshot_files.synced.unwrap_or(Offset::ZERO);
             state.snapshots.note_durable(synced);
         }
     }
@@ -204,7 +204,7 @@ impl PartitionLog {
     pub(super) fn write_snapshot(&self, state: &mut State) -> Result<Written, FileError> {
         let end = state.log_end;
         let path = self.dir.join(producers::file_name(end));
-        if state.snapshot_at == Some(end)
+        if state.snapshot_files.newest == Some(end)
             && let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::ReadWrite)?
         {
             // It may be synced, and would be no more if it were written again.
@@ -222,7 +222,7 @@ impl PartitionLog {
         let written = self.write_whole(&producers::file_name(end), bytes)?;
         state.snapshots.note_file(end);
         self.prune_snapshots(state)?;
-        state.names_dirty = true;
+        state.directory.names_dirty = true;
         Ok(written)
     }
 
@@ -231,8 +231,8 @@ impl PartitionLog {
     fn prune_snapshots(&self, state: &mut State) -> Result<(), FileError> {
         // The newest that is synced stays: should a crash tear those after it, it is used.
         // Recovery keeps none beyond the point that it finds in the journal.
-        let is_journaled = state.journaled_point == state.recovery_point;
-        let Some(synced) = state.synced_snapshot.take_if(|_| is_journaled) else {
+        let is_journaled = state.checkpoints.journaled_point == state.checkpoints.recovery_point;
+        let Some(synced) = state.snapshot_files.synced.take_if(|_| is_journaled) else {
             return Ok(());
         };
         let mut older = match state.snapshots.undecided.take() {
@@ -287,7 +287,10 @@ impl PartitionLog {
         if state.gate == Gate::Deleted {
             return Ok(());
         }
-        let below = state.snapshot_at.map_or(upto, |newest| newest.min(upto));
+        let below = state
+            .snapshot_files
+            .newest
+            .map_or(upto, |newest| newest.min(upto));
         self.remove_snapshots(Offset::ZERO, below)
     }
 
@@ -306,7 +309,7 @@ impl PartitionLog {
 impl State {
     /// The snapshot at the log end is in the page cache. `size` is 0 if it was there already.
     pub(super) fn note_snapshot(&mut self, size: u64) {
-        self.snapshot_at = Some(self.log_end);
+        self.snapshot_files.newest = Some(self.log_end);
         let snapshots = &mut self.snapshots;
         snapshots.size = if size > 0 { size } else { snapshots.size };
         (snapshots.appended_bytes, snapshots.first_append) = (0, None);
@@ -315,8 +318,8 @@ impl State {
 
     /// The journal has a new recovery point, up to which a restart uses the synced snapshots.
     pub(super) fn note_journaled_snapshot(&mut self) {
-        let usable = self.journaled_point.offset;
-        if let Some(synced) = self.synced_snapshot.filter(|at| *at <= usable) {
+        let usable = self.checkpoints.journaled_point.offset;
+        if let Some(synced) = self.snapshot_files.synced.filter(|at| *at <= usable) {
             self.snapshots.note_durable(synced);
         }
     }
@@ -351,7 +354,7 @@ impl State {
     /// Has the next checkpoint write a snapshot even over the one at the log end. Only for a log without
     /// producers, because a crash may tear the file.
     pub(super) fn require_empty_snapshot(&mut self) {
-        self.snapshot_at = None;
+        self.snapshot_files.newest = None;
         self.snapshots.is_required = true;
     }
 

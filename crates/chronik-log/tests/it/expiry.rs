@@ -129,8 +129,9 @@ async fn nothing_expires_until_a_recovered_log_has_been_served_for_a_while() {
     hours(25).await;
     assert_eq!(node.remaining().await, [1]);
     node.log.set_config(LogConfig::default());
+    tokio::time::sleep(Duration::from_secs(599)).await;
     assert_eq!(node.remaining().await, [1]);
-    tokio::time::sleep(Duration::from_secs(120)).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(node.remaining().await, [0; 0]);
 }
 

@@ -191,6 +191,45 @@ async fn a_marker_stays_until_every_replica_has_compacted_its_data_away() {
     assert_eq!(markers(&log), 1);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_marker_that_was_replicated_without_its_data_waits_for_the_end_of_the_log() {
+    let (world, others) = (SimWorld::new(), Arc::new(Replicated));
+    let (manager, _) = world.open_with(by_hand()).await;
+    manager.set_stable_offsets(Arc::<Replicated>::downgrade(&others));
+    let source = manager.create(key("source", 0), CLASSES[0], LogConfig::default());
+    let (source, log) = (
+        source.unwrap(),
+        manager.create(key("t", 0), CLASSES[0], config(0)).unwrap(),
+    );
+    roll_and_clean(&manager, &log).await;
+    source.reset(log.offsets().log_end).await.unwrap();
+    commit(&source, "superseded");
+    let both = read_all(&source);
+    let (marker, _) = BatchIter::new(&both).nth(1).unwrap().unwrap();
+    let now = Timestamp::from_millis(1_700_000_000_000);
+    log.append_as_follower(now, both[marker..].to_vec().into())
+        .unwrap();
+    commit(&log, "kept");
+    for _ in 0..2 {
+        put(&log, "filler", Some(&"x".repeat(3000)));
+    }
+    // The record for which the leader has dropped the data is in the active segment of this replica.
+    let superseding = log.offsets().log_end;
+    put(&log, "superseded", Some("later"));
+    manager.checkpoint().await.unwrap();
+    clean(&manager).await.unwrap();
+    for _ in 0..5 {
+        log.raise_removal_offset(superseding);
+        roll_and_clean(&manager, &log).await;
+    }
+    assert_eq!(markers(&log), 2);
+    for _ in 0..3 {
+        log.raise_removal_offset(log.offsets().log_end);
+        roll_and_clean(&manager, &log).await;
+    }
+    assert_eq!(markers(&log), 1);
+}
+
 /// A world whose log was compacted once, and the records of that log.
 async fn stale_log(class: Durability) -> (SimWorld, Records) {
     let world = SimWorld::new();

@@ -20,7 +20,7 @@ pub(crate) struct BudgetUsage {
     pub(crate) name: &'static str,
     pub(crate) used: u64,
     pub(crate) limit: u64,
-    /// Whether new producers or consumers cannot work once it is used up.
+    /// Whether new producers or consumers cannot work once it is used up, or a replica stays out of sync.
     pub(crate) is_critical: bool,
     pub(crate) remedy: &'static str,
 }
@@ -56,6 +56,7 @@ impl Broker {
         all.extend(self.connection_budgets());
         all.extend(self.metadata_budgets());
         all.extend(self.disk_budget().await);
+        all.extend(self.rebuild_budget());
         let open_files = task::blocking(ProcessUsage::read).await.open_files;
         all.extend(open_files.map(|used| BudgetUsage {
             used,
@@ -140,6 +141,18 @@ impl Broker {
             );
         }
         all
+    }
+
+    /// Only while a lack of space keeps every rebuild waiting.
+    fn rebuild_budget(&self) -> Option<BudgetUsage> {
+        let (needed, room) = (*self.replicas.replication().rebuild_shortage.read())?;
+        Some(BudgetUsage {
+            name: "rebuild_space",
+            used: needed,
+            limit: room.max(1),
+            is_critical: true,
+            remedy: "grow the volume, or delete the -stale directory that the node's log names (rebuild_lacks_space) while the other replicas of that partition are in sync",
+        })
     }
 
     /// What the logs have and may still take. The files of other programs on the volume are in neither.

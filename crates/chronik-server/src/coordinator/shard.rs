@@ -12,7 +12,7 @@
 //! leads; whoever waits is told NOT_COORDINATOR.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -74,6 +74,7 @@ pub(super) struct ShardTask<S: ServedShard> {
     since: LeaderEpoch,
     settings: S::Settings,
     warm: Option<Warm<S>>,
+    serving_since: Arc<OnceLock<Instant>>,
 }
 
 impl<S: ServedShard> ShardTask<S> {
@@ -83,6 +84,7 @@ impl<S: ServedShard> ShardTask<S> {
         since: LeaderEpoch,
         settings: S::Settings,
         warm: Option<Warm<S>>,
+        serving_since: Arc<OnceLock<Instant>>,
     ) -> Self {
         Self {
             env,
@@ -90,6 +92,7 @@ impl<S: ServedShard> ShardTask<S> {
             since,
             settings,
             warm,
+            serving_since,
         }
     }
 
@@ -126,6 +129,7 @@ impl<S: ServedShard> ShardTask<S> {
             shard: loaded.shard,
             partition: self.partition,
             since: self.since,
+            serving_since: *self.serving_since.get_or_init(|| self.env.clock.now()),
             env: self.env,
             asked: BTreeMap::new(),
             next_ticket: 0,
@@ -157,6 +161,7 @@ struct Serving<S: ServedShard> {
     partition: Arc<Partition>,
     /// The leader epoch since which nobody else has written to the log.
     since: LeaderEpoch,
+    serving_since: Instant,
     env: Env,
     /// Who waits for which answer.
     asked: BTreeMap<Ticket, Respond<S::Reply>>,
@@ -182,6 +187,7 @@ impl<S: ServedShard> Serving<S> {
             instant: self.env.clock.now(),
             wall: trusted.unwrap_or_else(|| self.env.clock.latest_wall()),
             is_expiry_suspended: trusted.is_none(),
+            serving_since: Some(self.serving_since),
         }
     }
 

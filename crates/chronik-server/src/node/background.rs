@@ -11,7 +11,7 @@ use crate::metadata::{clock_check, lost_voters, membership};
 use crate::tasks::lifecycle::{self, PreviousRun};
 use crate::tasks::{
     alter_partition, cleanup, credentials, history, liveness_probe, moves, partition_maintenance,
-    repair, retention, scrub, share, tls_renewal, transaction_markers, vote_offer,
+    rebuilds, repair, retention, scrub, share, tls_renewal, transaction_markers, vote_offer,
 };
 use crate::telemetry::stalls;
 
@@ -82,6 +82,7 @@ pub(super) fn spawn_local_tasks(broker: &Arc<Broker>, tasks: &mut Owners) {
     );
     tasks.spawn("scrub", scrub::run(Arc::clone(broker)));
     tasks.spawn("cleanup", cleanup::run(Arc::clone(broker)));
+    tasks.spawn("rebuilds", rebuilds::run(Arc::clone(broker)));
     tasks.spawn("repair", repair::run(Arc::clone(broker)));
     let node = Arc::clone(broker);
     tasks.spawn("traffic history", history::sample_traffic(node));

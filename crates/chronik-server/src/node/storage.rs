@@ -140,6 +140,7 @@ fn log_options(config: &NodeConfig) -> LogManagerOptions {
         checkpoint_bytes: config.checkpoint_bytes_max / 2,
         codec_memory_bytes: super::budgets::codec_bytes(config),
         producer_memory_bytes: super::budgets::producer_bytes(config),
+        producer_grace: config.producer_check_interval,
         recovery_threads: RECOVERY_THREADS,
         upkeep: BrokerSettings { image, config }.log_maintenance(),
         // Half of what the process may open: connections need the rest.

@@ -72,6 +72,10 @@ pub(crate) struct Replication {
     pub(crate) throttles: Arc<Throttles>,
     /// Counts of ISR changes and elections.
     pub(crate) changes: PartitionChanges,
+    /// Replicas whose rebuild waits for its turn, or has ended.
+    pub(crate) rebuilds: DirtySet<TopicIdPartition>,
+    /// While no rebuild can go on: the bytes that the smallest needs, and the bytes that it may use.
+    pub(crate) rebuild_shortage: RwLock<Option<(u64, u64)>>,
     coordinates_cleanup: AtomicBool,
 }
 
@@ -97,6 +101,8 @@ impl Replication {
             deadlines: Deadlines::default(),
             throttles: Arc::default(),
             changes: PartitionChanges::default(),
+            rebuilds: DirtySet::default(),
+            rebuild_shortage: RwLock::default(),
             coordinates_cleanup: AtomicBool::new(false),
         })
     }

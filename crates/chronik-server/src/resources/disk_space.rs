@@ -154,6 +154,21 @@ impl DiskSpace {
         })
     }
 
+    /// The bytes that rebuilds may still write. One of `size` bytes leaves as much again to the other
+    /// partitions, up to half of the reserve.
+    pub(crate) fn room_for_rebuild(&self, size: u64) -> u64 {
+        // Not the cached value: a rebuild writes as fast as it can.
+        let space = self.env.disk.space(&self.path).ok();
+        space
+            .filter(|space| space.total > 0)
+            .map_or(u64::MAX, |space| {
+                let usable = space
+                    .available
+                    .saturating_sub(self.reserve_with_journal(space));
+                usable.saturating_sub(size.min(reserve_of(self.reserve, space) / 2))
+            })
+    }
+
     /// While the disk is full, the size above which an internal topic's segment is closed. The 100
     /// partitions of the defaults then take less than half of the reserve.
     pub(crate) fn active_segment_bytes_max(&self) -> Option<u64> {

@@ -20,6 +20,7 @@ const EXPIRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Expires idle producers as often as retention runs, or four times per `producer.id.expiration.ms`.
 pub(crate) async fn expire_producers(node: &Broker) {
     let (logs, interval) = (node.replicas.logs(), node.config.retention_check_interval);
+    let interval = interval.min(node.config.producer_check_interval);
     let mut pause_max = interval.min(FIRST_MAX);
     loop {
         let expiration = Duration::from_millis(logs.upkeep().producer_expiration_ms);

@@ -60,6 +60,39 @@ impl Table {
         Ok(())
     }
 
+    /// Creates the topic with the default dirty ratio, and commits one small record after the other to four
+    /// keys, until the clients are told to stop.
+    pub(crate) async fn write_small_transactions(self) -> turmoil::Result {
+        let configs = [
+            EAGER_CLEANUP[0],
+            EAGER_CLEANUP[2],
+            ("cleanup.policy", "compact"),
+        ];
+        self.clients.make_topic(KEYED, 1, &configs).await;
+        let options = TransactionOptions {
+            protocol: None,
+            timeout: Duration::from_secs(10),
+            producer: ProducerOptions::default(),
+        };
+        let client = self.clients.connect().await;
+        let mut producer = TransactionalProducer::init(client, "small", options).await?;
+        for key in ["a", "b", "c", "d"]
+            .into_iter()
+            .cycle()
+            .take_while(|_| !self.clients.is_stopping())
+        {
+            let record = ProducerRecord {
+                timestamp: Timestamp::from_millis(wall_millis()),
+                key: Some(key.into()),
+                value: Some("1".into()),
+                ..ProducerRecord::default()
+            };
+            drop(producer.send(KEYED, FIRST, record).await?);
+            producer.commit().await?;
+        }
+        Ok(())
+    }
+
     /// Gives the internal topics the same clean-up, once the writers have caused them to exist.
     pub(crate) async fn configure_internal_topics(self) -> turmoil::Result {
         let client = self.clients.connect().await;

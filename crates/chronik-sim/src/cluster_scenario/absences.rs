@@ -78,6 +78,57 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
     })
 }
 
+/// Small transactions on four keys, without faults. Checked: no replica keeps growing.
+#[must_use]
+pub fn run_small_transactions(seed: u64, level: Level) -> Report {
+    const QUARTER_STEPS: u32 = 50;
+    let plan = Plan {
+        seed,
+        variant: Variant::Honest,
+        machines: Shape::FIXED.machines,
+        founders: FOUNDERS,
+        initial_level: Shape::FIXED.initial_level,
+        settings: Settings::FIXED,
+    };
+    let load = Load {
+        replicas: 3,
+        pause_max: 0,
+    };
+    run_scenario(plan, level, &load, |world, clients| {
+        for machine in world.nodes() {
+            machine
+                .host
+                .set("transaction.state.log.num.partitions", "1");
+            machine.host.set("log.cleaner.backoff.ms", "100");
+        }
+        world.hold_back();
+        for founder in 0..FOUNDERS {
+            world.start_node_after(founder, Duration::ZERO);
+        }
+        world.start("writers", Table::new(clients).write_small_transactions());
+        world.until_ready()?;
+        let mut peaks = [0; 4];
+        for peak in &mut peaks {
+            for _ in 0..QUARTER_STEPS {
+                world.run_for(Duration::from_millis(200))?;
+                let logs = replicas(world).into_iter().flatten().map(|it| it.log);
+                let keyed = logs.filter(|log| log.key().topic.as_str() == KEYED);
+                *peak = keyed.map(|log| log.size_bytes()).fold(*peak, u64::max);
+            }
+        }
+        world.note(&format!(
+            "the largest replica in each quarter has {peaks:?} bytes"
+        ));
+        if peaks[3] >= peaks[0] * 3 / 2 {
+            world.recorder.violation(format!(
+                "I11: a compacted log with four keys keeps growing: {peaks:?}"
+            ));
+        }
+        clients.stopping.store(true, Ordering::Relaxed);
+        world.until_clients_end("the writer does not end")
+    })
+}
+
 /// One of the cluster's faults, fitted to this scenario's hosts and clocks.
 fn draw_fault(world: &World<'_>, only: Option<Kind>) -> Option<Fault> {
     let mut fault = Fault::draw(world, only)?;

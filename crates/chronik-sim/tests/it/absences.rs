@@ -15,3 +15,12 @@ fn every_replica_has_what_was_committed_after_long_absences_seeds_1_to_20() {
     }
     assert!(rebuilds > 0 || !is_full(), "no seed rebuilds a replica");
 }
+
+#[test]
+fn a_replicated_log_levels_off_under_small_transactions_seeds_1_to_5() {
+    for seed in seeds(1, 1..=5) {
+        let report =
+            chronik_sim::cluster_scenario::absences::run_small_transactions(seed, Level::INFO);
+        assert_clean("small transactions", seed, &report);
+    }
+}

@@ -43,7 +43,8 @@ impl TransactionShard {
     }
 
     pub(super) fn arm_first_expiry_check(&mut self, now: Now) {
-        let delay = FIRST_EXPIRY_CHECK.min(self.settings.id_expiration_check_interval);
+        let interval = self.settings.id_expiration_check_interval;
+        let delay = FIRST_EXPIRY_CHECK.min(interval).max(now.grace(interval));
         self.deadlines.arm(Timer::Expiry, now.instant + delay);
     }
 

@@ -126,6 +126,20 @@ fn no_id_expires_or_is_evicted_until_the_wall_clock_is_trusted_again() {
 }
 
 #[test]
+fn after_a_long_shutdown_no_id_expires_for_a_whole_check_interval() {
+    let mut coordinator = Coordinator::new(settings(0));
+    coordinator.init_as("user", &["a1"]);
+    coordinator.now.wall = Timestamp::from_millis(30 * 86_400_000);
+    coordinator.now.serving_since = Some(coordinator.now.instant);
+    coordinator.fail_over();
+    let second = Duration::from_secs(1);
+    coordinator.advance(coordinator.settings.id_expiration_check_interval - second);
+    assert_eq!(coordinator.kept(&["a1"]), ["a1"]);
+    coordinator.advance(second);
+    assert_eq!(coordinator.kept(&["a1"]), [""; 0]);
+}
+
+#[test]
 fn a_new_coordinator_whose_clock_is_not_trusted_gives_an_open_transaction_its_whole_timeout() {
     let mut coordinator = Coordinator::new(settings(0));
     let add = Operation::Add {

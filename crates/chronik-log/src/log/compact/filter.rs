@@ -23,7 +23,7 @@ use chronik_types::Offset;
 use chronik_variants::BrokenVariant;
 
 use super::offset_map::OffsetMap;
-use super::removal::{KeptTombstones, Removable};
+use super::removal::{KeptMarkers, KeptTombstones, Removable};
 use super::transactions::{Aborted, Observed};
 use crate::batch::Header;
 use crate::codec_pool::CodecPool;
@@ -66,6 +66,7 @@ pub(super) struct Filter {
     pub(super) delete_retention_ms: i64,
     pub(super) removable: Removable,
     pub(super) kept: Option<KeptTombstones>,
+    pub(super) kept_markers: KeptMarkers,
     pub(super) observed: Observed,
     pub(super) counted: Counted,
 }
@@ -90,21 +91,22 @@ impl Filter {
         if header.count == 0 {
             return self.emptied(header, batch);
         }
-        let Some(below) = self.removable.markers_below else {
-            return Ok(Verdict::Keep);
-        };
-        match delete_horizon(header) {
-            None => {
-                let horizon = Some(self.new_horizon());
-                let marked = self.retain(batch, batch.len(), horizon, |_| true)?;
-                Ok(marked.map_or(Verdict::Keep, Verdict::Replace))
+        let (horizon, verdict) = match (delete_horizon(header), self.removable.markers_below) {
+            (None, None) => return Ok(Verdict::Keep),
+            (None, Some(_)) => {
+                let horizon = self.new_horizon();
+                let marked = self.retain(batch, batch.len(), Some(horizon), |_| true)?;
+                (horizon, marked.map_or(Verdict::Keep, Verdict::Replace))
             }
-            Some(horizon) if horizon <= self.now && header.base_offset < below => {
+            (Some(horizon), Some(below)) if horizon <= self.now && header.base_offset < below => {
                 self.counted.dropped += 1;
-                self.emptied(header, batch)
+                return self.emptied(header, batch);
             }
-            Some(_) => Ok(Verdict::Keep),
-        }
+            (Some(horizon), _) => (horizon, Verdict::Keep),
+        };
+        self.kept_markers.bytes += batch.len() as u64;
+        self.kept_markers.horizon = self.kept_markers.horizon.max(horizon);
+        Ok(verdict)
     }
 
     fn judge_data(&mut self, header: &Header, batch: &Bytes) -> Result<Verdict, BatchError> {
@@ -229,6 +231,12 @@ impl Filter {
     fn new_horizon(&self) -> i64 {
         self.now.saturating_add(self.delete_retention_ms)
     }
+}
+
+/// Whether a batch that follows `previous_end` shows that compaction has removed records.
+pub(in crate::log) fn shows_compaction(header: &Header, previous_end: Offset) -> bool {
+    let offsets = header.next_offset().get() - previous_end.get();
+    offsets != i64::from(header.count) || delete_horizon(header).is_some()
 }
 
 /// Until when the tombstones of a batch stay, in ms, if a pass has met it.

@@ -38,6 +38,9 @@ pub(super) struct Limits {
     pub(super) stable: Offset,
     /// Wall clock, in ms.
     pub(super) now: i64,
+    /// Bytes of markers in the clean part that a pass would remove. They count as dirty in the ratio: else
+    /// each pass would raise the amount of new data that the next one waits for.
+    pub(super) expired_bytes: u64,
     pub(super) dirty_millionths_min: u32,
     pub(super) lag_ms_min: u64,
     pub(super) lag_ms_max: Option<u64>,
@@ -54,13 +57,16 @@ pub(super) struct Dirtiness {
     pub(super) end: Offset,
     pub(super) clean_bytes: u64,
     pub(super) dirty_bytes: u64,
+    /// See [`Limits::expired_bytes`].
+    expired_bytes: u64,
 }
 
 impl Dirtiness {
     /// Dirty bytes of all that may be cleaned, in millionths.
     pub(super) fn millionths(&self) -> u32 {
         let total = self.clean_bytes + self.dirty_bytes;
-        let part = u128::from(self.dirty_bytes) * 1_000_000;
+        let expired = self.expired_bytes.min(self.clean_bytes);
+        let part = u128::from(self.dirty_bytes + expired) * 1_000_000;
         let ratio = part.checked_div(u128::from(total)).unwrap_or(0);
         u32::try_from(ratio).unwrap_or(u32::MAX)
     }
@@ -83,6 +89,7 @@ pub(super) fn measure(segments: &[Facts], limits: &Limits, held_back_too: bool) 
     let mut found = Dirtiness {
         first: limits.cleaned,
         end: limits.cleaned,
+        expired_bytes: limits.expired_bytes,
         ..Dirtiness::default()
     };
     for segment in segments {
@@ -190,6 +197,7 @@ mod tests {
             cleaned: Offset::new(cleaned),
             stable: Offset::new(1_000_000),
             now: 0,
+            expired_bytes: 0,
             dirty_millionths_min: 500_000,
             lag_ms_min: 0,
             lag_ms_max: None,
@@ -219,6 +227,17 @@ mod tests {
             ..limits(300)
         };
         assert_eq!(end(decide(&segments, &eager)), Some(400));
+    }
+
+    #[test]
+    fn expired_markers_count_as_dirty_but_start_no_pass_alone() {
+        let expired = |cleaned, expired_bytes| Limits {
+            expired_bytes,
+            ..limits(cleaned)
+        };
+        assert_eq!(decide(&segments(4), &expired(300, 1000)), Decision::Nothing);
+        assert_eq!(end(decide(&segments(4), &expired(300, 1001))), Some(400));
+        assert_eq!(decide(&segments(4), &expired(400, 4000)), Decision::Nothing);
     }
 
     #[test]

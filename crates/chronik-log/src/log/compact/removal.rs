@@ -59,6 +59,14 @@ pub(super) struct KeptTombstones {
     pub(super) horizon: i64,
 }
 
+/// The markers with a delete horizon that a pass kept.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct KeptMarkers {
+    pub(super) bytes: u64,
+    /// The latest of their delete horizons, in ms.
+    pub(super) horizon: i64,
+}
+
 /// What one pass may remove once the delete horizon has passed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Removable {
@@ -79,16 +87,26 @@ struct Record {
 pub(in crate::log) struct Removal {
     current: Record,
     stored: Record,
-    /// The log end at the last pass that set delete horizons of markers. Later records have superseded
-    /// the data of those transactions, and all of them lie below this offset. Until every replica has
-    /// compacted that far, one of them may still have the data, and needs the marker with it.
+    /// The records that superseded what is missing from this log lie below this offset. `None` if that is
+    /// not known, because the log was recovered or has taken batches that another replica had compacted.
+    superseding_end: Option<Offset>,
+    /// `superseding_end` at the last pass that set delete horizons of markers. Until every replica has
+    /// compacted that far, one of them may still have data of those transactions, and needs the marker.
     markers_end: Option<Offset>,
+    /// Of the last pass.
+    pub(super) kept_markers: KeptMarkers,
 }
 
 impl Removal {
     /// The log was truncated, or its cleaner offset was moved back.
     pub(super) fn on_cut(&mut self) {
-        self.markers_end = None;
+        (self.superseding_end, self.markers_end) = (None, None);
+        self.kept_markers = KeptMarkers::default();
+    }
+
+    /// The log takes batches from a part of another replica that may be compacted.
+    pub(in crate::log) const fn on_compacted_batches(&mut self) {
+        self.superseding_end = None;
     }
 }
 
@@ -250,21 +268,37 @@ impl State {
         }
     }
 
-    /// Decides for a pass that begins now.
-    pub(super) fn plan_removal(&mut self, standing: ReplicaStanding) -> Removable {
+    /// See [`Removable::markers_below`].
+    fn markers_below(&self, standing: ReplicaStanding) -> Option<Offset> {
         let offset = self.removal_offset(standing);
-        let removal = &mut self.cleaning.removal;
-        removal.current.offset = offset;
-        let markers_below = match (standing, removal.markers_end) {
+        match (standing, self.cleaning.removal.markers_end) {
             (ReplicaStanding::Sole, _) => Some(offset),
             (ReplicaStanding::CaughtUp, None) => Some(Offset::ZERO),
             (ReplicaStanding::CaughtUp, Some(end)) => (end <= offset).then_some(end),
             // A marker that it has replicated may be superseded by records that it still lacks.
             (ReplicaStanding::Behind, _) => None,
-        };
-        if markers_below.is_some() {
-            removal.markers_end = Some(self.log_end);
         }
+    }
+
+    /// The bytes of markers in the clean part that a pass at `now` would remove.
+    pub(super) fn expired_marker_bytes(&self, standing: ReplicaStanding, now: i64) -> u64 {
+        let kept = self.cleaning.removal.kept_markers;
+        match self.markers_below(standing) {
+            Some(_) if kept.horizon <= now => kept.bytes,
+            _ => 0,
+        }
+    }
+
+    /// Decides for a pass that begins now, and reads keys at most up to `end`.
+    pub(super) fn plan_removal(&mut self, standing: ReplicaStanding, end: Offset) -> Removable {
+        let (offset, markers_below) = (self.removal_offset(standing), self.markers_below(standing));
+        let removal = &mut self.cleaning.removal;
+        removal.current.offset = offset;
+        if markers_below.is_some() {
+            // A pass sets the horizon of a marker only if the data was missing when the pass began.
+            removal.markers_end = Some(*removal.superseding_end.get_or_insert(self.log_end));
+        }
+        removal.superseding_end = removal.superseding_end.map(|known| known.max(end));
         let all = |variant: BrokenVariant| variant.is_active().then_some(Offset::new(i64::MAX));
         Removable {
             tombstones_below: all(BrokenVariant::TombstonesRemovedEarly).unwrap_or(offset),

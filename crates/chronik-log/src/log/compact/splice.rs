@@ -75,7 +75,7 @@ impl PartitionLog {
             self.shared.housekeeper.request_checkpoint();
             return Err(LogError::Busy);
         }
-        state.lowest_cut = None;
+        state.changes.lowest_cut = None;
         let source = self.verifier(&state, at, Medium::PageCache)?;
         let rewrite = Rewrite {
             shared: Arc::clone(&self.shared),

@@ -69,7 +69,7 @@ impl PartitionLog {
                 self.discard(cleaned);
                 return Err(CleanError::Changed);
             }
-            state.swapping = true;
+            state.changes.swapping = true;
         }
         let swap = self.dir.join(swap_name(first.base, last.next));
         if let Err(e) = self.shared.env.disk.rename(&cleaned.path, &swap) {
@@ -152,7 +152,7 @@ impl PartitionLog {
             state.transactions.invalidate_views();
         }
         state.segments.insert(at, cleaned);
-        state.rewrites += 1;
+        state.changes.rewrites += 1;
         state.check_invariants();
         Ok(())
     }
@@ -176,7 +176,7 @@ impl PartitionLog {
     /// Segments may go again: those whose time came meanwhile do.
     fn swapped(&self) -> Result<(), FileError> {
         let mut state = self.lock();
-        state.swapping = false;
+        state.changes.swapping = false;
         if state.gate == Gate::Deleted {
             return Ok(());
         }
@@ -203,8 +203,8 @@ impl State {
             let segment = &self.segments[at + n];
             segment.base == facts.base && segment.size == facts.bytes && next == Some(facts.next)
         });
-        let open = matches!(self.gate, Gate::Open | Gate::Busy) && self.pending.is_none();
-        (same && open && self.lowest_cut.is_none()).then_some(at)
+        let open = matches!(self.gate, Gate::Open | Gate::Busy) && self.journal.pending.is_none();
+        (same && open && self.changes.lowest_cut.is_none()).then_some(at)
     }
 }
 

@@ -49,6 +49,7 @@ impl PartitionLog {
         // The batches may hold values that were compacted away here. Unless compaction reads the later
         // records again, it removes their tombstones and keeps the values.
         self.mark_dirty_from(damage.offsets.start).await?;
+        self.lock().cleaning.removal.on_compacted_batches();
         let (log, range, batches) = (Arc::clone(&self), damage.clone(), intact.clone());
         match blocking(move || log.overwrite(&range, &batches)).await? {
             Some(file) => {
@@ -60,8 +61,9 @@ impl PartitionLog {
             None => self.splice(&damage, &intact).await?,
         }
         let mut state = self.lock();
+        state.cleaning.removal.on_compacted_batches();
         for (_, header) in headers(&intact.batches) {
-            if state.generation == damage.generations.0 && state.epochs.correct(&header) {
+            if state.changes.generation == damage.generations.0 && state.epochs.correct(&header) {
                 state.epochs_dirty = true;
                 self.list_dirty(&mut state);
             }
@@ -111,7 +113,7 @@ impl PartitionLog {
     ) -> Result<Option<Arc<dyn File>>, LogError> {
         let mut state = self.lock();
         state.check_writable(damage)?;
-        if state.swapping || self.shared.is_closing.load(Ordering::Relaxed) {
+        if state.changes.swapping || self.shared.is_closing.load(Ordering::Relaxed) {
             return Err(LogError::Busy);
         }
         let (len, space) = (
@@ -134,7 +136,7 @@ impl PartitionLog {
             Err(e) if chronik_io::is_device_error(&e) => return Ok(None),
             Err(e) => return Err(FileError::new("write", path, e).into()),
         }
-        state.rewrites += 1;
+        state.changes.rewrites += 1;
         Ok(Some(file))
     }
 }

@@ -142,7 +142,11 @@ impl PartitionLog {
 impl State {
     /// Whether a position lies just behind any point at which a recovery may cut its segment.
     fn is_in_short_tail(&self, base: Offset, position: u64) -> bool {
-        let points = [self.journaled_point, self.recovery_point, self.coming_point];
+        let points = [
+            self.checkpoints.journaled_point,
+            self.checkpoints.recovery_point,
+            self.checkpoints.coming_point,
+        ];
         points.iter().any(|point| {
             let behind = position.saturating_sub(point.position);
             // A cut at 0 goes through no page.

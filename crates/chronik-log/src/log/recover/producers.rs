@@ -89,10 +89,12 @@ impl PartitionLog {
         };
         // A checkpoint that went past it has synced it or a newer one. One right at the recovery point
         // may be of a roll after that.
-        let mut passed = rebuilt.snapshots.range(..state.recovery_point.offset);
-        state.snapshot_at = rebuilt.snapshot.map(|(taken_at, _)| taken_at);
+        let mut passed = rebuilt
+            .snapshots
+            .range(..state.checkpoints.recovery_point.offset);
+        state.snapshot_files.newest = rebuilt.snapshot.map(|(taken_at, _)| taken_at);
         // One above the snapshot that was used is corrupt.
-        state.synced_snapshot = passed.next_back().copied().min(state.snapshot_at);
+        state.snapshot_files.synced = passed.next_back().copied().min(state.snapshot_files.newest);
         let size = rebuilt.snapshot.map_or(0, |(_, size)| size);
         state.snapshots.note_replaced(size);
         state

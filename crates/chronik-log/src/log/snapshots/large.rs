@@ -69,8 +69,8 @@ impl PartitionLog {
         if state.gate == Gate::Deleted {
             return Ok(None);
         }
-        let is_current =
-            state.versions() == snapshot.versions && state.snapshot_at <= Some(snapshot.taken_at);
+        let is_current = state.versions() == snapshot.versions
+            && state.snapshot_files.newest <= Some(snapshot.taken_at);
         let renamed = written.and_then(|()| {
             let (from, to) = (self.dir.join(&temporary), self.dir.join(&name));
             let renamed = is_current.then(|| self.shared.env.disk.rename(&from, &to));
@@ -83,7 +83,7 @@ impl PartitionLog {
         }
         self.remove_if_there(&temporary)?;
         // The next checkpoint tries again, also if the log is idle until then.
-        state.is_checkpoint_partial = true;
+        state.checkpoints.is_partial = true;
         // Deletion frees space, so it cannot wait for a snapshot that needs some.
         if unless_out_of_space(renamed)?.is_none() {
             if is_current {
@@ -135,7 +135,7 @@ impl LargeSnapshot {
 
 impl State {
     fn note_large_snapshot(&mut self, snapshot: &LargeSnapshot, size: u64) {
-        self.snapshot_at = Some(snapshot.taken_at);
+        self.snapshot_files.newest = Some(snapshot.taken_at);
         let snapshots = &mut self.snapshots;
         let later = snapshots
             .appended_bytes

@@ -246,10 +246,10 @@ impl PartitionLog {
         state.producers.adopt_transactions(replayed);
         state.charge_producers();
         // The next checkpoint writes a snapshot with the new digests.
-        state.snapshot_at = None;
+        state.snapshot_files.newest = None;
         state.snapshots.note_outdated(state.log_end);
-        state.since_index_sync = self.shared.options.index_sync_bytes;
-        state.names_dirty = true;
+        state.checkpoints.since_index_sync = self.shared.options.index_sync_bytes;
+        state.directory.names_dirty = true;
         unless_out_of_space(self.flush_transaction_indexes(state)).map(drop)
     }
 
@@ -294,7 +294,7 @@ impl PartitionLog {
 
     fn try_rebuild(self: &Arc<Self>) -> Result<Attempt, FileError> {
         let mut state = self.lock();
-        let versions = |state: &State| (state.rewrites, state.transactions.version);
+        let versions = |state: &State| (state.changes.rewrites, state.transactions.version);
         let began = versions(&state);
         let now = self.shared.env.clock.wall().as_millis();
         let mut replay = Replay::new(Producers::default(), state.log_start, now);

@@ -26,6 +26,10 @@ pub(super) struct Cleanup {
     announced: Offset,
     /// How often this process has begun to replace the log's records.
     pub(super) rebuilds: u64,
+    /// Whether the rebuild may fetch (`tasks::rebuilds`).
+    has_turn: bool,
+    /// The size of the last records that the rebuild had no room for.
+    refused_bytes: u64,
 }
 
 /// A change of the log during which the follower does not fetch.
@@ -49,6 +53,49 @@ impl Partition {
     /// Whether this replica still has the old log of a rebuild.
     pub(crate) fn is_rebuilding(&self) -> bool {
         self.log.cleanup_offsets().has_old_log
+    }
+
+    /// The directory and the size of the old log of a rebuild.
+    pub(crate) fn old_log_size(&self) -> (std::path::PathBuf, u64) {
+        self.log.old_log_size()
+    }
+
+    /// The size of a rebuild's new log, and of the last records that it had no room for. `None` while there
+    /// is no leader to fetch from.
+    pub(crate) fn rebuild_progress(&self) -> Option<(u64, u64)> {
+        let state = self.lock();
+        state.source.as_ref().filter(|_| !self.log.is_offline())?;
+        Some((self.log.size_bytes(), state.cleanup.refused_bytes))
+    }
+
+    /// Lets the rebuild fetch, or makes it wait.
+    pub(crate) fn set_rebuild_turn(&self, has_turn: bool) {
+        let mut state = self.lock();
+        let had_turn = std::mem::replace(&mut state.cleanup.has_turn, has_turn);
+        if let Some(source) = state.source.as_ref().filter(|_| has_turn && !had_turn) {
+            source.dirty.mark(self.key());
+        }
+    }
+
+    /// Whether a rebuild must not fetch yet. It then asks for its turn.
+    pub(super) fn waits_for_turn(&self, state: &State) -> bool {
+        let waits = !state.cleanup.has_turn && self.is_rebuilding();
+        if waits {
+            self.replication.rebuilds.mark(self.key());
+        }
+        waits
+    }
+
+    /// Whether a rebuild must drop a response with `bytes` of records. The leader's log may be larger than
+    /// the old one, so a rebuild can also run out of space during its turn.
+    pub(super) fn holds_rebuild_back(&self, state: &mut State, bytes: usize) -> bool {
+        if bytes > 0 && state.cleanup.has_turn && self.is_rebuilding() {
+            let (bytes, disk) = (bytes as u64, &self.replication.disk_space);
+            let fits = bytes <= disk.room_for_rebuild(self.log.size_bytes());
+            state.cleanup.has_turn = fits;
+            state.cleanup.refused_bytes = if fits { 0 } else { bytes };
+        }
+        self.waits_for_turn(state)
     }
 
     /// Changes whenever records that were read from this replica may have been replaced.
@@ -212,6 +259,7 @@ impl Partition {
                     return Err(LogError::Busy);
                 }
                 self.log.finish_rebuild().await?;
+                self.replication.rebuilds.mark(self.key());
                 tracing::info!(event = "replica_rebuilt", partition = %self.name(), %log_end, "the rebuilt replica has caught up; deleting its old log");
             }
         }

@@ -169,6 +169,9 @@ impl Partition {
             // An empty log would else be in sync with one that is damaged.
             return NextFetch::Later;
         }
+        if self.waits_for_turn(&state) {
+            return NextFetch::Later;
+        }
         let now = self.replication.clock.now();
         let position = View::new(&self.log).with(|log| follower.next_fetch(now, log));
         let Some(mut position) = position else {
@@ -210,6 +213,7 @@ impl Partition {
         let is_in_isr = isr.contains(&self.replication.node);
         let is_needed = self.replication.others_with_disk_space(isr) < min_isr;
         let is_compacted = state.rules.keys_required;
+        let is_held_back = self.holds_rebuild_back(state, part.records.len());
         let follower = state.follower_of_mut(leader);
         let Some(follower) = follower.filter(|f| f.leader_epoch() == epoch) else {
             return AfterFetch::Changing;
@@ -219,6 +223,9 @@ impl Partition {
         let Some(asked) = view.with(|log| follower.next_fetch(now, log)) else {
             return AfterFetch::Changing;
         };
+        if is_held_back {
+            return AfterFetch::Pause(follower.on_failed(now));
+        }
         if let Some(step) = part.cleanup.and_then(|notice| self.step_before(&notice)) {
             return self.start_step(state, leader, step);
         }

@@ -204,12 +204,15 @@ async fn a_replica_that_becomes_the_last_copy_during_its_rebuild_leads_with_its_
         ("leader.replication.throttled.replicas", "*"),
     ];
     let mut test = Absence::begin(2, &configs).await;
+    // For a second after its election, a leader waits for returning followers and does not throttle them.
+    let election_is_old = tokio::time::sleep(std::time::Duration::from_millis(1100));
     let (absent, leader) = (test.absent, test.present[0]);
     test.cluster.node(leader).run(&GIVE_UP.join(" "), "");
     test.compact().await;
     test.until_tombstone_is_removed().await;
     let throttle = format!("config set --broker {leader} leader.replication.throttled.rate=1");
     test.cluster.node(leader).run(&throttle, "");
+    election_is_old.await;
 
     test.cluster.restart(absent);
     test.cluster.until_told(absent, "replica_rebuilding").await;

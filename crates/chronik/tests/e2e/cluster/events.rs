@@ -70,13 +70,15 @@ impl Cluster {
         );
     }
 
+    pub(super) fn has_logged(&self, id: usize, text: &str) -> bool {
+        let mut logs = self.nodes.logs.iter().filter(|(of, _)| *of == id);
+        logs.any(|(_, log)| log.lock().unwrap().iter().any(|line| line.contains(text)))
+    }
+
     /// Waits until a node has written a line with this text.
     pub(super) async fn until_told(&self, id: usize, text: &str) {
         let told = async {
-            let has_it = |(of, log): &(usize, crate::node::Log)| {
-                *of == id && log.lock().unwrap().iter().any(|line| line.contains(text))
-            };
-            while !self.nodes.logs.iter().any(has_it) {
+            while !self.has_logged(id, text) {
                 pause().await;
             }
         };

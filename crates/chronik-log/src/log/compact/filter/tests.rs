@@ -84,6 +84,7 @@ fn pass(log: &[Bytes], dirty: i64, now: i64, last_batches: &LastBatches) -> Vec<
             markers_below: Some(Offset::new(i64::MAX)),
         },
         kept: None,
+        kept_markers: KeptMarkers::default(),
         observed: Observed::default(),
         counted: Counted::default(),
     };

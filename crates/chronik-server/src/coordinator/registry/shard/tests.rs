@@ -11,6 +11,7 @@ const NOW: Now = Now {
     instant: Instant::from_nanos(0),
     wall: Timestamp::from_millis(0),
     is_expiry_suspended: false,
+    serving_since: None,
 };
 
 /// Counts the records with a value as versions, and lacks two batches of id records.

@@ -150,3 +150,86 @@ async fn tombstones_free_the_volumes_of_both_full_followers() {
     };
     in_time("free space on both followers", until_freed).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rebuilds_take_turns_and_one_that_cannot_fit_is_reported_with_the_way_out() {
+    const TOPICS: [&str; 4] = ["a", "b", "c", "d"];
+    let Some(disk) = Filesystem::tmpfs("rebuilds", 128 * MIB) else {
+        return;
+    };
+    let mut cluster = Cluster::with(SETTINGS);
+    cluster.put_on(&disk, 3);
+    cluster.start_all();
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("segment.bytes", "2097152"),
+        ("min.compaction.lag.ms", "1000000000"),
+    ];
+    let (whole, value) = (|told: &Told| told.in_sync(3), vec![b'.'; 1_000_000]);
+    for topic in TOPICS {
+        create_topic(&cluster.connect(1).await, topic, &configs).await;
+        let told = cluster.until_all_tell(&[1, 2, 3], &[topic], whole).await;
+        let leader = usize::try_from(told.partitions.values().next().unwrap().leader).unwrap();
+        let connection = cluster.connect(leader).await;
+        for key in 0..20 {
+            let written = produce(&connection, topic, keyed_batch(key, Some(&value))).await;
+            assert_eq!(written.unwrap().0, 0);
+        }
+    }
+    cluster.kill(3);
+    cluster
+        .until_all_tell(&[1, 2], &TOPICS, |told: &Told| told.in_sync(2))
+        .await;
+    for topic in TOPICS {
+        cluster.node(1).run(
+            &format!("topic alter {topic} --config min.compaction.lag.ms=0"),
+            "",
+        );
+    }
+    let until_all = async |name: &str, is_right: fn(f64) -> bool| {
+        while !is_right(cluster.node(1).metric(name) + cluster.node(2).metric(name)) {
+            pause().await;
+        }
+    };
+    in_time(
+        "compaction",
+        until_all("chronik_cleaner_compactions_total", |count| count >= 8.0),
+    )
+    .await;
+    in_time(
+        "held removal offsets",
+        until_all("chronik_partitions_removal_held", |count| count == 4.0),
+    )
+    .await;
+    cluster
+        .node(1)
+        .run("config set --cluster chronik.replica.absence.max.ms=1", "");
+    in_time(
+        "the end of the wait",
+        until_all("chronik_partitions_removal_held", |count| count == 0.0),
+    )
+    .await;
+
+    disk.fill_but(20 * MIB);
+    cluster.restart(3);
+    cluster.until_told(3, "rebuild_lacks_space").await;
+    let problems = || json(&status(&cluster.address(1), &["--json"]))["problems"].to_string();
+    let reported = problems();
+    assert!(
+        reported.contains("node 3 cannot rebuild a replica") && reported.contains("-stale"),
+        "{reported}"
+    );
+
+    let entries = std::fs::read_dir(cluster.data_dir(3)).unwrap();
+    let mut paths = entries.map(|entry| entry.unwrap().path());
+    let old_log = paths.find(|path| path.to_string_lossy().ends_with("-stale"));
+    std::fs::remove_dir_all(old_log.unwrap()).unwrap();
+    cluster.until_told(3, "replica_rebuilt").await;
+    assert_eq!(cluster.node(3).metric("chronik_replicas_rebuilding"), 3.0);
+
+    // There is room for one more copy of a partition, but not for three.
+    disk.free();
+    cluster.until_all_tell(&[1, 2, 3], &TOPICS, whole).await;
+    assert!(!problems().contains("rebuild"));
+    assert!(!cluster.has_logged(3, "disk_full"));
+}

@@ -1,0 +1,198 @@
+//! Lets the rebuilds of a node take turns, so that they do not fill its volume (decision 0032).
+//!
+//! A stale replica sets its log aside at once, which takes no space, and then waits for its turn to fetch.
+//! The new log is assumed to get as large as the old one. The rebuilds with the least left to write go first.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_io::task;
+use chronik_types::Instant;
+
+use crate::broker::Broker;
+use crate::replica::partition::Partition;
+use crate::replica::replication::TopicIdPartition;
+
+const CONCURRENT_MAX: usize = 4;
+const INTERVAL: Duration = Duration::from_millis(500);
+/// A lack of space is reported once it has lasted this long.
+const SHORTAGE_MIN: Duration = Duration::from_secs(2);
+/// Free space that grows by this much in an interval shows that an old log is still being deleted.
+const FREEING_BYTES_MIN: u64 = 64 << 20;
+
+struct Rebuild {
+    partition: Arc<Partition>,
+    /// The old log's directory and size, once they are known.
+    old_log: Option<(PathBuf, u64)>,
+}
+
+/// The sizes of one rebuild, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Demand {
+    old: u64,
+    new: u64,
+    /// The last records that it had no room for.
+    refused: u64,
+}
+
+impl Demand {
+    /// What it needs in order to go on.
+    fn needed(self) -> u64 {
+        self.old.saturating_sub(self.new).max(self.refused)
+    }
+
+    /// What it may still write. A new log that has outgrown the old one is assumed to double.
+    fn expected(self) -> u64 {
+        if self.new < self.old {
+            self.needed()
+        } else {
+            self.new
+        }
+    }
+
+    /// Among those that have outgrown their old logs, the largest keeps its turn.
+    const fn rank(self) -> (u64, Reverse<u64>) {
+        (self.old.saturating_sub(self.new), Reverse(self.new))
+    }
+}
+
+/// No rebuild can go on.
+struct Shortage {
+    since: Instant,
+    room: u64,
+    is_logged: bool,
+}
+
+#[derive(Default)]
+struct Turns {
+    rebuilds: BTreeMap<TopicIdPartition, Rebuild>,
+    shortage: Option<Shortage>,
+}
+
+/// Runs until it is aborted.
+pub(crate) async fn run(node: Arc<Broker>) {
+    let asking = &node.replicas.replication().rebuilds;
+    let mut turns = Turns::default();
+    loop {
+        match turns.rebuilds.is_empty() {
+            true => asking.marked().await,
+            false => drop(tokio::time::timeout(INTERVAL, asking.marked()).await),
+        }
+        let node = Arc::clone(&node);
+        turns = task::blocking(move || {
+            turns.update(&node);
+            turns.assign(&node);
+            turns
+        })
+        .await;
+    }
+}
+
+impl Turns {
+    /// Adds the replicas that have asked for a turn, and removes those that need none any more.
+    fn update(&mut self, node: &Broker) {
+        for key in node.replicas.replication().rebuilds.take() {
+            if let Ok(partition) = node.replicas.get(key.0, key.1) {
+                self.rebuilds.insert(
+                    key,
+                    Rebuild {
+                        partition,
+                        old_log: None,
+                    },
+                );
+            }
+        }
+        self.rebuilds.retain(|key, rebuild| {
+            let current = node.replicas.get(key.0, key.1);
+            let stays =
+                current.is_ok_and(|it| Arc::ptr_eq(&it, &rebuild.partition) && it.is_rebuilding());
+            if !stays {
+                rebuild.partition.set_rebuild_turn(false);
+            }
+            // An operator may delete an old log to make room.
+            if stays && (rebuild.old_log.is_none() || self.shortage.is_some()) {
+                rebuild.old_log = Some(rebuild.partition.old_log_size());
+            }
+            stays
+        });
+    }
+
+    fn assign(&mut self, node: &Broker) {
+        let mut queue = Vec::new();
+        for Rebuild { partition, old_log } in self.rebuilds.values() {
+            match old_log.as_ref().zip(partition.rebuild_progress()) {
+                Some((&(ref dir, old), (new, refused))) => {
+                    queue.push((Demand { old, new, refused }, partition, dir))
+                }
+                None => partition.set_rebuild_turn(false),
+            }
+        }
+        queue.sort_by_key(|(demand, ..)| demand.rank());
+        let room = |demand: Demand| node.disk_space.room_for_rebuild(demand.old.max(demand.new));
+        let running = admitted(queue.iter().map(|(demand, ..)| *demand), room);
+        for (at, (_, partition, _)) in queue.iter().enumerate() {
+            partition.set_rebuild_turn(at < running);
+        }
+        let (before, mut reported) = (self.shortage.take(), None);
+        if let Some((demand, partition, dir)) = queue.first().filter(|_| running == 0) {
+            let (now, needed, room) = (node.env.clock.now(), demand.needed(), room(*demand));
+            let before = before.filter(|it| room.saturating_sub(it.room) < FREEING_BYTES_MIN);
+            let (since, was_logged) = before.map_or((now, false), |it| (it.since, it.is_logged));
+            let is_logged = now.since(since) >= SHORTAGE_MIN;
+            if is_logged && !was_logged {
+                tracing::error!(event = "rebuild_lacks_space", partition = %partition.name(), needed, available = room, old_log = %dir.display(), "the replica cannot be rebuilt beside its old log; grow the volume, or delete the old log while the partition's other replicas are in sync");
+            }
+            reported = is_logged.then_some((needed, room));
+            self.shortage = Some(Shortage {
+                since,
+                room,
+                is_logged,
+            });
+        }
+        *node.replicas.replication().rebuild_shortage.write() = reported;
+    }
+}
+
+/// How many rebuilds of the queue may run. Several need room for twice what is expected of them: if all of
+/// them turned out larger, none might be able to end.
+fn admitted(queue: impl Iterator<Item = Demand>, room: impl Fn(Demand) -> u64) -> usize {
+    let mut total = 0;
+    let first = queue.take(CONCURRENT_MAX).enumerate();
+    let fitting = first.take_while(|(at, demand)| {
+        total += demand.expected();
+        match at {
+            0 => demand.needed() <= room(*demand),
+            _ => total.saturating_mul(2) < room(*demand),
+        }
+    });
+    fitting.count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn running(sizes: &[(u64, u64)], room: u64) -> usize {
+        let queue = sizes.iter().map(|&(old, new)| Demand {
+            old,
+            new,
+            refused: 0,
+        });
+        admitted(queue, |_| room)
+    }
+
+    #[test]
+    fn rebuilds_run_together_only_with_room_to_spare() {
+        let counts =
+            [9, 10, 60, 61, 120, 121].map(|room| running(&[(10, 0), (20, 0), (30, 0)], room));
+        assert_eq!(counts, [0, 1, 1, 2, 2, 3]);
+    }
+
+    #[test]
+    fn a_rebuild_that_has_outgrown_its_old_log_keeps_others_from_its_room() {
+        assert_eq!(running(&[(10, 12), (10, 11), (10, 0)], 35), 1);
+    }
+}
