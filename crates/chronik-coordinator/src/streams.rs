@@ -11,6 +11,7 @@ mod assignor;
 mod commit;
 mod heartbeat;
 mod layout;
+mod offsets;
 mod reconcile;
 mod record;
 mod request;
@@ -27,6 +28,7 @@ use chronik_types::{GroupProtocol, Instant, Timestamp};
 
 pub use self::layout::InternalTopic;
 use self::layout::Layout;
+use self::offsets::Reports;
 pub(crate) use self::record::read as read_record;
 pub use self::request::StreamsHeartbeat;
 pub(crate) use self::state::Change;
@@ -47,6 +49,7 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(crate) struct StreamsGroup {
     id: Str,
     state: State,
+    reports: Reports,
     /// The layout of the stored topology, with the version of the metadata that it is of.
     layout: Option<(u64, Arc<Layout>)>,
     /// The end of `streams.initial.rebalance.delay.ms`.
@@ -85,6 +88,7 @@ impl StreamsGroup {
         Self {
             id: id.clone(),
             state: State::default(),
+            reports: Reports::default(),
             layout: None,
             assigns_from: Instant::default(),
             shutdown_by: None,
@@ -99,6 +103,7 @@ impl StreamsGroup {
             Change::Member(id, None) => {
                 sh.disarm(&self.id, Kind::Session(id.clone()));
                 sh.disarm(&self.id, Kind::Rebalance(id.clone()));
+                self.reports.remove(sh, id);
             }
             Change::Topology(_) => self.layout = None,
             _ => {}
@@ -204,6 +209,9 @@ impl StreamsGroup {
             }
             return;
         }
+        if let Some((id, beat)) = member.as_ref().zip(beat) {
+            self.reports.update(sh, id, beat);
+        }
         if let Some(id) = member.filter(|_| outcome.is_reconciled) {
             self.restart_rebalance_timer(sh, now, &id);
         }
@@ -270,14 +278,15 @@ impl StreamsGroup {
         target.map(|target| target.at)
     }
 
-    /// The bytes that its topology, members and assignments hold.
+    /// The bytes that its topology, members, assignments and task offsets hold.
     pub(crate) fn weight(&self) -> usize {
-        self.state.bytes()
+        self.state.bytes() + self.reports.bytes()
     }
 
     /// Panics if an invariant does not hold. Returns [`Self::weight`].
     pub(crate) fn check_invariants(&self, sh: &Shared) -> usize {
         self.state.check_invariants();
+        (self.reports).check_invariants(|id| self.state.members.contains_key(id));
         for id in self.state.members.keys() {
             let (group, kind) = (self.id.clone(), Kind::Session(id.clone()));
             let has_session = sh.deadlines.is_armed(&Timer { group, kind });

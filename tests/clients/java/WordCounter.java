@@ -4,6 +4,7 @@
 //
 // It repartitions the input by value, counts in a store with a changelog, and writes every count. While it is running it
 // prints "active N standby M" whenever the numbers of its tasks change. On SIGTERM it leaves the group.
+// With -Dstate=FOLDER the store is RocksDB in that folder, and each line begins with the ids of the active tasks.
 
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -19,14 +20,16 @@ import org.apache.kafka.streams.state.Stores;
 
 public class WordCounter {
     public static void main(String[] args) throws Exception {
+        String folder = System.getProperty("state");
+        var store = folder == null ? Stores.inMemoryKeyValueStore("counts") : Stores.persistentKeyValueStore("counts");
         var builder = new StreamsBuilder();
         builder.<String, String>stream(args[1])
             .groupBy((key, word) -> word, Grouped.as("words"))
-            .count(Materialized.<String, Long>as(Stores.inMemoryKeyValueStore("counts")).withCachingDisabled())
+            .count(Materialized.<String, Long>as(store).withCachingDisabled())
             .toStream()
             .mapValues(count -> count.toString())
             .to(args[2]);
-        Path state = Files.createTempDirectory("word-counter");
+        Path state = folder == null ? Files.createTempDirectory("word-counter") : Path.of(folder);
         var streams = new KafkaStreams(builder.build(), new StreamsConfig(Map.of(
             "bootstrap.servers", args[4],
             "application.id", args[0],
@@ -43,6 +46,9 @@ public class WordCounter {
         while (streams.state().isRunningOrRebalancing()) {
             for (var thread : streams.metadataForLocalThreads()) {
                 String tasks = "active " + thread.activeTasks().size() + " standby " + thread.standbyTasks().size();
+                if (folder != null) {
+                    tasks = thread.activeTasks().stream().map(task -> task.taskId().toString()).sorted().toList() + " " + tasks;
+                }
                 if (streams.state() == KafkaStreams.State.RUNNING && !tasks.equals(printed)) {
                     System.out.println(printed = tasks);
                 }

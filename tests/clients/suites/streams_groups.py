@@ -2,6 +2,7 @@
 
 import collections
 import os
+import re
 
 import harness
 from confluent_kafka import KafkaException, Producer, TopicPartition
@@ -24,9 +25,10 @@ def word_counter(context, *flags):
 class Application:
     """The topics of the word counter, and what went through them."""
 
-    def __init__(self, context):
+    def __init__(self, context, partitions=PARTITIONS, **settings):
         self.context, self.name = context, context.topic("streams")
-        self.input, self.output = (confluent.create_topic(context, name, PARTITIONS) for name in ["words", "counts"])
+        self.partitions = partitions
+        self.input, self.output = (confluent.create_topic(context, name, partitions) for name in ["words", "counts"])
         confluent.configure_group(
             context,
             self.name,
@@ -35,24 +37,25 @@ class Application:
                 "streams.heartbeat.interval.ms": 200,
                 "streams.initial.rebalance.delay.ms": 0,
                 "streams.assignment.interval.ms": 0,
+                **settings,
             },
         )
         self.producer = Producer({"bootstrap.servers": context.bootstrap, "enable.idempotence": True})
         self.reader = confluent.consumer(
             context, **{"isolation.level": "read_committed", "enable.partition.eof": False}
         )
-        self.reader.assign([TopicPartition(self.output, partition, 0) for partition in range(PARTITIONS)])
+        self.reader.assign([TopicPartition(self.output, partition, 0) for partition in range(partitions)])
         self.rounds, self.counts = 0, collections.defaultdict(list)
 
-    def start(self):
+    def start(self, *flags):
         arguments = [self.name, self.input, self.output, "--bootstrap-server", self.context.bootstrap]
-        return harness.Started(self.context, [*word_counter(self.context), *arguments])
+        return harness.Started(self.context, [*word_counter(self.context, *flags), *arguments])
 
     def write(self, rounds):
         """Writes every word so many times."""
         for number in range(rounds):
             for word in WORDS:
-                self.producer.produce(self.input, word.encode(), partition=number % PARTITIONS)
+                self.producer.produce(self.input, word.encode(), partition=number % self.partitions)
         assert self.producer.flush(20) == 0
         self.rounds += rounds
 
@@ -110,3 +113,30 @@ def exactly_once(context):
     application.assert_counted()
     second.program.terminate()
     second.program.wait(60)
+
+
+@test("streams_groups.java.restart", NEEDS, ["java", "javac"], seconds_max=500, installed=LIBS, long=True)
+def restart(context):
+    """Three instances with RocksDB stores are stopped and started, and each gets the tasks whose state it has."""
+    settings = {"streams.num.standby.replicas": 0, "streams.initial.rebalance.delay.ms": 20_000}
+    application = Application(context, 12, **settings)
+    folders = [context.path(f"state-{number}") for number in range(3)]
+
+    def run():
+        instances = [application.start(f"-Dstate={folder}") for folder in folders]
+        application.write(24)
+        for instance in instances:
+            wait_for_tasks(instance, "active 8 standby 0")
+        application.assert_counted()
+        # The tasks of the second subtopology have the store.
+        stateful = [re.findall(r"\b1_\d+", instance.said().splitlines()[-1]) for instance in instances]
+        # No instance may take over the tasks of another one that stops a moment earlier.
+        confluent.configure_group(context, application.name, {"streams.assignment.interval.ms": 15_000})
+        for instance in instances:
+            instance.program.terminate()
+        for instance in instances:
+            instance.program.wait(60)
+        return stateful
+
+    before, after = run(), run()
+    assert [len(tasks) for tasks in before] == [4, 4, 4] and after == before, (before, after)

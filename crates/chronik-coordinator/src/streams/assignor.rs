@@ -1,14 +1,17 @@
 //! The sticky task assignor.
 //!
 //! The members' numbers of active tasks differ by one at most, and so do those of stateful ones. Within
-//! that, a task stays with its member, or else goes to a member or process that has its state. Standby
-//! replicas go to different processes, and to different values of the rack tags where that is possible.
+//! that, a task stays with its member, or else goes to a process that has its state: one with a standby
+//! replica, or the one that reports the highest offset, as after a restart. Standby replicas go to different
+//! processes, and to different values of the rack tags where that is possible.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_protocol::Str;
 
 use super::layout::TaskGroup;
+use super::offsets::TaskOffsets;
 use super::state::{Member, Role, Task, Tasks};
 use crate::cluster::StreamsConfig;
 
@@ -16,6 +19,25 @@ pub(super) struct Assignee<'a> {
     pub(super) member: &'a Member,
     /// Its previous target.
     pub(super) previous: &'a Tasks,
+    /// The state that its process has on disk.
+    pub(super) offsets: &'a TaskOffsets,
+}
+
+/// How well a member knows a task; the best comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Claim {
+    Active,
+    Standby(Reverse<Option<i64>>),
+    Reported(Reverse<i64>),
+}
+
+/// The members that may get a task in one round.
+#[derive(Clone, Copy)]
+enum Round {
+    Owner,
+    /// The process with the best claim after the owner's.
+    Successor,
+    AnyWithState,
 }
 
 /// Returns the tasks of each member, in the same order.
@@ -54,8 +76,8 @@ struct Plan<'a> {
     assigned: Vec<Tasks>,
     /// The members of each process.
     processes: BTreeMap<&'a Str, Vec<usize>>,
-    /// The members that had each task, the active one first.
-    previous: BTreeMap<&'a Task, BTreeSet<(Role, usize)>>,
+    /// The members that had each task or have its state.
+    claims: BTreeMap<&'a Task, BTreeSet<(Claim, usize)>>,
     /// The members that have each task now.
     holders: BTreeMap<Task, Vec<usize>>,
     /// For each member its number of tasks, its rank in its process and its index. So the first has the
@@ -70,7 +92,7 @@ impl<'a> Plan<'a> {
             members,
             assigned: vec![Tasks::new(); members.len()],
             processes: BTreeMap::new(),
-            previous: BTreeMap::new(),
+            claims: BTreeMap::new(),
             holders: BTreeMap::new(),
             by_load: BTreeSet::new(),
             ranks: Vec::new(),
@@ -80,11 +102,17 @@ impl<'a> Plan<'a> {
             plan.ranks.push(process.len());
             plan.by_load.insert((0, process.len(), index));
             process.push(index);
-            for (task, role) in it.previous {
-                plan.previous
-                    .entry(task)
-                    .or_default()
-                    .insert((*role, index));
+            let held = it.previous.iter().map(|(task, role)| match role {
+                Role::Active => (task, Claim::Active),
+                Role::Standby => (task, Claim::Standby(Reverse(it.offsets.get(task).copied()))),
+            });
+            let reported = it
+                .offsets
+                .iter()
+                .filter(|(task, _)| !it.previous.contains_key(task));
+            let reported = reported.map(|(task, offset)| (task, Claim::Reported(Reverse(*offset))));
+            for (task, claim) in held.chain(reported) {
+                plan.claims.entry(task).or_default().insert((claim, index));
             }
         }
         plan
@@ -103,11 +131,41 @@ impl<'a> Plan<'a> {
         self.holders.entry(task.clone()).or_default().push(member);
     }
 
-    /// The members that had a task, and then the others of their processes.
+    fn claims(&self, task: &Task) -> impl Iterator<Item = (Claim, usize)> + Clone {
+        self.claims.get(task).into_iter().flatten().copied()
+    }
+
+    /// The members with a claim, and then the others of their processes, which share the state directory.
     fn with_state(&self, task: &Task) -> impl Iterator<Item = usize> + Clone {
-        let had = self.previous.get(task).into_iter().flatten().map(|it| it.1);
-        let process = |member: usize| &self.processes[&self.members[member].member.process_id];
-        had.clone().chain(had.flat_map(process).copied())
+        let claimants = self.claims(task).map(|it| it.1);
+        let others = claimants.clone().flat_map(|it| self.process_of(it));
+        claimants.chain(others)
+    }
+
+    fn process_of(&self, member: usize) -> impl Iterator<Item = usize> + Clone {
+        self.processes[&self.members[member].member.process_id]
+            .iter()
+            .copied()
+    }
+
+    fn find_active(
+        &self,
+        task: &Task,
+        round: Round,
+        fits: impl Fn(&usize) -> bool,
+    ) -> Option<usize> {
+        let mut claims = self.claims(task);
+        match round {
+            Round::Owner => claims
+                .take_while(|it| it.0 == Claim::Active)
+                .map(|it| it.1)
+                .find(fits),
+            Round::Successor => {
+                let (_, best) = claims.find(|it| it.0 != Claim::Active)?;
+                [best].into_iter().chain(self.process_of(best)).find(fits)
+            }
+            Round::AnyWithState => self.with_state(task).find(fits),
+        }
     }
 
     /// Assigns `tasks` as active. With them the members have `total` tasks.
@@ -118,27 +176,33 @@ impl<'a> Plan<'a> {
             .count();
         let mut extra = extra.saturating_sub(above);
         let mut left: Vec<&Task> = tasks.iter().collect();
+        // An owner with too many tasks gives up those whose state a member with too few has, and then
+        // those of which it has the least state itself.
+        let mut owned: Vec<usize> = (0..self.members.len()).map(|it| self.load(it)).collect();
+        for (claim, member) in tasks.iter().flat_map(|task| self.claims(task)) {
+            owned[member] += usize::from(claim == Claim::Active);
+        }
+        left.sort_by_cached_key(|task| {
+            let mut others = self.claims(task).filter(|it| it.0 != Claim::Active);
+            let owner = self.claims(task).next().filter(|it| it.0 == Claim::Active);
+            let offset = owner.and_then(|it| self.members[it.1].offsets.get(*task).copied());
+            (others.any(|it| owned[it.1] < quota.max(1)), Reverse(offset))
+        });
         // Only `extra` members may exceed the quota, and the previous owners come first.
-        for (only_owners, limit) in [
-            (true, quota),
-            (true, quota + 1),
-            (false, quota),
-            (false, quota + 1),
-        ] {
-            left.retain(|task| {
-                let fits =
-                    |it: &usize| self.load(*it) < limit && (self.load(*it) < quota || extra > 0);
-                let is_owner =
-                    |it: &usize| self.members[*it].previous.get(*task) == Some(&Role::Active);
-                let found = self
-                    .with_state(task)
-                    .find(|it| fits(it) && (!only_owners || is_owner(it)));
-                if let Some(member) = found {
-                    extra -= usize::from(self.load(member) == quota);
-                    self.give(task, Role::Active, member);
-                }
-                found.is_none()
-            });
+        for round in [Round::Owner, Round::Successor, Round::AnyWithState] {
+            for limit in [quota, quota + 1] {
+                left.retain(|task| {
+                    let fits = |it: &usize| {
+                        self.load(*it) < limit && (self.load(*it) < quota || extra > 0)
+                    };
+                    let found = self.find_active(task, round, fits);
+                    if let Some(member) = found {
+                        extra -= usize::from(self.load(member) == quota);
+                        self.give(task, Role::Active, member);
+                    }
+                    found.is_none()
+                });
+            }
         }
         // By subtopology, so that equal members take turns within each.
         left.sort_unstable();

@@ -39,9 +39,9 @@ impl StreamsGroup {
                 });
                 let held = task.and_then(|it| {
                     current
-                        .assigned
+                        .revoking
                         .get(&it)
-                        .or_else(|| current.revoking.get(&it))
+                        .or_else(|| current.assigned.get(&it))
                 });
                 held.is_some_and(|(role, since)| *role == Role::Active && *since <= epoch)
             })

@@ -9,7 +9,9 @@ use chronik_types::{CollectBTree, ErrorCode};
 use super::layout::{Layout, Problem};
 use super::reconcile::Position;
 use super::request::StreamsHeartbeat;
-use super::state::{Change, Current, Member, STATIC_LEAVE_EPOCH, TargetEpoch, Tasks, Topology};
+use super::state::{
+    Change, Current, Member, Role, STATIC_LEAVE_EPOCH, TargetEpoch, Tasks, Topology,
+};
 use super::{Outcome, StreamsGroup};
 use crate::Now;
 use crate::classic::member::truncated;
@@ -326,7 +328,14 @@ fn note_change(id: &Str, before: Option<&Member>, member: &Member, outcome: &mut
 /// Returns whether the member has missed the last response.
 fn check_epoch(current: &Current, beat: &StreamsHeartbeat) -> Result<bool, Refusal> {
     let owns_subset = || {
-        let has = |(task, role)| current.assigned.get(task).is_some_and(|it| it.0 == role);
+        // The lost response may have made a standby active.
+        let is_allowed = |role, assigned| role == assigned || role == Role::Standby;
+        let has = |(task, role)| {
+            current
+                .assigned
+                .get(task)
+                .is_some_and(|it| is_allowed(role, it.0))
+        };
         let owned = beat.owned.as_ref();
         owned.is_some_and(|owned| owned.iter().map(|(task, role)| (task, *role)).all(has))
     };

@@ -2,7 +2,8 @@
 //!
 //! Keeps I10: a member gets an active task only when no other member has it as active, and any task only
 //! when no other member of its process has it, because they share a state directory. A task whose role
-//! changes is revoked first.
+//! changes stays with its member, so that the client keeps its stores open: a standby until the task is
+//! free, and an active task as a standby while it is being revoked.
 
 use chronik_protocol::Str;
 
@@ -22,18 +23,24 @@ impl State {
     /// The member's next assignment, if it changes.
     pub(super) fn reconcile(&self, member: &Position<'_>) -> Option<Current> {
         let (current, epoch) = (member.current, self.assignment_epoch());
-        if current.is_reconciled(epoch) || owns_any(member.owned, &current.revoking) {
+        if current.is_reconciled(epoch)
+            || owns_any(member.owned, &current.revoking, &current.assigned)
+        {
             return None;
         }
         let target = self.target(member.id);
         let (mut assigned, mut revoking) = (Held::new(), Held::new());
         for (task, held) in &current.assigned {
-            match target.get(task) == Some(&held.0) {
-                true => assigned.insert(task.clone(), *held),
-                false => revoking.insert(task.clone(), *held),
+            match (held.0, target.get(task)) {
+                (Role::Active, Some(Role::Standby)) => {
+                    assigned.insert(task.clone(), (Role::Standby, current.epoch));
+                    revoking.insert(task.clone(), *held)
+                }
+                (_, Some(_)) => assigned.insert(task.clone(), *held),
+                (_, None) => revoking.insert(task.clone(), *held),
             };
         }
-        if owns_any(member.owned, &revoking) {
+        if owns_any(member.owned, &revoking, &assigned) {
             return Some(Current {
                 epoch: current.epoch,
                 previous_epoch: current.epoch,
@@ -43,14 +50,16 @@ impl State {
             });
         }
         for (task, role) in target {
-            if !assigned.contains_key(task) && self.is_free(member, task, *role) {
+            if role_of(&assigned, task) != Some(*role) && self.is_free(member, task, *role) {
                 assigned.insert(task.clone(), (*role, epoch));
             }
         }
         let mut next = Current {
             epoch,
             previous_epoch: current.previous_epoch,
-            is_waiting: assigned.len() < target.len(),
+            is_waiting: target
+                .iter()
+                .any(|(task, role)| role_of(&assigned, task) != Some(*role)),
             assigned,
             revoking: Held::new(),
         };
@@ -73,7 +82,15 @@ impl State {
     }
 }
 
-fn owns_any(owned: Option<&Tasks>, held: &Held) -> bool {
-    let mut held = held.iter();
-    held.any(|(task, (role, _))| owned.is_none_or(|owned| owned.get(task) == Some(role)))
+fn role_of(held: &Held, task: &Task) -> Option<Role> {
+    held.get(task).map(|(role, _)| *role)
+}
+
+/// Whether the member still has one of the tasks that it must revoke, in another role than it may keep.
+fn owns_any(owned: Option<&Tasks>, revoking: &Held, assigned: &Held) -> bool {
+    let owns = |task| {
+        let role = owned.map(|owned| owned.get(task).copied());
+        role.is_none_or(|role| role.is_some() && role != role_of(assigned, task))
+    };
+    revoking.keys().any(owns)
 }

@@ -10,6 +10,7 @@ use chronik_protocol::generated::streams_group_topology_value as stored;
 use chronik_protocol::generated::{StreamsGroupHeartbeatRequest, StreamsGroupTopologyValue};
 use chronik_types::ErrorCode;
 
+use super::offsets::{self, TaskOffsets};
 use super::record::of_subtopology;
 use super::state::{Member, Role, STATIC_LEAVE_EPOCH, Tasks, Topology};
 use crate::consumer::ID_BYTES_MAX;
@@ -19,7 +20,7 @@ use crate::request::Client;
 /// A valid StreamsGroupHeartbeat, v0-1.
 #[derive(Clone, PartialEq, Debug)]
 pub struct StreamsHeartbeat {
-    /// Without its topology and tasks. A field that is null has not changed since the last heartbeat.
+    /// Without its topology, tasks and offsets. A field that is null has not changed since the last heartbeat.
     pub(super) request: Box<StreamsGroupHeartbeatRequest>,
     pub(super) version: i16,
     client: Client,
@@ -27,6 +28,8 @@ pub struct StreamsHeartbeat {
     pub(super) topology: Option<Arc<Topology>>,
     /// The tasks that the member reports as its own.
     pub(super) owned: Option<Tasks>,
+    pub(super) offsets: Option<TaskOffsets>,
+    pub(super) end_offsets: Option<TaskOffsets>,
 }
 
 impl StreamsHeartbeat {
@@ -53,6 +56,12 @@ impl StreamsHeartbeat {
             owned
         });
         Ok(Self {
+            offsets: request.task_offsets.take().map(offsets::read).transpose()?,
+            end_offsets: request
+                .task_end_offsets
+                .take()
+                .map(offsets::read)
+                .transpose()?,
             request: Box::new(request),
             version,
             client,

@@ -74,6 +74,7 @@ impl StreamsGroup {
         let members = self.state.members.iter().map(|(id, member)| Assignee {
             member,
             previous: self.state.target(id),
+            offsets: &self.reports.of(id).offsets,
         });
         let config = sh.cluster.streams_config(&self.id);
         let targets = assignor::assign(&layout.tasks, &members.collect::<Vec<_>>(), &config);

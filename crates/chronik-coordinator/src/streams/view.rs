@@ -3,14 +3,15 @@
 use chronik_protocol::Str;
 use chronik_protocol::generated::consumer_group_describe_response as consumers;
 use chronik_protocol::generated::streams_group_describe_response::{
-    Assignment, DescribedGroup, Endpoint, KeyValue, Member, Subtopology, TaskIds, TopicInfo,
-    Topology,
+    Assignment, DescribedGroup, Endpoint, KeyValue, Member, Subtopology, TaskIds, TaskOffset,
+    TopicInfo, Topology,
 };
 use chronik_protocol::generated::streams_group_topology_value as stored;
 use chronik_types::{CollectBTree, Uuid};
 
 use super::StreamsGroup;
 use super::layout::Layout;
+use super::offsets::TaskOffsets;
 use super::record::by_subtopology;
 use super::response::source_partitions;
 use super::state::{Role, Tasks};
@@ -48,6 +49,8 @@ impl StreamsGroup {
                         value: it.value,
                     })
                     .collect(),
+                task_offsets: task_offsets(&self.reports.of(id).offsets),
+                task_end_offsets: task_offsets(&self.reports.of(id).end_offsets),
                 assignment: assignment(&held),
                 target_assignment: assignment(self.state.target(id)),
                 ..Member::default()
@@ -112,6 +115,15 @@ impl StreamsGroup {
             ..consumers::DescribedGroup::default()
         }
     }
+}
+
+fn task_offsets(offsets: &TaskOffsets) -> Vec<TaskOffset> {
+    let offsets = offsets.iter().map(|(task, offset)| TaskOffset {
+        subtopology_id: task.subtopology.clone(),
+        partition: task.partition,
+        offset: *offset,
+    });
+    offsets.collect()
 }
 
 fn assignment(tasks: &Tasks) -> Assignment {

@@ -3,6 +3,7 @@
 mod layout;
 mod members;
 mod property;
+mod state_reuse;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

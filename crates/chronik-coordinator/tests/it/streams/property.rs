@@ -98,7 +98,13 @@ impl World {
             ErrorCode::None if !is_lost => {
                 member.epoch = response.member_epoch;
                 if let Some(tasks) = assigned(&response) {
-                    member.owned.extend(tasks.clone());
+                    for (id, partition, is_active) in tasks.clone() {
+                        // A standby becomes active at once, and an active task a standby at Adopt.
+                        if !member.owned.contains(&(id.clone(), partition, true)) {
+                            member.owned.remove(&(id.clone(), partition, false));
+                            member.owned.insert((id, partition, is_active));
+                        }
+                    }
                     member.assigned = tasks;
                 }
             }
