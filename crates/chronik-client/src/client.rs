@@ -17,6 +17,7 @@ mod operations;
 mod producers;
 mod quotas;
 mod security_report;
+mod share_delivery;
 mod share_groups;
 mod status;
 mod transactions;
@@ -58,6 +59,7 @@ pub use operations::{
 };
 pub use producers::ActiveProducer;
 pub use quotas::{QuotaEntity, QuotaLimits};
+pub use share_delivery::ShareDelivery;
 pub use status::{
     NodeBudget, NodeDisk, NodeImage, Quorum, QuorumReplica, RegisteredNode, ReplicatedPartition,
     ReplicatedTopic,

@@ -40,7 +40,7 @@ pub use client::{
     DrainState, Move, MoveProgress, NodeLoad, NodeState, Operation, Operations, Plan, PlannedNode,
     Unplaced,
 };
-pub use client::{GroupStates, PlannedOffset, ResetPlan, ResetScope, ResetTarget};
+pub use client::{GroupStates, PlannedOffset, ResetPlan, ResetScope, ResetTarget, ShareDelivery};
 pub use connection::{Connection, ConnectionOptions, Transport};
 pub use error::ClientError;
 pub use fetcher::{

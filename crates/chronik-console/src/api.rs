@@ -116,6 +116,7 @@ const ROUTES: &[(&str, &str, Action)] = &[
     route!("PUT" "/subject/compatibility" Change subjects::set_compatibility),
     route!("GET" "/groups" Read groups::list),
     route!("GET" "/group" Read groups::describe),
+    route!("GET" "/group/share-configs" Read groups::share_configs),
     route!("GET" "/group/history" Read history::group),
     route!("DELETE" "/group" Change groups::delete),
     route!("POST" "/group/reset-preview" Read groups::preview_reset),

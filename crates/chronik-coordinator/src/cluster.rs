@@ -4,12 +4,15 @@ use std::fmt;
 use std::time::Duration;
 
 use chronik_protocol::Str;
-use chronik_types::{GroupProtocol, TopicId};
+use chronik_types::{ChronikVersion, GroupProtocol, TopicId};
 
 /// An immutable view of the cluster's metadata.
 pub trait ClusterMetadata: fmt::Debug + Send + Sync {
     /// Its index in the metadata log.
     fn version(&self) -> u64;
+
+    /// Whether the cluster has finalised this level of `chronik.version`.
+    fn has_level(&self, level: ChronikVersion) -> bool;
 
     /// The id and partition count of a topic.
     fn topic(&self, name: &str) -> Option<(TopicId, usize)>;
@@ -64,6 +67,10 @@ pub(crate) struct NoMetadata;
 impl ClusterMetadata for NoMetadata {
     fn version(&self) -> u64 {
         0
+    }
+
+    fn has_level(&self, _level: ChronikVersion) -> bool {
+        false
     }
 
     fn topic(&self, _name: &str) -> Option<(TopicId, usize)> {

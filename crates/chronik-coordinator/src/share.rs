@@ -7,6 +7,9 @@
 //! Keeps I16: a leader responds to an acknowledgement or with acquired records only after a snapshot that
 //! it took afterwards is committed. So a replaced leader delivers nothing, and its successor knows every
 //! record that a client was told is accepted.
+//!
+//! A partition that is added to a topic which the group reads starts at offset 0, so that no record is
+//! skipped. The others get their state with their first fetch, and follow `share.auto.offset.reset`.
 
 mod delivery;
 mod record;
@@ -16,7 +19,7 @@ use std::collections::BTreeMap;
 
 use chronik_protocol::{EncodeError, Str};
 use chronik_types::{
-    ErrorCode, GroupProtocol, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId,
+    ChronikVersion, ErrorCode, GroupProtocol, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId,
 };
 use chronik_variants::BrokenVariant;
 
@@ -70,6 +73,8 @@ pub struct ShareOffset {
 pub(crate) struct Stored {
     snapshot: ShareSnapshot,
     written_at: Timestamp,
+    /// The partition count of the topic when the group got its first state of it. `None` before level 9.
+    initial_partitions: Option<i32>,
 }
 
 impl Stored {
@@ -170,7 +175,10 @@ impl ShareGroup {
                     return Err(ErrorCode::UnknownTopicOrPartition);
                 }
                 let owner = ShareOwner::first(now.wall).successor(leader_epoch.get());
-                let loaded = ShareSnapshot::at(owner, start);
+                let initial = self.initial_partitions(sh, partition.topic);
+                let is_added = initial.is_some_and(|count| partition.index >= count);
+                let loaded =
+                    ShareSnapshot::at(owner, if is_added { Offset::new(0) } else { start });
                 if !sh.charge.fits_known(256) {
                     return Err(ErrorCode::GroupMaxSizeReached);
                 }
@@ -201,7 +209,7 @@ impl ShareGroup {
     /// Gathers the tombstones of all states of these topics, and returns what they were.
     pub(crate) fn delete(&self, sh: &mut Shared, topics: &[TopicId]) -> Vec<ShareOffset> {
         let deleted = self
-            .offsets()
+            .stored_offsets()
             .filter(|it| topics.binary_search(&it.topic).is_ok());
         let deleted: Vec<ShareOffset> = deleted.collect();
         for offset in &deleted {
@@ -212,15 +220,54 @@ impl ShareGroup {
     }
 
     fn store(&self, sh: &mut Shared, now: Now, partition: Partition, snapshot: ShareSnapshot) {
-        let written_at = now.wall;
+        let own = self.states.get(&partition);
+        let known = own.and_then(|it| it.initial_partitions);
+        let known = known.or_else(|| self.initial_partitions(sh, partition.topic));
+        // The leader may know of more partitions than this node.
+        let current =
+            || partition_count(sh, partition.topic).max(partition.index.saturating_add(1));
+        let has_level = sh.cluster.has_level(ChronikVersion::ShareState);
         let value = Stored {
             snapshot,
-            written_at,
+            written_at: now.wall,
+            initial_partitions: known.or_else(|| has_level.then(current)),
         };
         sh.record(record::write(&self.id, partition, Some(&value)));
     }
 
-    pub(crate) fn offsets(&self) -> impl Iterator<Item = ShareOffset> {
+    /// How many partitions a topic had when the group began to read it; `None` if it has not begun.
+    fn initial_partitions(&self, sh: &Shared, topic: TopicId) -> Option<i32> {
+        let at = |index| Partition { topic, index };
+        let mut states = self.states.range(at(0)..=at(i32::MAX));
+        let (last, _) = states.clone().next_back()?;
+        let stored = states.find_map(|(_, it)| it.initial_partitions);
+        // The states are older than the level, so the group has had time to fetch from each partition.
+        let has_level = sh.cluster.has_level(ChronikVersion::ShareState);
+        stored.or_else(|| has_level.then(|| last.index.saturating_add(1)))
+    }
+
+    /// The stored offsets, and those of added partitions from which no member has fetched yet.
+    pub(crate) fn offsets(&self, sh: &Shared) -> Vec<ShareOffset> {
+        let mut offsets: Vec<_> = self.stored_offsets().collect();
+        let mut topics: Vec<_> = offsets.iter().map(|it| it.topic).collect();
+        topics.dedup();
+        for topic in topics {
+            let initial = self.initial_partitions(sh, topic).unwrap_or(i32::MAX);
+            let added = initial..partition_count(sh, topic);
+            let unread =
+                added.filter(|&index| !self.states.contains_key(&Partition { topic, index }));
+            offsets.extend(unread.map(|index| ShareOffset {
+                topic,
+                partition: PartitionId::new(index),
+                start: Offset::new(0),
+                finished: 0,
+                leader_epoch: 0,
+            }));
+        }
+        offsets
+    }
+
+    fn stored_offsets(&self) -> impl Iterator<Item = ShareOffset> {
         self.states.iter().map(|(partition, stored)| ShareOffset {
             topic: partition.topic,
             partition: PartitionId::new(partition.index),
@@ -250,4 +297,11 @@ impl ShareGroup {
             .map(|it| record::write(&self.id, *it, None))
             .collect()
     }
+}
+
+/// 0 for a topic that this node does not know.
+fn partition_count(sh: &Shared, topic: TopicId) -> i32 {
+    let name = sh.cluster.topic_name(topic);
+    let count = name.and_then(|name| sh.cluster.topic(name));
+    count.map_or(0, |(_, count)| i32::try_from(count).unwrap_or(i32::MAX))
 }

@@ -101,6 +101,8 @@ pub mod describe_quorum_request;
 pub mod describe_quorum_response;
 pub mod describe_security_request;
 pub mod describe_security_response;
+pub mod describe_share_delivery_request;
+pub mod describe_share_delivery_response;
 pub mod describe_share_group_offsets_request;
 pub mod describe_share_group_offsets_response;
 pub mod describe_topic_partitions_request;
@@ -354,6 +356,8 @@ pub use describe_quorum_request::DescribeQuorumRequest;
 pub use describe_quorum_response::DescribeQuorumResponse;
 pub use describe_security_request::DescribeSecurityRequest;
 pub use describe_security_response::DescribeSecurityResponse;
+pub use describe_share_delivery_request::DescribeShareDeliveryRequest;
+pub use describe_share_delivery_response::DescribeShareDeliveryResponse;
 pub use describe_share_group_offsets_request::DescribeShareGroupOffsetsRequest;
 pub use describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse;
 pub use describe_topic_partitions_request::DescribeTopicPartitionsRequest;
@@ -613,6 +617,8 @@ macro_rules! for_each_message {
                     DescribeQuorumResponse
                     DescribeSecurityRequest
                     DescribeSecurityResponse
+                    DescribeShareDeliveryRequest
+                    DescribeShareDeliveryResponse
                     DescribeShareGroupOffsetsRequest
                     DescribeShareGroupOffsetsResponse
                     DescribeTopicPartitionsRequest

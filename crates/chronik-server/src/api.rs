@@ -161,6 +161,7 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<describe_operations::DescribeOperations>(),
     Api::of::<recover_quorum::RecoverQuorum>(),
     Api::of::<security::describe_security::DescribeSecurity>(),
+    Api::of::<share::delivery::DescribeShareDelivery>(),
 ];
 
 /// One API: its versions and its handler.

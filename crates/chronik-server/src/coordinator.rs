@@ -10,6 +10,7 @@
 //! What it coordinates is the state machine's to know (`served_shard`); `groups` has that of groups.
 //! A state machine may write transactional batches and markers, and replays them in the order of the log.
 
+pub(crate) mod client_reason;
 mod groups;
 mod load;
 pub(crate) mod registry;

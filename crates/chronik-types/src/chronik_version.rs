@@ -29,11 +29,13 @@ pub enum ChronikVersion {
     Groups = 7,
     /// The schema registry: its ownership of `_schemas`, and its peer messages.
     Registry = 8,
+    /// The partition count in the state of a share group. Nodes that support it serve DescribeShareDelivery.
+    ShareState = 9,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::Registry;
+    pub const NEWEST: Self = Self::ShareState;
 }

@@ -9,6 +9,7 @@ The Java and Go programs are steered as in steered.py, with these commands:
     leave        member
 """
 
+import collections
 import os
 import time
 from typing import NamedTuple
@@ -16,7 +17,7 @@ from typing import NamedTuple
 import harness
 import steered
 from confluent_kafka import AcknowledgeType, KafkaException, Producer, ShareConsumer, TopicPartition
-from confluent_kafka.admin import NewTopic
+from confluent_kafka.admin import NewPartitions, NewTopic
 from harness import RECORDS, eventually, test
 from records import START_MS, Record
 
@@ -285,6 +286,68 @@ def renew(context):
         assert (found := queue.hold(member)) == [(0, 1)], found
     queue.acknowledge(member, ["accept"])
     queue.assert_drained()
+
+
+class Worker:
+    """A member of librdkafka's that commits after each poll, on a topic of several partitions."""
+
+    def __init__(self, context, group, topic):
+        config = {"group.id": group, "share.acknowledgement.mode": "explicit", "fetch.wait.max.ms": 100}
+        self.consumer = ShareConsumer({"bootstrap.servers": context.bootstrap, "log_level": 3, **config})
+        self.consumer.subscribe([topic])
+        self.accepted = collections.Counter()
+
+    def work(self):
+        """Polls once; the accepted records of each partition so far. The job `poison` always fails."""
+        for message in self.consumer.poll(0.1):
+            assert not message.error(), message.error()
+            is_good = message.value() != b"poison"
+            self.consumer.acknowledge(message, AcknowledgeType.ACCEPT if is_good else AcknowledgeType.RELEASE)
+            self.accepted[message.partition()] += is_good
+        self.consumer.commit_sync(20)
+        return self.accepted
+
+
+def send(producer, topic, partitions, value=b"job", each=1):
+    for partition in partitions:
+        for _ in range(each):
+            producer.produce(topic, value, partition=partition)
+    assert producer.flush(20) == 0
+
+
+@test("share_groups.added_partitions", [*NEEDS, "CreatePartitions"], seconds_max=120)
+def added_partitions(context):
+    """With the default share.auto.offset.reset=latest, and while no worker runs."""
+    topic, group = confluent.create_topic(context, "growing"), context.topic("share")
+    confluent.configure_group(context, group, {"share.heartbeat.interval.ms": 200})
+    config = {"bootstrap.servers": context.bootstrap}
+    worker, producer = Worker(context, group, topic), Producer(config)
+    eventually("the group reads the topic", lambda: send(producer, topic, [0]) or worker.work()[0], 40)
+    worker.consumer.close()
+    admin = confluent.admin(context)
+    admin.create_partitions([NewPartitions(topic, 4)])[topic].result(20)
+    eventually(f"{topic} has leaders", lambda: confluent.led(context, topic, 4))
+    send(Producer(config), topic, range(4), each=1000)
+    worker = Worker(context, group, topic)
+    eventually("all jobs are done", lambda: all(worker.work()[partition] >= 1000 for partition in range(4)), 60)
+    assert [worker.accepted[partition] for partition in (1, 2, 3)] == [1000] * 3, worker.accepted
+    worker.consumer.close()
+
+
+@test("share_groups.failing_jobs", NEEDS, seconds_max=120, long=True)
+def failing_jobs(context):
+    """Each of two partitions has a job that always fails, and gets a new job before every poll."""
+    topic, group = confluent.create_topic(context, "failing", 2), context.topic("share")
+    confluent.configure_group(context, group, {"share.auto.offset.reset": "earliest"})
+    worker, producer = Worker(context, group, topic), Producer({"bootstrap.servers": context.bootstrap})
+    send(producer, topic, [0, 1])
+    eventually("both partitions are read", lambda: all(worker.work()[partition] for partition in (0, 1)), 40)
+    send(producer, topic, [0, 1], b"poison")
+    for _ in range(200):
+        send(producer, topic, [0, 1])
+        worker.work()
+    assert min(worker.accepted[partition] for partition in (0, 1)) >= 150, worker.accepted
+    worker.consumer.close()
 
 
 @test("share_groups.dead_letters", NEEDS, seconds_max=120, each=["coordinates", "copied"], long=True)

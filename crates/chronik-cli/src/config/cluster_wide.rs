@@ -183,7 +183,16 @@ async fn alter(args: &ArgMatches, changes: Vec<ConfigChange>) -> Outcome {
     });
     let json = json!({ "target": target.to_string(), "changed": changed.collect::<Vec<_>>() });
     let text = format!("updated the settings of {target}");
-    output::result_with_warnings(args, json, &text, &remarks(scope(&target), &changes))
+    let mut warnings = remarks(scope(&target), &changes);
+    if let ConfigTarget::Group(group) = &target {
+        let delivery = client.share_delivery(group, true).await;
+        warnings.extend(
+            delivery
+                .and_then(|it| it.finding())
+                .map(|it| format!("warning: {it}")),
+        );
+    }
+    output::result_with_warnings(args, json, &text, &warnings)
 }
 
 /// A line for each value that was set and does nothing.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use chronik_client::lag::{self, Positions, Progress};
-use chronik_client::{Client, DescribedGroup, GroupEvent, GroupMember};
+use chronik_client::{Client, DescribedGroup, GroupEvent, GroupMember, ShareDelivery};
 use chronik_io::ExitCode;
 use chronik_types::{CollectBTree, Offset};
 use clap::{Arg, ArgAction, ArgMatches, Command};
@@ -43,6 +43,8 @@ struct Shown<'a> {
     members: Option<&'a [GroupMember]>,
     rows: Option<Vec<Progress<'a>>>,
     events: Option<&'a [GroupEvent]>,
+    /// Only of a share group.
+    delivery: Option<ShareDelivery>,
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
@@ -64,6 +66,10 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         },
         events: match with_events {
             true => Some(events(&described)?),
+            false => None,
+        },
+        delivery: match described.is_share_group() {
+            true => client.share_delivery(&group, false).await,
             false => None,
         },
     };
@@ -108,6 +114,22 @@ fn as_json(described: &DescribedGroup, shown: &Shown<'_>) -> Value {
         "protocol": described.protocol,
         "coordinator": described.coordinator,
     });
+    if let Some(delivery) = &shown.delivery {
+        let findings = |is_problem| {
+            Vec::from_iter(
+                delivery
+                    .finding()
+                    .filter(|_| delivery.is_dropping == is_problem),
+            )
+        };
+        (page["problems"], page["warnings"]) = (findings(true).into(), findings(false).into());
+        page["delivery"] = json!({
+            "delivered": delivery.delivered,
+            "redelivered": delivery.redelivered,
+            "dead_letters_written": delivery.letters_written,
+            "dead_letters_dropped": delivery.letters_dropped,
+        });
+    }
     if let Some(members) = shown.members {
         let members = members.iter().map(|member| {
             json!({
@@ -170,6 +192,18 @@ fn print(out: &mut Output, described: &DescribedGroup, shown: &Shown<'_>) -> Out
         printable(&described.group),
         described.coordinator
     ))?;
+    if let Some((delivery, finding)) = shown
+        .delivery
+        .as_ref()
+        .and_then(|it| Some((it, it.finding()?)))
+    {
+        let kind = if delivery.is_dropping {
+            "problem"
+        } else {
+            "warning"
+        };
+        out.line(&format!("{kind}: {finding}"))?;
+    }
     match shown.members {
         None => {}
         Some([]) => out.line("no members")?,

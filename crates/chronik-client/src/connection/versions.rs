@@ -24,14 +24,17 @@ impl Ranges {
             (api.api_key, api.min_version..=api.max_version)
         };
         let mut ranges: BTreeMap<_, _> = response.api_keys.iter().map(range).collect_btree();
-        let has_extensions = response.supported_features.iter().any(|feature| {
-            &*feature.name == ChronikVersion::NAME
-                && feature.max_version >= ChronikVersion::Operations as i16
-        });
-        if has_extensions {
-            let extensions = ApiKey::ALL.iter().filter(|api| api.is_extension());
-            ranges.extend(extensions.map(|api| (api.code(), 0..=0)));
-        }
+        let mut features = response.supported_features.iter();
+        let feature = features.find(|feature| &*feature.name == ChronikVersion::NAME);
+        let is_served = |api: &&ApiKey| {
+            let level = match api {
+                ApiKey::DescribeShareDelivery => ChronikVersion::ShareState,
+                _ => ChronikVersion::Operations,
+            };
+            api.is_extension() && feature.is_some_and(|it| it.max_version >= level as i16)
+        };
+        let extensions = ApiKey::ALL.iter().filter(is_served);
+        ranges.extend(extensions.map(|api| (api.code(), 0..=0)));
         Self(ranges)
     }
 

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     Client, ClientError, NodeDisk, NodeImage, NodeState, OpenTransaction, Operations, Quorum,
-    QuorumReplica, RegisteredNode, ReplicatedTopic,
+    QuorumReplica, RegisteredNode, ReplicatedTopic, ShareDelivery,
 };
 
 /// How long a node may take to tell of itself.
@@ -50,6 +50,8 @@ pub struct Node {
     pub disk: Option<NodeDisk>,
     /// Where it cannot use its log.
     pub offline: Partitions,
+    /// The share groups whose dead letters have a fault.
+    pub dead_letter_faults: Vec<ShareDelivery>,
 }
 
 /// Turns an error into the text for a user.
@@ -251,6 +253,7 @@ async fn ask(
             node.image = image.map(Ok);
             node.disk = client.node_disk(&addr).await?;
             node.offline = client.offline_replicas(&addr, doubtful).await?;
+            node.dead_letter_faults = client.dead_letter_faults(&addr).await?;
         }
         Ok::<_, ClientError>(())
     };

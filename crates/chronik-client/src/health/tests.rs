@@ -38,6 +38,7 @@ fn healthy() -> Overview {
         caught_up_ago: moment,
     };
     let node = |id: NodeId| Node {
+        dead_letter_faults: Vec::new(),
         registered: Some(RegisteredNode {
             addr: format!("h{id}:9092"),
             rack: None,

@@ -2,6 +2,7 @@
 
 mod detail;
 mod reset;
+mod share;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +14,7 @@ use serde_json::{Value, json};
 
 pub(super) use self::detail::describe;
 pub(super) use self::reset::{preview_reset, set_offsets};
+pub(super) use self::share::configs as share_configs;
 use super::{Call, Outcome};
 use crate::cluster::{NODE_TIMEOUT, Place, Position, Topics, Unavailable};
 

@@ -20,6 +20,7 @@ import "./style.css";
 import "./pages/records/records.css";
 import "./pages/subject/subject.css";
 import { Badge, Empty, Failure, Icon, type IconName } from "./ui/basics";
+import { escapeDirectionControls } from "./ui/bidi";
 import { DONE, Options } from "./ui/dialog";
 import { WithRights } from "./ui/rights";
 
@@ -183,6 +184,7 @@ function handleShortcut(event: KeyboardEvent): void {
   }
 }
 
+escapeDirectionControls();
 applyTheme();
 prefersDark.addEventListener("change", applyTheme);
 addEventListener("keydown", handleShortcut);

@@ -499,7 +499,21 @@ const group = object({
   ),
   events: about("The latest first.", array(object({ at_ms: integer, generation: integer, what: string }))),
   recent_rebalances: about(RECENT_REBALANCES, integer),
-  findings: about("Causes of lag.", array(object({ cause: string, text: string, topic: maybeString }))),
+  findings: about(
+    "Causes of lag and of lost dead letters.",
+    array(object({ cause: string, text: string, topic: maybeString })),
+  ),
+  delivery: about(
+    "For a share group: numbers of records, since the start of each node.",
+    nullable(
+      object({
+        delivered: integer,
+        redelivered: integer,
+        dead_letters_written: integer,
+        dead_letters_dropped: integer,
+      }),
+    ),
+  ),
   unavailable,
 });
 
@@ -733,6 +747,11 @@ export const routes = {
   },
   "GET /groups": { summary: "List groups with their lag", query: "topic", response: partial(listedGroup) },
   "GET /group": { summary: "A group's members, lag, events and causes of lag", query: "name", response: group },
+  "GET /group/share-configs": {
+    summary: "The settings of a share group, its own values first",
+    query: "name",
+    response: items(object({ name: string, value: maybeString, source: string })),
+  },
   "GET /group/history": {
     summary: "A group's lag in the last hour, the oldest sample first",
     query: "name",

@@ -179,6 +179,31 @@ test("a consumer that is stuck in one partition leads to the record at which it 
   assert.match(await page.locator(".record").first().innerText(), /poison/);
 });
 
+test("a share group's page shows its dead-letter topic, its redeliveries and its settings", async () => {
+  const settings = ["share.auto.offset.reset=earliest", "errors.deadletterqueue.topic.name=orders.dead-letter"];
+  await cluster.command("config", "set", "--group", "packers", ...settings);
+  await cluster.command("consume", "orders", "--share-group", "packers", "--count", "3");
+  await tab.go("groups/packers");
+  await tab.sees(/will drop its dead letters: the topic orders.dead-letter does not begin with dlq/);
+  await tab.sees("of 3 deliveries");
+  await page.getByRole("link", { name: "in orders.dead-letter" }).waitFor();
+  await tab.sees("share.delivery.count.limit");
+  await tab.shoot("group-share");
+  await cluster.command("config", "unset", "--group", "packers", "errors.deadletterqueue.topic.name");
+  await cluster.command("group", "delete", "packers");
+});
+
+test("a direction override in a name is shown as an escape", async () => {
+  const name = "left\u202eright";
+  await cluster.command("consume", "orders", "--group", name, "--from-beginning", "--count", "1");
+  for (const path of ["groups", `groups/${encodeURIComponent(name)}`]) {
+    await tab.go(path);
+    await tab.sees("left\\u{202e}right");
+    assert.doesNotMatch(await page.locator("body").innerText(), /\u202e/);
+  }
+  await cluster.command("group", "delete", name);
+});
+
 test("a group that an open transaction holds back leads to that transaction", async () => {
   await shop.consume("ledger", "ledger-1", "payments");
   const transaction = await (await shop.producer("billing", "admin", `billing-${MARKUP}`)).transaction();

@@ -12,7 +12,7 @@ use chronik_protocol::generated::{
     ConsumerProtocolSubscription, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse,
 };
 use chronik_protocol::{Str, encode_assignment};
-use chronik_types::{CollectBTree, ErrorCode, TopicId};
+use chronik_types::{CollectBTree, ErrorCode, GroupProtocol, TopicId};
 
 use super::draft::Draft;
 use super::member::{ClassicMember, Member, topic_list};
@@ -90,8 +90,14 @@ impl ConsumerGroup {
         self.restart_session(sh, now, &id);
         let have_topics_changed = self.have_topics_changed(&*sh.cluster);
         let current = self.state.current(&id);
+        // A member that rejoins before the next assignment would revoke its partitions for nothing.
+        let interval = sh
+            .cluster
+            .timing(GroupProtocol::Consumer, &self.id)
+            .assignment_interval;
         if have_topics_changed
-            || current.epoch < self.state.epoch()
+            || current.epoch < self.state.assignment_epoch()
+            || self.state.is_target_stale() && self.state.may_assign(now.wall, interval)
             || !current.revoking.is_empty()
             || self.state.can_stop_waiting(&id)
         {

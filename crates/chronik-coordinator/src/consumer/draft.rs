@@ -206,7 +206,7 @@ impl Draft<'_> {
             }
             Some(_) | None => {}
         }
-        self.needs_rebalance(|| format!("the topics that match {pattern} changed"));
+        self.needs_rebalance(|| "the topics that match a subscribed pattern changed".into());
         let matches = Matches {
             topics,
             metadata_version: i64::try_from(matched.metadata_version).unwrap_or(i64::MAX),

@@ -1,9 +1,10 @@
 //! The target assignment: when it is computed, by which assignor, and from which topics.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use chronik_protocol::Str;
-use chronik_types::{CollectBTree, GroupProtocol};
+use chronik_types::{CollectBTree, GroupProtocol, Timestamp};
 
 use super::draft::Draft;
 use super::member::Member;
@@ -37,16 +38,21 @@ impl Draft<'_> {
 
     fn may_assign(&self) -> bool {
         let timing = self.sh.cluster.timing(self.protocol, &self.outcome.group);
-        // The wall clock of another coordinator may have been ahead.
-        let has_passed = |target: TargetEpoch| {
-            let elapsed = self.now.wall.as_millis().abs_diff(target.at.as_millis());
-            u128::from(elapsed) >= timing.assignment_interval.as_millis()
-        };
-        self.state.members.len() == 1 || self.state.target_epoch.is_none_or(has_passed)
+        self.state
+            .may_assign(self.now.wall, timing.assignment_interval)
     }
 }
 
 impl State {
+    /// Whether the least time between two assignments has passed.
+    pub(super) fn may_assign(&self, now: Timestamp, interval: Duration) -> bool {
+        // The wall clock of another coordinator may have been ahead.
+        let has_passed = |target: TargetEpoch| {
+            u128::from(now.as_millis().abs_diff(target.at.as_millis())) >= interval.as_millis()
+        };
+        self.members.len() == 1 || self.target_epoch.is_none_or(has_passed)
+    }
+
     /// The assignor that most members name; of equals, the first in `configured`.
     pub(super) fn assignor(&self, configured: &[Assignor]) -> Assignor {
         let votes = |assignor: &Assignor| {

@@ -9,7 +9,6 @@ use super::{Group, GroupKind};
 use crate::offsets::Committed;
 use crate::request::Client;
 use crate::shard::{GroupView, MemberView};
-use crate::share::ShareGroup;
 use crate::shared::Shared;
 
 impl Group {
@@ -51,7 +50,7 @@ impl Group {
         };
         let shared = share
             .into_iter()
-            .flat_map(ShareGroup::offsets)
+            .flat_map(|group| group.offsets(sh))
             .filter_map(|it| {
                 let position = Committed {
                     offset: it.start.plus(it.finished),

@@ -42,12 +42,8 @@ impl GroupShard {
                 }))
             }
             ShareRequest::Describe => {
-                let offsets = group
-                    .ok()
-                    .flatten()
-                    .into_iter()
-                    .flat_map(ShareGroup::offsets);
-                Reply::ShareOffsets(Ok(offsets.collect()))
+                let offsets = group.ok().flatten().map(|group| group.offsets(sh));
+                Reply::ShareOffsets(Ok(offsets.unwrap_or_default()))
             }
             ShareRequest::Reset(offsets) => Reply::ShareOffsets(group.and_then(|group| {
                 let bytes = group_weight(&id) + 256 * offsets.len();

@@ -1,7 +1,8 @@
 //! The record of a share group's state of one partition.
 //!
 //! Key and value are those of a snapshot in Kafka's `__share_group_state`. In `__consumer_offsets` its
-//! type there is taken, so the record has one that Kafka does not use.
+//! type there is taken, so the record has one that Kafka does not use. From level 9 of `chronik.version` on,
+//! the value has the tagged field 10000: the topic's partition count when the group began to read it.
 
 use bytes::Bytes;
 use chronik_protocol::generated::share_snapshot_value::StateBatch;
@@ -45,6 +46,7 @@ pub(crate) fn read(
         Stored {
             snapshot,
             written_at,
+            initial_partitions: Some(value.initial_partitions).filter(|it| *it >= 0),
         }
     });
     Ok((key.group_id, partition, value))
@@ -64,6 +66,7 @@ pub(super) fn write(
         |Stored {
              snapshot,
              written_at,
+             initial_partitions,
          }| {
             let batches = snapshot.ranges.iter().map(|range| StateBatch {
                 first_offset: range.first,
@@ -80,6 +83,7 @@ pub(super) fn write(
                 create_timestamp: snapshot.owner.created_at.as_millis(),
                 write_timestamp: written_at.as_millis(),
                 state_batches: batches.collect(),
+                initial_partitions: initial_partitions.unwrap_or(-1),
             }
         },
     );

@@ -20,7 +20,7 @@ use chronik_protocol::generated::consumer_group_heartbeat_request::TopicPartitio
 use chronik_protocol::generated::{
     ConsumerGroupHeartbeatRequest as Beat, ConsumerGroupHeartbeatResponse as Response,
 };
-use chronik_types::{TopicId, Uuid};
+use chronik_types::{ChronikVersion, TopicId, Uuid};
 
 use crate::bench::{Bench, error};
 
@@ -36,11 +36,16 @@ struct Cluster {
     /// The partition count of each topic; 0 if it does not exist.
     partitions: [usize; 3],
     assignment_interval: Duration,
+    level: ChronikVersion,
 }
 
 impl ClusterMetadata for Cluster {
     fn version(&self) -> u64 {
         self.version
+    }
+
+    fn has_level(&self, level: ChronikVersion) -> bool {
+        level <= self.level
     }
 
     fn topic(&self, name: &str) -> Option<(TopicId, usize)> {
@@ -134,11 +139,21 @@ fn from_wire(beat: Beat) -> Result<ConsumerHeartbeat, Response> {
 
 impl Bench {
     pub(crate) fn set_cluster(&mut self, partitions: [usize; 3], assignment_interval: Duration) {
+        self.set_cluster_at(ChronikVersion::NEWEST, partitions, assignment_interval);
+    }
+
+    pub(crate) fn set_cluster_at(
+        &mut self,
+        level: ChronikVersion,
+        partitions: [usize; 3],
+        assignment_interval: Duration,
+    ) {
         let version = self.cluster.as_ref().map_or(0, |it| it.version()) + 1;
         let cluster = Arc::new(Cluster {
             version,
             partitions,
             assignment_interval,
+            level,
         });
         self.cluster = Some(cluster.clone());
         self.shard.metadata_changed(self.now(), cluster);

@@ -10,7 +10,7 @@ use chronik_coordinator::{
     ShareOperation, ShareRequest, ShareResult, ShareSnapshot, StoredRange, StoredState,
 };
 use chronik_protocol::generated::{ConsumerGroupHeartbeatResponse, ShareGroupHeartbeatRequest};
-use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId};
+use chronik_types::{ChronikVersion, ErrorCode, LeaderEpoch, Offset, PartitionId};
 use expect_test::expect_file;
 
 use crate::bench::{Bench, commit, consumer, error, seconds};
@@ -355,7 +355,10 @@ fn a_share_group_and_a_group_of_another_type_exclude_each_other() {
 /// Every later release must load the sample.
 #[test]
 fn the_records_are_those_of_the_sample_and_give_the_same_state_when_compacted() {
-    let (written, owner) = &mut loaded(Settings::default());
+    let written = &mut start(Settings::default());
+    written.set_cluster_at(ChronikVersion::Groups, [4, 0, 0], Duration::ZERO);
+    join(written, "a");
+    let owner = &load(written, 0, 3).unwrap();
     join(written, "b");
     join(written, "gone");
     beat(written, "gone", -1);
@@ -372,6 +375,7 @@ fn the_records_are_those_of_the_sample_and_give_the_same_state_when_compacted() 
 
     let describe = || Request::DescribeShareGroups(vec!["g".into()]);
     let bench = &mut start(Settings::default()).load_hex(&sample.data());
+    bench.set_cluster_at(ChronikVersion::Groups, [4, 0, 0], Duration::ZERO);
     for _compacted in [false, true] {
         assert_eq!(bench.call(describe()), written.call(describe()));
         assert_eq!(offsets(bench), [(0, 0, 20, 4)]);
@@ -380,4 +384,49 @@ fn the_records_are_those_of_the_sample_and_give_the_same_state_when_compacted() 
     }
     bench.pass(seconds(45));
     assert_eq!(bench.state(), "Empty");
+}
+
+/// Where the group starts in a partition of `orders` whose end is 10.
+fn first_offset(bench: &mut Bench, partition: i32) -> i64 {
+    let load = ShareOperation::Load {
+        leader_epoch: LeaderEpoch::new(0),
+        start: Offset::new(10),
+    };
+    let request = ShareRequest::Operate(vec![(topic_id(0), PartitionId::new(partition), load)]);
+    let Reply::ShareResults(Ok(mut results)) = bench.call(Request::Share("g".into(), request))
+    else {
+        panic!("the load was refused");
+    };
+    results.remove(0).unwrap().unwrap().start.get()
+}
+
+/// Every later release must load the sample.
+#[test]
+fn a_partition_that_is_added_to_a_topic_of_the_group_starts_at_offset_0_and_no_other() {
+    let (written, _) = &mut loaded(Settings::default());
+    let sample = expect_file!["share/records-level-9.txt"];
+    sample.assert_eq(&written.log_as_hex());
+    let bench = &mut start(Settings::default()).load_hex(&sample.data());
+    bench.set_cluster([7, 0, 0], Duration::ZERO);
+    let added = [4, 5, 6].map(|partition| (0, partition, 0, 0));
+    assert_eq!(offsets(bench), [&[(0, 0, 10, 0)], &added[..]].concat());
+    for (partition, start) in [(6, 0), (3, 10), (4, 0), (1, 10)] {
+        assert_eq!(first_offset(bench, partition), start, "{partition}");
+        bench.restart_compacted();
+    }
+    beat(bench, "a", -1);
+    admin(bench, ShareRequest::Delete(vec![topic_id(0)])).unwrap();
+    assert_eq!(offsets(bench), []);
+    join(bench, "a");
+    assert_eq!(first_offset(bench, 5), 10);
+}
+
+#[test]
+fn a_group_from_before_the_upgrade_skips_no_partition_that_is_added_afterwards() {
+    let bench = &mut start(Settings::default());
+    bench.set_cluster_at(ChronikVersion::Registry, [2, 0, 0], Duration::ZERO);
+    join(bench, "a");
+    assert_eq!([0, 1].map(|it| first_offset(bench, it)), [10, 10]);
+    bench.set_cluster([4, 0, 0], Duration::ZERO);
+    assert_eq!([3, 2].map(|it| first_offset(bench, it)), [0, 0]);
 }

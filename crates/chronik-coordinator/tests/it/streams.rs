@@ -42,6 +42,10 @@ impl ClusterMetadata for Cluster {
         self.version
     }
 
+    fn has_level(&self, _level: chronik_types::ChronikVersion) -> bool {
+        true
+    }
+
     fn topic(&self, name: &str) -> Option<(TopicId, usize)> {
         let index = self.topics.iter().position(|it| it.0 == name)?;
         Some((topic_id(index), self.topics[index].1))

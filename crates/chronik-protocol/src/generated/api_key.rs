@@ -105,6 +105,7 @@ pub enum ApiKey {
     DescribeOperations = 10001,
     RecoverQuorum = 10002,
     DescribeSecurity = 10003,
+    DescribeShareDelivery = 10004,
 }
 
 impl ApiKey {
@@ -205,6 +206,7 @@ impl ApiKey {
         Self::DescribeOperations,
         Self::RecoverQuorum,
         Self::DescribeSecurity,
+        Self::DescribeShareDelivery,
     ];
 
     /// The number on the wire.
@@ -310,6 +312,7 @@ impl ApiKey {
             10001 => Some(Self::DescribeOperations),
             10002 => Some(Self::RecoverQuorum),
             10003 => Some(Self::DescribeSecurity),
+            10004 => Some(Self::DescribeShareDelivery),
             _ => None,
         }
     }
@@ -412,6 +415,7 @@ impl ApiKey {
             Self::DescribeOperations => "DescribeOperations",
             Self::RecoverQuorum => "RecoverQuorum",
             Self::DescribeSecurity => "DescribeSecurity",
+            Self::DescribeShareDelivery => "DescribeShareDelivery",
         }
     }
 
@@ -513,6 +517,7 @@ impl ApiKey {
             Self::DescribeOperations => 0..=0,
             Self::RecoverQuorum => 0..=0,
             Self::DescribeSecurity => 0..=0,
+            Self::DescribeShareDelivery => 0..=0,
         }
     }
 
@@ -614,6 +619,7 @@ impl ApiKey {
             Self::DescribeOperations => 0,
             Self::RecoverQuorum => 0,
             Self::DescribeSecurity => 0,
+            Self::DescribeShareDelivery => 0,
         }
     }
 
@@ -715,6 +721,7 @@ impl ApiKey {
             Self::DescribeOperations => Some(0),
             Self::RecoverQuorum => Some(0),
             Self::DescribeSecurity => Some(0),
+            Self::DescribeShareDelivery => Some(0),
         }
     }
 }

@@ -16,6 +16,8 @@ pub struct ShareSnapshotValue {
     pub create_timestamp: i64,
     pub write_timestamp: i64,
     pub state_batches: Vec<StateBatch>,
+    /// v0+, tag 10000
+    pub initial_partitions: i32,
 }
 
 impl Default for ShareSnapshotValue {
@@ -29,6 +31,7 @@ impl Default for ShareSnapshotValue {
             create_timestamp: 0,
             write_timestamp: 0,
             state_batches: Vec::new(),
+            initial_partitions: -1,
         }
     }
 }
@@ -48,6 +51,7 @@ impl Wire for ShareSnapshotValue {
         m.state_batches = d.read()?;
         d.tags(true, |d, tag| match tag {
             0 => d.tagged(&mut m.delivery_complete_count),
+            10000 => d.tagged(&mut m.initial_partitions),
             _ => Ok(false),
         })?;
         Ok(m)
@@ -65,6 +69,9 @@ impl Wire for ShareSnapshotValue {
         let tags = e.begin_tags(true);
         if self.delivery_complete_count != -1 {
             e.tagged(tags, 0, &self.delivery_complete_count)?;
+        }
+        if self.initial_partitions != -1 {
+            e.tagged(tags, 10000, &self.initial_partitions)?;
         }
         Ok(())
     }

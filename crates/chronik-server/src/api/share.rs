@@ -3,6 +3,7 @@
 //! Keeps I16: nothing is reported as acknowledged or acquired before [`Exchange::save`] has succeeded.
 
 pub(super) mod acknowledge;
+pub(super) mod delivery;
 pub(super) mod fetch;
 
 use std::collections::{BTreeMap, BTreeSet};

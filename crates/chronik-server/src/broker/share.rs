@@ -4,8 +4,12 @@
 //! - `sessions`: the partitions that each member fetches.
 //! - `store`: loads and saves through the group's coordinator (I16); `wire` has the peer messages.
 //! - `dead_letters`: writes the records that a group gives up to its dead-letter topic.
+//! - `dead_letter_topic`: whether a topic may take them.
+//! - `activity`: what each group has had delivered and dropped here, for the status and the console.
 
+mod activity;
 mod config;
+mod dead_letter_topic;
 mod dead_letters;
 mod partition;
 mod sessions;
@@ -22,6 +26,8 @@ use chronik_types::{LogIndex, PartitionId, TopicId};
 use prometheus_client::metrics::MetricType;
 use tokio::sync::Notify;
 
+use self::activity::Activities;
+pub(crate) use self::activity::describe_delivery;
 pub(crate) use self::config::ShareConfig;
 pub(crate) use self::partition::{Acquisition, SharePartition, Wanted};
 use self::sessions::Sessions;
@@ -42,6 +48,9 @@ pub(crate) struct Shares {
     /// Notified when a record waits for the dead-letter topic.
     pub(crate) dead_letters_waiting: Notify,
     counters: Counters,
+    activities: Mutex<Activities>,
+    /// The number of acquisitions.
+    turns: AtomicU64,
     /// By group.
     warnings: LogOnce<String>,
 }
@@ -152,7 +161,15 @@ impl Shares {
         }
     }
 
-    pub(crate) fn count_delivered(&self, records: i64) {
-        count(&self.counters.delivered, records);
+    pub(crate) fn count_delivered(&self, group: &str, acquisition: &Acquisition) {
+        count(&self.counters.delivered, acquisition.records(1));
+        self.activities.lock().change(group, |activity| {
+            activity.delivered += acquisition.records(1);
+            activity.redelivered += acquisition.records(2);
+        });
+    }
+
+    fn next_turn(&self) -> u64 {
+        self.turns.fetch_add(1, Ordering::Relaxed) + 1
     }
 }

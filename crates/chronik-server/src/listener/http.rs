@@ -31,6 +31,7 @@ use self::connections::Reuse;
 use self::gateway::{Console, Gateway};
 use self::login::Viewer;
 use crate::broker::Broker;
+use crate::coordinator::client_reason;
 use crate::net::bind::{BindError, bind_http};
 use crate::security::tls::TlsListener;
 use crate::telemetry::health::{Health, Stage};
@@ -156,7 +157,7 @@ async fn groups_page(viewer: MaybeViewer, group: Option<&str>) -> Response {
     page(JSON, render).await
 }
 
-/// Removes the groups and the offsets that DescribeGroups and OffsetFetch would not return.
+/// Removes the groups and the topics that the user may not describe.
 fn hide_forbidden(page: &mut Value, viewer: &Viewer) {
     fn name(value: &Value) -> &str {
         value.as_str().unwrap_or_default()
@@ -165,11 +166,21 @@ fn hide_forbidden(page: &mut Value, viewer: &Viewer) {
         return;
     };
     groups.retain(|group| viewer.may_describe(Resource::group(name(&group["group"]))));
-    for offsets in groups
-        .iter_mut()
-        .filter_map(|g| g["offsets"].as_array_mut())
-    {
-        offsets.retain(|offset| viewer.may_describe(Resource::topic(name(&offset["topic"]))));
+    let may_describe = |topic: &str| viewer.may_describe(Resource::topic(topic));
+    let keep_visible = |list: &mut Value| {
+        if let Some(list) = list.as_array_mut() {
+            list.retain(|item| may_describe(name(&item["topic"])));
+        }
+    };
+    for group in groups {
+        keep_visible(&mut group["offsets"]);
+        for member in group["members"].as_array_mut().into_iter().flatten() {
+            keep_visible(&mut member["assigned"]);
+        }
+        let events = group.get_mut("events").and_then(Value::as_array_mut);
+        for event in events.into_iter().flatten() {
+            event["what"] = client_reason::shown(name(&event["what"]), may_describe).into();
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! The console's API over HTTP: its guards, the login, ACLs across nodes, and records.
 
+mod dead_letters;
 mod incidents;
 mod records;
 mod schemas;

@@ -12,7 +12,7 @@ use chronik_client::{
 use chronik_types::{CollectBTree, ErrorCode, NodeId, Offset};
 use serde_json::{Value, json};
 
-use super::{keep_existing, log_bounds, topic_names};
+use super::{keep_existing, log_bounds, share, topic_names};
 use crate::api::{Call, Outcome};
 use crate::cluster::{BATCH_MEMORY_MAX, HEADERS_MAX, Place, Position, Unavailable, node_at};
 use crate::error::ApiError;
@@ -87,6 +87,12 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
     let events = group.events.iter().flatten().rev().map(|event| {
         json!({ "at_ms": event.at.as_millis(), "generation": event.generation, "what": event.what })
     });
+    let delivery = match group.is_share_group() {
+        true => cluster.client.share_delivery(&name, false).await,
+        false => None,
+    };
+    let mut findings = findings(&group, &rows);
+    findings.extend(delivery.as_ref().and_then(share::finding));
     Ok(json!({
         "name": name,
         "state": group.state,
@@ -98,7 +104,8 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
         "partitions": partitions.collect::<Value>(),
         "events": events.collect::<Value>(),
         "recent_rebalances": crate::api::rebalances::recent(call, &group),
-        "findings": findings(&group, &rows),
+        "findings": findings,
+        "delivery": share::delivery_json(delivery.as_ref()),
         "unavailable": unavailable.json(),
     }))
 }

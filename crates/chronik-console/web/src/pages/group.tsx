@@ -14,6 +14,7 @@ import { type Column, Table } from "../ui/table";
 import { Causes, type Sample, sampled, withHistory } from "./group/causes";
 import { RebalanceWarning } from "./group/rebalances";
 import { ResetOffsets } from "./group/reset";
+import { ShareDetails } from "./group/share";
 import { GroupState } from "./groups";
 
 export type Group = Response<"GET /group">;
@@ -98,6 +99,7 @@ export function GroupPage({ name }: { name: string }): JSX.Element {
                 <Table id="members" rows={group.members} columns={memberColumns(group)} empty={null} />
               </Section>
             )}
+            {group.type === "share" && <ShareDetails group={group} />}
             <Section title="Rebalances and events" note="as the current coordinator has seen them">
               <Table
                 rows={group.events}

@@ -253,3 +253,22 @@ fn without_a_downgrade_classic_members_get_new_partitions_and_must_rejoin_in_tim
         ("consumer", "Empty")
     );
 }
+
+#[test]
+fn a_classic_member_is_not_told_to_rejoin_before_the_next_assignment() {
+    let mut bench = start(Settings::default());
+    let (old, _, _) = rejoin(&mut bench, None, &[], &[0, 1, 2, 3]);
+    bench.beat(join("new"));
+    let (_, _, kept) = rejoin(&mut bench, Some(&old), &[], &[]);
+    let kept: Vec<_> = kept.iter().map(|(_, index)| *index).collect();
+    let (_, generation, _) = rejoin(&mut bench, Some(&old), &kept, &[]);
+    bench.set_cluster([4, 0, 0], seconds(7));
+    assert_eq!(bench.heartbeat(&old, generation), ErrorCode::None);
+    bench.beat(join("third"));
+    assert_eq!(bench.heartbeat(&old, generation), ErrorCode::None);
+    bench.pass(seconds(3));
+    assert_eq!(
+        bench.heartbeat(&old, generation),
+        ErrorCode::RebalanceInProgress
+    );
+}

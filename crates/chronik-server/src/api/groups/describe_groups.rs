@@ -17,6 +17,7 @@ use chronik_types::{CollectBTree, ErrorCode, PartitionId};
 
 use super::super::{Access, Context, Handled, Handler};
 use super::{Placed, expect_reply, placed};
+use crate::coordinator::client_reason;
 
 /// The most rebalances of each group in a response about several groups.
 const REBALANCES_MAX: usize = 10;
@@ -129,16 +130,16 @@ async fn add_events(
                 events.retain(is_start);
                 events.drain(..events.len().saturating_sub(REBALANCES_MAX));
             }
-            group.events = Some(events.into_iter().map(event).collect());
+            group.events = Some(events.iter().map(|it| event(context, it)).collect());
         }
     }
 }
 
-fn event(event: GroupEvent) -> DescribedGroupEvent {
+fn event(context: &Context, event: &GroupEvent) -> DescribedGroupEvent {
     DescribedGroupEvent {
         at_ms: event.at.as_millis(),
         generation: event.generation,
-        what: event.what.into(),
+        what: client_reason::shown(&event.what, |name| context.may_describe_topic(name)).into(),
     }
 }
 

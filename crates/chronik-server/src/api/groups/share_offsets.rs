@@ -1,7 +1,7 @@
 //! DescribeShareGroupOffsets: v0-v1, AlterShareGroupOffsets: v0, and DeleteShareGroupOffsets: v0.
 //!
-//! Behaviour: a group has an offset in a partition once a member has fetched from it. Changes need a
-//! group without members; altering creates a missing group.
+//! Behaviour: a group has an offset in a partition once a member has fetched from it, or once it is added
+//! to a topic of the group. Changes need a group without members; altering creates a missing group.
 //! Version notes: v1 the lag, which leaves out finished records after the start offset (KIP-1226).
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -92,7 +92,7 @@ async fn fetch(
             .sleep_until(deadline.min(node.env.clock.now() + PARKED_UNDER_PRESSURE_MAX))
             .await;
     }
-    let mut session = session?;
+    let session = session?;
     for (key, _) in session.iter().filter(|(_, is_new)| *is_new) {
         if let Some(partition) = exchange.group.partition(*key) {
             partition.require_save();
@@ -137,9 +137,6 @@ async fn fetch(
     if epoch == FINAL_EPOCH {
         exchange.release_all();
     } else if wanted.limit.records > 0 && allowed.is_some() && !session.is_empty() {
-        // Each fetch begins at another partition, so that none is starved.
-        let first = usize::try_from(epoch).unwrap_or(0) % session.len();
-        session.rotate_left(first);
         exchange
             .wait_for_records(&session, &mut wanted, deadline)
             .await;
@@ -270,11 +267,13 @@ impl Exchange<'_> {
 
     async fn acquire(
         &mut self,
-        partitions: Vec<Arc<SharePartition>>,
+        mut partitions: Vec<Arc<SharePartition>>,
         wanted: &mut Wanted,
         deadline: Instant,
     ) {
         let node = &self.context.node;
+        // The partition that has waited longest comes first, so that none is starved.
+        partitions.sort_by_cached_key(|partition| partition.last_turn());
         for partition in partitions {
             partition.touch(&self.config, node.env.clock.now());
             if wanted.is_satisfied() {
@@ -301,6 +300,7 @@ impl Exchange<'_> {
 
 fn respond(exchange: Exchange<'_>) -> Response {
     let (context, mut bytes) = (exchange.context, 0);
+    let group = Arc::clone(&exchange.group);
     let leaders = exchange.leaders().into_iter().map(|broker| NodeEndpoint {
         node_id: broker.node.get(),
         host: broker.host.into(),
@@ -326,7 +326,7 @@ fn respond(exchange: Exchange<'_>) -> Response {
             ..PartitionData::default()
         };
         if let Some(acquisition) = result.acquisition {
-            context.node.shares.count_delivered(acquisition.records());
+            context.node.shares.count_delivered(&group.id, &acquisition);
             bytes += acquisition.batches.len();
             let acquired = acquisition.acquired.iter().map(|it| AcquiredRecords {
                 first_offset: it.offsets.start,

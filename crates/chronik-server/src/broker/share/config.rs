@@ -17,7 +17,7 @@ pub(crate) struct ShareConfig {
     pub(super) isolation: IsolationLevel,
     pub(super) reset: OffsetReset,
     pub(super) dead_letter_topic: Option<String>,
-    /// Whether a dead letter has the key and value of its record.
+    /// Whether a dead letter has the key, the value and the schema ids of its record.
     pub(super) copies_records: bool,
 }
 
@@ -30,9 +30,13 @@ pub(super) enum OffsetReset {
 }
 
 impl ShareConfig {
+    pub(super) fn allows_dead_letters(image: &MetadataImage) -> bool {
+        image.feature(GroupProtocol::Share.feature()) >= Some(DEAD_LETTERS_LEVEL)
+    }
+
     pub(super) fn of(image: &MetadataImage, config: &NodeConfig, group: &str) -> Self {
         let group = OfGroup::new(image, config, group);
-        let has_level = image.feature(GroupProtocol::Share.feature()) >= Some(DEAD_LETTERS_LEVEL);
+        let has_level = Self::allows_dead_letters(image);
         let topic = Some(group.text(DEAD_LETTER_TOPIC)).filter(|it| has_level && !it.is_empty());
         let reset = group.text("share.auto.offset.reset");
         let (count_limit, locks_max) = (
@@ -57,7 +61,7 @@ impl ShareConfig {
                 None => OffsetReset::Latest,
             },
             dead_letter_topic: topic.map(str::to_owned),
-            copies_records: group.is_true("errors.deadletterqueue.copy.record.enable"),
+            copies_records: group.is_true(super::dead_letter_topic::COPY),
         }
     }
 }

@@ -14,17 +14,20 @@ use chronik_coordinator::{DeadLetter, DeadLetterCause};
 use chronik_io::task;
 use chronik_protocol::{BatchBuilder, BatchIter, Codec, Record, RecordHeader, RecordIter};
 use chronik_replication::Acks;
-use chronik_settings::topic::{effective, produce_rules};
+use chronik_settings::topic::produce_rules;
 use chronik_types::{ErrorCode, IsolationLevel, NodeId, Offset, PartitionId};
 
-use super::{PartitionKey, ShareGroup, SharePartition, count, wire};
+use super::activity::Dropped;
+use super::dead_letter_topic::{self, ENABLE};
+use super::{PartitionKey, ShareConfig, ShareGroup, SharePartition, count, wire};
 use crate::broker::Broker;
 use crate::peer::{Channel, PeerApiKey};
 use crate::replica::error_code::{Failure, of_partition};
 use crate::replica::partition::Partition;
 use crate::replica::validator::{Allowance, AppendRequest};
 
-const ENABLE: &str = "errors.deadletterqueue.group.enable";
+/// How the names of the headers with a schema id begin: Confluent's two, and Apicurio's.
+const SCHEMA_HEADERS: [&str; 3] = ["__key_schema_id", "__value_schema_id", "apicurio."];
 /// The most letters in one batch.
 const LETTERS_MAX: usize = 1000;
 /// The largest batch of letters, and the most that is read at a time for it.
@@ -38,7 +41,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 enum Unwritten {
     /// Another attempt may succeed.
     Later(ErrorCode),
-    /// The configuration must change.
+    /// The metadata allows no letter. Like the next, it has the end of a sentence about the topic.
+    Misconfigured(String),
+    /// The topic did not take these letters, and will not at another attempt.
     Refused(String),
 }
 
@@ -59,9 +64,20 @@ impl Broker {
         if letters.is_empty() || !partition.is_current() {
             return false;
         }
-        let (shares, id) = (&self.shares, group.id.as_str());
-        let (done, counter) = match self.try_dead_letters(group, &partition.log, &letters).await {
-            Ok(written) => (&letters[..written], &shares.counters.dead_letters_written),
+        let (shares, id, config) = (&self.shares, group.id.as_str(), group.config(self));
+        let written = self
+            .try_dead_letters(id, &config, &partition.log, &letters)
+            .await;
+        let (fault, is_refusal) = match written {
+            Ok(written) => {
+                count(&shares.counters.dead_letters_written, written);
+                shares.activities.lock().change(id, |activity| {
+                    activity.letters_written += i64::try_from(written).unwrap_or(0);
+                    activity.last_drop = None;
+                });
+                partition.archive(shares, &letters[..written]);
+                return true;
+            }
             Err(Unwritten::Later(code)) => {
                 if shares
                     .warnings
@@ -71,29 +87,38 @@ impl Broker {
                 }
                 return false;
             }
-            Err(Unwritten::Refused(reason)) => {
-                if shares.warnings.should_log(id.to_owned(), reason.clone()) {
-                    tracing::error!(event = "dead_letters_dropped", group = ?id, partition = %partition.log.name(), offset = letters[0].offset, ?reason, "records of a share group are archived without dead letters");
-                }
-                (&letters[..], &shares.counters.dead_letters_dropped)
-            }
+            Err(Unwritten::Misconfigured(fault)) => (fault, false),
+            Err(Unwritten::Refused(fault)) => (fault, true),
         };
-        count(counter, done.len());
-        partition.archive(shares, done);
+        let topic = config.dead_letter_topic.as_deref().unwrap_or("the group");
+        let reason = format!("{topic} {fault}");
+        if shares.warnings.should_log(id.to_owned(), reason.clone()) {
+            tracing::error!(event = "dead_letters_dropped", group = ?id, partition = %partition.log.name(), offset = letters[0].offset, ?reason, "records of a share group are archived without dead letters");
+        }
+        shares.activities.lock().change(id, |activity| {
+            activity.letters_dropped += i64::try_from(letters.len()).unwrap_or(0);
+            activity.last_drop = Some(Dropped {
+                topic: format!("{topic:.255}"),
+                refusal: is_refusal.then_some(fault),
+                at: self.env.clock.now(),
+            });
+        });
+        count(&shares.counters.dead_letters_dropped, letters.len());
+        partition.archive(shares, &letters);
         true
     }
 
     /// Returns how many of the first letters are written.
     async fn try_dead_letters(
         self: &Arc<Self>,
-        group: &ShareGroup,
+        group: &str,
+        config: &ShareConfig,
         source: &Partition,
         letters: &[DeadLetter],
     ) -> Result<usize, Unwritten> {
-        let config = group.config(self);
         let name = config.dead_letter_topic.as_deref();
-        let name = name
-            .ok_or_else(|| Unwritten::Refused("the group has no dead-letter topic".to_owned()))?;
+        let name =
+            name.ok_or_else(|| Unwritten::Misconfigured("has no dead-letter topic".to_owned()))?;
         let destination = self.destination(name, source.partition).await?;
         let (letters, mut originals) = match config.copies_records {
             true => self
@@ -108,35 +133,32 @@ impl Broker {
         );
         let mut written = 0;
         for letter in letters {
-            let headers = headers(&group.id, source, letter);
-            let sizes = headers
-                .iter()
-                .map(|it| 10 + it.key.len() + it.value.as_ref().map_or(0, Bytes::len));
-            let bare = batch.size() + 32 + sizes.sum::<usize>();
-            let (mut key, mut value) = originals
-                .remove(&letter.offset)
-                .map_or((None, None), |it| (it.key, it.value));
-            if bare + key.iter().chain(&value).map(Bytes::len).sum::<usize>()
-                > destination.batch_bytes_max
-            {
+            let mut headers = headers(group, source, letter);
+            let mut original = originals.remove(&letter.offset);
+            let bytes = 32 + header_bytes(&headers) + original.as_ref().map_or(0, content_bytes);
+            if batch.size() + bytes > destination.batch_bytes_max {
                 if written > 0 {
                     break;
                 }
                 // The headers still say where the record is.
-                (key, value) = (None, None);
+                original = None;
             }
+            let (key, value) = original.map_or((None, None), |original| {
+                headers.extend(original.headers);
+                (original.key, original.value)
+            });
             let pushed = batch.push(now, key.as_deref(), value.as_deref(), &headers);
-            pushed.map_err(|error| Unwritten::Refused(error.to_string()))?;
+            pushed.map_err(|error| Unwritten::Refused(format!("cannot take them: {error}")))?;
             written += 1;
         }
         let batch = batch
             .build()
-            .map_err(|error| Unwritten::Refused(error.to_string()))?;
+            .map_err(|error| Unwritten::Refused(format!("cannot take them: {error}")))?;
         match self.send_dead_letters(&destination, batch).await {
             Ok(()) => Ok(written),
             Err(code) if code.is_retriable() => Err(Unwritten::Later(code)),
             Err(code) => Err(Unwritten::Refused(format!(
-                "{name} refuses them with {}",
+                "refuses them with {}",
                 code.name()
             ))),
         }
@@ -144,31 +166,16 @@ impl Broker {
 
     /// The partition for the letters of a source partition. Creates the topic if that is enabled.
     async fn destination(&self, name: &str, source: PartitionId) -> Result<Destination, Unwritten> {
-        let refuse = |reason: &str| Err(Unwritten::Refused(format!("{name} {reason}")));
+        let check = |image| dead_letter_topic::check(self, image, name);
         let image = self.image();
-        let setting = |name| {
-            self.in_force(&image)
-                .settings
-                .value(name)
-                .map_or("", |it| it.value.trim())
-        };
-        let prefix = setting("errors.deadletterqueue.topic.name.prefix");
-        if !name.starts_with(prefix) {
-            return refuse(&format!("does not begin with {prefix}"));
-        }
-        let may_create = setting("errors.deadletterqueue.auto.create.topics.enable")
-            .eq_ignore_ascii_case("true");
-        if may_create && image.topic(name).is_none() {
+        check(&image).map_err(Unwritten::Misconfigured)?;
+        if image.topic(name).is_none() {
             self.create_dead_letter_topic(name).await?;
         }
         let image = self.image();
-        let Some(topic) = image.topic(name) else {
-            return refuse("does not exist");
-        };
-        let is_enabled = effective(&image, &self.config, &topic.name, ENABLE);
-        if !is_enabled.is_some_and(|it| it.value.trim().eq_ignore_ascii_case("true")) {
-            return refuse(&format!("does not have {ENABLE}=true"));
-        }
+        check(&image).map_err(Unwritten::Misconfigured)?;
+        let topic = image.topic(name);
+        let topic = topic.ok_or(Unwritten::Later(ErrorCode::UnknownTopicOrPartition))?;
         let count = i32::try_from(topic.partition_count())
             .unwrap_or(i32::MAX)
             .max(1);
@@ -190,7 +197,9 @@ impl Broker {
             name: name.to_owned(),
             partitions: -1,
             replication_factor: -1,
-            configs: vec![(ENABLE.to_owned(), Some("true".to_owned()))],
+            configs: [(ENABLE, "true"), ("message.timestamp.type", "CreateTime")]
+                .map(|(name, value)| (name.to_owned(), Some(value.to_owned())))
+                .into(),
             ..CreatableTopic::default()
         };
         let request = CreateTopics {
@@ -209,9 +218,9 @@ impl Broker {
         };
         match error.map(|error| error.code) {
             None | Some(ErrorCode::TopicAlreadyExists) => Ok(()),
-            Some(ErrorCode::InvalidTopicException) => Err(Unwritten::Refused(format!(
-                "{name} is not a valid topic name"
-            ))),
+            Some(ErrorCode::InvalidTopicException) => {
+                Err(Unwritten::Refused("has an invalid name".to_owned()))
+            }
             // For example, while too few nodes are up.
             Some(code) => Err(Unwritten::Later(code)),
         }
@@ -315,16 +324,17 @@ fn find_records(batches: &Bytes, offsets: &[i64]) -> (i64, BTreeMap<i64, Record>
         let records = RecordIter::new(&batch, DECOMPRESSED_BYTES_MAX)
             .into_iter()
             .flatten();
-        for record in records.map_while(Result::ok) {
+        for mut record in records.map_while(Result::ok) {
             // A record keeps its whole decompressed batch in memory.
-            kept += 16
-                + record
-                    .key
-                    .iter()
-                    .chain(&record.value)
-                    .map(Bytes::len)
-                    .sum::<usize>();
+            kept += 16 + content_bytes(&record);
             if offsets.binary_search(&record.offset).is_ok() {
+                let has_id = |key: &[u8]| {
+                    SCHEMA_HEADERS
+                        .iter()
+                        .any(|it| key.starts_with(it.as_bytes()))
+                };
+                record.headers.retain(|header| has_id(&header.key));
+                record.headers.shrink_to_fit();
                 found.insert(record.offset, record);
             }
         }
@@ -333,6 +343,17 @@ fn find_records(batches: &Bytes, offsets: &[i64]) -> (i64, BTreeMap<i64, Record>
         }
     }
     (end, found)
+}
+
+/// An upper bound of what the key, the value and the headers take in a batch.
+fn content_bytes(record: &Record) -> usize {
+    let parts = record.key.iter().chain(&record.value);
+    parts.map(Bytes::len).sum::<usize>() + header_bytes(&record.headers)
+}
+
+fn header_bytes(headers: &[RecordHeader]) -> usize {
+    let size = |it: &RecordHeader| 10 + it.key.len() + it.value.as_ref().map_or(0, Bytes::len);
+    headers.iter().map(size).sum()
 }
 
 fn headers(group: &str, source: &Partition, letter: &DeadLetter) -> Vec<RecordHeader> {

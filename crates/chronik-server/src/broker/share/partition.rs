@@ -58,6 +58,8 @@ struct State {
     /// Whether it was unloaded, or another owner has replaced it.
     is_closed: bool,
     used_at: Instant,
+    /// The node's number of acquisitions at the last one in this partition.
+    last_turn: u64,
     next_waiter: u64,
     waiters: BTreeMap<u64, Arc<FetchWaiter>>,
     memory: Reservation,
@@ -78,9 +80,11 @@ pub(crate) struct Acquisition {
 }
 
 impl Acquisition {
-    pub(crate) fn records(&self) -> i64 {
+    /// The number of records that have been delivered at least `times` times.
+    pub(super) fn records(&self, times: i16) -> i64 {
         self.acquired
             .iter()
+            .filter(|it| it.count >= times)
             .map(|it| it.offsets.end - it.offsets.start)
             .sum()
     }
@@ -112,6 +116,7 @@ impl SharePartition {
                 snapshot_at: now,
                 is_closed: false,
                 used_at: now,
+                last_turn: 0,
                 next_waiter: 0,
                 waiters: BTreeMap::new(),
                 memory,
@@ -126,6 +131,11 @@ impl SharePartition {
     pub(super) fn is_current(&self) -> bool {
         let is_closed = self.state.lock().is_closed;
         !is_closed && self.log.led_since() == Some(self.led_since)
+    }
+
+    /// Orders partitions by how long ago a member last acquired records of them.
+    pub(crate) fn last_turn(&self) -> u64 {
+        self.state.lock().last_turn
     }
 
     /// Makes the next request load the state again.
@@ -344,7 +354,7 @@ impl SharePartition {
                 let acquired = delivery.acquire(member, read, wanted.limit, clock.now(), settings);
                 if acquired.iter().any(|it| it.is_suspect(settings)) {
                     if wanted.held.is_some() {
-                        // A later fetch begins at this partition.
+                        // The partition keeps its turn, so a later fetch begins here.
                         delivery.cancel(member, &acquired);
                         return None;
                     }
@@ -356,6 +366,7 @@ impl SharePartition {
                 return Ok(None);
             };
             if !acquired.is_empty() {
+                self.state.lock().last_turn = shares.next_turn();
                 let batches = containing(&read, &spans, &places, &acquired);
                 return Ok(Some(wanted.take(Acquisition { batches, acquired }, memory)));
             }
@@ -430,7 +441,7 @@ impl ReadSizes {
 
 impl Wanted {
     fn take(&mut self, acquisition: Acquisition, memory: Reservation) -> Acquisition {
-        self.limit.records -= acquisition.records();
+        self.limit.records -= acquisition.records(1);
         self.bytes = self.bytes.saturating_sub(acquisition.batches.len());
         match &mut self.held {
             Some(held) => held.merge(memory),

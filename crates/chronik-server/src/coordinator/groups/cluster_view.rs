@@ -6,7 +6,7 @@ use chronik_controller::topic_config::list;
 use chronik_controller::{ConfigResource, MetadataDelta, MetadataImage, TopicImage};
 use chronik_coordinator::{ClusterMetadata, GroupTiming, StreamsConfig};
 use chronik_settings::{NodeConfig, OfGroup};
-use chronik_types::{GroupProtocol, LogIndex, TopicId};
+use chronik_types::{ChronikVersion, GroupProtocol, LogIndex, TopicId};
 
 #[derive(Debug)]
 pub(super) struct ClusterView {
@@ -20,6 +20,7 @@ impl ClusterView {
         let count =
             |image: &MetadataImage, id| image.topic_by_id(id).map(TopicImage::partition_count);
         !Arc::ptr_eq(self.image.acls(), image.acls())
+            || self.image.feature(ChronikVersion::NAME) != image.feature(ChronikVersion::NAME)
             || (delta.configs.iter()).any(|it| !matches!(it, ConfigResource::Topic(_)))
             || (delta.topics.keys()).any(|id| count(&self.image, *id) != count(image, *id))
     }
@@ -28,6 +29,10 @@ impl ClusterView {
 impl ClusterMetadata for ClusterView {
     fn version(&self) -> u64 {
         self.image.applied().map_or(0, LogIndex::get)
+    }
+
+    fn has_level(&self, level: ChronikVersion) -> bool {
+        self.image.has_level(level)
     }
 
     fn topic(&self, name: &str) -> Option<(TopicId, usize)> {

@@ -57,6 +57,34 @@ fn commit(admin: &mut Client, group: &str) {
     }
 }
 
+/// Gives the group a member that owns a partition of `orders`, and names it in its reason for joining.
+fn join_with_orders(admin: &mut Client, group: &str) {
+    let mut join = m::JoinGroupRequest {
+        group_id: group.into(),
+        session_timeout_ms: 60_000,
+        rebalance_timeout_ms: 60_000,
+        protocol_type: "consumer".into(),
+        protocols: vec![m::join_group_request::JoinGroupRequestProtocol {
+            name: "range".into(),
+            metadata: b"\0\0\0\0\0\x01\0\x06orders\0\0\0\0"[..].into(),
+        }],
+        reason: Some("need to revoke partitions [orders-0] and re-join".into()),
+        ..Default::default()
+    };
+    join.member_id = admin.call(&join, 8).unwrap().member_id;
+    let sync = m::SyncGroupRequest {
+        group_id: group.into(),
+        generation_id: admin.call(&join, 8).unwrap().generation_id,
+        member_id: join.member_id.clone(),
+        assignments: vec![m::sync_group_request::SyncGroupRequestAssignment {
+            member_id: join.member_id,
+            assignment: b"\0\0\0\0\0\x01\0\x06orders\0\0\0\x01\0\0\0\0\0\0\0\0"[..].into(),
+        }],
+        ..Default::default()
+    };
+    assert_eq!(admin.call(&sync, 4).unwrap().error_code, 0);
+}
+
 #[test]
 fn pages_need_a_login_and_show_only_what_the_acls_allow() {
     let dir = data_dir();
@@ -64,6 +92,7 @@ fn pages_need_a_login_and_show_only_what_the_acls_allow() {
         ("authorizer.class.name", AUTHORIZER),
         ("chronik.http.metrics.open", "false"),
         ("offsets.topic.num.partitions", "1"),
+        ("group.initial.rebalance.delay.ms", "0"),
     ];
     let node = launcher(dir.path(), &settings).start().unwrap();
     for path in ["/livez", "/readyz", "/caught-up", "/can-restart/99"] {
@@ -108,6 +137,17 @@ fn pages_need_a_login_and_show_only_what_the_acls_allow() {
     let (topic, group, cluster) = ((2, "orders"), (3, "mine"), (4, "kafka-cluster"));
     allow(&mut admin, "jaas", DESCRIBE, group);
     assert_eq!((visible(), statuses()), ([true, false, false], [403, 200]));
+    join_with_orders(&mut admin, "mine");
+    let [seen, whole] =
+        [&user, &basic("admin", ADMIN_PASSWORD)].map(|login| get(&node, "/groups/mine", login));
+    assert!(
+        seen.contains("need to revoke partitions") && !seen.contains("orders"),
+        "{seen}"
+    );
+    assert!(
+        whole.contains("[orders-0]") && whole.contains(r#""assigned":[{"#),
+        "{whole}"
+    );
     allow(&mut admin, "jaas", DESCRIBE, topic);
     allow(&mut admin, "jaas", DESCRIBE, cluster);
     assert_eq!((visible(), statuses()), ([true, false, true], [200; 2]));

@@ -114,12 +114,13 @@ function Progress({ group, sample }: { group: Group; sample?: Sample }): JSX.Ele
 }
 
 export function Causes({ group, sample }: { group: Group; sample?: Sample }): JSX.Element {
-  const findings = group.findings.toSorted((a, b) => Number(b.cause === "offline") - Number(a.cause === "offline"));
+  const isBad = (cause: string): boolean => ["offline", "dead_letters_dropped"].includes(cause);
+  const findings = group.findings.toSorted((a, b) => Number(isBad(b.cause)) - Number(isBad(a.cause)));
   return (
     <>
       {!group.findings.some(({ cause }) => BLOCKING.includes(cause)) && <Progress group={group} sample={sample} />}
       {findings.map(({ cause, text, topic }) => (
-        <Notice key={cause} tone={cause === "offline" ? "bad" : "warn"}>
+        <Notice key={cause} tone={isBad(cause) ? "bad" : "warn"}>
           {topic && text.startsWith(topic) ? (
             <>
               <Name name={topic} />

@@ -24,6 +24,13 @@ pub(super) fn add(t: &mut Table, fixture: &Fixture) {
         }),
     );
     t.add(
+        0,
+        &[group(Describe)],
+        with!(DescribeShareDeliveryRequest {
+            group_id: Some(id())
+        }),
+    );
+    t.add(
         2,
         &reads,
         with!(ShareFetchRequest {

@@ -1,0 +1,131 @@
+//! DescribeShareDelivery: what the leaders have delivered to a share group, and whether it loses dead letters.
+//!
+//! Kafka and earlier releases lack the API, and count as nodes that have nothing to report.
+
+use std::time::Duration;
+
+use chronik_io::task::BoxFuture;
+use chronik_protocol::ApiKey;
+use chronik_protocol::generated::DescribeShareDeliveryRequest as Request;
+use chronik_protocol::generated::describe_share_delivery_response::DescribedDelivery;
+use tokio::task::JoinSet;
+
+use super::Client;
+use crate::ClientError;
+
+/// A node that takes longer is left out.
+const RESPONSE_MAX: Duration = Duration::from_secs(3);
+
+/// What nodes report of a share group. The numbers are of records, since each node's start.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ShareDelivery {
+    /// The group's id.
+    pub group: String,
+    /// All deliveries.
+    pub delivered: i64,
+    /// Those of records that had been delivered before.
+    pub redelivered: i64,
+    /// Dead letters that were written.
+    pub letters_written: i64,
+    /// Records that were archived without their dead letter.
+    pub letters_dropped: i64,
+    /// Why the dead-letter topic takes no letters.
+    pub fault: Option<String>,
+    /// Whether that fault has already cost letters.
+    pub is_dropping: bool,
+}
+
+impl ShareDelivery {
+    /// Adds the report of another node.
+    pub fn add(&mut self, other: &Self) {
+        self.delivered = self.delivered.saturating_add(other.delivered);
+        self.redelivered = self.redelivered.saturating_add(other.redelivered);
+        self.letters_written = self.letters_written.saturating_add(other.letters_written);
+        self.letters_dropped = self.letters_dropped.saturating_add(other.letters_dropped);
+        if self.fault.is_none() || other.is_dropping {
+            (self.fault, self.is_dropping) = (other.fault.clone(), other.is_dropping);
+        }
+    }
+
+    /// The fault as a sentence. It is a problem if the group [`Self::is_dropping`], and otherwise a warning.
+    pub fn finding(&self) -> Option<String> {
+        // Any user chooses these names, and the sentence stands beside commands in backticks.
+        let plain = |text: &str| text.escape_debug().to_string().replace('`', "\\u{60}");
+        let (group, fault) = (plain(&self.group), plain(self.fault.as_ref()?));
+        let verb = if self.is_dropping {
+            "drops"
+        } else {
+            "will drop"
+        };
+        Some(format!(
+            "share group {group} {verb} its dead letters: {fault}"
+        ))
+    }
+}
+
+impl From<DescribedDelivery> for ShareDelivery {
+    fn from(described: DescribedDelivery) -> Self {
+        Self {
+            group: described.group_id.to_string(),
+            delivered: described.delivered,
+            redelivered: described.redelivered,
+            letters_written: described.dead_letters_written,
+            letters_dropped: described.dead_letters_dropped,
+            fault: described.dead_letter_fault.map(|it| it.to_string()),
+            is_dropping: described.is_dropping,
+        }
+    }
+}
+
+impl Client {
+    /// The sum of the nodes that respond; `None` if none does. With `await_metadata` they first apply
+    /// all changes of the configuration.
+    pub fn share_delivery<'a>(
+        &'a self,
+        group: &'a str,
+        await_metadata: bool,
+    ) -> BoxFuture<'a, Option<ShareDelivery>> {
+        Box::pin(async move {
+            let mut calls = JoinSet::new();
+            for broker in self.cluster().brokers.values() {
+                let (client, addr) = (self.clone(), broker.addr.clone());
+                let request = Request {
+                    group_id: Some(group.into()),
+                    await_metadata,
+                };
+                calls.spawn(async move {
+                    let call = client.deliveries_at(&addr, &request);
+                    tokio::time::timeout(RESPONSE_MAX, call).await.ok()?.ok()
+                });
+            }
+            let reports = calls.join_all().await.into_iter().flatten().flatten();
+            reports.reduce(|mut sum, report| {
+                sum.add(&report);
+                sum
+            })
+        })
+    }
+
+    /// The groups whose dead letters have a fault, as the node at an address knows them.
+    pub(crate) async fn dead_letter_faults(
+        &self,
+        addr: &str,
+    ) -> Result<Vec<ShareDelivery>, ClientError> {
+        self.deliveries_at(addr, &Request::default()).await
+    }
+
+    async fn deliveries_at(
+        &self,
+        addr: &str,
+        request: &Request,
+    ) -> Result<Vec<ShareDelivery>, ClientError> {
+        let (api, connection) = (ApiKey::DescribeShareDelivery, self.connection(addr).await?);
+        if connection.pick(api).is_err() {
+            return Ok(Vec::new());
+        }
+        let response = connection.ask(request).await?;
+        let group = request.group_id.as_deref().unwrap_or_default();
+        ClientError::check(api, group, response.error_code, None)?;
+        Ok(response.groups.into_iter().map(Into::into).collect())
+    }
+}

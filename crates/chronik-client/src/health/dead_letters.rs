@@ -1,0 +1,26 @@
+//! Share groups whose dead-letter topic takes no letters: a warning at first, and a problem once one is lost.
+
+use std::collections::BTreeMap;
+
+use super::{Health, Overview};
+use crate::ShareDelivery;
+
+pub(super) fn add_to(health: &mut Health, overview: &Overview) {
+    let mut groups = BTreeMap::<&str, ShareDelivery>::new();
+    for report in overview
+        .nodes
+        .values()
+        .flat_map(|it| &it.dead_letter_faults)
+    {
+        let sum = groups
+            .entry(&report.group)
+            .and_modify(|sum| sum.add(report));
+        sum.or_insert_with(|| report.clone());
+    }
+    for group in groups.values() {
+        match group.is_dropping {
+            true => health.problems.extend(group.finding()),
+            false => health.warnings.extend(group.finding()),
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! DescribeShareDelivery: v0, Chronik's own. What share groups have had delivered by this node, and whether
+//! they lose dead letters.
+//!
+//! Behaviour: without a group it lists those whose dead letters have a fault, as ListGroups would show
+//! them: all with Describe on the cluster, and otherwise those that the client may describe.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use chronik_controller::ConfigResource;
+use chronik_controller::acl::{AclOperation, Resource};
+use chronik_controller::group_config::DEAD_LETTER_TOPIC;
+use chronik_protocol::generated::{
+    DescribeShareDeliveryRequest as Request, DescribeShareDeliveryResponse as Response,
+};
+
+use super::super::{Access, Context, Handled, Handler};
+use crate::broker::share::describe_delivery;
+
+const LISTED_MAX: usize = 100;
+const BARRIER_MAX: Duration = Duration::from_secs(2);
+
+pub(in crate::api) struct DescribeShareDelivery;
+
+impl Handler for DescribeShareDelivery {
+    type Request = Request;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<Request> = Access::groups(AclOperation::Describe);
+
+    async fn handle(context: Context, request: Request) -> Handled<Response> {
+        let mut response = Response::default();
+        if let Some(Err(code)) = (request.group_id.as_ref()).map(|it| context.authorize_group(it)) {
+            response.error_code = code.code();
+            return response.into();
+        }
+        let node = &context.node;
+        if request.await_metadata {
+            // Without a controller, this node's metadata is the best there is.
+            let _ = tokio::time::timeout(BARRIER_MAX, node.wait_for_read_barrier()).await;
+        }
+        let image = node.image();
+        let describe =
+            |group| describe_delivery(node, &image, group, |it| context.may_describe_topic(it));
+        if let Some(group) = &request.group_id {
+            response.groups.push(describe(group));
+            return response.into();
+        }
+        let may_list = context.may(AclOperation::Describe, Resource::CLUSTER);
+        let groups = image.configured().filter_map(|resource| match resource {
+            ConfigResource::Group(id) => image.config(resource, DEAD_LETTER_TOPIC).map(|_| &**id),
+            _ => None,
+        });
+        let groups = groups
+            .filter(|id| may_list || context.may(AclOperation::Describe, Resource::group(id)));
+        response.groups.extend(
+            groups
+                .map(describe)
+                .filter(|it| it.dead_letter_fault.is_some()),
+        );
+        response.groups.sort_by_key(|it| !it.is_dropping);
+        response.groups.truncate(LISTED_MAX);
+        response.into()
+    }
+}

@@ -1,0 +1,126 @@
+//! What share groups have had delivered by this node since its start, and whether they lose dead letters.
+//!
+//! It outlives the loaded partitions, so that an idle group that has dropped letters stays visible.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chronik_controller::group_config::DEAD_LETTER_TOPIC;
+use chronik_controller::{ConfigResource, MetadataImage};
+use chronik_protocol::generated::describe_share_delivery_response::DescribedDelivery;
+use chronik_types::Instant;
+
+use super::{ShareConfig, dead_letter_topic};
+use crate::broker::Broker;
+
+/// Beyond this many groups, the one that has been idle longest is forgotten.
+const GROUPS_MAX: usize = 10_000;
+/// No group with a longer name has a configuration.
+const NAME_BYTES_MAX: usize = 255;
+/// How long a group counts as dropping letters after the last one. The alert rule has the same window.
+const DROP_LASTS: Duration = Duration::from_secs(15 * 60);
+
+#[derive(Default)]
+pub(super) struct Activities {
+    /// With the number of the group's last change.
+    groups: BTreeMap<String, (u64, Activity)>,
+    changes: u64,
+}
+
+/// Numbers of records.
+#[derive(Clone, Default)]
+pub(super) struct Activity {
+    pub(super) delivered: i64,
+    pub(super) redelivered: i64,
+    pub(super) letters_written: i64,
+    pub(super) letters_dropped: i64,
+    /// `None` once a later letter was written.
+    pub(super) last_drop: Option<Dropped>,
+}
+
+#[derive(Clone)]
+pub(super) struct Dropped {
+    pub(super) topic: String,
+    /// Why the topic refused the letters, if the metadata does not show it.
+    pub(super) refusal: Option<String>,
+    pub(super) at: Instant,
+}
+
+impl Activities {
+    pub(super) fn change(&mut self, group: &str, change: impl FnOnce(&mut Activity)) {
+        if group.len() > NAME_BYTES_MAX {
+            return;
+        }
+        if !self.groups.contains_key(group) {
+            if self.groups.len() >= GROUPS_MAX {
+                let oldest = self.groups.values().map(|(changed, _)| *changed).min();
+                self.groups.retain(|_, it| Some(it.0) != oldest);
+            }
+            self.groups.insert(group.to_owned(), Default::default());
+        }
+        self.changes += 1;
+        let (changed, activity) = self.groups.get_mut(group).expect("it was inserted");
+        *changed = self.changes;
+        change(activity);
+    }
+}
+
+/// `may_describe` says whether the client may learn of a topic.
+pub(crate) fn describe_delivery(
+    node: &Broker,
+    image: &MetadataImage,
+    group: &str,
+    may_describe: impl Fn(&str) -> bool,
+) -> DescribedDelivery {
+    let activity = node.shares.activities.lock().groups.get(group).cloned();
+    let activity = activity.unwrap_or_default().1;
+    let mut described = DescribedDelivery {
+        group_id: group.into(),
+        delivered: activity.delivered,
+        redelivered: activity.redelivered,
+        dead_letters_written: activity.letters_written,
+        dead_letters_dropped: activity.letters_dropped,
+        dead_letter_fault: None,
+        is_dropping: false,
+    };
+    let group = ConfigResource::Group(group.to_owned());
+    let name = image.config(&group, DEAD_LETTER_TOPIC);
+    let Some(name) = name.map(str::trim).filter(|name| !name.is_empty()) else {
+        return described;
+    };
+    let is_recent = |it: &Dropped| node.env.clock.now().since(it.at) < DROP_LASTS;
+    let dropped = activity
+        .last_drop
+        .filter(|it| it.topic == name && is_recent(it));
+    let copies = image.config(&group, dead_letter_topic::COPY);
+    let copies = copies.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    let fault = match ShareConfig::allows_dead_letters(image) {
+        true => dead_letter_topic::check(node, image, name).err(),
+        false => Some("is not used below level 2 of the feature share.version".to_owned()),
+    };
+    let fault =
+        fault.or_else(|| dead_letter_topic::needs_keys(node, image, name).filter(|_| !copies));
+    let fault = fault.or_else(|| dropped.as_ref()?.refusal.clone());
+    described.is_dropping = fault.is_some() && dropped.is_some();
+    described.dead_letter_fault = fault.map(|fault| match may_describe(name) {
+        true => format!("the topic {name:.NAME_BYTES_MAX$} {fault}").into(),
+        false => "the topic cannot take them; Describe on that topic shows why".into(),
+    });
+    described
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_group_that_has_been_idle_longest_makes_way_for_a_new_one() {
+        let mut activities = Activities::default();
+        for group in (0..GROUPS_MAX).chain([0, GROUPS_MAX]) {
+            activities.change(&group.to_string(), |it| it.delivered += 1);
+        }
+        assert_eq!(activities.groups.len(), GROUPS_MAX);
+        assert_eq!(activities.groups["0"].1.delivered, 2);
+        assert!(!activities.groups.contains_key("1"));
+    }
+}

@@ -1,0 +1,41 @@
+//! Whether the metadata lets a topic take dead letters. Every node comes to the same result.
+
+use chronik_controller::MetadataImage;
+use chronik_settings::topic::{effective, log_config};
+use chronik_types::TopicName;
+
+use crate::broker::Broker;
+
+pub(super) const ENABLE: &str = "errors.deadletterqueue.group.enable";
+pub(super) const COPY: &str = "errors.deadletterqueue.copy.record.enable";
+const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
+const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+
+/// Fails with the end of a sentence about the topic. A missing topic passes if it may be created.
+pub(super) fn check(node: &Broker, image: &MetadataImage, name: &str) -> Result<(), String> {
+    let settings = node.in_force(image).settings;
+    let setting = |name| settings.value(name).map_or("", |it| it.value.trim());
+    let is_true = |value: &str| value.trim().eq_ignore_ascii_case("true");
+    if !name.starts_with(setting(PREFIX)) {
+        let prefix = setting(PREFIX);
+        return Err(format!("does not begin with {prefix} ({PREFIX})"));
+    }
+    let Some(topic) = image.topic(name) else {
+        TopicName::new(name).map_err(|_| "has a name that is not valid".to_owned())?;
+        let may_create = is_true(setting(AUTO_CREATE));
+        return may_create
+            .then_some(())
+            .ok_or_else(|| "does not exist".to_owned());
+    };
+    match effective(image, &node.config, &topic.name, ENABLE) {
+        Some(enabled) if is_true(enabled.value) => Ok(()),
+        _ => Err(format!("does not have {ENABLE}=true")),
+    }
+}
+
+/// The fault of a compacted topic for a group that does not copy its records.
+pub(super) fn needs_keys(node: &Broker, image: &MetadataImage, name: &str) -> Option<String> {
+    let config = log_config(image, &node.config, &image.topic(name)?.name);
+    (config.cleanup_compact)
+        .then(|| format!("is compacted, and a letter has no key without {COPY}=true"))
+}

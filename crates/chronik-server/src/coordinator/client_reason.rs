@@ -1,0 +1,93 @@
+//! Hides the reason that a client gave for joining or leaving from users who may not see the topics in it.
+//!
+//! A reason is free text, and Java's consumer puts topic names into it. Any word may be the name of a topic,
+//! also of a deleted one. Comparing the words with the existing topics would reveal which of them exist.
+
+/// What precedes the client's text in an event of a group.
+const MARK: &str = "client reason: ";
+
+/// No shorter event has a truncated reason.
+const TRUNCATED_BYTES_MIN: usize = 256;
+
+/// The beginnings of the Java consumer's reasons, which name no topic.
+const KNOWN: [&str; 12] = [
+    "not provided",
+    "consumer poll timeout has expired",
+    "the consumer is being closed",
+    "the consumer unsubscribed from all topics",
+    "group is already rebalancing",
+    "cached metadata has changed",
+    "the subscription has changed",
+    "need to revoke partitions",
+    "need to re-join with the given member-id",
+    "rebalance failed",
+    "rebalance enforced by user",
+    "triggered followup rebalance",
+];
+
+/// The text of an event for a user who may describe the topics for which `may_describe` holds.
+pub(crate) fn shown(event: &str, may_describe: impl Fn(&str) -> bool) -> String {
+    let Some((before, reason)) = event.split_once(MARK) else {
+        return event.to_owned();
+    };
+    // A long text was truncated, and the rest of a name would pass for another name.
+    let reason = match event.len() > TRUNCATED_BYTES_MIN {
+        true => reason.trim_end_matches(is_in_name),
+        false => reason,
+    };
+    if possible_topics(reason).all(may_describe) {
+        return format!("{before}{MARK}{reason}");
+    }
+    match KNOWN.into_iter().find(|known| reason.starts_with(known)) {
+        Some(known) => format!("{before}{MARK}{known}"),
+        None => format!("{before}{MARK}hidden, because it may name topics"),
+    }
+}
+
+/// The words of a text, also without the number with which a partition's name ends.
+fn possible_topics(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|c| !is_in_name(c));
+    let names = words.flat_map(|word| [word, word.rsplit_once('-').map_or("", |(topic, _)| topic)]);
+    names.filter(|name| !name.is_empty())
+}
+
+fn is_in_name(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "._-".contains(c)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reason_is_shown_whole_only_if_each_of_its_words_may_be_described() {
+        let hides_secret = |reason: &str| {
+            let text = shown(&format!("new member m; {MARK}{reason}"), |name| {
+                name != "secret"
+            });
+            text.strip_prefix("new member m; client reason: ")
+                .unwrap()
+                .to_owned()
+        };
+        for (reason, seen) in [
+            (
+                "the subscription has changed from [a] to [b]",
+                "the subscription has changed from [a] to [b]",
+            ),
+            (
+                "cached metadata has changed from (version1: {secret=3})",
+                "cached metadata has changed",
+            ),
+            (
+                "need to revoke partitions [secret-0] and re-join",
+                "need to revoke partitions",
+            ),
+            ("now reading secret", "hidden, because it may name topics"),
+        ] {
+            assert_eq!(hides_secret(reason), seen);
+        }
+        let words = "a ".repeat(126);
+        assert_eq!(hides_secret(&format!("{words}secr")), words);
+        assert_eq!(shown("the group is empty", |_| false), "the group is empty");
+    }
+}

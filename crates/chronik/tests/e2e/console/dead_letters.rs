@@ -1,0 +1,130 @@
+//! A share group that loses its dead letters, as the commands, the status and the console show it.
+
+use chronik_client::{Acquire, Client, ShareConsumer};
+
+use super::*;
+
+const GROUP: &str = "workers";
+
+/// Releases the next job until its delivery limit of 2 makes it a dead letter.
+async fn fail_a_job(node: &crate::node::Node, job: &str) {
+    node.run("produce jobs -H __value_schema_id=7 -H trace=1", job);
+    let client = Client::connect(std::slice::from_ref(&node.kafka))
+        .await
+        .unwrap();
+    let mut consumer = ShareConsumer::join(client, GROUP, vec!["jobs".to_owned()]);
+    for _ in 0..2 {
+        while consumer.poll(Acquire::AtMost(1)).await.unwrap().is_empty() {}
+    }
+    consumer.close(wire::READ_MAX).await.unwrap();
+    let deadline = std::time::Instant::now() + wire::READ_MAX;
+    while json_of(node, "group describe workers")["partitions"][0]["lag"] != 0 {
+        assert!(
+            std::time::Instant::now() < deadline,
+            "the job is not archived"
+        );
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    }
+}
+
+fn json_of(node: &crate::node::Node, line: &str) -> Value {
+    let (_, text) = node.command(&format!("{line} --json").split(' ').collect::<Vec<_>>());
+    serde_json::from_str(text.lines().next().unwrap()).unwrap()
+}
+
+/// The problems and the warnings about the group, which must be the same in every place.
+#[track_caller]
+fn findings(node: &crate::node::Node) -> Value {
+    let browser = Browser::new(node, &[]);
+    let of = |report: Value| {
+        json!(["problems", "warnings"].map(|kind| {
+            let texts = report[kind].as_array().unwrap().iter();
+            texts
+                .filter(|it| it.as_str().unwrap().contains(GROUP))
+                .collect::<Vec<_>>()
+        }))
+    };
+    let found = of(json_of(node, "cluster status"));
+    assert_eq!(found, of(json_of(node, "group describe workers")));
+    assert_eq!(found, of(browser.ok("GET /cluster", json!({}))));
+    let page = browser.ok("GET /group?name=workers", json!({}));
+    let text = found[0][0].as_str().or_else(|| found[1][0].as_str());
+    let expected = text.map(|text| format!("The {text}."));
+    assert_eq!(page["findings"][0]["text"].as_str(), expected.as_deref());
+    found
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_drops_dead_letters_is_a_problem_until_the_cause_is_removed() {
+    let dir = data_dir();
+    let node = crate::node::Node::start(dir.path());
+    let set_topic = |name: &str| {
+        let setting = format!("errors.deadletterqueue.topic.name={name}");
+        node.run(&format!("config set --group workers {setting}"), "")
+    };
+    let settings = "share.auto.offset.reset=earliest share.delivery.count.limit=2 errors.deadletterqueue.copy.record.enable=true";
+    node.run(&format!("config set --group workers {settings}"), "");
+    let enabled = "--config errors.deadletterqueue.group.enable=true";
+    node.run(&format!("topic create jobs.dlq {enabled}"), "");
+    let no_prefix = "its dead letters: the topic jobs.dlq does not begin with dlq. (errors.deadletterqueue.topic.name.prefix)";
+    let said = set_topic("jobs.dlq");
+    assert!(
+        said.contains(&format!(
+            "warning: share group workers will drop {no_prefix}"
+        )),
+        "{said}"
+    );
+    assert_eq!(node.command(&["cluster", "status"]).0, Some(0));
+
+    fail_a_job(&node, "first\n").await;
+    let problem = format!("share group workers drops {no_prefix}");
+    assert_eq!(findings(&node), json!([[problem], []]));
+    for (words, code) in [
+        (&["cluster", "status"][..], 1),
+        (&["group", "describe", GROUP], 0),
+    ] {
+        let (exit, said) = node.command(words);
+        assert!(
+            exit == Some(code) && said.contains(&format!("problem: {problem}")),
+            "{said}"
+        );
+    }
+
+    set_topic("dlq.jobs");
+    let warning =
+        "share group workers will drop its dead letters: the topic dlq.jobs does not exist";
+    assert_eq!(findings(&node), json!([[], [warning]]));
+
+    // Only a write shows this fault.
+    node.run(
+        &format!("topic create dlq.jobs {enabled} --config max.message.bytes=100"),
+        "",
+    );
+    assert_eq!(findings(&node), json!([[], []]));
+    fail_a_job(&node, "second\n").await;
+    let problem = "share group workers drops its dead letters: the topic dlq.jobs refuses them with MESSAGE_TOO_LARGE";
+    assert_eq!(findings(&node), json!([[problem], []]));
+
+    node.run("config unset --topic dlq.jobs max.message.bytes", "");
+    fail_a_job(&node, "third\n").await;
+    assert_eq!(findings(&node), json!([[], []]));
+    let letter = json_of(&node, "consume dlq.jobs --from-beginning");
+    let headers = &letter["headers"];
+    assert_eq!(
+        json!([
+            letter["value"],
+            headers["__value_schema_id"],
+            headers["trace"]
+        ]),
+        json!(["third", "7", null])
+    );
+    let browser = Browser::new(&node, &[]);
+    let counts = json!({"delivered": 6, "redelivered": 3, "dead_letters_written": 1, "dead_letters_dropped": 2});
+    assert_eq!(
+        browser.ok("GET /group?name=workers", json!({}))["delivery"],
+        counts
+    );
+    let settings = browser.ok("GET /group/share-configs?name=workers", json!({}));
+    let topic = json!({"name": "errors.deadletterqueue.topic.name", "value": "dlq.jobs", "source": "group"});
+    assert_eq!(settings["items"][1], topic);
+}
