@@ -88,7 +88,11 @@ public class Member {
             config.put("heartbeat.interval.ms", "300");
         }
         consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer());
-        consumer.subscribe(List.of(topic));
+        if (topic.startsWith("^")) {
+            consumer.subscribe(new org.apache.kafka.clients.consumer.SubscriptionPattern(topic));
+        } else {
+            consumer.subscribe(List.of(topic));
+        }
     }
 
     /** Takes what has come, or comes soon. */

@@ -193,7 +193,7 @@ def static_member(context):
 @test("consumer_protocol.regex", NEEDS, long=True)
 def regex(context):
     group = Group(context)
-    member = Librdkafka(context, group.name, rf"^{group.topic}(-[\d-.]+)?", "consumer")
+    member = Librdkafka(context, group.name, f"^{group.topic}(-[0-9]+)?", "consumer")
     group.members.append(member)
     group.settle()
     for created in group.admin.create_topics([confluent.NewTopic(f"{group.topic}-{end}", 1) for end in "1x"]).values():
@@ -204,6 +204,14 @@ def regex(context):
         lambda: group.read() and {p.topic for p in member.consumer.assignment()} == expected,
         40,
     )
+
+
+@test("consumer_protocol.java.regex", NEEDS, ["java", "javac"], installed=JAVA_4_4, long=True)
+def java_regex(context):
+    """RE2 reads a hyphen after a class as a character."""
+    group = Group(context)
+    group.members.append(java(context, group.name, rf"^{group.topic[:-1]}[\w-.]", "consumer"))
+    group.settle()
 
 
 @test("consumer_protocol.transaction", [*NEEDS, "TxnOffsetCommit"], long=True)

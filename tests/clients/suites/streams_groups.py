@@ -138,5 +138,8 @@ def restart(context):
             instance.program.wait(60)
         return stateful
 
-    before, after = run(), run()
-    assert [len(tasks) for tasks in before] == [4, 4, 4] and after == before, (before, after)
+    before = run()
+    assert [len(tasks) for tasks in before] == [4, 4, 4], before
+    # An assignor that ignores the state passes one restart in six by chance.
+    for _ in range(2):
+        assert (after := run()) == before, (before, after)
