@@ -121,7 +121,15 @@ export function Section({
   );
 }
 
-export function Stat({ label, value, note }: { label: string; value: ComponentChildren; note?: string }): JSX.Element {
+export function Stat({
+  label,
+  value,
+  note,
+}: {
+  label: string;
+  value: ComponentChildren;
+  note?: ComponentChildren;
+}): JSX.Element {
   return (
     <div class="stat">
       <span>{label}</span>
