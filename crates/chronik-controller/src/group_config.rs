@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
+use chronik_regex::{Dialect, translate};
 use chronik_types::ErrorCode;
 
 use crate::broker_config::broker_config;
 use crate::config_def::{Bounds, ConfigType, Effect, check_value};
-use crate::regex_dialect::{Dialect, translate};
 use crate::response::ApiError;
 
 /// One configuration of a group or of a client metrics subscription.

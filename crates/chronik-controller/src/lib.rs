@@ -31,7 +31,6 @@ mod quota;
 mod readiness;
 mod reassignment;
 mod record;
-pub mod regex_dialect;
 pub mod registry_topic;
 mod request;
 mod response;

@@ -25,7 +25,8 @@ pub const DEFAULT_CONTEXT: &str = "default";
 /// Whether a key or value whose id is checked must also conform to its schema.
 pub const PAYLOAD_VALIDATION: &str = "chronik.schema.payload.validation";
 
-pub(crate) const NAMES: [&str; 6] = [
+/// All of these configurations.
+pub const NAMES: [&str; 6] = [
     CONTEXT,
     KEY_VALIDATION,
     VALUE_VALIDATION,

@@ -80,6 +80,8 @@ pub struct Environment<'a> {
     pub may_read: &'a dyn Fn(&str) -> bool,
     /// Whether the client may register under the subjects of a topic, which an alias leads to.
     pub may_write: &'a dyn Fn(&str) -> bool,
+    /// Whether a topic validates its payloads against the schemas of a subject, given its context and name.
+    pub validates_payloads: &'a dyn Fn(&str, &str) -> bool,
 }
 
 /// Handles a request whose [`access`](crate::access) the caller has granted. Parsing can take long, so the

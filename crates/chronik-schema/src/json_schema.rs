@@ -5,6 +5,7 @@
 //! vocabularies; a keyword is checked for its type only, as Confluent's server does.
 
 mod compatibility;
+mod constants;
 mod decimal;
 mod instance;
 mod load;
@@ -77,8 +78,25 @@ impl Parsed {
     }
 
     pub(crate) fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {
+        self.validator()?.validate(payload)
+    }
+
+    fn validator(&self) -> Result<&Validator, Invalid> {
         let validator = self.validator.get_or_init(|| Validator::new(&self.graph));
-        validator.as_ref().map_err(Clone::clone)?.validate(payload)
+        validator.as_ref().map_err(Clone::clone)
+    }
+
+    pub(crate) fn compile(&self) -> usize {
+        self.validator().map_or(0, |validator| validator.bytes)
+    }
+
+    pub(crate) fn check_validation(&self) -> Result<(), Invalid> {
+        let cause = self.validator()?.unsupported.as_ref();
+        cause.map_or(Ok(()), |cause| {
+            Err(Invalid::new(format!(
+                "the schema cannot validate payloads: {cause}"
+            )))
+        })
     }
 
     pub(crate) fn encode(&self, json: &Json) -> Result<Vec<u8>, Invalid> {

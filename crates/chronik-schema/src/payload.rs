@@ -23,6 +23,23 @@ impl Schema {
         }
     }
 
+    /// Fails if [`Schema::validate`] would refuse valid payloads because of the schema alone.
+    pub fn check_validation(&self) -> Result<(), Invalid> {
+        match &self.0 {
+            Parsed::Avro(_) => Ok(()),
+            Parsed::Protobuf(schema) => schema.check_validation(),
+            Parsed::Json(schema) => schema.check_validation(),
+        }
+    }
+
+    /// Builds what validation needs, and returns the memory of the parts that do not grow with the text.
+    pub fn compile(&self) -> usize {
+        match &self.0 {
+            Parsed::Avro(_) | Parsed::Protobuf(_) => 0,
+            Parsed::Json(schema) => schema.compile(),
+        }
+    }
+
     /// The inverse of [`Schema::decode`]. `message` names a Protobuf message; the default is the first.
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Invalid> {
         let json = &Json::parse(json)?;

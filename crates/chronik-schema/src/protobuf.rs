@@ -1,12 +1,13 @@
 //! Protobuf schemas, given as text or as a `FileDescriptorProto` in base64.
 //!
 //! Both forms become a [`File`], whose type names are then linked to the file itself, its
-//! references and the built-in files. Absent: editions, and any import from a file or the network.
+//! references and the built-in files. Absent: editions as text, and any import from a file or the network.
 
 mod builtin;
 mod compatibility;
 mod decode;
 mod descriptor;
+mod editions;
 mod encode;
 mod known_options;
 mod link;
@@ -24,7 +25,7 @@ mod tokens;
 use std::sync::OnceLock;
 
 use self::model::File;
-use self::normalize::CustomOptions;
+use self::normalize::{CustomOptions, Entries};
 use self::payload::{Codec, Layout};
 use crate::json::Json;
 use crate::{Import, Incompatibility, Invalid};
@@ -51,7 +52,7 @@ impl Parsed {
         }
         link::link(&mut file, &mut files)?;
         for (_, import) in &mut files {
-            normalize::resolve(import);
+            normalize::resolve(import, Entries::All);
         }
         Ok(Self {
             canonical: print::print(&file),
@@ -67,7 +68,7 @@ impl Parsed {
     }
 
     pub(crate) fn normalized(&self) -> String {
-        let mut file = self.resolved();
+        let mut file = self.resolved(Entries::Trailing);
         normalize::sort(&mut file);
         print::print(&file)
     }
@@ -80,6 +81,10 @@ impl Parsed {
         self.codec()?.validate(payload)
     }
 
+    pub(crate) fn check_validation(&self) -> Result<(), Invalid> {
+        self.codec().map(drop)
+    }
+
     pub(crate) fn encode(&self, json: &Json, message: Option<&str>) -> Result<Vec<u8>, Invalid> {
         self.codec()?.encode(json, message)
     }
@@ -88,21 +93,22 @@ impl Parsed {
         Some(encode::encode(&self.file, &self.imports))
     }
 
-    /// Ignores what differs between a file and the descriptor that `protoc` makes of it.
+    /// Ignores what differs between a file and the descriptor that `protoc` makes of it, unless a message
+    /// has another index there: records name their message by that.
     pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
         let custom = if self.is_from_descriptor || other.is_from_descriptor {
             CustomOptions::Ignore
         } else {
             CustomOptions::Compare
         };
-        normalize::essence(self.resolved(), custom) == normalize::essence(other.resolved(), custom)
-            && self.essence_of_imports() == other.essence_of_imports()
+        let essence = |of: &Self| normalize::essence(of.resolved(Entries::Trailing), custom);
+        essence(self) == essence(other) && self.essence_of_imports() == other.essence_of_imports()
     }
 
     pub(crate) fn incompatibilities(&self, writer: &Self) -> Result<Vec<Incompatibility>, Invalid> {
         compatibility::compare(
-            &compatibility::Side::new(&self.resolved(), &self.imports),
-            &compatibility::Side::new(&writer.resolved(), &writer.imports),
+            &compatibility::Side::new(&self.resolved(Entries::All), &self.imports),
+            &compatibility::Side::new(&writer.resolved(Entries::All), &writer.imports),
         )
     }
 
@@ -113,9 +119,9 @@ impl Parsed {
         Ok(Codec { file, layout })
     }
 
-    fn resolved(&self) -> File {
+    fn resolved(&self, entries: Entries) -> File {
         let mut file = self.file.clone();
-        normalize::resolve(&mut file);
+        normalize::resolve(&mut file, entries);
         file
     }
 

@@ -38,7 +38,7 @@ impl SchemaRegistry for StandIn {
         }
     }
 
-    fn parse(&self, _source: SchemaSource) -> Result<Arc<dyn PayloadSchema>, String> {
+    fn parse(&self, _source: &SchemaSource) -> Result<Arc<dyn PayloadSchema>, String> {
         Err(NOT_SIMULATED.to_owned())
     }
 }

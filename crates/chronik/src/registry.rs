@@ -42,10 +42,10 @@ impl SchemaRegistry for Registry {
         }
     }
 
-    fn parse(&self, source: SchemaSource) -> Result<Arc<dyn PayloadSchema>, String> {
+    fn parse(&self, source: &SchemaSource) -> Result<Arc<dyn PayloadSchema>, String> {
         let format = Format::from_name(&source.format);
         let format = format.ok_or_else(|| format!("its schema has the type {}", source.format))?;
-        let imports = source.imports.into_iter();
+        let imports = source.imports.iter().cloned();
         let imports: Vec<_> = imports.map(|(name, text)| Import { name, text }).collect();
         match Schema::parse(format, &source.text, &imports) {
             Ok(schema) => Ok(Arc::new(Parsed(schema))),
@@ -57,6 +57,10 @@ impl SchemaRegistry for Registry {
 struct Parsed(Schema);
 
 impl PayloadSchema for Parsed {
+    fn compile(&self) -> usize {
+        self.0.compile()
+    }
+
     fn validate(&self, header: Option<&[u8]>, data: &[u8]) -> Result<(), String> {
         let framed = Framed::split(header, data).map_err(|error| error.to_string())?;
         let checked = self.0.validate(&framed.payload());
@@ -137,6 +141,7 @@ impl RegistryState for Schemas {
             cluster_id: &environment.cluster_id,
             may_read: &*environment.may_read,
             may_write: &*environment.may_write,
+            validates_payloads: &*environment.validates_payloads,
         };
         let outcome = chronik_registry::respond(&self.0, &request, environment);
         let response = RegistryResponse {

@@ -13,6 +13,11 @@ import harness
 import pytest
 import raw_batches
 import serializers
+from confluent_kafka.schema_registry import Schema as RegisteredSchema
+from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
+from confluent_kafka.serialization import MessageField, SerializationContext
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from harness import RECORDS, Context, test
 from orders import FORMATS, ORDER, VALUES, Schema
 from records import Record
@@ -31,6 +36,12 @@ AVRO_ORACLE = os.path.join(SOURCES, "..", "registry", "avro-oracle", "AvroOracle
 CHECK_IDS = {"confluent.value.schema.validation": "true"}
 CHECK_PAYLOADS = {**CHECK_IDS, "chronik.schema.payload.validation": "true"}
 NO_SUBJECT, NO_SCHEMA, INCOMPATIBLE = "40401", "40403", "40901"
+NESTED = """syntax = "proto3"; package shop;
+message Order {
+  map<string, string> labels = 1;
+  message Placed { int64 cents = 1; }
+  message Refunded { int64 refunded = 1; }
+}"""
 
 
 def javascript(context: Context) -> Program:
@@ -192,6 +203,36 @@ def validation(context: Context, format_name: str) -> None:
         confluent.produce(context, topic, [Record(None, bad["no id"], [], None)])
     confluent.produce(context, topic, [Record(b"key", value, [], None) for value in (good, None)])
     assert [record.value for record in confluent.consume(context, topic)[1]] == [good, None]
+
+
+def order_descriptor(**more: object) -> descriptor_pb2.FileDescriptorProto:
+    """As protoc compiles `NESTED`: the entry of the map comes before the other nested messages."""
+    field = descriptor_pb2.FieldDescriptorProto
+    file = descriptor_pb2.FileDescriptorProto(name="order.proto", package="shop", **more)
+    order = file.message_type.add(name="Order")
+    entry_name = ".shop.Order.LabelsEntry"
+    order.field.add(name="labels", number=1, label=field.LABEL_REPEATED, type=field.TYPE_MESSAGE, type_name=entry_name)
+    entry = order.nested_type.add(name="LabelsEntry", options={"map_entry": True})
+    for number, name in enumerate(["key", "value"], 1):
+        entry.field.add(name=name, number=number, label=field.LABEL_OPTIONAL, type=field.TYPE_STRING)
+    for message, name in [("Placed", "cents"), ("Refunded", "refunded")]:
+        nested = order.nested_type.add(name=message)
+        nested.field.add(name=name, number=1, label=field.LABEL_OPTIONAL, type=field.TYPE_INT64)
+    return file
+
+
+@test("registry.confluent.nested_message", RECORDS, each=["proto3", "editions"], registry=True)
+def nested_message(context: Context, syntax: str) -> None:
+    """The serializer counts the messages of its descriptor, so that must not get the id of the text."""
+    topic = confluent.create_topic(context, "nested", config=CHECK_PAYLOADS)
+    client, pool = SchemaRegistryClient({"url": context.registry}), descriptor_pool.DescriptorPool()
+    if syntax == "proto3":
+        client.register_schema(f"{topic}-value", RegisteredSchema(NESTED, "PROTOBUF"))
+    pool.Add(order_descriptor(syntax=syntax, edition="EDITION_2023" if syntax == "editions" else None))
+    placed = message_factory.GetMessageClass(pool.FindMessageTypeByName("shop.Order.Placed"))
+    value = ProtobufSerializer(placed, client)(placed(cents=250), SerializationContext(topic, MessageField.VALUE))
+    confluent.produce(context, topic, [Record(None, value, [], None)])
+    assert chronik_consume(context, topic) == [{"cents": 250}]
 
 
 @test("registry.avro_oracle", [], ["java", "javac"], 300, installed=AVRO_LIBS, alone=True, long=True, registry=True)

@@ -9,16 +9,20 @@ const VARIANTS: &str = "chronik-variants";
 const ALLOWED: &[(&str, &[&str])] = &[
     ("chronik-types", &[]),
     (VARIANTS, &[]),
+    ("chronik-regex", &[]),
     ("chronik-protocol", &["chronik-types"]),
     ("chronik-io", &["chronik-types"]),
-    ("chronik-controller", &["chronik-types", VARIANTS]),
+    (
+        "chronik-controller",
+        &["chronik-types", "chronik-regex", VARIANTS],
+    ),
     ("chronik-replication", &["chronik-types", VARIANTS]),
     (
         "chronik-coordinator",
         &["chronik-types", "chronik-protocol", VARIANTS],
     ),
     ("chronik-records", &["chronik-protocol"]),
-    ("chronik-schema", &[]),
+    ("chronik-schema", &["chronik-regex"]),
     ("chronik-registry", &["chronik-schema"]),
     (
         "chronik-registry-client",
@@ -71,6 +75,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "chronik-server",
         &[
             "chronik-types",
+            "chronik-regex",
             "chronik-protocol",
             "chronik-io",
             "chronik-controller",

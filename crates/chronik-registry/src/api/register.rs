@@ -105,6 +105,17 @@ impl Call<'_> {
             )));
         }
         candidate.check_new(config)?;
+        if (self.environment.validates_payloads)(&subject.context, &subject.name) {
+            let cause = |cause| {
+                format!(
+                    "the subject's topic has chronik.schema.payload.validation=true, but {cause}"
+                )
+            };
+            candidate
+                .schema
+                .check_validation()
+                .map_err(|it| invalid(cause(it)))?;
+        }
         let key = self.next_key(subject)?;
         if let Some(number) = body.version.filter(|n| *n > 0 && *n != key.version) {
             return Err(invalid(format!(

@@ -30,6 +30,10 @@ impl<'a> Call<'a> {
         selector: Selector,
     ) -> Result<Outcome, Error> {
         let version = self.select_in_any_context(subject, selector, self.query.filter())?;
+        // A node sends this before it turns on the validation of payloads.
+        if self.query.flag("checkPayloadValidation") {
+            self.parser.parse_stored(version)?.check_validation()?;
+        }
         Ok(Outcome::json(&self.view(version)?))
     }
 

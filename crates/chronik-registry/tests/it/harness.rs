@@ -24,6 +24,7 @@ impl Registry {
             cluster_id: "c1",
             may_read: &|topic| !self.denied.contains(&topic),
             may_write: &|topic| !self.read_only.contains(&topic),
+            validates_payloads: &|_, _| false,
         };
         let outcome = respond(&self.state, &request, environment);
         assert!(outcome.records.is_empty() || (access(&request).writes && outcome.status < 300));

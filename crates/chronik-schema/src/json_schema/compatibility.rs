@@ -5,20 +5,20 @@
 //! are checked again. Recursive schemas therefore need no stack, and no pair is explored twice. A second
 //! pass follows the refuted pairs from the root and reports them with their paths.
 //!
-//! Absent, as in Confluent's rules: `format`, `contains`, `propertyNames`, the contents of `if`, `then`
-//! and `else`, changes to `patternProperties`, and `required` names that are not in `properties`.
+//! The changes that pass although a value can become invalid are listed in `docs/schema-formats.md`.
 
 mod arrays;
 mod combined;
+mod conditions;
 mod objects;
+mod patterns;
 mod scalars;
+mod unevaluated;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use jsonschema::Validator;
-
 use super::model::{Combinator, Graph, Id, ROOT, Shape};
-use super::pattern::Engine;
+use super::pattern::{Engine, Pattern};
 use crate::{Budget, Incompatibility, Invalid};
 
 /// The report stops at this many findings.
@@ -77,8 +77,7 @@ struct Comparison<'a> {
     current: usize,
     findings: Vec<Finding>,
     engine: Engine,
-    /// The parts of each pattern, with whether they must match.
-    patterns: BTreeMap<&'a str, Option<Vec<(Validator, bool)>>>,
+    patterns: BTreeMap<&'a str, Option<Pattern>>,
     budget: Budget,
 }
 
@@ -180,7 +179,9 @@ impl Comparison<'_> {
         match (reads, writes) {
             (Shape::Any | Shape::Literal(true), _) | (_, Shape::Literal(false)) => {}
             (Shape::Null, Shape::Null) | (Shape::Boolean, Shape::Boolean) => {}
-            (Shape::Conditional(_), Shape::Conditional(_)) => {}
+            (Shape::Conditional(reader), Shape::Conditional(writer)) => {
+                self.conditions(**reader, **writer)?
+            }
             (Shape::String(reader), Shape::String(writer)) => self.strings(reader, writer),
             (Shape::Number(reader), Shape::Number(writer)) => self.numbers(reader, writer),
             (Shape::Enum(reader), Shape::Enum(writer)) => self.values("enum", reader, writer),
@@ -193,17 +194,47 @@ impl Comparison<'_> {
             }
             _ => self.different_kinds(reader, writer)?,
         }
+        self.unevaluated(reader, writer)?;
         self.budget.spend_many(self.findings.len() * ENTRY_STEPS)?;
         Ok(std::mem::take(&mut self.findings))
     }
 
     fn negations(&mut self, reader: Id, writer: Id) -> Result<(), Invalid> {
+        if !self.is_within(reader, writer)? {
+            let message = "the reader's 'not' excludes values that the writer's does not";
+            self.broken("NOT_TYPE_EXTENDED", "/not", message);
+        }
+        Ok(())
+    }
+
+    /// Whether the writer's node accepts all that the reader's does.
+    fn is_within(&mut self, reader: Id, writer: Id) -> Result<bool, Invalid> {
         self.reverse();
         let accepts = self.accepts(writer, reader);
         self.reverse();
-        if !accepts? {
-            let message = "the reader's 'not' excludes values that the writer's does not";
-            self.broken("NOT_TYPE_EXTENDED", "/not", message);
+        accepts
+    }
+
+    /// Compares a keyword whose absence allows anything. `rule` is the one for adding it.
+    fn optional(
+        &mut self,
+        (keyword, rule): (&str, &'static str),
+        reader: Option<Id>,
+        writer: Option<Id>,
+    ) -> Result<(), Invalid> {
+        match (
+            reader.filter(|id| !accepts_anything(self.reader.shape(*id))),
+            writer,
+        ) {
+            (Some(reader), Some(writer)) => {
+                _ = self.nested(|| format!("/{keyword}"), reader, writer)?
+            }
+            (Some(_), None) => self.broken(
+                rule,
+                format!("/{keyword}"),
+                format!("only the reader has '{keyword}'"),
+            ),
+            (None, _) => {}
         }
         Ok(())
     }
@@ -316,6 +347,7 @@ fn steps(shape: &Shape) -> usize {
         Shape::Combined(_, branches) => branches.len(),
         Shape::Object(objects) => {
             texts(objects.properties.keys())
+                + texts(&objects.required)
                 + texts(objects.dependent_schemas.keys())
                 + texts(objects.dependent_required.keys())
                 + texts(objects.dependent_required.values().flatten())

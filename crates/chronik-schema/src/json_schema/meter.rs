@@ -115,6 +115,8 @@ pub(super) enum Check {
     Refuse(String),
     /// `uniqueItems`. The crate's own is quadratic for arrays that hold only arrays.
     Unique,
+    /// Passes if the value has one of these keys.
+    Among(BTreeSet<String>),
 }
 
 /// What a subschema costs without the subschemas that charge for themselves.
@@ -158,6 +160,10 @@ impl<'i> Keyword<'i> for Check {
                 });
                 false
             }
+            Self::Among(keys) => {
+                let key = key_of(instance);
+                charge(1 + key.len() / 16, 0) && keys.contains(&key)
+            }
             Self::Unique => instance.as_array().is_none_or(|items| are_unique(items)),
         }
     }
@@ -167,6 +173,10 @@ impl<'i> Keyword<'i> for Check {
             _ if self.is_valid(instance) => Ok(()),
             Self::Fail(message) | Self::Refuse(message) => Err(ValidationError::custom(message)),
             Self::Unique => Err(ValidationError::custom("the array has two equal items")),
+            Self::Among(keys) => Err(ValidationError::custom(format!(
+                "the value is not one of the {} listed values",
+                keys.len()
+            ))),
             Self::Charge(_) => Err(ValidationError::custom("the validation was stopped")),
         }
     }
@@ -175,13 +185,18 @@ impl<'i> Keyword<'i> for Check {
 fn are_unique(items: &[Value]) -> bool {
     let mut seen = BTreeSet::new();
     items.iter().all(|item| {
-        let mut key = String::new();
-        write_key(&mut key, item);
+        let key = key_of(item);
         charge(4 + key.len() / 4, 0) && seen.insert(key)
     })
 }
 
-/// Writes a text that only equal values share.
+/// A text that only equal values share.
+pub(super) fn key_of(value: &Value) -> String {
+    let mut key = String::new();
+    write_key(&mut key, value);
+    key
+}
+
 fn write_key(key: &mut String, value: &Value) {
     match value {
         Value::Number(number) if number.is_f64() => {

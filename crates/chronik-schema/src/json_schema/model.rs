@@ -62,6 +62,22 @@ pub(super) enum Shape {
     Conditional(Box<[Option<Id>; 3]>),
 }
 
+impl Shape {
+    pub(super) fn checks_only_type(&self) -> bool {
+        let is_open = |range: &Range| range.min.is_none() && range.max.is_none();
+        match self {
+            Self::Any | Self::Null | Self::Boolean => true,
+            Self::String(strings) => is_open(&strings.length) && strings.pattern.is_none(),
+            Self::Number(numbers) => {
+                is_open(&numbers.inclusive)
+                    && is_open(&numbers.exclusive)
+                    && numbers.multiple_of.is_none()
+            }
+            _ => false,
+        }
+    }
+}
+
 /// By their text in the style `Comparable`.
 pub(super) type Values = BTreeMap<String, Json>;
 

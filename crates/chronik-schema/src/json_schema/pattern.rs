@@ -3,16 +3,25 @@
 //! That engine has no look-around and no backreferences. Look-aheads right after a leading `^`, which
 //! generators write for e-mail addresses and passwords, become patterns of their own.
 
-use std::cell::Cell;
+mod alphabet;
 
-use jsonschema::{Draft, PatternCache, PatternOptions, ValidationOptions, Validator};
+use chronik_regex::{Dialect, translate};
+use jsonschema::{Draft, PatternCache, PatternOptions, ValidationOptions};
+use regex_automata::meta::{Config, Regex};
+use regex_automata::nfa::thompson::WhichCaptures;
+use regex_syntax::hir::Hir;
 use serde_json::json;
+
+use self::alphabet::Alphabet;
+
+/// The states that one thread keeps of a pattern between two matches.
+const CACHE_BYTES: usize = 32 << 10;
 
 /// The compiled size of one pattern, which is the engine's default.
 const COMPILED_BYTES_MAX: usize = 10 << 20;
 
 /// The compiled size of all patterns of a schema, which each get an equal share.
-const TOTAL_BYTES_MAX: usize = 128 << 20;
+const TOTAL_BYTES_MAX: usize = 32 << 20;
 
 /// The longest pattern that is compiled.
 const TEXT_BYTES_MAX: usize = 16 << 10;
@@ -109,7 +118,7 @@ fn skip_class(text: &str) -> Result<&str, &'static str> {
 }
 
 /// Patterns, each with whether it must match, that together mean the same as `pattern`.
-pub(super) fn split(pattern: &str) -> Vec<(String, bool)> {
+fn split(pattern: &str) -> Vec<(String, bool)> {
     let outline = outline(pattern).ok();
     let outline =
         outline.filter(|outline| pattern.starts_with('^') && !outline.has_outer_alternatives);
@@ -132,19 +141,42 @@ pub(super) fn split(pattern: &str) -> Vec<(String, bool)> {
     parts
 }
 
-/// Compiles the patterns of one schema, each once.
+/// A compiled pattern.
+pub(super) struct Pattern {
+    /// Each with the alphabet that it reads, and whether it must match.
+    parts: Vec<(Regex, Option<Alphabet>, bool)>,
+    /// See [`Outline::states`].
+    pub(super) states: usize,
+}
+
+impl Pattern {
+    pub(super) fn is_match(&self, text: &str) -> bool {
+        self.parts.iter().all(|(regex, alphabet, must_match)| {
+            *must_match
+                == match alphabet.as_ref().filter(|_| !text.is_ascii()) {
+                    Some(alphabet) => regex.is_match(&alphabet.encode(text)),
+                    None => regex.is_match(text),
+                }
+        })
+    }
+}
+
+/// Compiles the patterns of one schema.
 pub(super) struct Engine {
     cache: PatternCache,
     compiled_bytes_max: usize,
-    folded_classes_left: Cell<usize>,
+    folded_classes_left: usize,
+    /// An estimate of the memory of all that was compiled, once it is in use.
+    pub(super) bytes: usize,
 }
 
 impl Engine {
     pub(super) fn new(pattern_count: usize) -> Self {
         Self {
             cache: PatternCache::new(),
-            folded_classes_left: Cell::new(FOLDED_CLASSES_MAX),
+            folded_classes_left: FOLDED_CLASSES_MAX,
             compiled_bytes_max: COMPILED_BYTES_MAX.min(TOTAL_BYTES_MAX / pattern_count.max(1)),
+            bytes: 0,
         }
     }
 
@@ -154,20 +186,67 @@ impl Engine {
         jsonschema::options()
             .with_draft(Draft::Draft202012)
             .offline()
-            .with_pattern_options(patterns.dfa_size_limit(self.compiled_bytes_max.min(1 << 20)))
+            .with_pattern_options(patterns.dfa_size_limit(CACHE_BYTES))
             .with_pattern_cache(self.cache.clone())
     }
 
-    /// A validator of strings, unless the pattern is too large or needs backtracking.
-    pub(super) fn compile(&self, pattern: &str) -> Option<Validator> {
-        let schema = (pattern.len() <= TEXT_BYTES_MAX).then(|| json!({"pattern": pattern}))?;
-        let left = self
-            .folded_classes_left
-            .get()
-            .checked_sub(folded_classes(pattern))?;
-        self.folded_classes_left.set(left);
-        self.options().build(&schema).ok()
+    /// `None` if the pattern is too large or needs backtracking.
+    pub(super) fn compile(&mut self, text: &str) -> Option<Pattern> {
+        let texts = split(text);
+        let bytes_max = self.compiled_bytes_max / texts.len();
+        let (mut parts, mut states) = (Vec::new(), 0_usize);
+        for (text, must_match) in texts {
+            let hir = self.parse(&text)?;
+            let alphabet = Alphabet::of(&hir);
+            let hir = alphabet
+                .as_ref()
+                .map_or_else(|| hir.clone(), |it| it.rewrite(&hir));
+            self.bytes += alphabet.as_ref().map_or(0, Alphabet::bytes);
+            parts.push((self.build(&hir, bytes_max)?, alphabet, must_match));
+            states = states.saturating_add(states_of(&text));
+        }
+        Some(Pattern { parts, states })
     }
+
+    /// The text of a pattern of `patternProperties` for the jsonschema crate, which runs those itself.
+    pub(super) fn compile_for_names(&mut self, text: &str) -> Option<String> {
+        let hir = self.parse(text)?;
+        // This form has no nested classes, which the crate would read as JavaScript does.
+        let translated = hir.to_string();
+        // Only for its size, which the crate does not report.
+        self.build(&hir, self.compiled_bytes_max)?;
+        self.options().build(&json!({"pattern": translated})).ok()?;
+        Some(translated)
+    }
+
+    fn parse(&mut self, text: &str) -> Option<Hir> {
+        let folded = (text.len() <= TEXT_BYTES_MAX).then(|| folded_classes(text))?;
+        self.folded_classes_left = self.folded_classes_left.checked_sub(folded)?;
+        regex_syntax::parse(&translate(text, Dialect::JsonSchema)).ok()
+    }
+
+    fn build(&mut self, hir: &Hir, bytes_max: usize) -> Option<Regex> {
+        let config = Config::new()
+            .utf8_empty(false)
+            .which_captures(WhichCaptures::Implicit)
+            .nfa_size_limit(Some(bytes_max))
+            .hybrid_cache_capacity(CACHE_BYTES)
+            .auto_prefilter(false)
+            .backtrack(false)
+            .onepass(false)
+            .dfa(false);
+        let regex = Regex::builder()
+            .configure(config)
+            .build_from_hir(hir)
+            .ok()?;
+        self.bytes += 2 * (regex.memory_usage() + CACHE_BYTES);
+        Some(regex)
+    }
+}
+
+/// See [`Outline::states`].
+pub(super) fn states_of(text: &str) -> usize {
+    outline(text).map_or(text.len(), |outline| outline.states)
 }
 
 /// A bound on the classes that a flag such as `(?i)` applies to.

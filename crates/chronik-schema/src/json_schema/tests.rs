@@ -3,6 +3,7 @@
 mod compatibility;
 mod parsing;
 mod payloads;
+mod soundness;
 
 use crate::{Format, Import, Invalid, Schema};
 

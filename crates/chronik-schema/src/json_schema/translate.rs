@@ -6,14 +6,16 @@
 //! for each.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 
-use super::meter::{Check, Cost, KEYWORD, STEP_BYTES};
+use super::constants;
+use super::meter::{Check, Cost, KEYWORD, STEP_BYTES, key_of};
 use super::model::{
     Arrays, Bound, Combinator, Graph, Id, Numbers, Objects, ROOT, Range, Shape, Values,
 };
-use super::pattern::{self, Engine, PATTERNS_MAX};
+use super::pattern::{self, Engine, PATTERNS_MAX, Pattern};
 use super::text::quote;
 use crate::Invalid;
 
@@ -23,9 +25,15 @@ const DEFINITIONS_MAX: usize = 20_000;
 /// The crate divides exactly, with integers of any size.
 const MULTIPLE_OF_STEPS: usize = 16;
 
+/// The custom keyword that takes the place of `pattern`.
+pub(super) const PATTERN_KEYWORD: &str = "x-pattern";
+
+/// The most values that the crate compares one by one.
+const COMPARED_MAX: usize = 8;
+
 pub(super) struct Translation {
     pub(super) document: Value,
-    pub(super) engine: Engine,
+    pub(super) patterns: Patterns,
     pub(super) definitions: Vec<Definition>,
 }
 
@@ -42,7 +50,7 @@ pub(super) struct Definition {
 }
 
 pub(super) fn translate(graph: &Graph) -> Result<Translation, Invalid> {
-    let (engine, supported) = compile_patterns(graph)?;
+    let patterns = compile_patterns(graph)?;
     let root = graph.target(ROOT);
     let (mut queue, mut indexes) = (vec![root], BTreeMap::from([(root, 0)]));
     let (mut entries, mut definitions) = (Map::new(), Vec::new());
@@ -54,7 +62,7 @@ pub(super) fn translate(graph: &Graph) -> Result<Translation, Invalid> {
         }
         let mut entry = Entry {
             graph,
-            supported: &supported,
+            patterns: &patterns,
             queue: &mut queue,
             indexes: &mut indexes,
             keywords: Map::new(),
@@ -70,40 +78,71 @@ pub(super) fn translate(graph: &Graph) -> Result<Translation, Invalid> {
     document["$defs"] = entries.into();
     Ok(Translation {
         document,
-        engine,
+        patterns,
         definitions,
     })
 }
 
-/// The engine for the graph's patterns, and those that it can run.
-fn compile_patterns(graph: &Graph) -> Result<(Engine, BTreeSet<String>), Invalid> {
-    let mut patterns = BTreeSet::new();
+/// The patterns of a graph that can be run, by their text.
+pub(super) struct Patterns {
+    pub(super) engine: Engine,
+    pub(super) of_strings: BTreeMap<String, Arc<Pattern>>,
+    /// With the text that the crate gets.
+    of_names: BTreeMap<String, String>,
+    /// One of the others.
+    pub(super) unsupported: Option<String>,
+}
+
+fn compile_patterns(graph: &Graph) -> Result<Patterns, Invalid> {
+    let (mut of_strings, mut of_names) = (BTreeSet::new(), BTreeSet::new());
     for node in &graph.nodes {
         match &node.shape {
-            Shape::String(strings) => {
-                let parts = strings.pattern.iter().flat_map(|text| pattern::split(text));
-                patterns.extend(parts.map(|(part, _)| part));
-            }
-            Shape::Object(objects) => {
-                patterns.extend(objects.patterns.iter().map(|(text, _)| text.clone()))
-            }
+            Shape::String(strings) => of_strings.extend(&strings.pattern),
+            Shape::Object(objects) => of_names.extend(objects.patterns.iter().map(|it| &it.0)),
             _ => {}
         }
     }
-    if patterns.len() > PATTERNS_MAX {
+    let count = of_strings.len() + of_names.len();
+    if count > PATTERNS_MAX {
         return Err(Invalid::new(format!(
             "it has more than {PATTERNS_MAX} different patterns"
         )));
     }
-    let engine = Engine::new(patterns.len());
-    patterns.retain(|text| engine.compile(text).is_some());
-    Ok((engine, patterns))
+    let mut patterns = Patterns {
+        engine: Engine::new(count),
+        of_strings: BTreeMap::new(),
+        of_names: BTreeMap::new(),
+        unsupported: None,
+    };
+    for text in of_strings {
+        match patterns.engine.compile(text) {
+            Some(pattern) => _ = patterns.of_strings.insert(text.clone(), pattern.into()),
+            None => patterns.unsupported = Some(unsupported(text)),
+        }
+    }
+    let mut taken = BTreeSet::new();
+    for text in of_names {
+        let Some(mut translated) = patterns.engine.compile_for_names(text) else {
+            patterns.unsupported = Some(unsupported(text));
+            continue;
+        };
+        // Two spellings of one pattern must stay two keys.
+        while !taken.insert(translated.clone()) {
+            translated.push_str("(?:)");
+        }
+        patterns.of_names.insert(text.clone(), translated);
+    }
+    Ok(patterns)
+}
+
+fn unsupported(text: &str) -> String {
+    format!("the pattern {} {}", quote(text), pattern::UNSUPPORTED)
 }
 
 /// The entry being written.
 struct Entry<'a> {
     graph: &'a Graph,
-    supported: &'a BTreeSet<String>,
+    patterns: &'a Patterns,
     /// The node of each entry, and the entry of each of those nodes.
     queue: &'a mut Vec<Id>,
     indexes: &'a mut BTreeMap<Id, usize>,
@@ -172,7 +211,12 @@ impl Entry<'_> {
             _ => "the value matches no schema of 'anyOf'",
         });
         let keyword = combinator.keyword();
-        let list: Vec<_> = branches.iter().map(|id| self.in_place(*id)).collect();
+        let (constants, others) = constants::split(self.graph, combinator, branches);
+        let mut list: Vec<_> = others.iter().map(|id| self.in_place(*id)).collect();
+        if !constants.is_empty() {
+            self.cost.steps += 1;
+            list.push(check(Check::Among(constants)));
+        }
         let mut schema = match list.is_empty() {
             true => failure,
             false => json!({"if": {keyword: list}, "else": failure}),
@@ -185,30 +229,17 @@ impl Entry<'_> {
     }
 
     fn pattern(&mut self, text: &str) {
-        let parts = pattern::split(text);
-        if !parts.iter().all(|(part, _)| self.supported.contains(part)) {
+        let Some(pattern) = self.patterns.of_strings.get(text) else {
             return self.refuse_pattern(json!({"type": "string"}), text);
-        }
-        self.cost.steps += parts.len();
-        let states = parts.iter().map(|(part, _)| states(part));
-        self.cost.string_states = states.fold(0, usize::saturating_add);
-        if parts.len() == 1 {
-            return self.set("pattern", text.into());
-        }
-        let parts = parts.iter().map(|(part, must_match)| match must_match {
-            true => json!({"pattern": part}),
-            false => json!({"not": {"type": "string", "pattern": part}}),
-        });
-        let failure = fail(&format!("the value does not match {}", quote(text)));
-        self.push(
-            "allOf",
-            json!({"if": {"allOf": parts.collect::<Vec<_>>()}, "else": failure}),
-        );
+        };
+        self.cost.steps += 1;
+        self.cost.string_states = pattern.states;
+        self.set(PATTERN_KEYWORD, text.into());
     }
 
     /// Stops the validation of the values that meet `condition`, which need the pattern.
     fn refuse_pattern(&mut self, condition: Value, text: &str) {
-        let cause = format!("the pattern {} {}", quote(text), pattern::UNSUPPORTED);
+        let cause = unsupported(text);
         self.push(
             "allOf",
             json!({"if": condition, "then": check(Check::Refuse(cause))}),
@@ -253,6 +284,13 @@ impl Entry<'_> {
             .iter()
             .all(|value| value.is_string() || value.is_null())
         {
+            if list.len() > COMPARED_MAX {
+                self.push(
+                    "allOf",
+                    check(Check::Among(list.iter().map(key_of).collect())),
+                );
+                return Ok(());
+            }
             self.cost.steps += values.keys().map(String::len).sum::<usize>() / 16;
         }
         self.push(
@@ -292,10 +330,13 @@ impl Entry<'_> {
             self.insert("properties", name, schema);
         }
         for (text, id) in &objects.patterns {
-            if self.supported.contains(text) {
+            if let Some(translated) = self.patterns.of_names.get(text) {
                 let schema = self.below(*id);
-                self.insert("patternProperties", text, schema);
-                self.cost.name_states = self.cost.name_states.saturating_add(states(text));
+                self.insert("patternProperties", translated, schema);
+                self.cost.name_states = self
+                    .cost
+                    .name_states
+                    .saturating_add(pattern::states_of(text));
             } else {
                 self.refuse_pattern(json!({"type": "object", "minProperties": 1}), text);
             }
@@ -383,19 +424,11 @@ impl Entry<'_> {
 
 /// The schema of a node that checks nothing but the type, which takes constant time.
 fn plain(shape: &Shape) -> Option<Value> {
-    let is_open = |range: &Range| range.min.is_none() && range.max.is_none();
-    let is_plain = match shape {
-        Shape::Literal(value) => return Some((*value).into()),
-        Shape::Any | Shape::Null | Shape::Boolean => true,
-        Shape::String(strings) => is_open(&strings.length) && strings.pattern.is_none(),
-        Shape::Number(numbers) => {
-            is_open(&numbers.inclusive)
-                && is_open(&numbers.exclusive)
-                && numbers.multiple_of.is_none()
-        }
-        _ => false,
-    };
-    is_plain.then(|| type_name(shape).map_or(Value::Bool(true), |name| json!({"type": name})))
+    if let Shape::Literal(value) = shape {
+        return Some((*value).into());
+    }
+    let schema = || type_name(shape).map_or(Value::Bool(true), |name| json!({"type": name}));
+    shape.checks_only_type().then(schema)
 }
 
 fn type_name(shape: &Shape) -> Option<&'static str> {
@@ -409,10 +442,6 @@ fn type_name(shape: &Shape) -> Option<&'static str> {
         Shape::Object(objects) if objects.is_typed => Some("object"),
         _ => None,
     }
-}
-
-fn states(text: &str) -> usize {
-    pattern::outline(text).map_or(text.len(), |outline| outline.states)
 }
 
 fn check(check: Check) -> Value {

@@ -3,14 +3,18 @@
 //! The meter bounds a validation. This file refuses the schemas that have no meaning, or that would
 //! cost the crate too much to compile or to drop.
 
-use jsonschema::ValidationError;
+use std::sync::Arc;
+
+use jsonschema::{Keyword, ValidationError};
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::instance;
 use super::meter::{self, Check, KEYWORD};
 use super::model::Graph;
-use super::text::excerpt;
-use super::translate::{Definition, Translation, translate};
+use super::pattern::Pattern;
+use super::text::{excerpt, quote};
+use super::translate::{Definition, PATTERN_KEYWORD, Translation, translate};
 use crate::{Budget, DEPTH_MAX, Invalid};
 
 /// The longest chain of subschemas and references. The crate drops one by recursion.
@@ -19,22 +23,49 @@ const CHAIN_MAX: usize = 500;
 /// The deepest nesting below an `unevaluated` keyword, which the crate compiles with large stack frames.
 const UNEVALUATED_DEPTH_MAX: usize = 12;
 
-pub(super) struct Validator(jsonschema::Validator);
+/// An estimate of what the crate compiles one subschema into.
+const DEFINITION_BYTES: usize = 2 << 10;
+
+pub(super) struct Validator {
+    compiled: jsonschema::Validator,
+    /// An estimate of its memory.
+    pub(super) bytes: usize,
+    /// Why every payload that needs a certain pattern is refused.
+    pub(super) unsupported: Option<String>,
+}
+
+/// The keyword `pattern`, with its text.
+struct Matches(Arc<Pattern>, String);
+
+impl<'i> Keyword<'i> for Matches {
+    fn is_valid(&self, instance: &'i Value) -> bool {
+        instance.as_str().is_none_or(|text| self.0.is_match(text))
+    }
+
+    fn validate(&self, instance: &'i Value) -> Result<(), ValidationError<'i>> {
+        match self.is_valid(instance) {
+            true => Ok(()),
+            false => Err(ValidationError::custom(format!(
+                "the value does not match {}",
+                quote(&self.1)
+            ))),
+        }
+    }
+}
 
 impl Validator {
     pub(super) fn new(graph: &Graph) -> Result<Self, Invalid> {
         compile(graph)
-            .map(Self)
             .map_err(|cause| Invalid::new(format!("the schema cannot validate payloads: {cause}")))
     }
 
     /// An error names the path in the payload, but no value of it.
     pub(super) fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {
         let instance = instance::parse(payload)?;
-        if meter::run(payload.len(), || self.0.is_valid(&instance))? {
+        if meter::run(payload.len(), || self.compiled.is_valid(&instance))? {
             return Ok(());
         }
-        let Ok(Err(error)) = meter::run(payload.len(), || self.0.validate(&instance)) else {
+        let Ok(Err(error)) = meter::run(payload.len(), || self.compiled.validate(&instance)) else {
             return Err(Invalid::new("the payload does not match the schema"));
         };
         let cause = excerpt(&error.masked_with("the value").to_string());
@@ -45,28 +76,41 @@ impl Validator {
     }
 }
 
-fn compile(graph: &Graph) -> Result<jsonschema::Validator, Invalid> {
+fn compile(graph: &Graph) -> Result<Validator, Invalid> {
     let Translation {
         document,
-        engine,
+        patterns,
         definitions,
     } = translate(graph)?;
     check_in_place(&definitions)?;
     check_chains(&definitions)?;
     let stack_start = meter::stack_position();
     let options =
-        engine.options().with_keyword(KEYWORD, move |_, value, _| {
-            match Check::deserialize(value) {
+        patterns.engine.options().with_keyword(
+            KEYWORD,
+            move |_, value, _| match Check::deserialize(value) {
                 _ if meter::is_too_deep(stack_start) => {
                     Err(ValidationError::schema("it is nested too deeply"))
                 }
                 Ok(check) => Ok(Box::new(check)),
                 Err(cause) => Err(ValidationError::schema(cause.to_string())),
-            }
-        });
-    options
-        .build(&document)
-        .map_err(|cause| Invalid::new(excerpt(&cause.to_string())))
+            },
+        );
+    let of_strings = patterns.of_strings;
+    let options = options.with_keyword(PATTERN_KEYWORD, move |_, value, _| {
+        let found = value
+            .as_str()
+            .and_then(|text| of_strings.get_key_value(text));
+        let (text, pattern) =
+            found.ok_or_else(|| ValidationError::schema("a pattern was not compiled"))?;
+        Ok(Box::new(Matches(Arc::clone(pattern), excerpt(text))))
+    });
+    let compiled = options.build(&document);
+    Ok(Validator {
+        compiled: compiled.map_err(|cause| Invalid::new(excerpt(&cause.to_string())))?,
+        bytes: patterns.engine.bytes + definitions.len() * DEFINITION_BYTES,
+        unsupported: patterns.unsupported,
+    })
 }
 
 /// Checks the subschemas that apply to one and the same value.

@@ -21,7 +21,9 @@ static LINKED: LazyLock<Vec<(String, File)>> = LazyLock::new(|| {
     let files = files().map(|(name, file)| (name.to_owned(), file.clone()));
     let mut files: Vec<_> = files.collect();
     link::link(&mut File::default(), &mut files).expect("a test links the built-in files");
-    files.iter_mut().for_each(|(_, f)| normalize::resolve(f));
+    files
+        .iter_mut()
+        .for_each(|(_, f)| normalize::resolve(f, normalize::Entries::All));
     files
 });
 

@@ -14,7 +14,7 @@ use super::model::{
     Reserved, Service, Setting, Syntax, Type, TypeName, Types, Value,
 };
 use super::option_text::group_by_key;
-use super::{descriptor, text, tokens};
+use super::{descriptor, editions, tokens};
 use crate::{DEPTH_MAX, Invalid};
 
 /// Every statement of Protobuf text has a `;` or a `{`, so text never passes for base64.
@@ -32,7 +32,7 @@ pub(super) fn decode(text: &str) -> Result<File, Invalid> {
     let digits = text.trim().trim_end_matches('=').replace('\n', "");
     let bytes = STANDARD_NO_PAD.decode(digits);
     let bytes = bytes.map_err(|error| neither(error.to_string()))?;
-    let file = descriptor::File::decode(bytes.as_slice()).map_err(|error| {
+    let mut file = descriptor::File::decode(bytes.as_slice()).map_err(|error| {
         // The error lists every enclosing field before its cause.
         let error = error.to_string();
         neither(error.rsplit(": ").next().unwrap_or_default().to_owned())
@@ -40,11 +40,13 @@ pub(super) fn decode(text: &str) -> Result<File, Invalid> {
     if file.encoded_len() == 0 {
         return Err(neither("it declares nothing".to_owned()));
     }
+    if file.syntax() == "editions" {
+        editions::lower(&mut file)?;
+    }
     let syntax = match file.syntax() {
         "" => None,
         "proto2" => Some(Syntax::Proto2),
         "proto3" => Some(Syntax::Proto3),
-        "editions" => return Err(Invalid::new(text::NO_EDITIONS)),
         other => return Err(Invalid::new(format!("unknown syntax '{other:.40}'"))),
     };
     let scope = Scope {
@@ -102,8 +104,21 @@ impl Scope {
                 fields: each(fields, |field| self.field(field, &mut nested))?,
             });
         }
+        // The text declares a group within its field. An empty message keeps the indexes of those after it.
+        let last = nested.messages.iter().rposition(Option::is_some);
+        let listed = nested
+            .messages
+            .into_iter()
+            .take(last.map_or(0, |at| at + 1));
+        let messages = each(listed.enumerate(), |(index, message)| match message {
+            Some(message) => self.message(message),
+            None => Ok(Message {
+                name: format!("GroupAtIndex{index}"),
+                ..Message::default()
+            }),
+        })?;
         Ok(Types {
-            messages: each(nested.messages.into_iter().flatten(), |m| self.message(m))?,
+            messages,
             enums: each(enums, enumeration)?,
             extends,
         })

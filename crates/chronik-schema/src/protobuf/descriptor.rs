@@ -25,6 +25,8 @@ pub(super) struct File {
     pub weak_dependency: Vec<i32>,
     #[prost(string, optional, tag = "12")]
     pub syntax: Option<String>,
+    #[prost(int32, optional, tag = "14")]
+    pub edition: Option<i32>,
 }
 
 #[derive(prost::Message)]

@@ -22,7 +22,15 @@ pub(super) enum CustomOptions {
     Ignore,
 }
 
-pub(super) fn resolve(file: &mut File) {
+/// Which entry messages become maps again.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Entries {
+    All,
+    /// Those whose removal changes the index of no other message.
+    Trailing,
+}
+
+pub(super) fn resolve(file: &mut File, entries: Entries) {
     file.syntax = file.syntax.filter(|syntax| *syntax == Syntax::Proto3);
     file.imports.sort();
     file.imports.dedup();
@@ -32,7 +40,7 @@ pub(super) fn resolve(file: &mut File) {
     }
     walk(file, &mut |node| match node {
         Node::Message(message) => {
-            restore_maps(message);
+            restore_maps(message, entries);
             split_and_sort(&mut message.reserved);
             split_and_sort(&mut message.extension_ranges);
         }
@@ -151,8 +159,9 @@ fn qualify_type(ty: &mut Type) {
 }
 
 /// A descriptor has a repeated field and an entry message for each map.
-fn restore_maps(message: &mut Message) {
-    let nested = message.types.messages.iter();
+fn restore_maps(message: &mut Message, entries: Entries) {
+    let nested = message.types.messages.iter().rev();
+    let nested = nested.take_while(|it| entries == Entries::All || entry_types(it).is_some());
     let maps = nested.filter_map(|entry| Some((entry.full_name.clone(), map_type(entry)?)));
     let maps: BTreeMap<_, _> = maps.collect();
     let mut restored = BTreeSet::new();

@@ -33,6 +33,13 @@ const ORDER: &str = r#"
     enum Kind { CASH = 0; GIFT = -1; }
 "#;
 
+/// [`ORDER_DESCRIPTOR`] as `protoc` makes it if the nested message stands before the map.
+fn entry_last() -> String {
+    let mut file = descriptor::File::decode(&*STANDARD.decode(ORDER_DESCRIPTOR).unwrap()).unwrap();
+    file.messages[0].messages.reverse();
+    STANDARD.encode(file.encode_to_vec())
+}
+
 pub(super) fn with_imports(text: &str, imports: &[(&str, &str)]) -> Schema {
     let imports = imports.iter().map(|(name, text)| Import {
         name: (*name).to_owned(),
@@ -148,7 +155,7 @@ fn strings_keep_their_bytes() {
 
 #[test]
 fn a_descriptor_of_protoc_matches_its_text() {
-    let (text, descriptor) = (schema(ORDER), schema(ORDER_DESCRIPTOR));
+    let (text, descriptor) = (schema(ORDER), schema(&entry_last()));
     assert!(descriptor.canonical().contains("option map_entry = true;"));
     assert!(descriptor.is_equivalent(&text) && text.is_equivalent(&descriptor));
     assert!(schema(descriptor.canonical()).is_equivalent(&text));
@@ -162,7 +169,7 @@ fn a_descriptor_of_protoc_matches_its_text() {
 #[test]
 fn custom_options_count_only_between_texts() {
     let custom = schema(&ORDER.replace("packed = false", "packed = false, (acme.unit) = 1"));
-    assert!(schema(ORDER_DESCRIPTOR).is_equivalent(&custom));
+    assert!(schema(&entry_last()).is_equivalent(&custom));
     assert!(!schema(ORDER).is_equivalent(&custom));
 }
 
@@ -385,4 +392,60 @@ fn tags_are_replaced_and_the_rest_of_the_option_stays() {
     assert!(text.contains("import \"confluent/meta.proto\";") && text.contains("doc: \"d\""));
     assert_eq!(schema(&text).canonical(), text);
     assert_eq!(schema(&text).protobuf_tags(), after);
+}
+
+/// The descriptor of a text, changed.
+fn descriptor_of(text: &str, change: impl FnOnce(&mut descriptor::File)) -> String {
+    let bytes = STANDARD.decode(schema(text).serialized().unwrap()).unwrap();
+    let mut file = descriptor::File::decode(&*bytes).unwrap();
+    change(&mut file);
+    STANDARD.encode(file.encode_to_vec())
+}
+
+#[test]
+fn a_descriptor_whose_messages_have_other_indexes_is_another_schema() {
+    let nested = "message Placed { optional int64 cents = 1; } message Refunded { optional int64 refunded = 1; }";
+    for field in [
+        "map<string, string> labels = 1;",
+        "optional group Label = 1 {}",
+    ] {
+        let text = format!("message Order {{ {field} {nested} }}");
+        // `protoc` lists the message of a map or a group where its field stands.
+        let compiled = schema(&descriptor_of(&text, |file| {
+            file.messages[0].messages.rotate_right(1)
+        }));
+        assert!(!compiled.is_equivalent(&schema(&text)), "{field}");
+        assert!(broken_rules(&compiled, &schema(&text)).is_empty());
+        for stored in [compiled.canonical(), &compiled.normalized()] {
+            let placed = [4, 0, 2, 8, 7];
+            assert_eq!(
+                schema(stored).decode(&placed).unwrap(),
+                r#"{"cents":7}"#,
+                "{stored}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_descriptor_of_an_edition_is_stored_in_a_syntax_with_its_meaning() {
+    let text = proto3("message M { int32 a = 1; repeated int32 b = 2; map<string, M> c = 3; }");
+    let edition = |edition, features: &[(usize, [u8; 2])]| {
+        descriptor_of(&text, |file| {
+            (file.syntax, file.edition) = (Some("editions".to_owned()), Some(edition));
+            for (field, feature) in features {
+                file.messages[0].fields[*field].options =
+                    Some([&[0xaa, 1, 2], &feature[..]].concat());
+            }
+        })
+    };
+    for (features, expected) in [
+        (&[][..], proto3("message M { optional int32 a = 1; repeated int32 b = 2; map<string, M> c = 3; }")),
+        (&[(0, [8, 2]), (1, [24, 2])], proto3("message M { int32 a = 1; repeated int32 b = 2 [packed = false]; map<string, M> c = 3; }")),
+        (&[(0, [8, 3])], "message M { required int32 a = 1; repeated int32 b = 2 [packed = true]; map<string, M> c = 3; }".to_owned()),
+    ] {
+        let stored = schema(&edition(1000, features));
+        assert!(stored.is_equivalent(&schema(&expected)), "{stored:?}");
+    }
+    assert_refused(&edition(1002, &[]), "only 2023 and 2024");
 }

@@ -22,7 +22,7 @@ use super::option_text;
 use super::tokens::{Token, Tokens};
 use crate::Invalid;
 
-pub(super) const NO_EDITIONS: &str = "Protobuf editions are not supported: use proto2 or proto3";
+const NO_EDITIONS: &str = "Protobuf editions are not supported as text: send the FileDescriptorProto in base64, or use proto2 or proto3";
 
 pub(super) fn parse(source: &str) -> Result<File, Invalid> {
     let masked = mask(source)?;

@@ -66,6 +66,11 @@ pub(super) async fn carry_out(
             *change = Err(error);
         }
         if let Ok(Change::Stored(alteration)) = change
+            && let Err(error) = Box::pin(check_payload_subjects(context, alteration)).await
+        {
+            *change = Err(error);
+        }
+        if let Ok(Change::Stored(alteration)) = change
             && let Err(error) = check_restrictions(&context.node.image(), alteration)
         {
             *change = Err(error);
@@ -105,6 +110,33 @@ fn hands_over_schemas(alteration: &ConfigAlteration) -> bool {
     };
     matches!(&alteration.resource, ConfigResource::Topic(name) if name.as_str() == registry_topic::TOPIC)
         && alteration.ops.iter().any(sets_owned)
+}
+
+async fn check_payload_subjects(
+    context: &Context,
+    alteration: &ConfigAlteration,
+) -> Result<(), ApiError> {
+    let ConfigResource::Topic(topic) = &alteration.resource else {
+        return Ok(());
+    };
+    let image = context.node.image();
+    let stored = |name: &str| image.config(&alteration.resource, name);
+    let config = |name: &str| match alteration.ops.iter().find(|(changed, _)| changed == name) {
+        Some((_, AlterConfigOp::Set(value))) => value.as_deref(),
+        Some(_) => None,
+        None => stored(name).filter(|_| !alteration.replace),
+    };
+    // Other changes of the topic stay possible, whatever its schemas are.
+    if schema_validation::NAMES
+        .iter()
+        .all(|name| config(name) == stored(name))
+    {
+        return Ok(());
+    }
+    context
+        .node
+        .check_payload_subjects(context.caller(), topic.as_str(), config)
+        .await
 }
 
 fn turns_on_validation(alteration: &ConfigAlteration) -> bool {

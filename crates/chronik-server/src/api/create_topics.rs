@@ -39,6 +39,23 @@ impl Handler for CreateTopics {
             let refused = allowed.extract_if(.., |topic| validates_schemas(topic));
             results.extend(all_failed(refused.map(|topic| &topic.name), &error));
         }
+        for topic in std::mem::take(&mut allowed) {
+            let config = |name: &str| {
+                topic
+                    .configs
+                    .iter()
+                    .find(|it| it.name == name)?
+                    .value
+                    .as_deref()
+            };
+            let check = context
+                .node
+                .check_payload_subjects(context.caller(), &topic.name, config);
+            match Box::pin(check).await {
+                Ok(()) => allowed.push(topic),
+                Err(error) => results.push((topic.name.to_string(), Err(error))),
+            }
+        }
         if !allowed.is_empty() {
             let create = ControllerRequest::CreateTopics(chronik_controller::CreateTopics {
                 topics: allowed.iter().copied().map(read).collect(),

@@ -7,6 +7,8 @@ mod cache;
 mod lookup;
 mod metrics;
 mod ownership;
+mod payload_subjects;
+mod turns;
 mod validation;
 mod wire;
 
@@ -171,6 +173,7 @@ impl Broker {
         let may_write = Box::new(move |topic: &str| {
             node.may(user.caller(), AclOperation::Write, Resource::topic(topic))
         });
+        let image = self.image();
         RegistryEnvironment {
             cluster_id: self
                 .cluster_id()
@@ -178,6 +181,9 @@ impl Broker {
                 .unwrap_or_default(),
             may_read,
             may_write,
+            validates_payloads: Box::new(move |context, name| {
+                payload_subjects::is_validated(&image, context, name)
+            }),
         }
     }
 

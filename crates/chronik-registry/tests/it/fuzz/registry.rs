@@ -61,6 +61,7 @@ fn send(state: &State, method: &[u8], rest: &[u8]) -> Outcome {
         cluster_id: "c",
         may_read: &|_| true,
         may_write: &|_| true,
+        validates_payloads: &|_, name| name.len() % 2 == 0,
     };
     let outcome = respond(state, &request, environment);
     assert!(outcome.records.is_empty() || (may_write && outcome.status < 300));

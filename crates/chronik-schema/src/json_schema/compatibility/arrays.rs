@@ -1,5 +1,7 @@
 //! The rules for arrays and for open, closed and partly open tuples.
 
+use std::cmp::Ordering;
+
 use super::{Comparison, Unlisted, accepts_anything, scalars};
 use crate::Invalid;
 use crate::json_schema::model::{Arrays, Id, Shape};
@@ -11,6 +13,7 @@ impl Comparison<'_> {
             let message = "the reader requires unique items, and the writer allows duplicates";
             self.broken("UNIQUE_ITEMS_ADDED", "/uniqueItems", message);
         }
+        self.contains(reader, writer)?;
         match (reader.items, writer.items) {
             (Some(reader), Some(writer)) => {
                 _ = self.nested(|| "/items".to_owned(), reader, writer)?
@@ -23,7 +26,13 @@ impl Comparison<'_> {
         }
 
         let reader_rest = Unlisted::new(self.reader, rest(reader));
+        // `unevaluatedItems` does not apply to the items that match `contains`.
+        let is_exempt = writer.contains.is_some() && rest(writer) == writer.unevaluated;
         let writer_rest = Unlisted::new(self.writer, rest(writer));
+        let writer_rest = match is_exempt && !self.exempts_as_much(reader, writer)? {
+            true => Unlisted::Allowed,
+            false => writer_rest,
+        };
         let [reads, writes] =
             [reader, writer].map(|side| side.tuple.as_deref().unwrap_or_default());
         for index in 0..reads.len().max(writes.len()) {
@@ -41,6 +50,55 @@ impl Comparison<'_> {
         };
         let rules = ["ADDITIONAL_ITEMS_REMOVED", "ADDITIONAL_ITEMS_NARROWED"];
         self.unlisted(keyword, rules, reader_rest, writer_rest)
+    }
+
+    /// Whether the reader's `contains` keeps all items from `unevaluatedItems` that the writer's does.
+    fn exempts_as_much(&mut self, reader: &Arrays, writer: &Arrays) -> Result<bool, Invalid> {
+        let length = |of: &Arrays| of.tuple.as_ref().map_or(0, Vec::len);
+        let is_alike = rest(reader) == reader.unevaluated && length(reader) <= length(writer);
+        match reader.contains.zip(writer.contains).filter(|_| is_alike) {
+            Some((reads, writes)) => self.accepts(reads, writes),
+            None => Ok(false),
+        }
+    }
+
+    fn contains(&mut self, reader: &Arrays, writer: &Arrays) -> Result<(), Invalid> {
+        let Some(reads) = reader.contains else {
+            return Ok(());
+        };
+        let least = |of: &Arrays| of.contains_count.min.as_ref().map_or(1.0, |it| it.value);
+        let most = reader.contains_count.max.as_ref();
+        let Some(writes) = writer.contains else {
+            if least(reader) > 0.0 || most.is_some() {
+                self.broken(
+                    "CONTAINS_ADDED",
+                    "/contains",
+                    "only the reader has 'contains'",
+                );
+            }
+            return Ok(());
+        };
+        if least(reader) > least(writer) {
+            let (reader, writer) = (least(reader), least(writer));
+            let message =
+                format!("the reader's 'minContains' is {reader}, and the writer's is {writer}");
+            self.broken("MIN_CONTAINS_INCREASED", "/minContains", message);
+        }
+        if least(reader) > 0.0 {
+            self.nested(|| "/contains".to_owned(), reads, writes)?;
+        }
+        self.limit(
+            scalars::MAX_CONTAINS,
+            most,
+            writer.contains_count.max.as_ref(),
+            Ordering::Less,
+        );
+        if most.is_some() && !self.is_within(reads, writes)? {
+            let message =
+                "more items count towards the reader's 'maxContains' than towards the writer's";
+            self.broken("CONTAINS_EXTENDED", "/contains", message);
+        }
+        Ok(())
     }
 
     fn added_item(&mut self, path: String, reader: Id, writer: Unlisted) -> Result<(), Invalid> {
@@ -86,5 +144,6 @@ impl Comparison<'_> {
 /// The schema of the items after the tuple.
 fn rest(arrays: &Arrays) -> Option<Id> {
     let unevaluated = arrays.unevaluated.filter(|_| arrays.items.is_none());
-    arrays.additional.or(unevaluated)
+    let additional = arrays.additional.filter(|_| arrays.tuple.is_some());
+    additional.or(unevaluated)
 }

@@ -1,11 +1,8 @@
 //! The rules for open, closed and partly open objects, required properties and dependencies.
 
-use serde_json::Value;
-
-use super::{Comparison, PATTERNS_MAX, Policy, STEP_BYTES, Unlisted, accepts_anything, scalars};
+use super::{Comparison, Policy, Unlisted, accepts_anything, scalars};
 use crate::Invalid;
 use crate::json_schema::model::{Graph, Id, Objects, Shape};
-use crate::json_schema::pattern;
 use crate::json_schema::text::{quote, segment};
 
 impl<'a> Comparison<'a> {
@@ -15,14 +12,15 @@ impl<'a> Comparison<'a> {
         writer: &'a Objects,
     ) -> Result<(), Invalid> {
         for (name, &read) in &reader.properties {
-            let needs_value =
-                reader.required.contains(name) && !self.reader.nodes[read].has_default;
+            let needs_value = reader.required.contains(name)
+                && !self.reader.nodes[read].has_default
+                && !writer.required.contains(name);
             let Some(&written) = writer.properties.get(name) else {
                 self.added_property(name, read, needs_value, writer)?;
                 continue;
             };
             self.nested(|| path(name), read, written)?;
-            if needs_value && !writer.required.contains(name) {
+            if needs_value {
                 let message = format!(
                     "the reader requires {} and has no default for it, and the writer may omit it",
                     quote(name)
@@ -39,6 +37,25 @@ impl<'a> Comparison<'a> {
                 self.removed_property(name, reader, written)?;
             }
         }
+        for name in reader.required.difference(&writer.required) {
+            if !reader.properties.contains_key(name) {
+                let message = format!(
+                    "the reader requires {}, and the writer may omit it",
+                    quote(name)
+                );
+                self.broken(
+                    "REQUIRED_ATTRIBUTE_ADDED",
+                    format!("/required/{}", segment(name)),
+                    message,
+                );
+            }
+        }
+        self.optional(
+            ("propertyNames", "PROPERTY_NAMES_ADDED"),
+            reader.names,
+            writer.names,
+        )?;
+        self.pattern_properties(reader, writer)?;
         self.range(scalars::PROPERTIES, &reader.size, &writer.size);
         self.dependencies(reader, writer)?;
         let keyword = match reader.additional {
@@ -67,7 +84,9 @@ impl<'a> Comparison<'a> {
         let only = || format!("only the reader has the property {}", quote(name));
         let mut required_rule = "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL";
         match self.cover(self.writer, writer, name)? {
-            Unlisted::Allowed if accepts_anything(self.reader.shape(reader)) => return Ok(()),
+            Unlisted::Allowed if accepts_anything(self.reader.shape(reader)) => {
+                required_rule = "REQUIRED_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL";
+            }
             Unlisted::Allowed if self.policy == Policy::Lenient => {
                 required_rule = "REQUIRED_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL";
             }
@@ -154,38 +173,6 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    fn is_match(&mut self, pattern: &'a str, name: &str) -> Result<bool, Invalid> {
-        let states = pattern::outline(pattern).map_or(0, |outline| outline.states);
-        let work = states
-            .saturating_mul(name.len())
-            .saturating_add(pattern.len());
-        self.budget.spend_many(1 + work / STEP_BYTES)?;
-        if !self.patterns.contains_key(pattern) {
-            let parts = pattern::split(pattern);
-            if self.patterns.values().flatten().flatten().count() + parts.len() > PATTERNS_MAX {
-                return Err(Invalid::new(format!(
-                    "the schema is too complex: comparing it needs more than {PATTERNS_MAX} patterns of 'patternProperties'"
-                )));
-            }
-            let parts = parts.iter();
-            let parts =
-                parts.map(|(part, must_match)| Some((self.engine.compile(part)?, *must_match)));
-            self.patterns.insert(pattern, parts.collect());
-        }
-        let Some(parts) = &self.patterns[pattern] else {
-            return Err(Invalid::new(format!(
-                "the property {} cannot be compared: the pattern {} {}",
-                quote(name),
-                quote(pattern),
-                pattern::UNSUPPORTED
-            )));
-        };
-        let name = Value::from(name);
-        Ok(parts
-            .iter()
-            .all(|(part, must_match)| part.is_valid(&name) == *must_match))
-    }
-
     fn dependencies(&mut self, reader: &Objects, writer: &Objects) -> Result<(), Invalid> {
         let path = |name| format!("/dependencies/{}", segment(name));
         for (name, reads) in &reader.dependent_required {
@@ -221,7 +208,7 @@ impl<'a> Comparison<'a> {
     }
 }
 
-fn rest(graph: &Graph, objects: &Objects) -> Unlisted {
+pub(super) fn rest(graph: &Graph, objects: &Objects) -> Unlisted {
     Unlisted::new(graph, objects.additional.or(objects.unevaluated))
 }
 

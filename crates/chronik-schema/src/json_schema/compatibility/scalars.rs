@@ -1,12 +1,14 @@
 //! The rules for strings, numbers, `enum` and `const`, and for the limits of every type.
 
+use std::cmp::Ordering;
+
 use super::Comparison;
 use crate::json_schema::decimal::Decimal;
 use crate::json_schema::model::{Bound, Numbers, Range, Strings, Values};
 use crate::json_schema::text::{excerpt, quote};
 
 /// The keyword of a limit, and the rules for adding it and for making it stricter.
-type Limit = (&'static str, &'static str, &'static str);
+pub(super) type Limit = (&'static str, &'static str, &'static str);
 
 const LENGTH: [Limit; 2] = [
     ("minLength", "MIN_LENGTH_ADDED", "MIN_LENGTH_INCREASED"),
@@ -32,6 +34,11 @@ pub(super) const ITEMS: [Limit; 2] = [
     ("minItems", "MIN_ITEMS_ADDED", "MIN_ITEMS_INCREASED"),
     ("maxItems", "MAX_ITEMS_ADDED", "MAX_ITEMS_DECREASED"),
 ];
+pub(super) const MAX_CONTAINS: Limit = (
+    "maxContains",
+    "MAX_CONTAINS_ADDED",
+    "MAX_CONTAINS_DECREASED",
+);
 pub(super) const PROPERTIES: [Limit; 2] = [
     (
         "minProperties",
@@ -65,13 +72,22 @@ impl Comparison<'_> {
         }
     }
 
-    pub(super) fn numbers(&mut self, reader: &Numbers, writer: &Numbers) {
+    pub(super) fn numbers<'a>(&mut self, reader: &'a Numbers, writer: &'a Numbers) {
         if reader.is_integer && !writer.is_integer {
             let message = "the reader takes only integers, and the writer allows any number";
             self.broken("TYPE_NARROWED", "", message);
         }
         self.range(INCLUSIVE, &reader.inclusive, &writer.inclusive);
         self.range(EXCLUSIVE, &reader.exclusive, &writer.exclusive);
+        let limits = |of: &'a Numbers| [&of.inclusive.min, &of.inclusive.max];
+        for (at, (keyword, added, _)) in EXCLUSIVE.into_iter().enumerate() {
+            let both = limits(reader)[at].as_ref().zip(limits(writer)[at].as_ref());
+            let is_same =
+                both.is_some_and(|(one, other)| order(one, other) == Some(Ordering::Equal));
+            if is_same && reader.excludes_limits[at] && !writer.excludes_limits[at] {
+                self.differs(added, keyword, "true", None);
+            }
+        }
         let Some(reader) = &reader.multiple_of else {
             return;
         };
@@ -114,20 +130,30 @@ impl Comparison<'_> {
     }
 
     pub(super) fn range(&mut self, [min, max]: [Limit; 2], reader: &Range, writer: &Range) {
-        self.limit(min, reader.min.as_ref(), writer.min.as_ref(), f64::gt);
-        self.limit(max, reader.max.as_ref(), writer.max.as_ref(), f64::lt);
+        self.limit(
+            min,
+            reader.min.as_ref(),
+            writer.min.as_ref(),
+            Ordering::Greater,
+        );
+        self.limit(
+            max,
+            reader.max.as_ref(),
+            writer.max.as_ref(),
+            Ordering::Less,
+        );
     }
 
-    fn limit(
+    pub(super) fn limit(
         &mut self,
         (keyword, added, tightened): Limit,
         reader: Option<&Bound>,
         writer: Option<&Bound>,
-        is_stricter: fn(&f64, &f64) -> bool,
+        stricter: Ordering,
     ) {
         match (reader, writer) {
             (Some(reader), None) => self.differs(added, keyword, &reader.text, None),
-            (Some(reader), Some(writer)) if is_stricter(&reader.value, &writer.value) => {
+            (Some(reader), Some(writer)) if order(reader, writer) == Some(stricter) => {
                 self.differs(tightened, keyword, &reader.text, Some(&writer.text));
             }
             _ => {}
@@ -144,5 +170,13 @@ impl Comparison<'_> {
             excerpt(reader)
         );
         self.broken(rule, format!("/{keyword}"), message);
+    }
+}
+
+/// Exact for integers, which doubles are not from 2^53 on.
+fn order(one: &Bound, other: &Bound) -> Option<Ordering> {
+    match (one.text.parse::<i128>(), other.text.parse::<i128>()) {
+        (Ok(one), Ok(other)) => Some(one.cmp(&other)),
+        _ => one.value.partial_cmp(&other.value),
     }
 }

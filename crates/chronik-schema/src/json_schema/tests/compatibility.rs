@@ -56,7 +56,7 @@ fn the_content_model_decides_which_properties_may_come_and_go() {
         {V2020,'unevaluatedProperties':false} | {V2020,'unevaluatedProperties':false,'properties':{'a':{}}} | - | PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL
         {'additionalProperties':false} | {'properties':{'a':{}},'required':['a']} | REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL | PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL ADDITIONAL_PROPERTIES_REMOVED
         {'patternProperties':{'^n':{'type':'integer'}}} | {'patternProperties':{'^n':{'type':'integer'}},'properties':{'n1':{'type':'number'}}} | - | PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL TYPE_NARROWED
-        {'patternProperties':{'^(?!x)':{'type':'null'}}} | {'properties':{'a':{'type':'boolean'}}} | PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL TYPE_CHANGED | PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL TYPE_CHANGED
+        {'patternProperties':{'^(?!x)':{'type':'null'}}} | {'properties':{'a':{'type':'boolean'}}} | PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL TYPE_CHANGED | PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL PATTERN_PROPERTY_ADDED TYPE_CHANGED
         {'additionalProperties':true} | {'additionalProperties':{'type':'null'}} | ADDITIONAL_PROPERTIES_NARROWED | -
         {'additionalProperties':{'type':'integer'}} | {'additionalProperties':{'type':'number'}} | - | TYPE_NARROWED
         {'properties':{'a':{}}} | {'properties':{'a':{}},'required':['a']} | REQUIRED_ATTRIBUTE_ADDED | -
@@ -66,6 +66,26 @@ fn the_content_model_decides_which_properties_may_come_and_go() {
         {'dependencies':{'a':['b']}} | {'dependencies':{'a':['c']}} | DEPENDENCY_ARRAY_CHANGED | DEPENDENCY_ARRAY_CHANGED
         {'dependencies':{'a':['b']}} | {'dependencies':{'a':{}}} | DEPENDENCY_SCHEMA_ADDED | DEPENDENCY_ARRAY_ADDED
         {'dependencies':{'a':{'maxProperties':2}}} | {'dependencies':{'a':{'maxProperties':3}}} | - | MAX_PROPERTIES_DECREASED");
+}
+
+#[test]
+fn every_keyword_that_can_refuse_a_value_is_compared() {
+    check("
+        {V2019,'contains':{},'minContains':1} | {V2019,'contains':{},'minContains':2} | MIN_CONTAINS_INCREASED | -
+        {V2019,'contains':{}} | {V2019,'contains':{},'maxContains':2} | MAX_CONTAINS_ADDED | -
+        {'uniqueItems':false} | {'contains':{'type':'null'}} | CONTAINS_ADDED | -
+        {'contains':{'type':'number'}} | {'contains':{'type':'integer'}} | TYPE_NARROWED | -
+        {'properties':{}} | {'propertyNames':{'maxLength':1}} | PROPERTY_NAMES_ADDED | -
+        {'required':[]} | {'required':['a']} | REQUIRED_ATTRIBUTE_ADDED | -
+        {'required':[]} | {'required':['a'],'properties':{'a':{}}} | REQUIRED_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL | -
+        {'if':{'minimum':1},'then':{'maximum':9}} | {'if':{'minimum':1},'then':{'maximum':8}} | MAXIMUM_DECREASED | -
+        {'if':{'minimum':1},'then':false} | {'if':{'minimum':0},'then':false} | CONDITION_CHANGED | -
+        {V4,'minimum':1} | {V4,'minimum':1,'exclusiveMinimum':true} | EXCLUSIVE_MINIMUM_ADDED | -
+        {'maximum':9007199254740993} | {'maximum':9007199254740992} | MAXIMUM_DECREASED | -
+        {'patternProperties':{'^x':{'type':'number'}}} | {'patternProperties':{'^x':{'type':'integer'}}} | TYPE_NARROWED | -
+        {'patternProperties':{'^x':{}},'additionalProperties':false} | {'patternProperties':{'^x':{},'^y':{'type':'null'}},'additionalProperties':false} | - | PATTERN_PROPERTY_REMOVED
+        {'additionalItems':false} | {'items':[],'additionalItems':false} | ADDITIONAL_ITEMS_REMOVED | -
+        {V2020,'allOf':[{'properties':{'a':{}}}],'unevaluatedProperties':false} | {V2020,'allOf':[{'properties':{}}],'unevaluatedProperties':false} | UNEVALUATED_NARROWED | -");
 }
 
 #[test]

@@ -186,3 +186,81 @@ fn unevaluated_keywords_at_every_level_are_compiled_within_the_stack() {
     }
     assert!(!refusal(&chain(12, &link, "{}"), "{'b':1}").is_empty());
 }
+
+#[test]
+fn patterns_are_read_as_javascript_or_java_reads_them() {
+    let table = r"
+        ^[\w-\.]+@([\w-]+\.)+[\w-]{2,4}$ | a-b.c@x-y.org | é@x.org
+        ^\p{L}[\p{L} .-]{0,999}$ | Zoë 山田 | Zoë 2
+        ^\p{IsLatin}\p{Script=Greek}\p{Alpha}$ | éλa | éλé
+        (?i)^straße é$ | STRAßE É | STRAßE E
+        ^[^é]ü{2}.$ | èüü😀 | éüü😀
+        ^[[\]]{,2}\/\_$ | [{,2}/_ | [[/_
+        ^[a-z&&[^b]][^]]$ | ac | bc
+        ^[^]\cA?\0?\e?[\b]?$ | é | ab
+        ^\uD83D\uDE00[\u00e0-\u00ff]$ | 😀é | 😁é
+        ^[^\uD800-\uDFFF]+$ | aé | ~
+        \bcat\b | écat | bobcat
+        ^\Q1+1\E\h\d\Z | 1+1 2 | 11 2
+        ^(?<year>\d{4})[\s-_]$ | 2026- | 2026a";
+    let string = |text: &str| serde_json::to_string(&text.replace('~', "")).unwrap();
+    for [pattern, good, bad] in rows(table) {
+        let pattern = string(pattern);
+        let parsed = schema(&format!("{{'pattern':{pattern}}}"));
+        assert_eq!(parsed.check_validation(), Ok(()));
+        assert!(parsed.compile() < 1 << 20, "{pattern}");
+        let verdicts = [good, bad].map(|text| parsed.validate(string(text).as_bytes()).is_ok());
+        assert_eq!(verdicts, [true, false], "{pattern}");
+    }
+    let names = schema(r"{'patternProperties':{'^[\\w-.]+\\b$':{}},'additionalProperties':false}");
+    assert_eq!(names.validate(br#"{"a-b.c":1}"#), Ok(()));
+    assert!(names.validate(br#"{"a b":1}"#).is_err());
+    let many: String = ('一'..).take(200).collect();
+    let parsed = schema(&format!("{{'pattern':'^{many}$'}}"));
+    assert_eq!(parsed.validate(string(&many).as_bytes()), Ok(()));
+    assert!(parsed.validate(string(&many[3..]).as_bytes()).is_err());
+}
+
+#[test]
+fn a_schema_that_would_refuse_valid_payloads_says_so_before_the_first() {
+    for (text, cause) in [
+        (
+            r"{'properties':{'a':{'pattern':'(a)\\1'}}}",
+            "linear-time engine",
+        ),
+        ("{'patternProperties':{'a(?!b)':{}}}", "linear-time engine"),
+        ("{'anyOf':[{'$ref':'#'},{}]}", "leads back"),
+    ] {
+        let error = schema(text).check_validation().unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn a_choice_among_constants_is_a_lookup() {
+    let list = |each: &dyn Fn(usize) -> String| Vec::from_iter((0..2000).map(each)).join(",");
+    let numbers = list(&|n| n.to_string());
+    for items in [
+        format!(
+            "{{'oneOf':[{}]}}",
+            list(&|n| format!("{{'const':{n},'title':'t{n}'}}"))
+        ),
+        format!(
+            "{{'anyOf':[{},{{'type':'null'}}]}}",
+            list(&|n| format!("{{'type':'integer','enum':[{n}]}}"))
+        ),
+        format!("{{'enum':[{numbers}]}}"),
+    ] {
+        let parsed = schema(&format!("{{'items':{items}}}"));
+        assert_eq!(
+            parsed.validate(format!("[{numbers},7.0]").as_bytes()),
+            Ok(())
+        );
+        for bad in ["[2000]", "[\"1\"]", "[1.5]"] {
+            assert!(parsed.validate(bad.as_bytes()).is_err(), "{bad}");
+        }
+    }
+    let twice = schema("{'oneOf':[{'const':1},{'const':2},{'const':1},{'const':3},{'minimum':3}]}");
+    let verdicts = ["1", "2", "3", "4"].map(|it| twice.validate(it.as_bytes()).is_ok());
+    assert_eq!(verdicts, [false, true, false, true]);
+}

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use chronik_controller::regex_dialect::{Dialect, translate};
 use chronik_coordinator::{PatternMatch, Refusal};
 use chronik_io::task;
 use chronik_protocol::Str;
+use chronik_regex::{Dialect, translate};
 use chronik_types::{ErrorCode, LogIndex};
 use regex::bytes::{Regex, RegexBuilder};
 

@@ -8,11 +8,11 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use chronik_controller::acl::AclOperation;
-use chronik_controller::regex_dialect::{Dialect, translate};
 use chronik_coordinator::transaction::{ListFilter, TransactionState};
 use chronik_io::task;
 use chronik_protocol::generated::list_transactions_response::TransactionState as Listed;
 use chronik_protocol::generated::{ListTransactionsRequest, ListTransactionsResponse};
+use chronik_regex::{Dialect, translate};
 use chronik_types::{ErrorCode, ProducerId};
 use regex::{Regex, RegexBuilder};
 

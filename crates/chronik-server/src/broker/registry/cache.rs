@@ -10,7 +10,7 @@ use std::time::Duration;
 use chronik_controller::schema_validation::SubjectStrategy;
 use chronik_types::{Instant, LeaderEpoch, Offset, TopicId};
 
-use crate::coordinator::registry::interface::{PayloadSchema, RecordPart, SchemaId};
+use crate::coordinator::registry::interface::{PayloadSchema, RecordPart, SchemaId, SchemaSource};
 
 /// What an entry takes besides its schema.
 const ENTRY_BYTES: usize = 256;
@@ -21,8 +21,10 @@ pub(super) struct SchemaCache {
     /// When the generation was last compared with the leader's, or that was tried.
     checked: Instant,
     entries: BTreeMap<CacheKey, Accepted>,
-    /// The keys of `entries` with their bytes, oldest first.
-    order: VecDeque<(CacheKey, usize)>,
+    /// The keys of `entries` with their schemas, oldest first.
+    order: VecDeque<(CacheKey, Option<Arc<Parsed>>)>,
+    /// Each schema once, with the number of its entries.
+    parsed: BTreeMap<Arc<SchemaSource>, (Arc<Parsed>, usize)>,
     bytes: usize,
     bytes_max: usize,
     /// Until then no lookup is sent, because the last one has timed out.
@@ -53,6 +55,14 @@ pub(super) struct CacheKey {
 /// An accepted id, with its schema if payloads are decoded.
 pub(super) type Accepted = Option<Arc<dyn PayloadSchema>>;
 
+/// A schema that is ready to validate payloads.
+pub(super) struct Parsed {
+    pub(super) source: Arc<SchemaSource>,
+    pub(super) schema: Arc<dyn PayloadSchema>,
+    /// An estimate of its memory.
+    pub(super) bytes: usize,
+}
+
 impl SchemaCache {
     pub(super) fn new(bytes_max: usize) -> Self {
         Self {
@@ -60,6 +70,7 @@ impl SchemaCache {
             checked: Instant::default(),
             entries: BTreeMap::new(),
             order: VecDeque::new(),
+            parsed: BTreeMap::new(),
             bytes: 0,
             bytes_max,
             paused_until: Instant::default(),
@@ -87,7 +98,7 @@ impl SchemaCache {
     pub(super) fn set_generation(&mut self, generation: Option<Generation>, checked: Instant) {
         if self.generation != generation {
             self.generation = generation;
-            (self.entries, self.order, self.bytes) = Default::default();
+            (self.entries, self.order, self.parsed, self.bytes) = Default::default();
         }
         self.checked = checked;
     }
@@ -97,21 +108,47 @@ impl SchemaCache {
         self.checked = now;
     }
 
+    /// The schema that an entry has for this source.
+    pub(super) fn parsed(&self, source: &SchemaSource) -> Option<Arc<Parsed>> {
+        self.parsed
+            .get(source)
+            .map(|(parsed, _)| Arc::clone(parsed))
+    }
+
     /// Adds an entry of the current generation. It stays even if it is larger than the cache.
-    pub(super) fn insert(&mut self, key: CacheKey, accepted: Accepted, schema_bytes: usize) {
+    pub(super) fn insert(&mut self, key: CacheKey, parsed: Option<Arc<Parsed>>) {
         if self.entries.contains_key(&key) {
             return;
         }
-        let bytes = ENTRY_BYTES + schema_bytes;
-        while self.bytes + bytes > self.bytes_max
-            && let Some((oldest, freed)) = self.order.pop_front()
+        let parsed = parsed.map(|parsed| {
+            let (shared, users) = self
+                .parsed
+                .entry(Arc::clone(&parsed.source))
+                .or_insert((parsed, 0));
+            self.bytes += if *users == 0 { shared.bytes } else { 0 };
+            *users += 1;
+            Arc::clone(shared)
+        });
+        self.bytes += ENTRY_BYTES;
+        while self.bytes > self.bytes_max
+            && let Some((oldest, used)) = self.order.pop_front()
         {
             self.entries.remove(&oldest);
-            self.bytes -= freed;
+            self.bytes -= ENTRY_BYTES;
+            if let Some(used) = used {
+                let (_, users) = self.parsed.get_mut(&used.source).expect("an entry uses it");
+                *users -= 1;
+                if *users == 0 {
+                    self.parsed.remove(&used.source);
+                    self.bytes -= used.bytes;
+                }
+            }
         }
-        self.entries.insert(key.clone(), accepted);
-        self.order.push_back((key, bytes));
-        self.bytes += bytes;
+        self.entries.insert(
+            key.clone(),
+            parsed.as_ref().map(|it| Arc::clone(&it.schema)),
+        );
+        self.order.push_back((key, parsed));
     }
 }
 
@@ -132,15 +169,53 @@ mod tests {
         }
     }
 
+    struct Anything;
+
+    impl PayloadSchema for Anything {
+        fn compile(&self) -> usize {
+            0
+        }
+
+        fn validate(&self, _: Option<&[u8]>, _: &[u8]) -> Result<(), String> {
+            Ok(())
+        }
+    }
+
+    fn parsed(text: &str, bytes: usize) -> Option<Arc<Parsed>> {
+        let source = SchemaSource {
+            format: "JSON".to_owned(),
+            text: text.to_owned(),
+            imports: Vec::new(),
+        };
+        Some(Arc::new(Parsed {
+            source: source.into(),
+            schema: Arc::new(Anything),
+            bytes,
+        }))
+    }
+
+    #[test]
+    fn entries_with_one_schema_share_it_until_the_last_is_evicted() {
+        let mut cache = SchemaCache::new(1000 + 3 * ENTRY_BYTES);
+        for id in 1..=4 {
+            cache.insert(key(id), parsed("a", 1000));
+        }
+        let [third, fourth] = [3, 4].map(|id| cache.get(&key(id)).unwrap().unwrap());
+        assert!(Arc::ptr_eq(&third, &fourth));
+        assert_eq!(cache.bytes(), 1000 + 3 * ENTRY_BYTES);
+        cache.insert(key(5), parsed("b", 900));
+        assert_eq!(cache.bytes(), 900 + ENTRY_BYTES);
+    }
+
     #[test]
     fn the_oldest_entries_are_evicted_at_the_limit() {
         let mut cache = SchemaCache::new(3 * ENTRY_BYTES);
         let held = |cache: &SchemaCache| [1, 2, 3, 4, 5].map(|id| cache.get(&key(id)).is_some());
         for id in [1, 2, 2, 3, 4] {
-            cache.insert(key(id), None, 0);
+            cache.insert(key(id), None);
         }
         assert_eq!(held(&cache), [false, true, true, true, false]);
-        cache.insert(key(5), None, 10 * ENTRY_BYTES);
+        cache.insert(key(5), parsed("large", 10 * ENTRY_BYTES));
         assert_eq!(held(&cache), [false, false, false, false, true]);
         assert_eq!(cache.bytes(), 11 * ENTRY_BYTES);
     }
@@ -155,7 +230,7 @@ mod tests {
         let at = |seconds| Instant::default() + Duration::from_secs(seconds);
         let mut cache = SchemaCache::new(1 << 20);
         cache.set_generation(Some(generation(1)), at(0));
-        cache.insert(key(1), None, 0);
+        cache.insert(key(1), None);
         cache.set_generation(Some(generation(1)), at(5));
         assert_eq!(cache.age(at(7)), Duration::from_secs(2));
         cache.set_generation(Some(generation(2)), at(8));

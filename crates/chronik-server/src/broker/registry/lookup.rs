@@ -14,7 +14,7 @@ use chronik_io::task;
 use chronik_types::TopicName;
 use tokio::time::timeout;
 
-use super::cache::{Accepted, CacheKey, Generation};
+use super::cache::{Accepted, CacheKey, Generation, Parsed};
 use super::{PEER, registry_leader, wire};
 use crate::broker::Broker;
 use crate::coordinator::registry::interface::{SchemaSource, SchemaUse, SchemaVerdict};
@@ -130,29 +130,37 @@ impl Broker {
         let Some(found) = found? else {
             return Ok(Err(NOT_IN_USE.to_owned()));
         };
-        let (resolved, bytes) = match found.verdict {
-            Ok(Some(source)) => self.parse_schema(source).await,
-            Ok(None) => (Ok(None), 0),
-            Err(reason) => (Err(reason), 0),
+        let parsed = match found.verdict {
+            Ok(Some(source)) => self.parse_schema(source).await.map(Some),
+            Ok(None) => Ok(None),
+            Err(reason) => Err(reason),
         };
         let mut cache = cache.lock();
         cache.set_generation(Some(found.generation), sent);
-        if let Ok(accepted) = &resolved {
-            cache.insert(key, accepted.clone(), bytes);
-        }
-        Ok(resolved)
+        Ok(parsed.map(|parsed| {
+            cache.insert(key, parsed.clone());
+            parsed.map(|it| Arc::clone(&it.schema))
+        }))
     }
 
-    /// The schema, and an estimate of its memory.
-    async fn parse_schema(&self, source: SchemaSource) -> (Resolved, usize) {
-        let Some(registry) = &self.registry else {
-            return (Err(NOT_IN_USE.to_owned()), 0);
-        };
+    /// All topics with this schema share it.
+    async fn parse_schema(&self, source: SchemaSource) -> Result<Arc<Parsed>, String> {
+        let registry = self.registry.as_ref().ok_or(NOT_IN_USE)?;
+        if let Some(parsed) = self.schema_validation.cache.lock().parsed(&source) {
+            return Ok(parsed);
+        }
         let imports = source.imports.iter().map(|(_, text)| text.len());
         let bytes = (source.text.len() + imports.sum::<usize>()) * PARSED_FACTOR;
         let code = Arc::clone(registry.code());
-        let parsed = task::blocking(move || code.parse(source)).await;
-        (parsed.map(Some), bytes)
+        let parse = move || {
+            let schema = code.parse(&source)?;
+            Ok(Arc::new(Parsed {
+                bytes: bytes + schema.compile(),
+                source: source.into(),
+                schema,
+            }))
+        };
+        task::blocking(parse).await
     }
 
     /// `None` if the registry is not in use.

@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_io::sync::Mutex;
@@ -24,15 +25,15 @@ use tokio::sync::Semaphore;
 
 use super::cache::{CacheKey, SchemaCache};
 use super::lookup::{Resolved, Unreachable};
+use super::turns::{Admitted, Turns};
 use crate::broker::Broker;
 use crate::replica::validator::schema_ids::{IDS, RecordPart, SCHEMAS_MAX, SchemaId, UsedSchemas};
 use crate::replica::validator::{Allowance, RecordError, Rejected};
-use crate::resources::memory_budget::{Budget, Reservation};
 
 /// Lookups that a node has under way.
 const LOOKUPS_MAX: usize = 4;
-/// Batches that are in their second pass at once.
-const PASSES_MAX: usize = 2;
+/// For how long a batch is checked before others get their turn.
+const SLICE: Duration = Duration::from_millis(20);
 /// After this many refused ids, the other ids of a batch are not looked up.
 const REFUSALS_MAX: usize = 8;
 /// Of a record's error, which can quote the record.
@@ -47,10 +48,8 @@ pub(crate) struct SchemaValidation {
     /// Held while the cache's generation is checked.
     pub(super) checking: Arc<Semaphore>,
     pub(super) lookups: Semaphore,
-    passes: Semaphore,
     codecs: CodecPool,
-    /// The requests that wait for a lookup or a second pass.
-    waiting: Budget,
+    turns: Arc<Turns>,
 }
 
 impl SchemaValidation {
@@ -60,15 +59,9 @@ impl SchemaValidation {
             cache: Mutex::new(SchemaCache::new(bytes)),
             checking: Arc::new(Semaphore::new(1)),
             lookups: Semaphore::new(LOOKUPS_MAX),
-            passes: Semaphore::new(PASSES_MAX),
             codecs: CodecPool::new(env.clock.clone(), env.waits.clone(), bytes),
-            waiting: Budget::new(bytes),
+            turns: Turns::new(bytes),
         }
-    }
-
-    fn admit(&self, request_bytes: usize) -> Result<Reservation, Rejected> {
-        let bytes = request_bytes.min(self.waiting.total());
-        self.waiting.try_reserve(bytes).ok_or(BUSY)
     }
 }
 
@@ -134,7 +127,10 @@ impl Broker {
             return Ok(());
         }
 
-        let _waiting = validation.admit(allowance.request_bytes)?;
+        let admitted = validation
+            .turns
+            .admit(topic.id, allowance.request_bytes)
+            .ok_or(BUSY)?;
         let (mut verdicts, mut refusals) = (BTreeMap::new(), 0);
         for key in keys.collect::<Vec<_>>() {
             if self.env.clock.now() >= allowance.deadline {
@@ -161,7 +157,7 @@ impl Broker {
             deadline: allowance.deadline,
         };
         let node = Arc::clone(self);
-        task::detached(async move { pass.run(&node.schema_validation).await }).await
+        task::detached(async move { pass.run(&node.schema_validation, admitted).await }).await
     }
 }
 
@@ -176,20 +172,52 @@ struct Pass {
     deadline: Instant,
 }
 
+/// What a pass has found so far.
+#[derive(Clone, Default)]
+struct Progress {
+    /// The number of records that it has checked.
+    checked: usize,
+    is_complete: bool,
+    listed: Vec<RecordError>,
+    total: usize,
+    /// The time that the last slice took to decompress the batch and skip the other records.
+    overhead: Duration,
+}
+
 impl Pass {
-    async fn run(self, validation: &SchemaValidation) -> Result<(), Rejected> {
-        let _permit = tokio::select! {
-            biased;
-            permit = validation.passes.acquire() => permit,
-            () = self.clock.sleep_until(self.deadline) => return Err(BUSY),
-        };
-        let (demand, deadline) = (read_demand(&self.batch), self.deadline);
-        let job = move |limits| self.check_records(limits);
-        let checked = validation.codecs.run(demand, deadline, job).await;
-        checked.map_err(|_| BUSY)?.map_err(Rejected::Batch)?
+    async fn run(self, validation: &SchemaValidation, admitted: Admitted) -> Result<(), Rejected> {
+        let (pass, mut progress) = (Arc::new(self), Progress::default());
+        let (clock, deadline) = (&pass.clock, pass.deadline);
+        while !progress.is_complete && clock.now() < deadline {
+            let _turn = tokio::select! {
+                biased;
+                turn = admitted.turn() => turn,
+                () = clock.sleep_until(deadline) => break,
+            };
+            let this = Arc::clone(&pass);
+            let job = move |limits| this.check_slice(limits, progress.clone());
+            let checked = validation
+                .codecs
+                .run(read_demand(&pass.batch), deadline, job)
+                .await;
+            progress = checked.map_err(|_| BUSY)?.map_err(Rejected::Batch)?;
+        }
+        match progress {
+            Progress {
+                total: 0,
+                is_complete,
+                ..
+            } => is_complete.then_some(()).ok_or(BUSY),
+            Progress { listed, total, .. } => Err(Rejected::InvalidRecords { listed, total }),
+        }
     }
 
-    fn check_records(&self, limits: CodecLimits) -> Result<Result<(), Rejected>, BatchError> {
+    /// Checks the next records, at least one. A slice lasts long enough to be worth reading the batch again.
+    fn check_slice(
+        &self,
+        limits: CodecLimits,
+        mut progress: Progress,
+    ) -> Result<Progress, BatchError> {
         let excerpt = match self.rules.decodes {
             true => Excerpt {
                 bytes_max: usize::MAX,
@@ -197,29 +225,31 @@ impl Pass {
             },
             false => IDS,
         };
-        let (mut listed, mut total, mut is_late) = (Vec::new(), 0, false);
+        let (began, slice) = (self.clock.now(), SLICE.max(progress.overhead * 4));
+        let (mut records, mut first_at, mut spent) = (0, None, Duration::ZERO);
         inspect_contents(&self.batch, limits, excerpt, |record, contents| {
-            is_late = is_late || self.clock.now() >= self.deadline;
-            if is_late {
+            records += 1;
+            if records <= progress.checked || spent >= slice {
                 return;
             }
+            let first_at = *first_at.get_or_insert_with(|| self.clock.now());
             let mut parts = [RecordPart::Key, RecordPart::Value].into_iter();
             let error = parts.find_map(|part| Some((part, self.check(part, contents).err()?)));
-            total += usize::from(error.is_some());
-            if let Some((part, reason)) = error.filter(|_| listed.len() < self.listed_max) {
-                listed.push(RecordError {
+            progress.total += usize::from(error.is_some());
+            if let Some((part, reason)) = error.filter(|_| progress.listed.len() < self.listed_max)
+            {
+                progress.listed.push(RecordError {
                     index: record.index,
                     message: format!(
                         "The record's {part} is not valid: {reason:.REASON_CHARS_MAX$}"
                     ),
                 });
             }
+            (progress.checked, spent) = (records, self.clock.now().since(first_at));
         })?;
-        Ok(match total {
-            0 if is_late => Err(BUSY),
-            0 => Ok(()),
-            _ => Err(Rejected::InvalidRecords { listed, total }),
-        })
+        progress.is_complete = progress.checked == records;
+        progress.overhead = self.clock.now().since(began).saturating_sub(spent);
+        Ok(progress)
     }
 
     fn check(&self, part: RecordPart, record: &RecordContents<'_>) -> Result<(), String> {
@@ -240,23 +270,5 @@ impl Pass {
             Some(Ok(None)) | None => Ok(()),
             Some(Err(reason)) => Err(reason.clone()),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn requests_wait_within_a_budget_and_a_larger_one_waits_alone() {
-        let validation = SchemaValidation::new(&Env::process(), 100);
-        let first = validation.admit(60).unwrap();
-        assert!(validation.admit(40).is_ok());
-        for bytes in [41, 5000] {
-            let refused = validation.admit(bytes);
-            assert!(matches!(refused, Err(Rejected::SchemasUnchecked(_))));
-        }
-        drop(first);
-        assert!(validation.admit(5000).is_ok());
     }
 }

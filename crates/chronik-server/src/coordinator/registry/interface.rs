@@ -19,11 +19,14 @@ pub trait SchemaRegistry: Send + Sync {
     fn access(&self, request: &RegistryRequest) -> RegistryAccess;
 
     /// Parses a schema; it may take long. The error is the reason for the producer.
-    fn parse(&self, source: SchemaSource) -> Result<Arc<dyn PayloadSchema>, String>;
+    fn parse(&self, source: &SchemaSource) -> Result<Arc<dyn PayloadSchema>, String>;
 }
 
 /// A parsed schema.
 pub trait PayloadSchema: Send + Sync {
+    /// Builds what validation needs; it may take long. Returns the memory that does not grow with the text.
+    fn compile(&self) -> usize;
+
     /// Checks a key or value, with the value of its id's header. The error is the reason for the producer.
     fn validate(&self, header: Option<&[u8]>, data: &[u8]) -> Result<(), String>;
 }
@@ -69,7 +72,12 @@ pub struct RegistryEnvironment {
     pub may_read: Box<dyn Fn(&str) -> bool + Send>,
     /// Whether the user may register under the subjects of a topic that an alias leads to.
     pub may_write: Box<dyn Fn(&str) -> bool + Send>,
+    /// Whether a topic validates its payloads against the schemas of a subject.
+    pub validates_payloads: Box<OfSubject>,
 }
+
+/// A question about a subject, given its context and its name.
+type OfSubject = dyn Fn(&str, &str) -> bool + Send;
 
 /// How much a registry holds, including what is soft-deleted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -103,7 +111,7 @@ pub struct SchemaUse {
 pub type SchemaVerdict = Result<Option<SchemaSource>, String>;
 
 /// All that is needed to parse a schema.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct SchemaSource {
     /// The `schemaType` of the REST API.
     pub format: String,

@@ -6,7 +6,7 @@
 //! The first rule whose pattern matches the whole subject applies. Absent: the look-around and
 //! backreferences of Java's patterns, which are refused.
 
-use chronik_controller::regex_dialect::{Dialect, translate};
+use chronik_regex::{Dialect, translate};
 use regex::{Captures, Regex};
 
 /// The rules, in order.

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_controller::regex_dialect::{Dialect, translate};
 use chronik_controller::{ConfigResource, MetadataImage};
+use chronik_regex::{Dialect, translate};
 use chronik_types::LogIndex;
 use regex::bytes::{Regex, RegexBuilder};
 use sha2::{Digest, Sha256};

@@ -177,7 +177,7 @@ async fn keys_have_their_own_strategy_and_an_id_may_be_a_guid_in_a_header() {
 async fn payload_validation_decodes_each_record_in_all_three_formats() {
     let dir = data_dir();
     let (_node, registry, connection) = start(&dir).await;
-    let long = [&[0xe0, 0xa7, 0x12][..], &[b'x'; 150_000]].concat();
+    let long = [&[0xe0, 0xa7, 0x12][..], &[b'x'; 120_000]].concat();
     let protobuf = "syntax = \"proto3\"; message M { string s = 1; }";
     for (topic, schema, good, bad) in [
         ("AVRO", r#""string""#, &long[..], &b"\x04a"[..]),
@@ -272,4 +272,81 @@ async fn an_id_counts_only_in_the_context_of_the_topic() {
     );
     let outcome = produce(&connection, "t", both).await;
     assert_invalid(&outcome, &[(0, "subject ':.eu:t-value'")]);
+}
+
+fn register_json(registry: &Registry, subject: &str, schema: &Value) -> (u16, Value) {
+    let body = json!({"schemaType": "JSON", "schema": schema.to_string()});
+    registry
+        .try_call(&format!("POST /subjects/{subject}/versions"), &body)
+        .unwrap()
+}
+
+#[tokio::test]
+async fn a_schema_that_cannot_validate_and_a_topic_that_needs_it_are_refused_in_either_order() {
+    let dir = data_dir();
+    let (node, registry, connection) = start(&dir).await;
+    let repeats = json!({"pattern": r"(a)\1"});
+    wire::create_topic(&connection, "first", &[VALUES, PAYLOADS]).await;
+    let (status, refusal) = register_json(&registry, "first-value", &repeats);
+    assert!(
+        status == 422 && refusal.to_string().contains("backreference"),
+        "{refusal}"
+    );
+    for subject in ["first-key", "second-value"] {
+        assert_eq!(register_json(&registry, subject, &repeats).0, 200);
+    }
+    let (ids, payloads) = (
+        format!("--config {}=true", VALUES.0),
+        format!("--config {}=true", PAYLOADS.0),
+    );
+    assert_refused(
+        &node,
+        &format!("topic create second {ids} {payloads}"),
+        "backreference",
+    );
+    node.run(&format!("topic create second {ids}"), "");
+    assert_refused(
+        &node,
+        &format!("topic alter second {payloads}"),
+        "'second-value'",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn costly_topics_do_not_keep_the_record_of_another_waiting() {
+    let dir = data_dir();
+    let (node, registry, connection) = start(&dir).await;
+    let branches: Value = (0..2000)
+        .map(|n| json!({"minimum": n, "maximum": n}))
+        .collect();
+    let mut busy = Vec::new();
+    for topic in ["costly-1", "costly-2"] {
+        wire::create_topic(&connection, topic, &[VALUES, PAYLOADS]).await;
+        let (_, registered) = register_json(
+            &registry,
+            &format!("{topic}-value"),
+            &json!({"oneOf": branches}),
+        );
+        let record = framed(registered["id"].as_i64().unwrap(), b"1999");
+        let one = batch(Codec::None, std::slice::from_ref(&record));
+        assert_eq!(produce(&connection, topic, one).await, ACCEPTED);
+        for _ in 0..2 {
+            let own = Connection::connect(&node.kafka).await.unwrap();
+            let request =
+                wire::produce_request(topic, 0, batch(Codec::None, &vec![record.clone(); 20_000]));
+            busy.push(tokio::spawn(
+                async move { own.call(&request, 9).await.is_ok() },
+            ));
+        }
+    }
+    wire::create_topic(&connection, "cheap", &[VALUES, PAYLOADS]).await;
+    let (_, registered) = register_json(&registry, "cheap-value", &json!({"type": "integer"}));
+    for _ in 0..10 {
+        let one = batch(
+            Codec::None,
+            &[framed(registered["id"].as_i64().unwrap(), b"1")],
+        );
+        assert_eq!(produce(&connection, "cheap", one).await, ACCEPTED);
+    }
+    assert!(busy.iter().all(|request| !request.is_finished()));
 }

@@ -1,17 +1,22 @@
-//! Rewrites a regular expression that was written for Kafka in the syntax of the `regex` crate.
+//! Rewrites a regular expression that was written for Kafka or for a JSON Schema in the syntax of the `regex` crate.
 //!
 //! Only what the syntaxes read differently is changed. Anything else is passed on, also if it is invalid,
 //! so that the crate reports it. Absent: look-around and backreferences, which need backtracking.
 
+mod json_schema;
+
 use std::fmt::Write as _;
 
-/// The library with which Kafka reads an expression.
+/// The syntax of an expression.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dialect {
     /// RE2/J: subscriptions of consumers, and ListTransactions.
     Re2,
     /// `java.util.regex`: client metrics and principal mapping. Its classes can be nested and intersected.
     Java,
+    /// The patterns of JSON Schema, which validators run as JavaScript or as Java. A construct that only one
+    /// of them has gets its meaning there.
+    JsonSchema,
 }
 
 /// Java's names of the POSIX classes, as in `\p{Alnum}`.
@@ -47,6 +52,7 @@ pub fn translate(pattern: &str, dialect: Dialect) -> String {
         match c {
             '\\' => translator.escape(),
             c if translator.depth > 0 => translator.in_class(c),
+            '[' if dialect == Dialect::JsonSchema && translator.empty_class() => {}
             '[' => translator.open_class(),
             '{' if !is_repetition(translator.rest) => translator.literal(c),
             c => translator.out.push(c),
@@ -105,7 +111,12 @@ impl<'a> Translator<'a> {
     }
 
     fn in_class(&mut self, c: char) {
-        let is_java = self.dialect == Dialect::Java;
+        let is_java = match self.dialect {
+            Dialect::Re2 => false,
+            Dialect::Java => true,
+            // JavaScript reads both as characters, so only an intersection with a class counts.
+            Dialect::JsonSchema => self.rest.starts_with("&[") || self.out.ends_with("&&"),
+        };
         match c {
             ']' if self.last != Last::Opening => {
                 self.depth -= 1;
@@ -135,6 +146,9 @@ impl<'a> Translator<'a> {
     fn escape(&mut self) {
         let begins_octal = |rest: &str| rest.starts_with(|c: char| c.is_digit(8));
         let whole = self.rest;
+        if self.dialect == Dialect::JsonSchema && self.json_escape() {
+            return;
+        }
         match self.next() {
             None => self.out.push('\\'),
             Some('Q') => {
@@ -142,7 +156,7 @@ impl<'a> Translator<'a> {
                 self.rest = rest;
                 quoted.chars().for_each(|c| self.literal(c));
             }
-            Some('0') if self.dialect == Dialect::Java => self.octal(),
+            Some('0') if self.dialect != Dialect::Re2 => self.octal(),
             Some(c @ '0'..='7')
                 if self.dialect == Dialect::Re2 && (c == '0' || begins_octal(self.rest)) =>
             {
@@ -165,6 +179,9 @@ impl<'a> Translator<'a> {
     }
 
     fn octal(&mut self) {
+        if self.dialect == Dialect::JsonSchema && !self.rest.starts_with(|c: char| c.is_digit(8)) {
+            return self.literal('\0');
+        }
         let digits = self.rest.chars().take(3).take_while(|c| c.is_digit(8));
         let digits = self.take(digits.count());
         match u32::from_str_radix(digits, 8).ok().and_then(char::from_u32) {
@@ -186,6 +203,8 @@ impl<'a> Translator<'a> {
         let name = self.argument(1).trim_matches(['{', '}']);
         let positive = name.trim_start_matches('^');
         let is_negated = is_negated != (positive != name);
+        // Java's `\p{IsLatin}` is a script or a category.
+        let positive = positive.strip_prefix("Is").unwrap_or(positive);
         let class = match (POSIX.contains(&positive), is_negated) {
             (true, false) => format!("[[:{}:]]", positive.to_lowercase()),
             (true, true) => format!("[[:^{}:]]", positive.to_lowercase()),

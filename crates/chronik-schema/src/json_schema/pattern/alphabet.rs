@@ -1,0 +1,107 @@
+//! Shrinks the alphabet of a pattern to one byte per character.
+//!
+//! Over UTF-8, `\p{L}` alone takes 40 KiB, and a counted repetition copies it. A pattern tells few kinds of
+//! characters apart, so each kind outside ASCII gets one of the bytes from 128 on.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use regex_syntax::hir::{
+    Class, ClassBytes, ClassBytesRange, ClassUnicode, Hir, HirKind, Repetition,
+};
+
+const ASCII_END: u32 = 128;
+
+pub(super) struct Alphabet {
+    /// The first code point of each range outside ASCII, with the byte of its kind.
+    ranges: Vec<(u32, u8)>,
+    /// One code point of each kind.
+    samples: Vec<u32>,
+}
+
+/// Inclusive ranges of code points.
+type Ranges = Vec<(u32, u32)>;
+
+impl Alphabet {
+    /// `None` if the pattern tells more than 128 kinds apart.
+    pub(super) fn of(hir: &Hir) -> Option<Self> {
+        let mut sets = BTreeSet::new();
+        collect(hir, &mut sets);
+        // At each code point, the sets that begin or end there, as bits.
+        let mut changes = BTreeMap::from([(ASCII_END, 0_u128)]);
+        for (bit, set) in (0..).zip(sets) {
+            for point in set.into_iter().flat_map(|(first, last)| [first, last + 1]) {
+                *changes.entry(point).or_default() ^= 1_u128.checked_shl(bit)?;
+            }
+        }
+        let (mut ranges, mut samples) = (Vec::new(), Vec::new());
+        let (mut kinds, mut members) = (BTreeMap::new(), 0);
+        for (point, change) in changes {
+            members ^= change;
+            let kind = *kinds.entry(members).or_insert_with(|| {
+                samples.push(point);
+                samples.len() - 1
+            });
+            ranges.push((point, u8::try_from(128 + kind).ok()?));
+        }
+        Some(Self { ranges, samples })
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        size_of_val(&self.ranges[..])
+    }
+
+    pub(super) fn encode(&self, text: &str) -> Vec<u8> {
+        let byte = |c: char| match self.ranges.partition_point(|it| it.0 <= c.into()) {
+            0 => c as u8,
+            after => self.ranges[after - 1].1,
+        };
+        text.chars().map(byte).collect()
+    }
+
+    /// The pattern that matches the encoded texts. Recurses no deeper than the parser's limit.
+    pub(super) fn rewrite(&self, hir: &Hir) -> Hir {
+        let all = |parts: &[Hir]| parts.iter().map(|part| self.rewrite(part)).collect();
+        match hir.kind() {
+            HirKind::Empty | HirKind::Look(_) | HirKind::Class(Class::Bytes(_)) => hir.clone(),
+            HirKind::Literal(text) => Hir::literal(self.encode(&String::from_utf8_lossy(&text.0))),
+            HirKind::Class(Class::Unicode(class)) => Hir::class(Class::Bytes(self.class(class))),
+            HirKind::Repetition(repetition) => Hir::repetition(Repetition {
+                sub: self.rewrite(&repetition.sub).into(),
+                ..*repetition
+            }),
+            HirKind::Capture(capture) => self.rewrite(&capture.sub),
+            HirKind::Concat(parts) => Hir::concat(all(parts)),
+            HirKind::Alternation(parts) => Hir::alternation(all(parts)),
+        }
+    }
+
+    fn class(&self, class: &ClassUnicode) -> ClassBytes {
+        let ranges = class.ranges();
+        let contains = |point: u32| {
+            let after = ranges.partition_point(|it| u32::from(it.start()) <= point);
+            after > 0 && point <= ranges[after - 1].end().into()
+        };
+        let points = (0..ASCII_END).chain(self.samples.iter().copied());
+        let members = (0..=u8::MAX)
+            .zip(points)
+            .filter(|(_, point)| contains(*point));
+        ClassBytes::new(members.map(|(byte, _)| ClassBytesRange::new(byte, byte)))
+    }
+}
+
+/// Adds what each class and each literal character has outside ASCII.
+fn collect(hir: &Hir, sets: &mut BTreeSet<Ranges>) {
+    match hir.kind() {
+        HirKind::Literal(text) => {
+            let text = String::from_utf8_lossy(&text.0);
+            let points = text.chars().filter(|c| !c.is_ascii()).map(u32::from);
+            sets.extend(points.map(|point| vec![(point, point)]));
+        }
+        HirKind::Class(Class::Unicode(class)) if !class.is_ascii() => {
+            let ranges = class.iter().filter(|it| !it.end().is_ascii());
+            let ranges = ranges.map(|it| (ASCII_END.max(it.start().into()), it.end().into()));
+            sets.insert(ranges.collect());
+        }
+        kind => kind.subs().iter().for_each(|part| collect(part, sets)),
+    }
+}

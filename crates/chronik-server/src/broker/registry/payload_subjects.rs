@@ -1,0 +1,103 @@
+//! Keeps a schema that cannot validate payloads and a topic that needs that apart, whichever comes first.
+//!
+//! Absent: the record name strategies, whose subjects belong to no topic.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_controller::schema_validation::{
+    CONTEXT, DEFAULT_CONTEXT, KEY_STRATEGY, KEY_VALIDATION, PAYLOAD_VALIDATION, SubjectStrategy,
+    VALUE_STRATEGY, VALUE_VALIDATION,
+};
+use chronik_controller::{ApiError, ConfigResource, MetadataImage};
+use chronik_settings::REGISTRY_LISTENER;
+use chronik_types::{ErrorCode, TopicName};
+
+use super::RegistryCall;
+use crate::broker::Broker;
+use crate::coordinator::registry::interface::RegistryRequest;
+use crate::security::audit::Caller;
+
+/// A registry that takes longer does not hold the setting back.
+const CHECK_MAX: Duration = Duration::from_secs(3);
+const INVALID_SCHEMA: u64 = 42201;
+
+/// The context without its dot, and the names of the subjects whose payloads a topic validates.
+fn subjects<'a>(topic: &str, config: impl Fn(&str) -> Option<&'a str>) -> (&'a str, Vec<String>) {
+    let text = |name| config(name).unwrap_or_default().trim();
+    let is_on = |name| text(name).eq_ignore_ascii_case("true");
+    let parts = [
+        ("key", KEY_VALIDATION, KEY_STRATEGY),
+        ("value", VALUE_VALIDATION, VALUE_STRATEGY),
+    ];
+    let validated = parts.into_iter().filter(|&(_, validation, strategy)| {
+        is_on(PAYLOAD_VALIDATION)
+            && is_on(validation)
+            && SubjectStrategy::of_class(text(strategy)) == SubjectStrategy::TopicName
+    });
+    let context = Some(text(CONTEXT))
+        .filter(|it| *it != DEFAULT_CONTEXT)
+        .unwrap_or_default();
+    (
+        context.trim_start_matches('.'),
+        validated
+            .map(|(part, ..)| format!("{topic}-{part}"))
+            .collect(),
+    )
+}
+
+pub(super) fn is_validated(image: &MetadataImage, context: &str, subject: &str) -> bool {
+    let topic = subject
+        .rsplit_once('-')
+        .and_then(|(topic, _)| TopicName::new(topic).ok());
+    topic.is_some_and(|topic| {
+        let resource = ConfigResource::Topic(topic.clone());
+        let (own, names) = subjects(topic.as_str(), |name| image.config(&resource, name));
+        own == context.trim_start_matches('.') && names.iter().any(|name| name == subject)
+    })
+}
+
+impl Broker {
+    /// Fails if a topic with these configurations would validate payloads against a latest version that
+    /// cannot do that. A subject that the caller may not read passes.
+    pub(crate) async fn check_payload_subjects<'a>(
+        self: &Arc<Self>,
+        caller: Caller<'_>,
+        topic: &str,
+        config: impl Fn(&str) -> Option<&'a str>,
+    ) -> Result<(), ApiError> {
+        let (context, names) = subjects(topic, config);
+        for name in names {
+            let call = RegistryCall {
+                principal: caller.principal.clone(),
+                peer: caller.peer,
+                listener: REGISTRY_LISTENER,
+                request: RegistryRequest {
+                    method: "GET".to_owned(),
+                    path: format!("/subjects/:.{context}:{name}/versions/latest"),
+                    query: "checkPayloadValidation=true".to_owned(),
+                    body: Bytes::new(),
+                },
+            };
+            if self.image().registry_topic().is_none() || !self.may_read_subjects(caller, topic) {
+                break;
+            }
+            let Ok(response) =
+                tokio::time::timeout(CHECK_MAX, self.send_to_registry(&call, false)).await
+            else {
+                break;
+            };
+            let body: serde_json::Value =
+                serde_json::from_slice(&response.body).unwrap_or_default();
+            if body["error_code"] == INVALID_SCHEMA {
+                let cause = body["message"].as_str().unwrap_or_default();
+                let text = format!(
+                    "{PAYLOAD_VALIDATION}=true would refuse valid records of the latest version of the subject '{name}'. {cause}"
+                );
+                return Err(ApiError::new(ErrorCode::InvalidConfig, text));
+            }
+        }
+        Ok(())
+    }
+}
