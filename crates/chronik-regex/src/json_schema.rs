@@ -1,27 +1,40 @@
 //! The constructs that only the patterns of JSON Schema have.
 
-use crate::Translator;
+use crate::{Last, Translator};
 
+const SURROGATE_PAIR: &str = r"\ud800-\udbff][\udc00-\udfff]";
+/// How far brackets are counted, which keeps the translation linear.
+const LOOK_AHEAD_BYTES: usize = 512;
 const HORIZONTAL_SPACE: &str = r"[\t\p{Zs}]";
 
 impl Translator<'_> {
-    /// After a `[`, reads JavaScript's `[]` and `[^]`. Java's `[^]]` is left to the caller.
-    pub(crate) fn empty_class(&mut self) -> bool {
+    /// After a `[`, reads JavaScript's `[]`, `[^]` and its two classes for a surrogate pair. Java's `[^]]` is
+    /// left to the caller.
+    pub(crate) fn special_class(&mut self) -> bool {
+        let start = self.rest.get(..SURROGATE_PAIR.len()).unwrap_or_default();
         let (length, class) = match self.rest.as_bytes() {
+            _ if start.eq_ignore_ascii_case(SURROGATE_PAIR) => {
+                (start.len(), r"[\x{10000}-\x{10ffff}]")
+            }
             [b']', ..] => (1, r"[^\s\S]"),
             [b'^', b']', ..] => (2, r"[\s\S]"),
             _ => return false,
         };
-        let after = &self.rest[length..];
-        if after
-            .find(['[', ']'])
-            .is_some_and(|at| after[at..].starts_with(']'))
-        {
+        if excess_brackets(&self.rest[length..]) > 0 {
             return false;
         }
         self.take(length);
         self.out.push_str(class);
         true
+    }
+
+    /// Whether a `[` or `&` within a class has Java's meaning. JavaScript reads both as characters, which
+    /// leaves a `]` over that nobody writes on purpose.
+    pub(crate) fn is_meant_for_java(&self, c: char) -> bool {
+        match c {
+            '[' => excess_brackets(self.rest) > self.depth,
+            _ => self.rest.starts_with("&["),
+        }
     }
 
     /// After a backslash, reads an escape that the `regex` crate lacks or reads differently.
@@ -36,6 +49,8 @@ impl Translator<'_> {
             Some(b'D') => "[^0-9]",
             Some(b'w') => "[[:word:]]",
             Some(b'W') => "[[:^word:]]",
+            Some(b's') => r"[\t-\r\p{Zs}\u2028\u2029\ufeff]",
+            Some(b'S') => r"[^\t-\r\p{Zs}\u2028\u2029\ufeff]",
             Some(b'h') => HORIZONTAL_SPACE,
             Some(b'b') => r"(?-u:\b)",
             Some(b'B') => r"(?-u:\B)",
@@ -55,12 +70,21 @@ impl Translator<'_> {
             [b'b', ..] if self.depth > 0 => Some(('\x08', 1)),
             [b'e', ..] => Some(('\x1b', 1)),
             [b'c', letter, ..] if letter.is_ascii_alphabetic() => Some(((letter % 32).into(), 2)),
+            // JavaScript reads a character beyond this range as two that are within it.
+            [b'u', ..]
+                if unit(self.rest) == Some(0xffff)
+                    && self.last == Last::Hyphen
+                    && !self.is_negated =>
+            {
+                Some((char::MAX, 5))
+            }
             [b'u', ..] => {
                 let first = unit(self.rest).filter(|unit| (0xd800..0xe000).contains(unit))?;
                 let second = self.rest[5..].strip_prefix('\\').and_then(unit);
                 match char::decode_utf16([first, second.unwrap_or(0)]).next()? {
                     Ok(c) => Some((c, 11)),
-                    // No text has a lone surrogate. As the end of a range it stands for its neighbour.
+                    Err(_) if self.depth == 0 || !self.is_negated => None,
+                    // No text has a lone surrogate, so a class that excludes them may as well name their neighbours.
                     Err(_) if first == 0xdfff => Some(('\u{e000}', 5)),
                     Err(_) => Some(('\u{d7ff}', 5)),
                 }
@@ -68,4 +92,19 @@ impl Translator<'_> {
             _ => None,
         }
     }
+}
+
+/// The most by which unescaped `]` outnumber `[` at any point.
+fn excess_brackets(text: &str) -> usize {
+    let (mut bytes, mut open, mut excess) = (text.bytes().take(LOOK_AHEAD_BYTES), 0_usize, 0);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'[' => open += 1,
+            b']' if open > 0 => open -= 1,
+            b']' => excess += 1,
+            _ => {}
+        }
+    }
+    excess
 }

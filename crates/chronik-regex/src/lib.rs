@@ -46,13 +46,14 @@ pub fn translate(pattern: &str, dialect: Dialect) -> String {
         out: String::new(),
         dialect,
         depth: 0,
+        is_negated: false,
         last: Last::Set,
     };
     while let Some(c) = translator.next() {
         match c {
             '\\' => translator.escape(),
             c if translator.depth > 0 => translator.in_class(c),
-            '[' if dialect == Dialect::JsonSchema && translator.empty_class() => {}
+            '[' if dialect == Dialect::JsonSchema && translator.special_class() => {}
             '[' => translator.open_class(),
             '{' if !is_repetition(translator.rest) => translator.literal(c),
             c => translator.out.push(c),
@@ -67,6 +68,8 @@ struct Translator<'a> {
     dialect: Dialect,
     /// How many classes are open.
     depth: usize,
+    /// Whether the last class to be opened begins with `^`.
+    is_negated: bool,
     last: Last,
 }
 
@@ -107,6 +110,7 @@ impl<'a> Translator<'a> {
     fn open_class(&mut self) {
         let negation = self.take(usize::from(self.rest.starts_with('^')));
         self.out.extend(["[", negation]);
+        self.is_negated = !negation.is_empty();
         (self.depth, self.last) = (self.depth + 1, Last::Opening);
     }
 
@@ -114,8 +118,7 @@ impl<'a> Translator<'a> {
         let is_java = match self.dialect {
             Dialect::Re2 => false,
             Dialect::Java => true,
-            // JavaScript reads both as characters, so only an intersection with a class counts.
-            Dialect::JsonSchema => self.rest.starts_with("&[") || self.out.ends_with("&&"),
+            Dialect::JsonSchema => self.is_meant_for_java(c),
         };
         match c {
             ']' if self.last != Last::Opening => {
@@ -157,6 +160,10 @@ impl<'a> Translator<'a> {
                 quoted.chars().for_each(|c| self.literal(c));
             }
             Some('0') if self.dialect != Dialect::Re2 => self.octal(),
+            Some('1'..='3') if self.dialect == Dialect::JsonSchema && self.depth > 0 => {
+                self.rest = whole;
+                self.octal();
+            }
             Some(c @ '0'..='7')
                 if self.dialect == Dialect::Re2 && (c == '0' || begins_octal(self.rest)) =>
             {

@@ -239,7 +239,8 @@ impl Engine {
             .configure(config)
             .build_from_hir(hir)
             .ok()?;
-        self.bytes += 2 * (regex.memory_usage() + CACHE_BYTES);
+        let bytes = regex.memory_usage();
+        self.bytes += 2 * (bytes + bytes.min(CACHE_BYTES));
         Some(regex)
     }
 }

@@ -17,6 +17,9 @@ use super::option_text::group_by_key;
 use super::{descriptor, editions, tokens};
 use crate::{DEPTH_MAX, Invalid};
 
+/// The name, without its number, of a message that only keeps the index of a group.
+pub(super) const GROUP_PLACEHOLDER: &str = "GroupAtIndex";
+
 /// Every statement of Protobuf text has a `;` or a `{`, so text never passes for base64.
 pub(super) fn is_base64(text: &str) -> bool {
     let is_digit = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=\n".contains(&byte);
@@ -113,7 +116,7 @@ impl Scope {
         let messages = each(listed.enumerate(), |(index, message)| match message {
             Some(message) => self.message(message),
             None => Ok(Message {
-                name: format!("GroupAtIndex{index}"),
+                name: format!("{GROUP_PLACEHOLDER}{index}"),
                 ..Message::default()
             }),
         })?;

@@ -18,6 +18,7 @@ const IMPLICIT: i32 = 2;
 const REQUIRED: i32 = 3;
 const CLOSED: i32 = 2;
 const EXPANDED: i32 = 2;
+const UNVERIFIED: i32 = 3;
 const DELIMITED: i32 = 2;
 
 /// What matters of `google.protobuf.FeatureSet`.
@@ -29,6 +30,8 @@ struct Features {
     enum_type: Option<i32>,
     #[prost(int32, optional, tag = "3")]
     repeated_encoding: Option<i32>,
+    #[prost(int32, optional, tag = "4")]
+    utf8_validation: Option<i32>,
     #[prost(int32, optional, tag = "5")]
     message_encoding: Option<i32>,
 }
@@ -66,10 +69,13 @@ pub(super) fn lower(file: &mut File) -> Result<(), Invalid> {
         inherited,
     };
     parts.add(&mut file.messages, &file.enums);
-    let is_required = |field: &Field| inherited.of_field(field).presence() == REQUIRED;
-    let needs_proto2 = parts.needs_proto2
-        || (parts.fields.iter())
-            .any(|(field, _)| is_required(field) || field.default_value.is_some());
+    let is_proto2 = |field: &Field| {
+        let features = inherited.of_field(field);
+        features.presence() == REQUIRED
+            || features.utf8_validation() == UNVERIFIED
+            || field.default_value.is_some()
+    };
+    let needs_proto2 = parts.needs_proto2 || parts.fields.iter().any(|(field, _)| is_proto2(field));
     for (field, is_in_entry) in parts.fields {
         let features = inherited.of_field(field);
         let kind = Type::try_from(field.wire_type()).unwrap_or(Type::Message);
@@ -117,6 +123,7 @@ impl Features {
         Self {
             presence: own.presence.or(self.presence),
             repeated_encoding: own.repeated_encoding.or(self.repeated_encoding),
+            utf8_validation: own.utf8_validation.or(self.utf8_validation),
             message_encoding: own.message_encoding.or(self.message_encoding),
             ..self
         }

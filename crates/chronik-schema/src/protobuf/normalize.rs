@@ -9,6 +9,7 @@ use std::mem::take;
 
 use prost_types::field_descriptor_proto::Label;
 
+use super::decode::GROUP_PLACEHOLDER;
 use super::model::{
     Extend, Field, File, Message, Reserved, Setting, Syntax, Type, TypeName, Types, Value,
     json_name,
@@ -175,6 +176,9 @@ fn restore_maps(message: &mut Message, entries: Entries) {
     }
     let nested = &mut message.types.messages;
     nested.retain(|nested| !restored.contains(&nested.full_name));
+    if entries == Entries::All {
+        nested.retain(|it| !(it.name.starts_with(GROUP_PLACEHOLDER) && it.fields.is_empty()));
+    }
 }
 
 fn map_type(entry: &Message) -> Option<Type> {

@@ -416,6 +416,7 @@ fn a_descriptor_whose_messages_have_other_indexes_is_another_schema() {
         }));
         assert!(!compiled.is_equivalent(&schema(&text)), "{field}");
         assert!(broken_rules(&compiled, &schema(&text)).is_empty());
+        assert!(broken_rules(&schema(&text), &compiled).is_empty());
         for stored in [compiled.canonical(), &compiled.normalized()] {
             let placed = [4, 0, 2, 8, 7];
             assert_eq!(

@@ -13,7 +13,7 @@ impl<'a> Comparison<'a> {
     ) -> Result<(), Invalid> {
         for (name, &read) in &reader.properties {
             let needs_value = reader.required.contains(name)
-                && !self.reader.nodes[read].has_default
+                && (self.is_reversed || !self.reader.nodes[read].has_default)
                 && !writer.required.contains(name);
             let Some(&written) = writer.properties.get(name) else {
                 self.added_property(name, read, needs_value, writer)?;
@@ -50,9 +50,14 @@ impl<'a> Comparison<'a> {
                 );
             }
         }
+        let is_any_name =
+            |shape: &Shape| matches!(shape, Shape::String(_)) && shape.checks_only_type();
+        let names = reader
+            .names
+            .filter(|id| !is_any_name(self.reader.shape(*id)));
         self.optional(
             ("propertyNames", "PROPERTY_NAMES_ADDED"),
-            reader.names,
+            names,
             writer.names,
         )?;
         self.pattern_properties(reader, writer)?;

@@ -7,6 +7,8 @@ use crate::json_schema::model::{Id, Objects};
 use crate::json_schema::pattern;
 use crate::json_schema::text::{quote, segment};
 
+const MATCH_ALL: [&str; 4] = ["", ".*", "^.*", "^.*$"];
+
 impl<'a> Comparison<'a> {
     pub(super) fn pattern_properties(
         &mut self,
@@ -28,13 +30,15 @@ impl<'a> Comparison<'a> {
             .filter(|it| find(reader, &it.0).is_none())
         {
             let is_covered = match rest(self.reader, reader) {
+                // That pattern is compared with all of the writer's above.
+                _ if reader.patterns.iter().any(|it| MATCH_ALL.contains(&&*it.0)) => true,
                 Unlisted::Allowed => true,
                 Unlisted::Forbidden => self.policy == Policy::Lenient,
                 Unlisted::Constrained(read) => self.accepts(read, *written)?,
             };
             if !is_covered {
                 let message = format!(
-                    "only the writer has the pattern {}, and the reader refuses some of those properties",
+                    "only the writer has the pattern {}, and the reader refuses some of those properties; keep that pattern beside the new ones",
                     quote(text)
                 );
                 self.broken("PATTERN_PROPERTY_REMOVED", path(text), message);

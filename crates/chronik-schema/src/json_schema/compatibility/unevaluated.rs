@@ -27,41 +27,45 @@ impl Place<'_> {
     }
 }
 
+/// What must hold of a value for a subschema to evaluate it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Guard<'a> {
+    Matches(Id),
+    Fails(Id),
+    Has(&'a str),
+}
+
+/// The guards of subschemas are followed to this depth.
+const GUARDS_MAX: usize = 12;
+
 /// What a subschema evaluates, each place with its schemas.
 #[derive(Default)]
 struct Evaluated<'a> {
     own: BTreeMap<Place<'a>, Vec<Id>>,
     /// By the subschemas for the same value.
-    below: BTreeMap<Place<'a>, Vec<Id>>,
+    below: BTreeMap<Place<'a>, Vec<(Id, Vec<Guard<'a>>)>>,
 }
 
-impl Comparison<'_> {
+impl<'a> Comparison<'a> {
     pub(super) fn unevaluated(&mut self, reader: Id, writer: Id) -> Result<(), Invalid> {
-        let [in_reader, in_writer] =
-            [(self.reader, reader), (self.writer, writer)].map(|(graph, id)| keywords(graph, id));
+        let (in_reader, in_writer) = (keywords(self.reader, reader), keywords(self.writer, writer));
         if in_reader == [false; 2] && in_writer == [false; 2] {
             return Ok(());
         }
         let reads = Evaluated::of(self.reader, reader, &mut self.budget)?;
         let writes = Evaluated::of(self.writer, writer, &mut self.budget)?;
-        for (place, written) in &writes.below {
-            let kind = usize::from(place.is_of_array());
-            let others = [Place::OtherProperties, Place::OtherItems][kind];
-            let is_listed = |it| reads.own.contains_key(it) || reads.below.contains_key(it);
-            let mut is_kept = !in_reader[kind] || is_listed(place) || is_listed(&others);
-            // The writer seemed closed to the other rules, so they have not compared what the reader adds.
-            if in_writer[kind] && !writes.own.contains_key(place) {
-                let is_open_ended =
-                    |it: &Place<'_>| !matches!(it, Place::Property(_) | Place::Item(_));
-                let added = reads.own.iter().filter(|(it, _)| {
-                    it.is_of_array() == place.is_of_array()
-                        && !writes.own.contains_key(it)
-                        && (*it == place || is_open_ended(it) || is_open_ended(place))
-                });
+        for (&place, occurrences) in &writes.below {
+            let (kind, mut is_kept) = (usize::from(place.is_of_array()), true);
+            for (written, guards) in occurrences {
+                is_kept &= !in_reader[kind] || self.evaluates(&reads, (place, *written), guards)?;
+                if !in_writer[kind] || writes.own.contains_key(&place) {
+                    continue;
+                }
+                // The writer seemed closed to the other rules, so they have not compared what the reader adds.
                 self.budget.spend_many(reads.own.len() / 16)?;
-                for read in added.flat_map(|(_, schemas)| schemas) {
-                    for written in written {
-                        is_kept &= self.accepts(*read, *written)?;
+                for (added, schemas) in &reads.own {
+                    if !writes.own.contains_key(added) && self.may_overlap(*added, place)? {
+                        is_kept &= self.accepts(schemas[0], *written)?;
                     }
                 }
             }
@@ -79,6 +83,66 @@ impl Comparison<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether the reader evaluates a place of every value for which the writer's guards hold.
+    fn evaluates(
+        &mut self,
+        reads: &Evaluated<'a>,
+        (place, written): (Place<'a>, Id),
+        given: &[Guard<'a>],
+    ) -> Result<bool, Invalid> {
+        let others = if place.is_of_array() {
+            Place::OtherItems
+        } else {
+            Place::OtherProperties
+        };
+        for place in [place, others] {
+            let own = reads
+                .own
+                .get(&place)
+                .into_iter()
+                .flatten()
+                .map(|id| (*id, &[][..]));
+            let below = reads.below.get(&place).into_iter().flatten();
+            for (read, needed) in own.chain(below.map(|(id, guards)| (*id, &guards[..]))) {
+                // `contains` evaluates only the items that match it.
+                let mut holds = place != Place::Contained || self.accepts(read, written)?;
+                for guard in needed {
+                    holds = holds && self.follows(*guard, given)?;
+                }
+                if holds {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    fn follows(&mut self, needed: Guard<'a>, given: &[Guard<'a>]) -> Result<bool, Invalid> {
+        for given in given {
+            let follows = match (needed, *given) {
+                (Guard::Matches(reader), Guard::Matches(writer)) => self.accepts(reader, writer)?,
+                (Guard::Fails(reader), Guard::Fails(writer)) => self.is_within(reader, writer)?,
+                (Guard::Has(reader), Guard::Has(writer)) => reader == writer,
+                _ => false,
+            };
+            if follows {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn may_overlap(&mut self, one: Place<'a>, other: Place<'a>) -> Result<bool, Invalid> {
+        use Place::{Item, Pattern, Property};
+        match (one, other) {
+            (Property(name), Pattern(text)) | (Pattern(text), Property(name)) => {
+                self.is_match(text, name)
+            }
+            (Property(_), Property(_)) | (Item(_), Item(_)) => Ok(one == other),
+            _ => Ok(one.is_of_array() == other.is_of_array()),
+        }
     }
 }
 
@@ -109,62 +173,105 @@ fn keywords(graph: &Graph, id: Id) -> [bool; 2] {
 impl<'a> Evaluated<'a> {
     fn of(graph: &'a Graph, id: Id, budget: &mut Budget) -> Result<Self, Invalid> {
         let mut found = Self::default();
-        let mut pending: Vec<_> = parts(graph, id).into_iter().map(|it| (it, true)).collect();
+        let own = parts(graph, id);
+        let mut pending: Vec<_> = own.iter().map(|it| (*it, Vec::new())).collect();
         let mut seen = BTreeSet::new();
-        while let Some((id, is_own)) = pending.pop() {
-            budget.spend()?;
-            if !seen.insert(id) {
+        while let Some((id, guards)) = pending.pop() {
+            if guards.len() > GUARDS_MAX || !seen.insert((id, guards.clone())) {
                 continue;
             }
-            let (mut places, mut below) = (Vec::new(), Vec::new());
-            match &graph.nodes[id].shape {
-                Shape::Object(objects) => {
-                    places.extend(
-                        objects
-                            .properties
-                            .iter()
-                            .map(|(name, id)| (Place::Property(name), *id)),
-                    );
-                    places.extend(
-                        objects
-                            .patterns
-                            .iter()
-                            .map(|(text, id)| (Place::Pattern(text), *id)),
-                    );
-                    let rest = objects
-                        .additional
-                        .or_else(|| objects.unevaluated.filter(|_| !is_own));
-                    places.extend(rest.map(|id| (Place::OtherProperties, id)));
-                    below.extend(objects.dependent_schemas.values());
-                }
-                Shape::Array(arrays) => {
-                    let tuple = arrays.tuple.iter().flatten().enumerate();
-                    places.extend(tuple.map(|(index, id)| (Place::Item(index), *id)));
-                    places.extend(arrays.contains.map(|id| (Place::Contained, id)));
-                    let rest = arrays
-                        .items
-                        .or_else(|| arrays.additional.filter(|_| arrays.tuple.is_some()));
-                    let rest = rest.or_else(|| arrays.unevaluated.filter(|_| !is_own));
-                    places.extend(rest.map(|id| (Place::OtherItems, id)));
-                }
-                Shape::Reference(target) => below.push(*target),
-                Shape::Combined(_, branches) => below.extend(branches),
-                Shape::Conditional(branches) if branches[0].is_some() => {
-                    below.extend(branches.iter().flatten())
-                }
-                _ => {}
-            }
-            budget.spend_many(places.len())?;
-            pending.extend(below.into_iter().map(|id| (id, false)));
-            let into = if is_own {
-                &mut found.own
-            } else {
-                &mut found.below
-            };
+            let (shape, is_own) = (&graph.nodes[id].shape, own.contains(&id));
+            let (places, below) = (places(shape, is_own), in_place(shape));
+            budget.spend_many((1 + places.len() + below.len()) * (1 + guards.len()))?;
+            pending.extend(
+                below
+                    .into_iter()
+                    .map(|(id, guard)| (id, guards.iter().copied().chain(guard).collect())),
+            );
             for (place, id) in places {
-                into.entry(place).or_default().push(id);
+                match is_own {
+                    true => found.own.entry(place).or_default().push(id),
+                    false => found
+                        .below
+                        .entry(place)
+                        .or_default()
+                        .push((id, guards.clone())),
+                }
             }
         }
         Ok(found)
+    }
+}
+
+/// What one node evaluates. The `unevaluated` keywords count only below the subschema that is compared.
+fn places(shape: &Shape, is_own: bool) -> Vec<(Place<'_>, Id)> {
+    let mut places = Vec::new();
+    match shape {
+        Shape::Object(objects) => {
+            places.extend(
+                objects
+                    .properties
+                    .iter()
+                    .map(|(name, id)| (Place::Property(name), *id)),
+            );
+            places.extend(
+                objects
+                    .patterns
+                    .iter()
+                    .map(|(text, id)| (Place::Pattern(text), *id)),
+            );
+            let unevaluated = objects.unevaluated.filter(|_| !is_own);
+            places.extend(
+                objects
+                    .additional
+                    .or(unevaluated)
+                    .map(|id| (Place::OtherProperties, id)),
+            );
+        }
+        Shape::Array(arrays) => {
+            let tuple = arrays.tuple.iter().flatten().enumerate();
+            places.extend(tuple.map(|(index, id)| (Place::Item(index), *id)));
+            places.extend(arrays.contains.map(|id| (Place::Contained, id)));
+            let additional = arrays.additional.filter(|_| arrays.tuple.is_some());
+            let unevaluated = arrays.unevaluated.filter(|_| !is_own);
+            places.extend(
+                arrays
+                    .items
+                    .or(additional)
+                    .or(unevaluated)
+                    .map(|id| (Place::OtherItems, id)),
+            );
+        }
+        _ => {}
+    }
+    places
+}
+
+/// The subschemas of a node for the same value, each with its guard.
+fn in_place(shape: &Shape) -> Vec<(Id, Option<Guard<'_>>)> {
+    match shape {
+        Shape::Object(objects) => objects
+            .dependent_schemas
+            .iter()
+            .map(|(name, id)| (*id, Some(Guard::Has(name))))
+            .collect(),
+        Shape::Reference(target) => vec![(*target, None)],
+        Shape::Combined(kind, branches) => branches
+            .iter()
+            .map(|id| (*id, (!kind.needs_all()).then_some(Guard::Matches(*id))))
+            .collect(),
+        Shape::Conditional(branches) => {
+            let Some(condition) = branches[0] else {
+                return Vec::new();
+            };
+            let guards =
+                [Guard::Matches, Guard::Matches, Guard::Fails].map(|guard| Some(guard(condition)));
+            branches
+                .iter()
+                .zip(guards)
+                .filter_map(|(id, guard)| Some(((*id)?, guard)))
+                .collect()
+        }
+        _ => Vec::new(),
     }
 }

@@ -84,6 +84,11 @@ fn every_keyword_that_can_refuse_a_value_is_compared() {
         {'maximum':9007199254740993} | {'maximum':9007199254740992} | MAXIMUM_DECREASED | -
         {'patternProperties':{'^x':{'type':'number'}}} | {'patternProperties':{'^x':{'type':'integer'}}} | TYPE_NARROWED | -
         {'patternProperties':{'^x':{}},'additionalProperties':false} | {'patternProperties':{'^x':{},'^y':{'type':'null'}},'additionalProperties':false} | - | PATTERN_PROPERTY_REMOVED
+        {V2020,'unevaluatedProperties':false,'if':{'minProperties':1},'then':{'properties':{'b':{}}}} | {V2020,'unevaluatedProperties':false,'if':{'minProperties':2},'then':{'properties':{'b':{}}}} | UNEVALUATED_NARROWED | COMBINED_TYPE_SUBSCHEMAS_CHANGED CONDITION_CHANGED
+        {V2020,'unevaluatedProperties':false,'anyOf':[{'properties':{'a':{'type':'string'}}}]} | {V2020,'unevaluatedProperties':false,'anyOf':[{},{'properties':{'a':{'type':'null'}}}]} | UNEVALUATED_NARROWED | COMBINED_TYPE_SUBSCHEMAS_CHANGED UNEVALUATED_NARROWED SUM_TYPE_NARROWED COMBINED_TYPE_SUBSCHEMAS_CHANGED COMBINED_TYPE_SUBSCHEMAS_CHANGED TYPE_CHANGED
+        {V2020,'unevaluatedItems':false,'contains':{'type':'null'},'allOf':[{'contains':{'type':'string'}}]} | {V2020,'unevaluatedItems':false,'contains':{'type':'null'}} | UNEVALUATED_NARROWED | TYPE_CHANGED
+        {'type':'object'} | {'type':'object','propertyNames':{'type':'string'}} | - | -
+        {'patternProperties':{'^x':{}},'additionalProperties':false} | {'patternProperties':{'.*':{}},'additionalProperties':false} | - | PATTERN_PROPERTY_REMOVED
         {'additionalItems':false} | {'items':[],'additionalItems':false} | ADDITIONAL_ITEMS_REMOVED | -
         {V2020,'allOf':[{'properties':{'a':{}}}],'unevaluatedProperties':false} | {V2020,'allOf':[{'properties':{}}],'unevaluatedProperties':false} | UNEVALUATED_NARROWED | -");
 }

@@ -194,12 +194,16 @@ fn patterns_are_read_as_javascript_or_java_reads_them() {
         ^\p{L}[\p{L} .-]{0,999}$ | Zoë 山田 | Zoë 2
         ^\p{IsLatin}\p{Script=Greek}\p{Alpha}$ | éλa | éλé
         (?i)^straße é$ | STRAßE É | STRAßE E
-        ^[^é]ü{2}.$ | èüü😀 | éüü😀
+        ^[^é]ü{2}.$ | èüü𝐀 | éüü𝐀
         ^[[\]]{,2}\/\_$ | [{,2}/_ | [[/_
         ^[a-z&&[^b]][^]]$ | ac | bc
         ^[^]\cA?\0?\e?[\b]?$ | é | ab
-        ^\uD83D\uDE00[\u00e0-\u00ff]$ | 😀é | 😁é
+        ^\uD835\uDC00[\u00e0-\u00ff]$ | 𝐀é | 𝐁é
         ^[^\uD800-\uDFFF]+$ | aé | ~
+        ^[a-z[A-Z]]+[^[][^[\]]$ | aZ]x | aZ[x
+        ^(?=.*[!@[{}]:;]).{3,}$ | ab! | abc
+        ^(?:[\uD800-\uDBFF][\uDC00-\uDFFF])[\u0080-\uFFFF]$ | 𝐀𝐁 | a𝐁
+        ^\[[^]*\][\101-\132]\s\S$ | [x]A b | [x]a b
         \bcat\b | écat | bobcat
         ^\Q1+1\E\h\d\Z | 1+1 2 | 11 2
         ^(?<year>\d{4})[\s-_]$ | 2026- | 2026a";
@@ -229,6 +233,10 @@ fn a_schema_that_would_refuse_valid_payloads_says_so_before_the_first() {
             "linear-time engine",
         ),
         ("{'patternProperties':{'a(?!b)':{}}}", "linear-time engine"),
+        (
+            r"{'pattern':'\\ud83d[\\ude00-\\ude4f]'}",
+            "linear-time engine",
+        ),
         ("{'anyOf':[{'$ref':'#'},{}]}", "leads back"),
     ] {
         let error = schema(text).check_validation().unwrap_err().to_string();

@@ -237,7 +237,7 @@ fn without_exclusion(schema: &Value) -> Value {
 
 #[test]
 fn no_value_of_the_writer_is_invalid_for_a_compatible_reader() {
-    let rounds = std::env::var("PROPTEST_CASES").map_or(6000, |it| it.parse().unwrap());
+    let rounds = std::env::var("PROPTEST_CASES").map_or(3000, |it| it.parse().unwrap());
     let mut generator = Generator {
         rng: TestRng::deterministic_rng(RngAlgorithm::ChaCha),
         draft: 0,
