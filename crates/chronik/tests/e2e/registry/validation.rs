@@ -177,7 +177,7 @@ async fn keys_have_their_own_strategy_and_an_id_may_be_a_guid_in_a_header() {
 async fn payload_validation_decodes_each_record_in_all_three_formats() {
     let dir = data_dir();
     let (_node, registry, connection) = start(&dir).await;
-    let long = [&[0xe0, 0xa7, 0x12][..], &[b'x'; 120_000]].concat();
+    let long = [&[0xe0, 0xa7, 0x12][..], &[b'x'; 150_000]].concat();
     let protobuf = "syntax = \"proto3\"; message M { string s = 1; }";
     for (topic, schema, good, bad) in [
         ("AVRO", r#""string""#, &long[..], &b"\x04a"[..]),
