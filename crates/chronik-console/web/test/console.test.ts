@@ -117,7 +117,13 @@ test("a topic is created, written, tailed, configured, and deleted only by its n
   });
   await tab.click("Resume");
   await tab.sees(/^v4999$/);
-  await tab.sees("skipped 4,950 to keep up");
+  // A poll reads one page, or less if its time runs out. Every other offset counts as skipped.
+  const coverage = await page
+    .getByText(/to keep up/)
+    .locator("..")
+    .innerText();
+  const [scanned = 0, skipped = 0] = coverage.match(/\d[\d,]*/g)?.map((text) => Number(text.replace(",", ""))) ?? [];
+  assert.ok(scanned <= 51 && scanned + skipped === 5001, coverage);
   await tab.shoot("tail");
 
   await tab.go("topics/trial/configuration");
