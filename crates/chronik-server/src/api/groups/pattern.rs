@@ -3,6 +3,7 @@
 //! Matching takes time linear in the names, and is bounded further by the size of the expression, by a
 //! deadline, and to one expression at a time per node. It runs outside the coordinator's task.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use chronik_coordinator::{PatternMatch, Refusal};
@@ -75,6 +76,11 @@ async fn run(context: &Context, pattern: Str) -> Result<Vec<Str>, Refusal> {
     matched.await
 }
 
+/// Captures `\d`, `\p{L}` and the like. It also matches an escaped backslash, which begins no class.
+static NAMED_CLASS: LazyLock<regex::Regex> = LazyLock::new(|| {
+    regex::Regex::new(r"\\\\|(\\[dDsSwW]|\\[pP]\{[A-Za-z_]+\})").expect("the expression is valid")
+});
+
 /// Compiles an expression that must match a whole name.
 fn compile(pattern: &str) -> Result<Regex, String> {
     if pattern.len() > PATTERN_BYTES_MAX {
@@ -91,12 +97,11 @@ fn compile(pattern: &str) -> Result<Regex, String> {
     // and named classes are cut down to ASCII.
     let build = |text: &str| build(text, false).or_else(|_| build(text, true));
     let pattern = translate(pattern, Dialect::Re2);
-    let escapes =
-        regex::Regex::new(r"\\\\|(\\[dDsSwW]|\\[pP]\{[A-Za-z_]+\})").expect("it is valid");
-    let pattern = escapes.replace_all(&pattern, |found: &regex::Captures<'_>| match found.get(1) {
-        Some(class) => format!("[{}&&[:ascii:]]", class.as_str()),
-        None => found[0].to_owned(),
-    });
+    let pattern =
+        NAMED_CLASS.replace_all(&pattern, |found: &regex::Captures<'_>| match found.get(1) {
+            Some(class) => format!("[{}&&[:ascii:]]", class.as_str()),
+            None => found[0].to_owned(),
+        });
     // Alone first, because `a)(b` is valid only inside the parentheses.
     build(&pattern)?;
     build(&format!("^(?:{pattern})$"))

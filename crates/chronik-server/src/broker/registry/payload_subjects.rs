@@ -1,4 +1,5 @@
-//! Keeps a schema that cannot validate payloads and a topic that needs that apart, whichever comes first.
+//! Finds the subjects of topics with payload validation. The registry refuses a schema that cannot validate
+//! under such a subject, and the broker refuses the setting while the subject has such a schema.
 //!
 //! Absent: the record name strategies, whose subjects belong to no topic.
 
@@ -6,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_controller::registry_topic::is_true;
 use chronik_controller::schema_validation::{
     CONTEXT, DEFAULT_CONTEXT, KEY_STRATEGY, KEY_VALIDATION, PAYLOAD_VALIDATION, SubjectStrategy,
     VALUE_STRATEGY, VALUE_VALIDATION,
@@ -26,7 +28,7 @@ const INVALID_SCHEMA: u64 = 42201;
 /// The context without its dot, and the names of the subjects whose payloads a topic validates.
 fn subjects<'a>(topic: &str, config: impl Fn(&str) -> Option<&'a str>) -> (&'a str, Vec<String>) {
     let text = |name| config(name).unwrap_or_default().trim();
-    let is_on = |name| text(name).eq_ignore_ascii_case("true");
+    let is_on = |name| is_true(text(name));
     let parts = [
         ("key", KEY_VALIDATION, KEY_STRATEGY),
         ("value", VALUE_VALIDATION, VALUE_STRATEGY),

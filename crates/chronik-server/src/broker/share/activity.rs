@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_controller::group_config::DEAD_LETTER_TOPIC;
+use chronik_controller::registry_topic::is_true;
 use chronik_controller::{ConfigResource, MetadataImage};
 use chronik_protocol::generated::describe_share_delivery_response::DescribedDelivery;
 use chronik_types::Instant;
@@ -93,7 +94,7 @@ pub(crate) fn describe_delivery(
         .last_drop
         .filter(|it| it.topic == name && is_recent(it));
     let copies = image.config(&group, dead_letter_topic::COPY);
-    let copies = copies.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    let copies = copies.is_some_and(is_true);
     let fault = match ShareConfig::allows_dead_letters(image) {
         true => dead_letter_topic::check(node, image, name).err(),
         false => Some("is not used below level 2 of the feature share.version".to_owned()),

@@ -1,6 +1,7 @@
 //! Whether the metadata lets a topic take dead letters. Every node comes to the same result.
 
 use chronik_controller::MetadataImage;
+use chronik_controller::registry_topic::is_true;
 use chronik_settings::topic::{effective, log_config};
 use chronik_types::TopicName;
 
@@ -15,7 +16,6 @@ const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
 pub(super) fn check(node: &Broker, image: &MetadataImage, name: &str) -> Result<(), String> {
     let settings = node.in_force(image).settings;
     let setting = |name| settings.value(name).map_or("", |it| it.value.trim());
-    let is_true = |value: &str| value.trim().eq_ignore_ascii_case("true");
     if !name.starts_with(setting(PREFIX)) {
         let prefix = setting(PREFIX);
         return Err(format!("does not begin with {prefix} ({PREFIX})"));
