@@ -54,7 +54,7 @@ impl MetadataImage {
     }
 }
 
-/// Whether a value of [`OWNED`] gives the topic to the registry.
+/// Whether the value of a boolean configuration, such as [`OWNED`], is true.
 #[must_use]
 pub fn is_true(value: &str) -> bool {
     value.trim().eq_ignore_ascii_case("true")

@@ -60,8 +60,8 @@ impl Table {
         Ok(())
     }
 
-    /// Creates the topic with the default dirty ratio, and commits one small record after the other to four
-    /// keys, until the clients are told to stop.
+    /// Creates a compacted topic with the default `min.cleanable.dirty.ratio`. A transactional producer then
+    /// commits one record per transaction, cycling through four keys, until the scenario sets `stopping`.
     pub(crate) async fn write_small_transactions(self) -> turmoil::Result {
         let configs = [
             EAGER_CLEANUP[0],
@@ -108,7 +108,7 @@ impl Table {
         Ok(())
     }
 
-    /// Writes until the clients are told to stop.
+    /// Runs the transactional producers until the scenario sets `stopping`.
     pub(crate) async fn write(self) -> turmoil::Result {
         let mut writers = JoinSet::new();
         for process in 1..=WRITERS {
