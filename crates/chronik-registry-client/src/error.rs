@@ -47,6 +47,10 @@ impl RegistryError {
             (Ok(body), _) => refused(body.error_code, &body.message),
             (Err(_), 401) => refused(401, "the login is missing or wrong"),
             (Err(_), 403) => refused(403, "the request is not allowed"),
+            (Err(_), 404 | 405) => refused(
+                status.into(),
+                "the server has no such route; is this the URL of a schema registry?",
+            ),
             (Err(_), 500..) => refused(status.into(), "the server is unavailable"),
             (Err(_), 300..=399) => Self::Unexpected(format!(
                 "it is a redirect (HTTP {status}); use the final URL"

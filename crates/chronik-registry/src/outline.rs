@@ -38,7 +38,8 @@ pub(crate) struct Shape(Option<[u8; 16]>);
 impl Shape {
     pub(crate) fn of(schema: &Schema) -> Self {
         if schema.format() == Format::Json {
-            return Self(Some(Md5::digest(schema.canonical()).into()));
+            let sorted = serde_json::from_str::<serde_json::Value>(schema.canonical()).ok();
+            return Self(sorted.map(|json| Md5::digest(json.to_string()).into()));
         }
         let json = Json::parse(schema.canonical()).ok();
         let doc = json.as_ref().and_then(|json| json.get("doc")?.as_str());

@@ -1,4 +1,5 @@
-//! The records of `_schemas`: JSON keys and values in Confluent's format. A null value is a tombstone.
+//! The records of `_schemas`: JSON keys and values in Confluent's format. A null value is a tombstone, and so
+//! is an empty one, which Karapace writes.
 //!
 //! ```text
 //! keytype         other fields of the key     value
@@ -168,6 +169,11 @@ pub(crate) enum Change {
     /// record look the same, so the id is not assigned again.
     Void(Arc<str>, i32),
     Tombstone,
+}
+
+/// Whether Karapace takes this value as a delete.
+pub(crate) fn is_empty(value: &[u8]) -> bool {
+    matches!(value.trim_ascii(), b"" | b"null" | b"\"\"")
 }
 
 /// `None` is a record without effect: an unknown key type, or a write that lost a race in Redpanda.

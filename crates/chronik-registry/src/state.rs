@@ -43,6 +43,8 @@ pub struct State {
     duplicates: OrdSet<(i32, VersionKey)>,
     /// The dropped versions that could return, and take an id, after a compaction.
     unstable: OrdSet<VersionKey>,
+    /// Settings that are not part of the state, although their records have no tombstone.
+    dropped_settings: OrdSet<Key>,
     /// Why a record could not be read, by its key. A later record with that key replaces it.
     unreadable: OrdMap<Vec<u8>, String>,
     /// The first loss that no later record can repair.
@@ -260,6 +262,7 @@ pub(crate) struct Version {
     pub(crate) guid: Guid,
     /// The GUID that this registry computes for the content.
     digest: Guid,
+    /// When it was registered. Imported versions, and those of some other registries, have none.
     pub(crate) timestamp_ms: Option<i64>,
     pub(crate) is_deleted: bool,
     /// Fields of the record that this release does not know.

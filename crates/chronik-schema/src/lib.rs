@@ -139,6 +139,19 @@ impl Schema {
         }
     }
 
+    /// Whether `stored` is what Karapace keeps of this schema, given the same references. It sorts the keys
+    /// and reprints the numbers of JSON, and drops the standard options and the services of a descriptor.
+    pub fn is_rewritten_as(&self, stored: &Self) -> bool {
+        let json = |of: &Self| serde_json::from_str::<serde_json::Value>(of.canonical()).ok();
+        match (&self.0, &stored.0) {
+            (Parsed::Protobuf(own), Parsed::Protobuf(stored)) => own.is_rewritten_as(stored),
+            _ => {
+                self.format() == stored.format()
+                    && json(self).is_some_and(|own| Some(own) == json(stored))
+            }
+        }
+    }
+
     /// Why a reader with this schema cannot read what was written with `writer`; empty if it can.
     /// Fails if the comparison exceeds its limits.
     pub fn incompatibilities(&self, writer: &Self) -> Result<Vec<Incompatibility>, Invalid> {

@@ -105,11 +105,38 @@ impl Parsed {
         essence(self) == essence(other) && self.essence_of_imports() == other.essence_of_imports()
     }
 
+    /// The entries of maps stay messages here, so equal files have equal indexes.
+    pub(crate) fn is_rewritten_as(&self, stored: &Self) -> bool {
+        let bare = |of: &Self| {
+            let mut file = of.file.clone();
+            normalize::drop_annotations(&mut file);
+            normalize::resolve(&mut file, Entries::Trailing);
+            normalize::essence(file, CustomOptions::Ignore)
+        };
+        self.is_from_descriptor && bare(self) == bare(stored)
+    }
+
     pub(crate) fn incompatibilities(&self, writer: &Self) -> Result<Vec<Incompatibility>, Invalid> {
-        compatibility::compare(
-            &compatibility::Side::new(&self.resolved(Entries::All), &self.imports),
-            &compatibility::Side::new(&writer.resolved(Entries::All), &writer.imports),
-        )
+        let compare = |entries| {
+            let [reader, writer] = [self, writer].map(|of| {
+                let mut imports = of.imports.clone();
+                if entries == Entries::Unmarked {
+                    (imports.iter_mut()).for_each(|(_, file)| normalize::resolve(file, entries));
+                }
+                (of.resolved(entries), imports)
+            });
+            compatibility::compare(
+                &compatibility::Side::new(&reader.0, &reader.1),
+                &compatibility::Side::new(&writer.0, &writer.1),
+            )
+        };
+        let findings = compare(Entries::All)?;
+        if findings.is_empty() {
+            return Ok(findings);
+        }
+        // Both readings describe the same encoding, so the schemas are compatible if either says so.
+        let as_maps = compare(Entries::Unmarked)?;
+        Ok(std::cmp::min_by_key(findings, as_maps, Vec::len))
     }
 
     fn codec(&self) -> Result<Codec<'_>, Invalid> {

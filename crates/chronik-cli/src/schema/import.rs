@@ -101,7 +101,8 @@ async fn prepare(
         ))
     };
     let wanted = Snapshot::read(source, &[], &|count| show("source", count)).await;
-    let wanted = wanted.map_err(|error| unreadable("source", "source", error))?;
+    let mut wanted = wanted.map_err(|error| unreadable("source", "source", error))?;
+    wanted.drop_inherited_modes();
     let existing = Snapshot::read(target, &wanted.scopes(), &|count| show("target", count)).await;
     let existing = existing.map_err(|error| unreadable("target", "registry", error))?;
     plan::check_conflicts(&wanted, &existing, target).await?;

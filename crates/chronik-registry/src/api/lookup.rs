@@ -63,31 +63,55 @@ impl<'a> Call<'a> {
                 .rev()
                 .take(COMPARED_VERSIONS_MAX);
             let wanted = &candidate.content;
-            newest
-                .filter(|version| accepts(version) && may_be_equivalent(wanted, &version.content))
-                .find(|version| is_equivalent(&parser, candidate, shape, version))
+            let mut rewritten = None;
+            for version in newest {
+                if !(accepts(version) && may_be_equivalent(wanted, &version.content)) {
+                    continue;
+                }
+                match compare(&parser, candidate, shape, version) {
+                    Some(Match::Equivalent) => return Some(version),
+                    Some(Match::Rewritten) => rewritten = rewritten.or(Some(version)),
+                    None => {}
+                }
+            }
+            rewritten
         })
     }
 }
 
+enum Match {
+    Equivalent,
+    /// The version comes from another registry, which may have stored the schema in this form.
+    Rewritten,
+}
+
 /// Parses a version that differs in its shape only once, however many requests compare with it.
-fn is_equivalent(parser: &Parser<'_>, wanted: &Candidate, shape: Shape, version: &Version) -> bool {
+fn compare(
+    parser: &Parser<'_>,
+    wanted: &Candidate,
+    shape: Shape,
+    version: &Version,
+) -> Option<Match> {
     let has_same_references = version.content.references == wanted.content.references;
     if version.content.text == wanted.content.text {
-        return has_same_references;
+        return has_same_references.then_some(Match::Equivalent);
     }
     if version.shape.get().is_some_and(|own| own.excludes(shape)) {
-        return false;
+        return None;
     }
-    let Ok(stored) = parser.parse_stored(version) else {
-        return false;
-    };
+    let stored = parser.parse_stored(version).ok()?;
     version.shape.get_or_init(|| Shape::of(&stored));
-    match wanted.content.schema_type == JSON {
+    let is_equivalent = match wanted.content.schema_type == JSON {
         // The order of its keys is part of a JSON Schema's identity.
         true => has_same_references && stored.canonical() == wanted.content.text,
         false => wanted.schema.is_equivalent(&stored),
+    };
+    if is_equivalent {
+        return Some(Match::Equivalent);
     }
+    let is_foreign = version.timestamp_ms.is_none();
+    (is_foreign && has_same_references && wanted.schema.is_rewritten_as(&stored))
+        .then_some(Match::Rewritten)
 }
 
 /// A client that knows a schema only as generated code sends it with the referenced types inline, and

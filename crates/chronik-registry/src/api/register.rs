@@ -144,7 +144,8 @@ impl Call<'_> {
             )));
         }
         let id = self.id_for(subject, &candidate.content)?;
-        self.add(key, id, candidate.content)
+        let now_ms = Some(self.request.now_ms);
+        self.add(Version::new(key, id, candidate.content, now_ms))
     }
 
     fn import(
@@ -177,7 +178,7 @@ impl Call<'_> {
                 "Another id is stored as {key}. Delete that version permanently first."
             )));
         }
-        self.add(key, id, content)
+        self.add(Version::new(key, id, content, None))
     }
 
     fn next_key(&self, subject: &Subject) -> Result<VersionKey, Error> {
@@ -207,20 +208,19 @@ impl Call<'_> {
         })
     }
 
-    fn add(&self, key: VersionKey, id: i32, content: Content) -> Result<Outcome, Error> {
+    fn add(&self, version: Version) -> Result<Outcome, Error> {
         self.require_space()?;
-        let (state, subject) = (self.state, &key.subject);
+        let (state, subject) = (self.state, &version.key.subject);
         let mut records = Vec::new();
         if !subject.is_in_default_context() && !state.recorded_contexts().contains(&subject.context)
         {
             records.push(Record::context(&subject.context));
         }
-        let version = Version::new(key.clone(), id, content, Some(self.request.now_ms));
         records.extend(state.write_version(&version));
         // The new version takes the place of soft-deleted ones with its id, unless a schema refers to them.
         let replaced = state
-            .with_id(id, subject.clone())
-            .take_while(|old| old.key < key)
+            .with_id(version.id, subject.clone())
+            .take_while(|old| old.key < version.key)
             .filter(|old| old.is_deleted && state.referrers(&old.key).next().is_none());
         records.extend(state.remove_versions(replaced.map(|old| &old.key)));
         self.accept(&version, records)

@@ -21,9 +21,11 @@ impl State {
         let named = self.used_contexts().filter(|context| **context != default);
         let contexts = std::iter::once(&default).chain(named);
         let max_ids = contexts.filter_map(|context| self.record_max_id(context, count.max(0)));
-        let unstable = self.unstable.iter();
-        let tombstones = unstable.flat_map(|key| self.tombstones(&Key::Schema(key.clone())));
-        max_ids.chain(tombstones).collect()
+        let unstable = self.unstable.iter().cloned().map(Key::Schema);
+        let keys = unstable.chain(self.dropped_settings.iter().cloned());
+        max_ids
+            .chain(keys.flat_map(|key| self.tombstones(&key)))
+            .collect()
     }
 
     /// Writes a version, which may replace the record of one with the same id.
@@ -85,12 +87,16 @@ impl State {
 
     /// Removes the subject's own configuration and mode.
     pub(crate) fn remove_settings(&self, subject: &Subject) -> Vec<Record> {
+        let keys = self.own_settings(subject).into_iter();
+        keys.flat_map(|key| self.tombstones(&key)).collect()
+    }
+
+    pub(super) fn own_settings(&self, subject: &Subject) -> Vec<Key> {
         let config = self
             .own_config(subject)
             .map(|_| Key::Config(subject.clone()));
         let mode = self.own_mode(subject).map(|_| Key::Mode(subject.clone()));
-        let keys = config.into_iter().chain(mode);
-        keys.flat_map(|key| self.tombstones(&key)).collect()
+        config.into_iter().chain(mode).collect()
     }
 
     pub(crate) fn tombstones(&self, key: &Key) -> Vec<Record> {

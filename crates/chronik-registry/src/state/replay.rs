@@ -19,13 +19,21 @@ const UNREADABLE_KEYS_MAX: usize = 1000;
 impl State {
     /// Applies the next record. A record that cannot be read blocks writes.
     pub fn apply(&mut self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) {
+        let is_emptied = value.is_some_and(record::is_empty);
+        let value = value.filter(|_| !is_emptied);
         let Some(spelling) = key else {
-            return self.mark_damaged(offset, "it has no key");
+            if value.is_some() {
+                self.mark_damaged(offset, "it has no key");
+            }
+            return;
         };
         self.unreadable.remove(spelling);
         match record::decode(offset, spelling, value) {
             Ok(Some((key, change))) => {
                 self.track_spelling(&key, spelling, value.is_some());
+                if is_emptied && let Key::Schema(key) = &key {
+                    self.drop_settings_with_last_version(key);
+                }
                 self.change(key, change);
             }
             Ok(None) => {}
@@ -58,6 +66,19 @@ impl State {
         }
     }
 
+    /// Karapace forgets a subject's settings with its last version, and writes no record for that.
+    fn drop_settings_with_last_version(&mut self, key: &VersionKey) {
+        let subject = &key.subject;
+        let versions = self.versions(subject, Filter::All).take(2);
+        if !versions.map(|version| &version.key).eq([key]) {
+            return;
+        }
+        for setting in self.own_settings(subject) {
+            self.remove(setting.clone());
+            self.dropped_settings.insert(setting);
+        }
+    }
+
     fn change(&mut self, key: Key, change: Change) {
         match change {
             Change::Schema(version) => self.put_version(version),
@@ -85,6 +106,7 @@ impl State {
     }
 
     fn remove(&mut self, key: Key) {
+        self.dropped_settings.remove(&key);
         match key {
             Key::Schema(key) => {
                 self.remove_version(&key);

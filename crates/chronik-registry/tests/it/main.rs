@@ -4,6 +4,7 @@ mod access;
 mod api;
 mod fuzz;
 mod harness;
+mod karapace;
 mod limits;
 mod model;
 mod records;

@@ -12,7 +12,7 @@ use prost_types::field_descriptor_proto::Label;
 use super::decode::GROUP_PLACEHOLDER;
 use super::model::{
     Extend, Field, File, Message, Reserved, Setting, Syntax, Type, TypeName, Types, Value,
-    json_name,
+    json_name, map_entry_name,
 };
 use super::option_text::{group_by_key, join};
 use super::{known_options, print};
@@ -29,6 +29,8 @@ pub(super) enum Entries {
     All,
     /// Those whose removal changes the index of no other message.
     Trailing,
+    /// Also those that have the name and the fields of an entry, but lack the option `map_entry`.
+    Unmarked,
 }
 
 pub(super) fn resolve(file: &mut File, entries: Entries) {
@@ -89,6 +91,20 @@ pub(super) fn essence(mut file: File, custom: CustomOptions) -> String {
         Node::Message(_) | Node::Types(_) | Node::Options(_) => {}
     });
     print::print(&file)
+}
+
+/// Removes what no record depends on: services, declarations of options, the reserved values of enums, and the
+/// standard options other than `default`.
+pub(super) fn drop_annotations(file: &mut File) {
+    file.services.clear();
+    walk(file, &mut |node| match node {
+        Node::Types(Types { enums, extends, .. }) => {
+            extends.retain(|extend| !extend.extendee.full.starts_with(".google.protobuf."));
+            enums.iter_mut().for_each(|it| it.reserved.clear());
+        }
+        Node::Options(settings) => settings.retain(|it| it.is_custom || it.is("default")),
+        Node::Message(_) | Node::Field(_) => {}
+    });
 }
 
 enum Node<'a> {
@@ -161,8 +177,11 @@ fn qualify_type(ty: &mut Type) {
 
 /// A descriptor has a repeated field and an entry message for each map.
 fn restore_maps(message: &mut Message, entries: Entries) {
+    if entries == Entries::Unmarked {
+        mark_entries(message);
+    }
     let nested = message.types.messages.iter().rev();
-    let nested = nested.take_while(|it| entries == Entries::All || entry_types(it).is_some());
+    let nested = nested.take_while(|it| entries != Entries::Trailing || entry_types(it).is_some());
     let maps = nested.filter_map(|entry| Some((entry.full_name.clone(), map_type(entry)?)));
     let maps: BTreeMap<_, _> = maps.collect();
     let mut restored = BTreeSet::new();
@@ -176,8 +195,27 @@ fn restore_maps(message: &mut Message, entries: Entries) {
     }
     let nested = &mut message.types.messages;
     nested.retain(|nested| !restored.contains(&nested.full_name));
-    if entries == Entries::All {
+    if entries != Entries::Trailing {
         nested.retain(|it| !(it.name.starts_with(GROUP_PLACEHOLDER) && it.fields.is_empty()));
+    }
+}
+
+/// Karapace stores the entries of a descriptor's maps as ordinary messages.
+fn mark_entries(message: &mut Message) {
+    let names = message.fields.iter().map(|it| map_entry_name(&it.name));
+    let names: BTreeSet<_> = names.collect();
+    for entry in &mut message.types.messages {
+        let fields = entry.fields.iter().map(|it| (&*it.name, it.label));
+        let is_entry = names.contains(&entry.name)
+            && entry.oneofs.is_empty()
+            && entry.types.messages.is_empty()
+            && fields
+                .map(|(name, label)| (name, label.unwrap_or(Label::Optional)))
+                .eq([("key", Label::Optional), ("value", Label::Optional)]);
+        if is_entry {
+            let marker = Setting::standard("map_entry", Value::Word("true".into()));
+            entry.options.push(marker);
+        }
     }
 }
 

@@ -88,6 +88,20 @@ impl Snapshot {
         Ok(part)
     }
 
+    /// Karapace reports the registry's mode for a subject without one. As the subject's own, it would
+    /// exempt the subject from every later change of the registry's mode.
+    pub(super) fn drop_inherited_modes(&mut self) {
+        let mut subjects = self.versions.keys().map(|(subject, _)| subject);
+        if subjects.all(|subject| self.modes.contains_key(subject)) {
+            let inherited = self.modes.get("").cloned();
+            self.modes.retain(|scope, mode| {
+                scope.is_empty()
+                    || !context_of(scope).is_empty()
+                    || Some(&*mode) != inherited.as_ref()
+            });
+        }
+    }
+
     /// The scopes that have versions or settings.
     pub(super) fn scopes(&self) -> Vec<String> {
         let subjects = self.versions.keys().map(|(subject, _)| subject.as_str());
@@ -109,7 +123,11 @@ impl Snapshot {
         registry: &Registry,
         subject: &str,
     ) -> Result<(), RegistryError> {
-        let all = registry.versions(subject, Deleted::Included).await?;
+        let all = match registry.versions(subject, Deleted::Included).await {
+            // Karapace also lists a subject that has only a configuration.
+            Err(error) if error.is_not_found() => Vec::new(),
+            all => all?,
+        };
         // It is read second, so that a version that is registered meanwhile does not appear deleted.
         let live = registry.live_versions(subject).await?;
         for number in all {
