@@ -1,31 +1,25 @@
 //! The checks that keep other web sites out, and the rules for who may read and make changes.
-//!
-//! The Host check defeats DNS rebinding, and the Origin check requests from other sites' pages.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
-use axum::http::header::{
-    CONTENT_SECURITY_POLICY, HOST, ORIGIN, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
-};
+use axum::http::header::{CONTENT_SECURITY_POLICY, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS};
 use axum::http::request::Parts;
-use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use chronik_http::guard::{Guard, Hosts, Refusal, is_addressed_locally};
 use chronik_settings::ExternalRegistry;
 
 use crate::error::ApiError;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
-/// A request with one of these has passed a proxy, so its address is not the user's.
-const PROXY_HEADERS: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
 
 /// The console's settings.
 #[derive(Clone, Default)]
 pub struct Options {
     /// The value of `chronik.console.mode`.
     pub mode: Mode,
-    /// The host names that it is served under, besides IP addresses and `localhost`; `*` is any.
-    pub hosts: Vec<String>,
+    /// Has the host names that it is served under.
+    pub guard: Guard,
     /// Whether other machines can reach a Kafka listener of the node without authentication.
     pub has_open_listener: bool,
     /// The schema registry to use instead of the built-in one.
@@ -48,38 +42,20 @@ pub enum Mode {
 impl Options {
     /// Refuses a request for an unknown host, or from another origin.
     pub(crate) fn check(&self, request: &Parts) -> Result<(), ApiError> {
-        let Some(authority) = authority(&request.headers) else {
-            return Err(ApiError::invalid("the Host header is missing or malformed"));
-        };
-        let host = authority.host();
-        let is_listed = |name: &String| name == "*" || name.eq_ignore_ascii_case(host);
-        if ip(host).is_none() && !is_loopback(host) && !self.hosts.iter().any(is_listed) {
-            let text = format!(
-                "the console is not served under the name {host}; add it to chronik.console.hosts"
-            );
-            return Err(ApiError::new(
-                StatusCode::FORBIDDEN,
-                "HOST_NOT_ALLOWED",
-                text,
-            ));
-        }
-        let is_own = |origin: &HeaderValue| {
-            let origin = origin.to_str().ok().and_then(|text| text.split_once("://"));
-            origin.is_some_and(|(_, origin)| origin.eq_ignore_ascii_case(authority.as_str()))
-        };
         // A browser sends no Origin with an image or a link, but it names the site.
         let site = request.headers.get("sec-fetch-site");
         let is_foreign = site.is_some_and(|site| site != "same-origin" && site != "none");
-        let is_api = request.uri.path().starts_with("/api/");
-        if !request.headers.get(ORIGIN).is_none_or(is_own) || (is_api && is_foreign) {
-            let text = "the request comes from another origin; a proxy must keep the Host header";
-            return Err(ApiError::new(
-                StatusCode::FORBIDDEN,
-                "ORIGIN_NOT_ALLOWED",
-                text,
-            ));
-        }
-        Ok(())
+        let refusal = match self.guard.check(&request.headers, Hosts::Known) {
+            Err(refusal) => refusal,
+            Ok(()) if is_foreign && request.uri.path().starts_with("/api/") => Refusal::Origin,
+            Ok(()) => return Ok(()),
+        };
+        let code = match refusal {
+            Refusal::NoHost => return Err(ApiError::invalid(refusal.to_string())),
+            Refusal::Host(_) => "HOST_NOT_ALLOWED",
+            Refusal::Origin => "ORIGIN_NOT_ALLOWED",
+        };
+        Err(ApiError::new(refusal.status(), code, refusal.to_string()))
     }
 
     /// Refuses an anonymous remote client, unless the mode or a Kafka listener admits it.
@@ -132,22 +108,7 @@ pub(crate) fn add_security_headers(headers: &mut HeaderMap) {
 }
 
 fn is_local(client: SocketAddr, headers: &HeaderMap) -> bool {
-    client.ip().is_loopback()
-        && authority(headers).is_some_and(|authority| is_loopback(authority.host()))
-        && !PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
-}
-
-fn authority(headers: &HeaderMap) -> Option<Authority> {
-    let text = headers.get(HOST)?.to_str().ok()?;
-    text.parse().ok().filter(|_| !text.contains('@'))
-}
-
-fn ip(host: &str) -> Option<IpAddr> {
-    host.trim_matches(['[', ']']).parse().ok()
-}
-
-fn is_loopback(host: &str) -> bool {
-    host.eq_ignore_ascii_case("localhost") || ip(host).is_some_and(|ip| ip.is_loopback())
+    client.ip().is_loopback() && is_addressed_locally(headers)
 }
 
 #[cfg(test)]
@@ -167,17 +128,13 @@ mod tests {
     #[test]
     fn only_known_hosts_and_the_own_origin_are_served() {
         let options = Options {
-            hosts: vec!["kafka.example".to_owned()],
+            guard: Guard::new(vec!["kafka.example".to_owned()]),
             ..Options::default()
         };
         let code =
             |headers: &[(&str, &str)]| options.check(&request(headers)).err().map(|e| e.code);
-        for host in ["localhost:1", "[::1]:9080", "10.0.0.1", "KAFKA.example:443"] {
-            assert_eq!(code(&[("host", host)]), None, "{host}");
-            let origin = format!("https://{host}");
-            assert_eq!(code(&[("host", host), ("origin", &origin)]), None, "{host}");
-        }
-        for host in ["other.example", "localhost.example", "127.0.0.1.example"] {
+        assert_eq!(code(&[("host", "KAFKA.example:443")]), None);
+        for host in ["other.example", "kafka"] {
             assert_eq!(code(&[("host", host)]), Some("HOST_NOT_ALLOWED"), "{host}");
         }
         assert_eq!(code(&[]), Some("INVALID_REQUEST"));

@@ -30,6 +30,7 @@ pub use self::node::{LoginError, Node, NodeRequest, Report, User};
 /// The line and the headers of an HTTP request.
 pub use axum::http::request::Parts;
 pub use chronik_controller::acl::{AclOperation, Resource};
+pub use chronik_http::guard::Guard;
 pub use chronik_registry_client::{Request as RegistryRequest, Response as RegistryResponse};
 
 /// The console, which serves every path that it is given.

@@ -1,4 +1,4 @@
-//! Single HTTP/1.1 requests with hyper, on the sockets of `chronik-io`.
+//! Single HTTP/1.1 requests with hyper, on the sockets of `chronik-io`; and the [`guard`] of the listeners.
 //!
 //! A request has a time limit, and a response a size limit (I14). No error contains a URL's path or
 //! query, which may hold a secret.
@@ -6,6 +6,7 @@
 
 mod client;
 mod error;
+pub mod guard;
 mod url;
 
 pub use client::{Client, JsonRequest, Response};

@@ -67,6 +67,21 @@ impl NodeConfig {
         self.sasl.is_http_login_required || self.authorizer.is_some()
     }
 
+    /// The host names under which the HTTP listeners are served; `*` is any.
+    pub fn http_host_names(&self) -> Vec<String> {
+        let listed = self.text("chronik.console.hosts").split(',').map(str::trim);
+        let advertised = self.listeners.iter().map(|own| self.told_of(own));
+        let own = advertised.chain(&self.http).chain(&self.registry);
+        let names = listed.chain(own.map(|own| own.host.as_str()));
+        let names = names.map(str::to_owned).chain([chronik_io::host_name()]);
+        names.filter(|name| !name.is_empty()).collect()
+    }
+
+    /// Whether the schema registry refuses clients without a login.
+    pub const fn is_registry_login_required(&self) -> bool {
+        self.sasl.is_http_login_required && !self.sasl.is_registry_anonymous
+    }
+
     /// The logins that the HTTP listener accepts from a client.
     pub fn http_login(&self, client: HttpClient) -> HttpLogin<'_> {
         let has_sasl = |name: &str| self.protocol_of(name).has_sasl();

@@ -43,12 +43,16 @@ impl NodeConfig {
                 requires: self.required_of_nodes(),
             });
         let http = self.http.iter().flat_map(|own| self.http_routes(own));
+        let is_anonymous = self.sasl.is_registry_anonymous;
         let registry = self.registry.iter().map(|own| EntryPoint {
             kind: "http",
             name: "schema registry".to_owned(),
             address: own.clone(),
-            is_encrypted: self.http_tls,
-            requires: self.required_of_http_clients().1,
+            is_encrypted: self.http_tls && !is_anonymous,
+            requires: match is_anonymous {
+                true => NOTHING.to_owned(),
+                false => self.required_of_http_clients().1,
+            },
         });
         clients
             .chain(internal)

@@ -87,6 +87,8 @@ pub struct SaslConfig {
     /// Whether a listener uses SASL or requires client certificates.
     pub is_http_login_required: bool,
     pub is_metrics_open: bool,
+    /// Whether the schema registry also serves clients without a login and without TLS.
+    pub is_registry_anonymous: bool,
     /// `connection.failed.authentication.delay.ms` without a prefix.
     pub http_failure_delay: Duration,
 }
@@ -231,6 +233,7 @@ impl SaslConfig {
             }),
             is_http_login_required: has_client_auth || !listeners.is_empty(),
             http_failure_delay: node.millis("connection.failed.authentication.delay.ms"),
+            is_registry_anonymous: node.text("chronik.registry.allow.anonymous") == "true",
             is_metrics_open: node.text("chronik.http.metrics.open") == "true",
             listeners,
         })

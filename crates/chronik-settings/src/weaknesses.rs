@@ -55,8 +55,11 @@ impl NodeConfig {
         if let Some(http) = &self.http {
             self.examine_http(http, &mut found);
         }
-        if let Some(registry) = self.registry.as_ref().filter(|own| !own.is_loopback()) {
+        if let Some(registry) = &self.registry {
             self.examine_registry(registry, &mut found);
+        }
+        if self.sasl.is_http_login_required && (self.http.is_some() || self.registry.is_some()) {
+            self.examine_http_logins(&mut found);
         }
         self.examine_unused(&mut found);
         for path in self.secret_files() {
@@ -131,16 +134,45 @@ impl NodeConfig {
     }
 
     fn examine_http(&self, http: &Endpoint, found: &mut Findings) {
-        if !self.sasl.is_http_login_required {
-            if !http.is_loopback() {
-                found.add("anonymous_http", false, format!("other machines can use the HTTP listener {http} without a login; use SASL, or move it to loopback"));
-            }
+        if http.is_loopback() {
             return;
         }
-        if self.http_logins().is_empty() {
-            found.add("no_http_login", true, "nobody can log in to the console or to /metrics, because the Kafka listeners require a client certificate that the HTTP listener does not check; set chronik.http.tls=true and listener.name.chronik.http.ssl.client.auth=requested, with the same trust store");
-        } else if !(self.http_tls || http.is_loopback()) {
+        if !self.sasl.is_http_login_required {
+            return found.add("anonymous_http", false, format!("other machines can use the HTTP listener {http} without a login; use SASL, or move it to loopback"));
+        }
+        if self.takes_unencrypted_http_logins() {
             found.add("unencrypted_credentials", true, format!("the HTTP listener {http} receives passwords or tokens from other machines without encryption; set chronik.http.tls=true, or move it to loopback"));
+        }
+        if self.sasl.is_metrics_open {
+            found.add("open_metrics", false, "other machines can read /metrics, which names all topics and groups, without a login; remove chronik.http.metrics.open");
+        }
+    }
+
+    fn examine_registry(&self, registry: &Endpoint, found: &mut Findings) {
+        let is_remote = !registry.is_loopback();
+        if self.sasl.is_registry_anonymous && (self.sasl.is_http_login_required || self.http_tls) {
+            let is_left_over = !self
+                .listeners
+                .iter()
+                .any(|own| self.is_anonymous(&own.name));
+            found.add("anonymous_registry", is_left_over, format!("the schema registry {registry} serves clients without a login and without encryption; remove chronik.registry.allow.anonymous once its clients log in"));
+        }
+        if is_remote && !self.sasl.is_http_login_required {
+            let is_only_way_in = self.listeners.iter().all(Endpoint::is_loopback);
+            found.add("anonymous_http", is_only_way_in, format!("other machines can use the schema registry {registry} without a login; use SASL, or move it to loopback"));
+        } else if is_remote && self.takes_unencrypted_http_logins() {
+            found.add("unencrypted_credentials", true, format!("the schema registry {registry} receives passwords or tokens from other machines without encryption; set chronik.http.tls=true, or move it to loopback"));
+        }
+    }
+
+    fn takes_unencrypted_http_logins(&self) -> bool {
+        !self.http_tls && !self.http_logins().is_empty()
+    }
+
+    /// The HTTP listener and the schema registry share their logins.
+    fn examine_http_logins(&self, found: &mut Findings) {
+        if self.http_logins().is_empty() {
+            found.add("no_http_login", true, "nobody can log in to the console, /metrics or the schema registry, because the Kafka listeners require a client certificate that HTTP does not check; set chronik.http.tls=true and listener.name.chronik.http.ssl.client.auth=requested, with the same trust store");
         }
         let mut names = self.listeners.iter().map(|own| own.name.as_str());
         let takes_certificate = |name: &str| match self.protocol_of(name).has_sasl() {
@@ -149,17 +181,6 @@ impl NodeConfig {
         };
         if self.client_auth(HTTP_LISTENER) != ClientAuth::None && !names.any(takes_certificate) {
             found.add("http_certificate_login", true, "any certificate that the HTTP listener trusts is a login, although the Kafka listeners require SASL, and deleting a user does not revoke it; remove listener.name.chronik.http.ssl.client.auth unless that is intended");
-        }
-        if self.sasl.is_metrics_open && !http.is_loopback() {
-            found.add("open_metrics", false, "other machines can read /metrics, which names all topics and groups, without a login; remove chronik.http.metrics.open");
-        }
-    }
-
-    fn examine_registry(&self, registry: &Endpoint, found: &mut Findings) {
-        if !self.sasl.is_http_login_required {
-            found.add("anonymous_http", false, format!("other machines can use the schema registry {registry} without a login; use SASL, or move it to loopback"));
-        } else if !self.http_tls {
-            found.add("unencrypted_credentials", true, format!("the schema registry {registry} receives passwords or tokens from other machines without encryption; set chronik.http.tls=true, or move it to loopback"));
         }
     }
 
@@ -234,6 +255,26 @@ mod tests {
                 "http_certificate_login!",
             ),
             ("chronik.http.metrics.open=true", "open_metrics"),
+            (
+                "chronik.http.listener= chronik.registry.listener=:4 listener.name.chronik.http.ssl.client.auth=required",
+                "http_certificate_login!",
+            ),
+            (
+                "chronik.http.listener= chronik.registry.listener=localhost:4 listeners=SSL://:1 ssl.client.auth=required",
+                "no_http_login!",
+            ),
+            (
+                "chronik.http.listener= chronik.registry.listener=:4 chronik.http.tls=false",
+                "unencrypted_credentials!",
+            ),
+            (
+                "chronik.http.listener= chronik.registry.listener=:4 listeners=SSL://localhost:1",
+                "anonymous_listener anonymous_http!",
+            ),
+            (
+                "chronik.registry.listener=localhost:4 chronik.registry.allow.anonymous=true",
+                "anonymous_registry!",
+            ),
             ("listeners=SASL_PLAINTEXT://:1", "unencrypted_listener"),
             (
                 "listeners=SASL_PLAINTEXT://:1 sasl.enabled.mechanisms=PLAIN",

@@ -29,7 +29,8 @@ pub enum ChronikVersion {
     Groups = 7,
     /// The schema registry: its ownership of `_schemas`, and its peer messages.
     Registry = 8,
-    /// The partition count in the state of a share group. Nodes that support it serve DescribeShareDelivery.
+    /// The partition count in the state of a share group. Nodes that support it serve DescribeShareDelivery,
+    /// and check the records of `_schemas` before a handover.
     ShareState = 9,
 }
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_console::{
-    AclOperation, LoginError, Mode, NodeRequest, Options, Parts, RegistryRequest, RegistryResponse,
-    Report, Resource,
+    AclOperation, Guard, LoginError, Mode, NodeRequest, Options, Parts, RegistryRequest,
+    RegistryResponse, Report, Resource,
 };
 use chronik_io::task::BoxFuture;
 use chronik_server::{Console, ConsoleRequest, ConsoleUser, Gateway};
@@ -23,17 +23,11 @@ pub(crate) fn of(config: &NodeConfig) -> Option<Console> {
         "read-write" => Mode::ReadWrite,
         _ => Mode::Auto,
     };
-    let listed = config.text("chronik.console.hosts").split(',');
-    let mut hosts: Vec<_> = listed.map(|host| host.trim().to_owned()).collect();
-    let advertised = config.listeners.iter().map(|own| config.told_of(own));
-    hosts.extend(advertised.chain(&config.http).map(|own| own.host.clone()));
-    hosts.push(chronik_io::host_name());
-    hosts.retain(|host| !host.is_empty());
     // A user is anonymous only if no listener authenticates.
     let has_open_listener = config.listeners.iter().any(|own| !own.is_loopback());
     let options = Options {
         mode,
-        hosts,
+        guard: Guard::new(config.http_host_names()),
         has_open_listener,
         registry: config.console_registry(),
     };

@@ -55,7 +55,7 @@ pub(super) async fn carry_out(
         }
         if let Ok(Change::Stored(alteration)) = change
             && hands_over_schemas(alteration)
-            && let Err(error) = Box::pin(context.node.check_no_other_registry()).await
+            && let Err(error) = Box::pin(context.node.check_handover()).await
         {
             *change = Err(error);
         }

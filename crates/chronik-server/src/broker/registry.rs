@@ -116,6 +116,7 @@ impl Broker {
         match wire::decode_call(body).map_err(|error| error.to_string())? {
             Call::Http(call) => Ok(wire::encode_outcome(&self.lead_registry(&call).await)),
             Call::GroupCheck => self.serve_group_check().await,
+            Call::RecordCheck => self.serve_record_check().await,
             Call::Lookup(usage) => Ok(wire::encode_found(self.lead_lookup(usage).await.as_ref())),
         }
     }
@@ -128,7 +129,7 @@ impl Broker {
         let unavailable = |text| RegistryResponse::error(503, 50301, text);
         let registry = self.registry.as_ref();
         let registry = registry.ok_or_else(|| unavailable("The node has no schema registry"))?;
-        if self.config.sasl.is_http_login_required && call.principal == Principal::anonymous() {
+        if self.config.is_registry_login_required() && call.principal == Principal::anonymous() {
             let text = "The leader of _schemas requires a login";
             return Err(RegistryResponse::error(401, 40101, text));
         }

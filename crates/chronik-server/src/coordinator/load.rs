@@ -16,7 +16,7 @@ use bytes::Bytes;
 use chronik_io::{Clock, task};
 use chronik_log::{ControlRecord, ReadError};
 use chronik_protocol::{BatchIter, RecordIter};
-use chronik_types::{LeaderEpoch, Offset, ProducerId};
+use chronik_types::{Instant, LeaderEpoch, Offset, ProducerId};
 use tokio::sync::oneshot;
 
 use super::served_shard::{ServedShard, ShardEvent};
@@ -183,6 +183,34 @@ pub(super) async fn keep_warm<S: ServedShard>(
     }
 }
 
+/// Reads what is committed, without repairing or skipping anything, and stops early at `deadline`. A corrupt
+/// batch counts as skipped and ends the read. `None` if this node does not lead, or cannot read the log now.
+pub(super) async fn inspect<S: ServedShard>(
+    clock: &Clock,
+    partition: &Arc<Partition>,
+    settings: S::Settings,
+    deadline: Instant,
+) -> Option<S> {
+    let upto = partition.positions(None).ok()?.high_watermark;
+    let mut loaded: Loaded<S> = Loaded::new(settings, partition);
+    if loaded.next > Offset::ZERO {
+        loaded.shard.prefix_removed(loaded.next);
+    }
+    while loaded.next < upto && clock.now() < deadline {
+        let (taken, result) = loaded.step(partition, upto, false).await;
+        loaded = taken;
+        match result {
+            Ok(()) => {}
+            Err(Stopped::Damaged | Stopped::Unread(ReadError::Corrupt { .. })) => {
+                loaded.shard.records_skipped(loaded.next);
+                break;
+            }
+            Err(Stopped::Repairing | Stopped::Unread(_)) => return None,
+        }
+    }
+    Some(loaded.shard)
+}
+
 /// Waits until something from `at` on is committed, and says up to where.
 async fn committed_beyond<P: Into<Option<Positions>>>(
     partition: &Arc<Partition>,
@@ -302,7 +330,7 @@ impl<S: ServedShard> Loaded<S> {
                     self.next = Offset::new(header.next_offset());
                 }
                 // Who leads next reads it all, and says what is lost.
-                None if !leads => return Err(ReadError::Closed.into()),
+                None if !leads => return Err(Stopped::Damaged),
                 None => self.damage_begins(partition, self.next)?,
             }
         }

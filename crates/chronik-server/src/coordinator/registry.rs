@@ -16,7 +16,7 @@ use chronik_coordinator::{AppendFailed, Record};
 use chronik_io::sync::Mutex;
 use chronik_io::{Env, task};
 use chronik_settings::NodeConfig;
-use chronik_types::{Offset, PartitionId, TopicId};
+use chronik_types::{Instant, Offset, PartitionId, TopicId};
 use tokio::sync::Semaphore;
 
 use self::interface::{
@@ -24,7 +24,7 @@ use self::interface::{
     SchemaRegistry, SchemaUse, SchemaVerdict,
 };
 use self::shard::{RegistryShard, Reply, Request, Snapshot};
-use super::CoordinatorRuntime;
+use super::{CoordinatorRuntime, load};
 use crate::replica::manager::ReplicaManager;
 
 /// The only partition of `_schemas`.
@@ -111,6 +111,20 @@ impl RegistryCoordinator {
             state.check_id(&usage)
         });
         Ok((changed, verdict.await))
+    }
+
+    /// Why the registry would refuse changes if it got this topic, judged by the records read until `deadline`.
+    pub(crate) async fn inspect(
+        &self,
+        topic: TopicId,
+        deadline: Instant,
+    ) -> Result<Option<String>, Unserved> {
+        let _permit = self.checks.acquire().await;
+        let partition = self.runtime.replicas.get(topic, PARTITION);
+        let partition = partition.map_err(|_| Unserved::NotLeader)?;
+        let (clock, code) = (&self.runtime.env.clock, Arc::clone(self.code()));
+        let shard = load::inspect::<RegistryShard>(clock, &partition, code, deadline).await;
+        Ok(shard.ok_or(Unserved::NotLeader)?.state().write_block())
     }
 
     /// What a request does and needs.

@@ -15,19 +15,21 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use axum::extract::{Path, State};
+use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
+use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router, middleware};
 use chronik_controller::acl::Resource;
+use chronik_http::guard::{Guard, Hosts};
 use chronik_io::task::{self, Owners};
 use chronik_log::Progress;
 use chronik_settings::Endpoint;
 use serde_json::Value;
 
-use self::connections::Reuse;
+use self::connections::{Reuse, Tls};
 use self::gateway::{Console, Gateway};
 use self::login::Viewer;
 use crate::broker::Broker;
@@ -184,23 +186,49 @@ fn hide_forbidden(page: &mut Value, viewer: &Viewer) {
     }
 }
 
+/// Clients on other machines use names that the node cannot know, so only a loopback listener checks them.
+fn accepted_hosts(address: SocketAddr) -> Hosts {
+    match address.ip().to_canonical().is_loopback() {
+        true => Hosts::KnownOrPrivate,
+        false => Hosts::Any,
+    }
+}
+
+/// Keeps the pages of other web sites away. The health checks tell them nothing, and work under any name.
+async fn check_site(
+    State(guard): State<Arc<(Guard, Hosts)>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let hosts = match request.uri().path() {
+        "/livez" | "/readyz" => Hosts::Any,
+        _ => guard.1,
+    };
+    match guard.0.check(request.headers(), hosts) {
+        Ok(()) => next.run(request).await,
+        Err(refusal) => (refusal.status(), format!("{refusal}\n")).into_response(),
+    }
+}
+
 /// Listens and serves the pages until the tasks are stopped.
 pub(crate) async fn serve(
     endpoint: &Endpoint,
-    tls: Option<Arc<TlsListener>>,
+    (tls, guard): (Option<Arc<TlsListener>>, Guard),
     pages: Pages,
     console: Option<Console>,
     tasks: &mut Owners,
 ) -> Result<SocketAddr, BindError> {
     let (listener, address) = bind_http(endpoint).await?;
     let check_address = middleware::from_fn_with_state(pages.clone(), login::check_address);
+    let guard = Arc::new((guard, accepted_hosts(address)));
+    let router = router(pages.clone()).layer(middleware::from_fn_with_state(guard, check_site));
     let router = match console {
-        // Added after the login layer: the console has a login of its own.
-        Some(console) => router(pages.clone()).fallback_service(console(Gateway(pages))),
-        None => router(pages),
+        // Added after those layers: the console has a login of its own, and applies the guard more strictly.
+        Some(console) => router.fallback_service(console(Gateway(pages))),
+        None => router,
     };
     let router = router.layer(check_address);
-    let accept = connections::accept(listener, tls, router, Reuse::Never);
+    let accept = connections::accept(listener, Tls::required_if(tls), router, Reuse::Never);
     tasks.spawn("http listener", accept);
     Ok(address)
 }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use chronik_controller::{Controller, ControllerSettings, MetadataImage};
+use chronik_http::guard::Guard;
 use chronik_io::net::TcpListener;
 use chronik_io::task::{self, Owners};
 use chronik_io::{Env, WallReference};
@@ -165,7 +166,8 @@ impl Setup {
             return Ok(None);
         };
         let tls = self.security.tls.listener(HTTP_LISTENER);
-        let address = http::serve(endpoint, tls, pages.clone(), console, tasks).await;
+        let guard = Guard::new(self.config.http_host_names());
+        let address = http::serve(endpoint, (tls, guard), pages.clone(), console, tasks).await;
         address.map(Some).map_err(StartError::Bind)
     }
 
@@ -179,7 +181,8 @@ impl Setup {
             return Ok(None);
         };
         let tls = self.security.tls.listener(HTTP_LISTENER);
-        let address = http::registry::serve(endpoint, tls, pages.clone(), tasks).await;
+        let address =
+            http::registry::serve(endpoint, &self.config, tls, pages.clone(), tasks).await;
         address.map(Some).map_err(StartError::Bind)
     }
 }

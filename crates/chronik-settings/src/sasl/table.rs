@@ -73,6 +73,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Whether /metrics is served without a login and without ACLs. The metrics name topics and groups.",
     ),
     plain(
+        "chronik.registry.allow.anonymous",
+        "false",
+        Kind::Bool,
+        "Whether the schema registry also serves clients without a login and without TLS, as a PLAINTEXT listener does. They have the ACLs of User:ANONYMOUS. For the time in which a running cluster is being secured.",
+    ),
+    plain(
         "chronik.console.mode",
         "auto",
         Kind::Choice(&["auto", "read-only", "read-write", "off"]),
@@ -82,7 +88,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "chronik.console.hosts",
         "",
         Kind::Text,
-        "Further host names under which the console is served, separated by commas, or * for any. IP addresses, localhost, the machine's name and the node's advertised hosts always work.",
+        "Further host names under which the console, and an HTTP listener or schema registry on loopback, are served, separated by commas, or * for any. IP addresses, localhost, the machine's name and the node's advertised hosts always work.",
     ),
     plain(
         "sasl.oauthbearer.jwks.endpoint.url",

@@ -8,9 +8,10 @@ use std::net::TcpStream;
 
 use chronik_client::Connection;
 use chronik_protocol::generated as m;
+use chronik_testkit::Launcher;
 use serde_json::{Value, json};
 
-use crate::node::{Node, data_dir, field};
+use crate::node::{BINARY, Node, data_dir, field};
 use crate::{groups, wire};
 
 pub(crate) const FLAGS: [&str; 2] = ["--registry", "127.0.0.1:0"];
@@ -164,6 +165,42 @@ fn the_listener_keeps_connections_and_refuses_large_bodies_and_foreign_pages() {
     let page = registry.with_header("Origin: https://other.example");
     assert_eq!(page.register("s", "A").unwrap().0, 403);
     assert_eq!(registry.call("GET /subjects"), (200, json!([])));
+}
+
+#[test]
+fn every_loopback_listener_refuses_a_rebound_name_and_every_listener_another_origin() {
+    let status = |address: &str, line: &str, headers: &str| {
+        let address = address.replace("0.0.0.0", "127.0.0.1");
+        let request = format!("{line} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
+        String::from_utf8_lossy(&wire::send(&address, request.as_bytes())[9..12]).into_owned()
+    };
+    let rebound = "Host: other.example\r\nOrigin: http://other.example";
+    for (address, unknown_name) in [("127.0.0.1:0", "403"), ("0.0.0.0:0", "200")] {
+        let dir = data_dir();
+        let mut launcher = Launcher::new(BINARY, dir.path());
+        let launcher = launcher.setting("chronik.console.hosts", "kafka.example");
+        let node = launcher.args(["--registry", address]).start().unwrap();
+        let registry = Registry::of(&node);
+        registry.id_of("s", "A");
+        for (address, line, unknown_name) in [
+            (&registry.address, "GET /subjects", unknown_name),
+            (&node.http, "GET /metrics", "403"),
+            (&node.http, "GET /groups", "403"),
+            (&node.http, "GET /livez", "200"),
+        ] {
+            for (headers, expected) in [
+                ("Host: other.example", unknown_name),
+                ("Host: localhost\r\nOrigin: http://other.example", "403"),
+                ("Host: kafka.example", "200"),
+                ("Host: host.docker.internal:1", "200"),
+                ("Host: other.example\r\nX-Forwarded-For: 192.0.2.1", "200"),
+            ] {
+                assert_eq!(status(address, line, headers), expected, "{line} {headers}");
+            }
+        }
+        let deleted = status(&registry.address, "DELETE /subjects/s", rebound);
+        assert_eq!(deleted, unknown_name);
+    }
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! The rolling upgrade of a cluster that uses TLS between its nodes, logins, ACLs, quotas and
 //! transactions. If the old release has them, it also uses consumer and share groups and the schema registry.
+//! Otherwise the registry is switched on after `cluster upgrade`, node by node.
 //!
 //! ```text
 //! transactions begin ─► three nodes are replaced ─► the controller goes back and forward
@@ -45,6 +46,23 @@ impl Checks<'_> {
             schemas.check(&self.security, phase, outcome).await?;
         }
         self.transactions.extend(phase, outcome).await
+    }
+
+    /// Switches the schema registry on in one more rolling restart, and checks it after each node.
+    async fn start_registry(
+        &mut self,
+        setup: &Setup,
+        cluster: &mut Cluster,
+        outcome: &mut Outcome,
+    ) -> Result<(), Failure> {
+        self.schemas = Some(Schemas::configure(cluster)?);
+        for (count, id) in (1..).zip(NODES) {
+            self.schemas.iter_mut().for_each(|it| it.serving = count);
+            let phase = format!("the registry on {count} of 3 nodes");
+            self.after_restart(setup, cluster, (id, setup.chronik()), &phase, outcome)
+                .await?;
+        }
+        Ok(())
     }
 
     /// Restarts a node with another binary, and checks that phase.
@@ -105,6 +123,11 @@ pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failur
         let phase = "the level finalised";
         clients.check_progress(phase, &mut outcome).await?;
         checks.run(&cluster, phase, &mut outcome).await?;
+        if !has_registry {
+            checks
+                .start_registry(setup, &mut cluster, &mut outcome)
+                .await?;
+        }
         checks.transactions.end(&mut outcome).await?;
         for application in applications {
             application.finish(&mut outcome)?;

@@ -1,6 +1,7 @@
 //! How the registry gets `_schemas`: its first change ever creates the topic, and an operator hands over any other.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::registry_topic::{OWNED, TOPIC};
@@ -9,16 +10,18 @@ use chronik_controller::{
     ItemResult,
 };
 use chronik_coordinator::{Reply, Request};
-use chronik_types::{CONSUMER_OFFSETS, ErrorCode};
+use chronik_types::{CONSUMER_OFFSETS, ChronikVersion, ErrorCode};
 
 use super::{PEER, RegistryCall, wire};
 use crate::broker::Broker;
-use crate::coordinator::registry::Unserved;
 use crate::coordinator::registry::interface::RegistryResponse;
+use crate::coordinator::registry::{PARTITION, Unserved};
 
 /// The group in which the instances of other registries elect their leader, unless it was renamed.
 const GROUP: &str = "schema-registry";
 const CREATE_TIMEOUT_MS: i32 = 5_000;
+/// Less than the timeout of a peer's call. Records that are not read by then are checked after the handover.
+const RECORD_CHECK_MAX: Duration = Duration::from_secs(5);
 
 impl Broker {
     /// Whether the registry owns `_schemas`, or a change through this node's listener would create it.
@@ -99,9 +102,52 @@ impl Broker {
         }
     }
 
-    /// Refuses to hand `_schemas` over while another registry is running on it.
-    pub(crate) async fn check_no_other_registry(self: &Arc<Self>) -> ItemResult<()> {
+    /// Refuses to hand `_schemas` over with an unreadable record, or while another registry is running on it.
+    /// The records come first, so that the operator learns of them before stopping that registry.
+    pub(crate) async fn check_handover(self: &Arc<Self>) -> ItemResult<()> {
         self.wait_for_level(Capability::Registry).await?;
+        self.check_records().await?;
+        self.check_no_other_registry().await
+    }
+
+    async fn check_records(self: &Arc<Self>) -> ItemResult<()> {
+        let image = self.image();
+        let topic = image.topic(TOPIC);
+        let Some(topic) = topic.filter(|_| image.registry_topic().is_none()) else {
+            return Ok(());
+        };
+        let response = match topic.partition(PARTITION).and_then(|own| own.leader) {
+            Some(leader) if leader == self.config.node_id => self.serve_record_check().await.ok(),
+            Some(leader) if !image.node_supports(leader, ChronikVersion::ShareState) => {
+                return Ok(());
+            }
+            Some(leader) => self.call_peer(leader, PEER, wire::RECORD_CHECK).await.ok(),
+            None => None,
+        };
+        let text = match response.as_deref() {
+            Some([]) => return Ok(()),
+            Some(reason) => format!(
+                "The registry could give out an id twice, because {}. Nothing was changed. See \"Unreadable records\" in docs/schema-registry.md.",
+                String::from_utf8_lossy(reason)
+            ),
+            None => format!(
+                "Cannot check the records of {TOPIC}: its leader is not available. Try again."
+            ),
+        };
+        Err(ApiError::new(ErrorCode::PolicyViolation, text))
+    }
+
+    /// On the leader of `_schemas`: why one of its records cannot be read, or nothing.
+    pub(super) async fn serve_record_check(&self) -> Result<Bytes, String> {
+        let not_leader = || format!("this node does not lead {TOPIC}");
+        let topic = self.image().topic(TOPIC).map(|topic| topic.id);
+        let (registry, topic) = self.registry.as_ref().zip(topic).ok_or_else(not_leader)?;
+        let deadline = self.env.clock.now() + RECORD_CHECK_MAX;
+        let reason = registry.inspect(topic, deadline).await;
+        Ok(reason.map_err(|_| not_leader())?.unwrap_or_default().into())
+    }
+
+    async fn check_no_other_registry(self: &Arc<Self>) -> ItemResult<()> {
         let image = self.image();
         let offsets = image.topic(CONSUMER_OFFSETS);
         let Some(offsets) = offsets.filter(|_| image.registry_topic().is_none()) else {

@@ -4,12 +4,14 @@
 //! request:  version u8, kind u8, then for kind 0 (an HTTP request) the principal, the client's address,
 //!           the method, the path and the query as strings, and the body; kind 1 has nothing more;
 //!           kind 2 (a lookup) has optionally the topic, the context, is-value bool, strategy u8,
-//!           wants-source bool, and the id as a record has it
+//!           wants-source bool, and the id as a record has it; kind 3, which only nodes that support level 9
+//!           get, has nothing more
 //! response: for kind 0 an outcome u8 (0 served, 1 not the leader, 2 unknown), then if served the
 //!           status u16 and the body; for kind 1 a byte that says whether another registry is running;
 //!           for kind 2 optionally (not from a node that does not lead) the topic id of `_schemas`, the leader
 //!           epoch i32, an offset i64, and a verdict u8: 0 accepted; 1 accepted, with the schema's format, text
-//!           and list of imports (name, text); 2 refused, with the reason
+//!           and list of imports (name, text); 2 refused, with the reason; for kind 3 why a record of
+//!           `_schemas` cannot be read, in UTF-8, or nothing
 //! ```
 
 use bytes::Bytes;
@@ -29,12 +31,15 @@ use crate::coordinator::registry::interface::{
 const VERSION: u8 = 0;
 /// Kind 1: whether the group of another registry has members.
 pub(super) const GROUP_CHECK: Bytes = Bytes::from_static(&[VERSION, 1]);
+/// Kind 3: whether the records of a `_schemas` that the registry does not own are readable.
+pub(super) const RECORD_CHECK: Bytes = Bytes::from_static(&[VERSION, 3]);
 
 /// A request of another node.
 #[derive(Debug)]
 pub(super) enum Call {
     Http(RegistryCall),
     GroupCheck,
+    RecordCheck,
     /// Without an id, only the generation is wanted.
     Lookup(Option<SchemaUse>),
 }
@@ -69,6 +74,7 @@ pub(super) fn decode_call(bytes: &Bytes) -> Result<Call, DecodeError> {
         })),
         (VERSION, 1) => Ok(Call::GroupCheck),
         (VERSION, 2) => r.option(decode_usage).map(Call::Lookup),
+        (VERSION, 3) => Ok(Call::RecordCheck),
         (VERSION, _) => Err(DecodeError::Invalid { what }),
         (version, _) => Err(DecodeError::UnsupportedVersion {
             what,
@@ -219,6 +225,8 @@ mod tests {
         assert_eq!(encode_call(&call), stored);
         assert_eq!(GROUP_CHECK, b"\0\x01"[..]);
         assert!(matches!(decode_call(&GROUP_CHECK), Ok(Call::GroupCheck)));
+        assert_eq!(RECORD_CHECK, b"\0\x03"[..]);
+        assert!(matches!(decode_call(&RECORD_CHECK), Ok(Call::RecordCheck)));
         assert!(decode_call(&Bytes::from_static(b"\x01\0")).is_err());
 
         let served = RegistryResponse {

@@ -13,9 +13,11 @@ use axum::http::HeaderValue;
 use axum::http::header::CONNECTION;
 use axum::{Extension, Router};
 use chronik_io::net::real::TcpListener;
+use chronik_io::net::{OwnedReadHalf, OwnedWriteHalf};
 use chronik_io::task;
 use chronik_settings::HTTP_LISTENER;
 use chronik_tls::{HandshakeError, ReadHalf, WriteHalf, looks_like_tls};
+use chronik_types::Principal;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -27,6 +29,8 @@ use super::login::Client;
 use crate::security::tls::TlsListener;
 
 const UNEXPECTED_TLS: &str = "the client uses HTTPS, and chronik.http.tls is false";
+const UNMAPPED_CERTIFICATE: &str =
+    "no rule of ssl.principal.mapping.rules matches the client's certificate";
 const CONNECTIONS_MAX: usize = 128;
 const KEPT_CONNECTIONS_MAX: usize = 1024;
 /// The size of a request's line and headers.
@@ -44,6 +48,21 @@ pub(super) enum Reuse {
     KeepAlive,
 }
 
+/// Whether a listener's clients use TLS.
+#[derive(Clone)]
+pub(super) enum Tls {
+    Off,
+    /// The first byte of a connection decides.
+    Optional(Arc<TlsListener>),
+    Required(Arc<TlsListener>),
+}
+
+impl Tls {
+    pub(super) fn required_if(listener: Option<Arc<TlsListener>>) -> Self {
+        listener.map_or(Self::Off, Self::Required)
+    }
+}
+
 /// An open connection; closed when dropped.
 struct Connection {
     task: JoinHandle<()>,
@@ -57,12 +76,7 @@ impl Drop for Connection {
 }
 
 /// Accepts and serves connections until it is aborted.
-pub(super) async fn accept(
-    listener: TcpListener,
-    tls: Option<Arc<TlsListener>>,
-    router: Router,
-    reuse: Reuse,
-) {
+pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reuse: Reuse) {
     let connections_max = match reuse {
         Reuse::Never => CONNECTIONS_MAX,
         Reuse::KeepAlive => KEPT_CONNECTIONS_MAX,
@@ -92,24 +106,8 @@ pub(super) async fn accept(
         let (tls, router, flag) = (tls.clone(), router.clone(), Arc::clone(&has_request));
         let served = async move {
             let _ = socket.set_nodelay(true);
-            let (mut read, write) = socket.into_split();
-            let halves = match tls {
-                Some(tls) => match tls.context.accept(read, write).await {
-                    Ok(established) => match established.peer_subject.map(|name| tls.principal(&name)) {
-                        Some(None) => Err("no rule of ssl.principal.mapping.rules matches the client's certificate".to_owned()),
-                        principal => Ok((established.reader, established.writer, principal.flatten().zip(established.peer_not_after))),
-                    },
-                    Err(HandshakeError::Closed) => return,
-                    Err(error) => Err(error.to_string()),
-                },
-                None => {
-                    let mut first = [0];
-                    match tokio::time::timeout(REQUEST_TIMEOUT, read.peek(&mut first)).await {
-                        Ok(Ok(_)) if looks_like_tls(&first) => Err(UNEXPECTED_TLS.to_owned()),
-                        Ok(Ok(_)) => Ok((ReadHalf::Plain(read), WriteHalf::Plain(write), None)),
-                        Ok(Err(_)) | Err(_) => return,
-                    }
-                }
+            let Some(halves) = establish(socket.into_split(), tls).await else {
+                return;
             };
             match halves {
                 Ok((read, write, certificate)) => {
@@ -128,6 +126,41 @@ pub(super) async fn accept(
         // The new connection reads its request before a burst of others can displace it.
         tokio::task::yield_now().await;
     }
+}
+
+/// The halves of a connection, with the principal and the expiry of the client's certificate.
+type Established = (ReadHalf, WriteHalf, Option<(Principal, u64)>);
+
+/// `None` if the client has closed the connection or sends nothing. The error is that of the TLS handshake.
+async fn establish(
+    (mut read, write): (OwnedReadHalf, OwnedWriteHalf),
+    tls: Tls,
+) -> Option<Result<Established, String>> {
+    let mut first = [0];
+    if !matches!(tls, Tls::Required(_)) {
+        let peeked = tokio::time::timeout(REQUEST_TIMEOUT, read.peek(&mut first)).await;
+        peeked.ok()?.ok()?;
+        if !looks_like_tls(&first) {
+            return Some(Ok((ReadHalf::Plain(read), WriteHalf::Plain(write), None)));
+        }
+    }
+    let (Tls::Optional(tls) | Tls::Required(tls)) = tls else {
+        return Some(Err(UNEXPECTED_TLS.to_owned()));
+    };
+    let established = match tls.context.accept(read, write).await {
+        Ok(established) => established,
+        Err(HandshakeError::Closed) => return None,
+        Err(error) => return Some(Err(error.to_string())),
+    };
+    Some(
+        match established.peer_subject.map(|name| tls.principal(&name)) {
+            Some(None) => Err(UNMAPPED_CERTIFICATE.to_owned()),
+            principal => {
+                let certificate = principal.flatten().zip(established.peer_not_after);
+                Ok((established.reader, established.writer, certificate))
+            }
+        },
+    )
 }
 
 async fn serve(

@@ -10,20 +10,19 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::extract::{Request, State};
-use axum::http::header::{
-    ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, ORIGIN, X_CONTENT_TYPE_OPTIONS,
-};
+use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use chronik_http::guard::{Guard, Hosts};
 use chronik_io::task::Owners;
-use chronik_settings::{Endpoint, REGISTRY_LISTENER};
+use chronik_settings::{Endpoint, NodeConfig, REGISTRY_LISTENER};
 use chronik_types::Principal;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::connections::{self, Reuse};
+use super::connections::{self, Reuse, Tls};
 use super::login::{self, Client};
 use crate::broker::Broker;
 use crate::broker::registry::RegistryCall;
@@ -48,6 +47,8 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 
 struct Listener {
     pages: super::Pages,
+    guard: Guard,
+    hosts: Hosts,
     bodies: Budget,
     requests: Semaphore,
 }
@@ -55,6 +56,7 @@ struct Listener {
 /// Listens and serves until the tasks are stopped.
 pub(crate) async fn serve(
     endpoint: &Endpoint,
+    config: &NodeConfig,
     tls: Option<Arc<crate::security::tls::TlsListener>>,
     pages: super::Pages,
     tasks: &mut Owners,
@@ -64,9 +66,15 @@ pub(crate) async fn serve(
         .fallback(handle)
         .with_state(Arc::new(Listener {
             pages,
+            guard: Guard::new(config.http_host_names()),
+            hosts: super::accepted_hosts(address),
             bodies: Budget::new(BODIES_BYTES_MAX),
             requests: Semaphore::new(REQUESTS_MAX),
         }));
+    let tls = match tls {
+        Some(tls) if config.sasl.is_registry_anonymous => Tls::Optional(tls),
+        tls => Tls::required_if(tls),
+    };
     let accept = connections::accept(socket, tls, router, Reuse::KeepAlive);
     tasks.spawn("registry listener", accept);
     Ok(address)
@@ -97,9 +105,9 @@ impl Listener {
             let text = "max.connections.per.ip allows this address no connection";
             return Err(RegistryResponse::error(403, 40301, text));
         }
-        if is_cross_origin(head) {
-            let text = "The request comes from a web page of another origin";
-            return Err(RegistryResponse::error(403, 40301, text));
+        if let Err(refusal) = self.guard.check(&head.headers, self.hosts) {
+            let text = format!("The request is refused: {refusal}");
+            return Err(RegistryResponse::error(403, 40301, &text));
         }
         let principal = identify(node, client, head.headers.get(AUTHORIZATION)).await?;
         let (body, _memory) = self.read(body).await?;
@@ -146,10 +154,11 @@ async fn identify(
     client: &Client,
     header: Option<&HeaderValue>,
 ) -> Result<Principal, RegistryResponse> {
-    let is_required = node.config.sasl.is_http_login_required;
+    let has_logins = node.config.sasl.is_http_login_required;
+    let is_required = node.config.is_registry_login_required();
     let unauthorized = |text| RegistryResponse::error(401, 40101, text);
     match (
-        header.filter(|_| is_required),
+        header.filter(|_| has_logins),
         client.certificate_login(node),
     ) {
         (Some(header), _) => match client.log_in_once(node, header).await {
@@ -174,16 +183,6 @@ fn media_type(headers: &HeaderMap) -> &'static str {
         .into_iter()
         .find(is_named)
         .unwrap_or(MEDIA_TYPES[0])
-}
-
-/// A browser would otherwise let any web page register schemas on a node that it can reach.
-fn is_cross_origin(head: &Parts) -> bool {
-    let host = head.headers.get(HOST).and_then(|host| host.to_str().ok());
-    head.headers.get(ORIGIN).is_some_and(|origin| {
-        let origin = origin.to_str().ok().and_then(|text| text.split_once("://"));
-        let both = origin.zip(host);
-        both.is_none_or(|((_, origin), host)| !origin.eq_ignore_ascii_case(host))
-    })
 }
 
 /// Counts a large response in the memory for replies until the client has read it. Small ones are

@@ -72,6 +72,23 @@ fn the_commands_about_a_lost_majority_work_as_written() {
     }
 }
 
+#[test]
+fn the_commands_about_the_schema_registry_work_as_written() {
+    let script = blocks(&repository_file("docs/schema-registry.md"), "sh");
+    let addresses = "--registry 127.0.0.1:8081 --listen 127.0.0.1:9092 --http 127.0.0.1:9080 ";
+    let script = script.replace("--registry ", addresses);
+    let said = run(format!("export CHRONIK_BOOTSTRAP=127.0.0.1:9092\n{script}"));
+    for text in [
+        "\n{\"id\":1,\"status\":\"PAID\"}\n",
+        "\nrefused, as it should be\n",
+        "The record's value is not valid",
+        "\"name\": \"note\"",
+        "\ncompatible with orders-value",
+    ] {
+        assert!(said.contains(text), "{text}: {said}");
+    }
+}
+
 const RUNNING_CLUSTER: &str = "\n## Securing a running cluster";
 
 /// The commands of a script that defines no function.
@@ -104,13 +121,19 @@ fn the_security_guide_secures_a_running_cluster_while_clients_run() {
     let script = blocks(running_cluster, "sh");
     let refused = "chronik topic list --profile open || true\n\
         chronik topic list --profile admin --security-protocol SSL || true\n";
-    let said = run(script.replace("stop new\n", &format!("{refused}stop new\n")));
+    let script = script.replace("stop new\n", &format!("{refused}stop new\n"));
+    // Until the application has a login, its anonymous requests reach the registry through every node.
+    let anonymous = "&& { [ -e new.pid ] || curl -fsS 127.0.0.1:8081/subjects 127.0.0.1:8082/subjects 127.0.0.1:8083/subjects; }";
+    let restarted = "start \"$@\" &&\n    chronik cluster status --wait-healthy 60s";
+    let said = run(script.replace(restarted, &format!("{restarted} {anonymous}")));
     // One client on each listener, and neither saw a failed write.
     for (text, count) in [
         (": healthy\n", 16),
         ("\nno findings\n", 1),
         (" acknowledged, 0 rejected, 0 with unknown outcome", 2),
         ("passed: no anomaly", 2),
+        // Through three nodes after each of the six restarts, and once with the login.
+        ("[\"chronik-demo-value\"]", 19),
         ("chronik: cannot reach a broker", 1),
         ("the listener requires a SASL login", 1),
     ] {
@@ -124,16 +147,17 @@ fn run(mut script: String) -> String {
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_chronik"), dir.path().join("chronik")).unwrap();
     // By way of names, as one port may contain another.
     let ports = [
-        9092, 9093, 9094, 9095, 9192, 9193, 9194, 9195, 9080, 9081, 9082, 9083, 9292, 9293, 9294,
+        9092, 9093, 9094, 9095, 8081, 8082, 8083, 9192, 9193, 9194, 9195, 9080, 9081, 9082, 9083,
+        9292, 9293, 9294,
     ];
     for port in ports {
         let text = port.to_string();
-        script = script.replace(&text, &format!("port-{}-", port - 9000));
+        script = script.replace(&text, &format!("port-{port:x}-"));
     }
     let reserved = ports.map(|_| Reserved::new().unwrap());
     for (port, own) in ports.iter().zip(&reserved) {
         let own = own.address.port().to_string();
-        script = script.replace(&format!("port-{}-", port - 9000), &own);
+        script = script.replace(&format!("port-{port:x}-"), &own);
     }
     let path = format!(
         "{}:{}",

@@ -3,6 +3,7 @@
 use std::sync::Mutex;
 use std::time::Instant;
 
+use chronik_client::ConfigChange;
 use chronik_protocol::Codec;
 use chronik_types::ErrorCode;
 
@@ -173,4 +174,43 @@ async fn every_node_validates_and_only_new_ids_wait_for_an_unreachable_registry(
         }
     };
     in_time("the new id", accepted).await;
+}
+
+#[tokio::test]
+async fn every_node_reports_an_unreadable_record_before_the_handover() {
+    let cluster = Cluster::start();
+    let first = cluster.node(1);
+    first.run("topic create _schemas --partitions 1", "");
+    let key = r#"{"keytype":"SCHEMA","subject":"s","version":1,"magic":1}"#;
+    let write = |value: &str| {
+        let record = serde_json::json!({ "key": key, "value": value });
+        first.run("produce _schemas --json", &record.to_string());
+    };
+    write("{");
+    let is_led = |told: &Told| told.in_sync(3);
+    cluster
+        .until_all_tell(&[1, 2, 3], &["_schemas"], is_led)
+        .await;
+    let hand_over = ConfigChange::Set("chronik.registry.owned".to_owned(), "true".to_owned());
+    for id in 1..=3 {
+        let request = m::IncrementalAlterConfigsRequest {
+            resources: vec![m::incremental_alter_configs_request::AlterConfigsResource {
+                resource_type: 2,
+                resource_name: "_schemas".into(),
+                configs: vec![m::incremental_alter_configs_request::AlterableConfig {
+                    name: "chronik.registry.owned".into(),
+                    value: Some("true".into()),
+                    ..Default::default()
+                }],
+            }],
+            validate_only: false,
+        };
+        let response = cluster.connect(id).await.call(&request, 1).await.unwrap();
+        let message = response.responses[0].error_message.as_deref();
+        assert!(message.unwrap().contains("offset 0"), "{response:?}");
+    }
+    write("");
+    let client = cluster.client(1).await;
+    let changed = client.alter_topic_configs("_schemas", &[hand_over]).await;
+    changed.unwrap();
 }

@@ -35,6 +35,8 @@ fn after_a_corrupt_batch_the_other_schemas_are_served_and_no_id_is_given_out() {
     let registry = Registry::of(&node);
     assert_eq!(registry.call("GET /subjects"), (200, json!(["A", "C"])));
     assert_read_only(&node, "corrupt");
+    node.run(&OWN.replace("true", "false"), "");
+    assert_refused(&node, OWN, "corrupt");
 }
 
 async fn write(producer: &mut TransactionalProducer, subject: &str, id: i32) {
@@ -87,19 +89,27 @@ async fn a_copied_topic_counts_only_committed_transactions_and_gets_its_highest_
 }
 
 #[test]
-fn an_unreadable_record_of_another_registry_blocks_changes() {
+fn an_unreadable_record_of_another_registry_is_reported_before_the_handover() {
     let dir = data_dir();
     let node = Node::start_with(dir.path(), &FLAGS);
     node.run("topic create _schemas --partitions 1", "");
     let key = json!({"keytype": "SCHEMA", "subject": "s", "version": 1, "magic": 1});
     let record = json!({"key": key.to_string(), "value": "{"});
     node.run("produce _schemas --json", &record.to_string());
+    assert_refused(
+        &node,
+        OWN,
+        "the record at offset 0 of _schemas cannot be read",
+    );
+    let value = json!({"id": 7, "schema": schema("S")});
+    let record = json!({"key": key.to_string(), "value": value.to_string()});
+    node.run("produce _schemas --json", &record.to_string());
     node.run(OWN, "");
-    assert_read_only(&node, "offset 0");
+    assert_eq!(Registry::of(&node).id_of("new", "New"), 8);
 }
 
 #[tokio::test]
-async fn a_topic_that_has_lost_its_first_records_blocks_changes() {
+async fn a_topic_that_has_lost_its_first_records_is_not_handed_over() {
     let dir = data_dir();
     let node = Node::start_with(dir.path(), &FLAGS);
     node.run("topic create _schemas --partitions 1", "");
@@ -109,6 +119,5 @@ async fn a_topic_that_has_lost_its_first_records_blocks_changes() {
     let trim = wire::delete_request(&[("_schemas", 0)], 30_000);
     let trimmed = connection.call(&trim, 2).await.unwrap();
     assert_eq!(wire::deleted(&trimmed), [(0, 1)]);
-    node.run(OWN, "");
-    assert_read_only(&node, "removed the records before offset 1");
+    assert_refused(&node, OWN, "removed the records before offset 1");
 }

@@ -123,3 +123,34 @@ async fn the_registry_serves_https_and_takes_a_client_certificate_as_login() {
     let change = node.wait_for_line("DELETE /subjects/s").unwrap();
     assert!(change.contains("ada"), "{change}");
 }
+
+#[tokio::test]
+async fn a_registry_that_allows_anonymous_clients_serves_old_and_new_ones_on_one_port() {
+    let dir = data_dir();
+    let pki = init(dir.path(), "pki", &[]);
+    let key_store = pki.join(NODE);
+    let settings = [
+        ("authorizer.class.name", AUTHORIZER),
+        ("chronik.registry.listener", "127.0.0.1:0"),
+        ("chronik.registry.allow.anonymous", "true"),
+        ("chronik.http.tls", "true"),
+        ("ssl.keystore.location", key_store.to_str().unwrap()),
+    ];
+    let node = launcher(dir.path(), &settings).start().unwrap();
+    let old = Registry::of(&node);
+    assert_eq!(old.register("orders-value", "Order").unwrap().0, 403);
+    let mut client = log_in(&node, "admin", ADMIN_PASSWORD);
+    allow(&mut client, "ANONYMOUS", WRITE, (2, "orders"));
+    assert_eq!(old.id_of("orders-value", "Order"), 1);
+
+    let tls = TlsSettings {
+        truststore: Some(Store::File(pki.join("ca.pem"))),
+        ..TlsSettings::default()
+    };
+    for (password, expected) in [("wrong", 401), (ADMIN_PASSWORD, 200)] {
+        let login = basic("admin", password);
+        let line = "DELETE /subjects/orders-value";
+        let call = super::certificates::call(&old.address, &tls, line, &login);
+        assert_eq!(call.await.0, expected);
+    }
+}

@@ -13,12 +13,14 @@ const FILE: &str = "schema.avsc";
 pub(super) struct Schemas {
     /// In the order of the node ids.
     listeners: Vec<Reserved>,
+    /// How many of the nodes have been started with their listener.
+    pub(super) serving: usize,
     /// The id and the text of each registered schema.
     registered: Vec<(Value, Value)>,
 }
 
 impl Schemas {
-    /// Gives the nodes their listeners. No node may be running.
+    /// Gives the nodes their listeners from their next start on.
     pub(super) fn configure(cluster: &mut Cluster) -> Result<Self, Failure> {
         let listeners = Reserved::consecutive(NODES.len())?;
         for (id, listener) in NODES.into_iter().zip(&listeners) {
@@ -26,6 +28,7 @@ impl Schemas {
             launcher.setting("chronik.registry.listener", listener.address.to_string());
         }
         Ok(Self {
+            serving: listeners.len(),
             listeners,
             registered: Vec::new(),
         })
@@ -45,11 +48,12 @@ impl Schemas {
         let number = self.registered.len();
         let text = format!(r#"{{"type":"fixed","name":"F{number}","size":1}}"#);
         std::fs::write(security.path(FILE), &text).map_err(Failure::io(FILE))?;
-        let through = &self.listeners[number % self.listeners.len()];
+        let listeners = &self.listeners[..self.serving];
+        let through = &listeners[number % listeners.len()];
         let new = call(through, &format!("register subject-{number} {FILE}")).await?;
         self.registered.push((new["id"].clone(), text.into()));
         let mut faults = Vec::new();
-        for (node, listener) in NODES.into_iter().zip(&self.listeners) {
+        for (node, listener) in NODES.into_iter().zip(listeners) {
             for (id, text) in &self.registered {
                 let found = call(listener, &format!("get --id {id}")).await?;
                 if found["schema"] != *text {
