@@ -12,14 +12,19 @@ use hyper::{HeaderMap, StatusCode};
 
 /// A request with one of these has passed a proxy, or claims so.
 const PROXY_HEADERS: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
-/// The public DNS has no name that ends in one of these labels.
-const PRIVATE_DOMAINS: [&str; 6] = [
+/// Nobody can register a public name that ends in one of these labels.
+const PRIVATE_DOMAINS: [&str; 11] = [
+    "arpa",
+    "consul",
+    "corp",
+    "home",
     "internal",
     "lan",
     "local",
     "localdomain",
     "localhost",
     "svc",
+    "test",
 ];
 
 /// Which values of the Host header a route accepts.
@@ -124,8 +129,12 @@ fn has_proxy_header(headers: &HeaderMap) -> bool {
 
 /// A page can add a proxy's header, but it cannot remove the `Connection: keep-alive` of its browser.
 fn comes_from_proxy(headers: &HeaderMap) -> bool {
-    let connection = headers.get(CONNECTION);
-    has_proxy_header(headers) && connection.is_none_or(|value| value == "close")
+    let lists = headers
+        .get_all(CONNECTION)
+        .iter()
+        .flat_map(|it| it.to_str());
+    let mut options = lists.flat_map(|list| list.split(','));
+    has_proxy_header(headers) && !options.any(|it| it.trim().eq_ignore_ascii_case("keep-alive"))
 }
 
 fn authority(headers: &HeaderMap) -> Option<Authority> {
@@ -197,7 +206,7 @@ mod tests {
     fn a_proxy_may_pass_on_any_name_but_a_browser_cannot_pose_as_one() {
         let (host, proxy) = (("host", "other.example"), ("x-forwarded-for", "10.0.0.1"));
         assert_eq!(verdicts(&[host, proxy]), "H++");
-        assert_eq!(verdicts(&[host, proxy, ("connection", "close")]), "H++");
+        assert_eq!(verdicts(&[host, proxy, ("connection", "upgrade")]), "H++");
         assert_eq!(
             verdicts(&[host, proxy, ("connection", "keep-alive")]),
             "HH+"

@@ -69,6 +69,19 @@ impl State {
         damage.or_else(|| self.unreadable.values().next().cloned())
     }
 
+    /// Why the topic should not be taken over as it is: writes would be blocked, or a version would be lost.
+    pub fn handover_block(&self) -> Option<String> {
+        self.write_block().or_else(|| {
+            let mut duplicates = self.duplicates.iter();
+            let (id, key) = duplicates.find(|(_, key)| self.dropped.contains(key))?;
+            let holder = self.with_id(*id, key.subject.whole_context()).next()?;
+            Some(format!(
+                "{} and {key} are different schemas with the id {id}",
+                holder.key
+            ))
+        })
+    }
+
     /// An estimate of the memory of the versions and settings.
     pub fn bytes(&self) -> usize {
         self.bytes

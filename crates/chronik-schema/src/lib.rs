@@ -140,7 +140,7 @@ impl Schema {
     }
 
     /// Whether `stored` is what Karapace keeps of this schema, given the same references. It sorts the keys
-    /// and reprints the numbers of JSON, and drops the standard options and the services of a descriptor.
+    /// and reprints the numbers of JSON, and drops most options and the services of a descriptor.
     pub fn is_rewritten_as(&self, stored: &Self) -> bool {
         let json = |of: &Self| serde_json::from_str::<serde_json::Value>(of.canonical()).ok();
         match (&self.0, &stored.0) {

@@ -107,9 +107,10 @@ impl Parsed {
 
     /// The entries of maps stay messages here, so equal files have equal indexes.
     pub(crate) fn is_rewritten_as(&self, stored: &Self) -> bool {
+        let kept = normalize::option_names(stored.file.clone());
         let bare = |of: &Self| {
             let mut file = of.file.clone();
-            normalize::drop_annotations(&mut file);
+            normalize::drop_annotations(&mut file, &kept);
             normalize::resolve(&mut file, Entries::Trailing);
             normalize::essence(file, CustomOptions::Ignore)
         };

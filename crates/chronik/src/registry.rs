@@ -83,6 +83,10 @@ impl RegistryState for Schemas {
         self.0.write_block()
     }
 
+    fn handover_block(&self) -> Option<String> {
+        self.0.handover_block()
+    }
+
     fn missing_id_records(&self) -> Vec<RegistryRecord> {
         records(self.0.skip_ids(0))
     }

@@ -45,6 +45,8 @@ impl SchemaBody {
 pub(super) struct Candidate {
     pub(super) content: Content,
     pub(super) schema: Schema,
+    /// The schema as it was sent, if normalization has changed it.
+    pub(super) sent: Option<Schema>,
 }
 
 impl Candidate {
@@ -124,6 +126,7 @@ impl Call<'_> {
         mut content: Content,
     ) -> Result<Candidate, Error> {
         let mut schema = self.parser.parse(&subject.context, &content)?;
+        let mut sent = None;
         if self.query.flag("normalize")
             || self.state.config(subject).flag("normalize") == Some(true)
         {
@@ -131,12 +134,17 @@ impl Call<'_> {
             content.references.sort();
             content.references.dedup();
             if content.text != schema.canonical() {
-                schema = self.parser.parse(&subject.context, &content)?;
+                let normalized = self.parser.parse(&subject.context, &content)?;
+                sent = Some(std::mem::replace(&mut schema, normalized));
             }
         } else {
             content.text = schema.canonical().to_owned();
         }
-        Ok(Candidate { content, schema })
+        Ok(Candidate {
+            content,
+            schema,
+            sent,
+        })
     }
 
     /// Checks the direct references, and replaces `-1` with the number of the latest version.

@@ -1,5 +1,7 @@
 //! Finds the version of a subject that has a given schema: `POST /subjects/SUBJECT`.
 
+use std::collections::BTreeSet;
+
 use super::candidate::{Candidate, SchemaBody};
 use super::{Call, Outcome};
 use crate::content::{Content, JSON, Metadata, VERSION_PROPERTY};
@@ -65,7 +67,7 @@ impl<'a> Call<'a> {
             let wanted = &candidate.content;
             let mut rewritten = None;
             for version in newest {
-                if !(accepts(version) && may_be_equivalent(wanted, &version.content)) {
+                if !(accepts(version) && may_be_equivalent(wanted, version)) {
                     continue;
                 }
                 match compare(&parser, candidate, shape, version) {
@@ -92,7 +94,7 @@ fn compare(
     shape: Shape,
     version: &Version,
 ) -> Option<Match> {
-    let has_same_references = version.content.references == wanted.content.references;
+    let has_same_references = has_same_references(&wanted.content, version);
     if version.content.text == wanted.content.text {
         return has_same_references.then_some(Match::Equivalent);
     }
@@ -109,14 +111,26 @@ fn compare(
     if is_equivalent {
         return Some(Match::Equivalent);
     }
-    let is_foreign = version.timestamp_ms.is_none();
-    (is_foreign && has_same_references && wanted.schema.is_rewritten_as(&stored))
+    let sent = wanted.sent.as_ref().unwrap_or(&wanted.schema);
+    (is_foreign(version) && has_same_references && sent.is_rewritten_as(&stored))
         .then_some(Match::Rewritten)
+}
+
+fn is_foreign(version: &Version) -> bool {
+    version.timestamp_ms.is_none()
+}
+
+/// Normalization sorts the references, which another registry may not have done.
+fn has_same_references(wanted: &Content, version: &Version) -> bool {
+    let [wanted, stored] = [wanted, &version.content].map(|content| &content.references);
+    wanted == stored
+        || (is_foreign(version) && BTreeSet::from_iter(wanted) == BTreeSet::from_iter(stored))
 }
 
 /// A client that knows a schema only as generated code sends it with the referenced types inline, and
 /// without the version property.
-fn may_be_equivalent(wanted: &Content, stored: &Content) -> bool {
+fn may_be_equivalent(wanted: &Content, version: &Version) -> bool {
+    let stored = &*version.content;
     let metadata = |content: &Content| -> Metadata {
         let mut metadata = content.metadata.clone().unwrap_or_default();
         if wanted.property(VERSION_PROPERTY).is_none() {
@@ -125,7 +139,7 @@ fn may_be_equivalent(wanted: &Content, stored: &Content) -> bool {
         metadata
     };
     wanted.schema_type == stored.schema_type
-        && (wanted.references.is_empty() || wanted.references == stored.references)
+        && (wanted.references.is_empty() || has_same_references(wanted, version))
         && wanted.rule_set == stored.rule_set
         && metadata(wanted) == metadata(stored)
 }

@@ -51,7 +51,7 @@ fn an_unchanged_producer_finds_its_rewritten_schema() {
         imported.set_mode("", "READWRITE").unwrap();
         imported.reload();
         for mut registry in [taken_over, imported] {
-            let found = registry.send("POST /subjects/s", sent.clone());
+            let found = registry.send("POST /subjects/s?normalize=true", sent.clone());
             assert_eq!(
                 found.map(|found| found["id"].clone()),
                 Ok(json!(7)),
@@ -118,4 +118,36 @@ fn an_empty_value_deletes_a_version_and_with_the_last_one_the_subjects_level() {
         registry.compact_and_reload();
     }
     assert_eq!(registry.register("new", avro("long")), Ok(4));
+}
+
+#[test]
+fn what_karapace_prints_of_reserved_names_and_backslashes_is_read() {
+    let mut registry = Registry::default();
+    let text = r#"option php_namespace = "Acme\Shop"; message M { reserved 8, 10 to 12, "q"; }"#;
+    registry.register("s", protobuf(text)).unwrap();
+    let stored = registry.get("/schemas/ids/1").unwrap()["schema"].clone();
+    for expected in [
+        r#""Acme\\Shop""#,
+        "reserved 8, 10 to 12;\n  reserved \"q\";",
+    ] {
+        assert!(stored.as_str().unwrap().contains(expected), "{stored}");
+    }
+}
+
+#[test]
+fn two_schemas_with_one_id_block_the_handover_until_one_is_deleted() {
+    let mut registry = Registry::default();
+    for (subject, primitive) in [("a", "string"), ("b", "bytes")] {
+        let value = with(avro(primitive), json!({ "id": 3 }));
+        registry.append_lines(&line(subject, 1, &value.to_string()));
+    }
+    assert!(
+        registry
+            .state
+            .handover_block()
+            .unwrap()
+            .contains("the id 3")
+    );
+    registry.append_lines(&line("b", 1, ""));
+    assert_eq!(registry.state.handover_block(), None);
 }

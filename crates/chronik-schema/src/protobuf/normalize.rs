@@ -93,16 +93,30 @@ pub(super) fn essence(mut file: File, custom: CustomOptions) -> String {
     print::print(&file)
 }
 
+/// The options that a file uses, without two that Karapace keeps only in part.
+pub(super) fn option_names(mut file: File) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    walk(&mut file, &mut |node| {
+        if let Node::Options(settings) = node {
+            names.extend(settings.iter().map(|it| it.name.clone()));
+        }
+    });
+    names.retain(|name| name != "deprecated" && name != "optimize_for");
+    names
+}
+
 /// Removes what no record depends on: services, declarations of options, the reserved values of enums, and the
-/// standard options other than `default`.
-pub(super) fn drop_annotations(file: &mut File) {
+/// options other than `default` and those in `kept`.
+pub(super) fn drop_annotations(file: &mut File, kept: &BTreeSet<String>) {
     file.services.clear();
     walk(file, &mut |node| match node {
         Node::Types(Types { enums, extends, .. }) => {
             extends.retain(|extend| !extend.extendee.full.starts_with(".google.protobuf."));
             enums.iter_mut().for_each(|it| it.reserved.clear());
         }
-        Node::Options(settings) => settings.retain(|it| it.is_custom || it.is("default")),
+        Node::Options(settings) => {
+            settings.retain(|it| kept.contains(&it.name) || it.is("default"))
+        }
         Node::Message(_) | Node::Field(_) => {}
     });
 }

@@ -298,7 +298,6 @@ fn a_refusal_names_its_cause() {
         ("message M { int32 a = 1; int32 a = 2; }", "'M.a' is defined twice"),
         ("message M {} enum M { A = 0; }", "'M' is defined twice"),
         ("message M { reserved 5 to 2; }", "not a valid range"),
-        ("option a = '\\q';", "invalid escape"),
         ("option a = 'b", "unterminated string"),
         ("/* a", "unterminated comment"),
     ];

@@ -47,6 +47,7 @@ pub(super) fn parse(source: &str) -> Result<File, Invalid> {
 /// Comments and the contents of strings are blanked: its lexer recurses on text outside ASCII and
 /// refuses `/*` in a comment. It copies an extendee for each field and the options of an
 /// `extensions` statement for each range, so names are limited and those options are dropped.
+/// It also refuses names after the numbers of a `reserved` statement, which Karapace writes.
 fn mask(source: &str) -> Result<String, Invalid> {
     let blank = |byte| if byte == b'\n' { b'\n' } else { b' ' };
     let mut masked: Vec<u8> = source.bytes().map(blank).collect();
@@ -56,7 +57,8 @@ fn mask(source: &str) -> Result<String, Invalid> {
         return Err(Invalid::new(NO_EDITIONS));
     }
     let mut is_in_syntax = first == Token::Word("syntax");
-    let mut is_in_ranges = false;
+    let (mut is_in_ranges, mut is_in_reserved_numbers) = (false, false);
+    let mut previous_at = 0;
     let mut previous = Token::End;
     let mut name_bytes = 0;
     loop {
@@ -69,24 +71,30 @@ fn mask(source: &str) -> Result<String, Invalid> {
         match token {
             Token::End => return Ok(String::from_utf8_lossy(&masked).into_owned()),
             Token::String(text) if is_in_syntax && text.is_ascii() && text.len() < 64 => {}
+            Token::String(_) if is_in_reserved_numbers && previous == Token::Symbol(',') => {
+                masked[previous_at] = b' ';
+                masked[span.clone()].fill(b' ');
+            }
             Token::String(_) => masked[span.start + 1..span.end - 1].fill(b'x'),
             Token::Symbol(symbol) => {
                 is_in_syntax &= symbol != ';';
                 is_in_ranges &= symbol == ',';
+                is_in_reserved_numbers &= symbol == ',';
             }
             Token::Word(word) => {
                 let is_after_dot = matches!(previous, Token::Word(last) if last.ends_with('.'));
                 let continues = is_after_dot || word.starts_with('.');
                 name_bytes = word.len() + if continues { name_bytes } else { 0 };
-                is_in_ranges |= previous == Token::Word("extensions")
-                    && word.starts_with(|first: char| first.is_ascii_digit());
+                let is_number = word.starts_with(|first: char| first.is_ascii_digit());
+                is_in_ranges |= is_number && previous == Token::Word("extensions");
+                is_in_reserved_numbers |= is_number && previous == Token::Word("reserved");
             }
         }
         // The allowance is for a label in front of a name that starts with a dot.
         if name_bytes > NAME_BYTES_MAX + "repeated".len() {
             return Err(tokens.error(&format!("a name has more than {NAME_BYTES_MAX} bytes")));
         }
-        previous = token;
+        (previous, previous_at) = (token, span.start);
     }
 }
 
@@ -294,7 +302,17 @@ impl<'a> Reader<'a> {
         let mut offsets: Vec<_> = paths.iter().flat_map(|path| self.at(path)).collect();
         offsets.sort_unstable();
         let statement = |offset| reserved_statement(Tokens::new(self.source, offset), max);
-        offsets.into_iter().map(statement).collect()
+        let mut statements = Vec::new();
+        for items in offsets.into_iter().map(statement) {
+            let (names, ranges) =
+                (items?.into_iter()).partition(|it| matches!(it, Reserved::Name(_)));
+            statements.extend(
+                [ranges, names]
+                    .into_iter()
+                    .filter(|it: &Vec<_>| !it.is_empty()),
+            );
+        }
+        Ok(statements)
     }
 
     fn first_at(&self, path: &[i32]) -> Tokens<'a> {

@@ -63,8 +63,8 @@ impl<'a> Tokens<'a> {
         let mut bytes = Vec::new();
         while let Token::String(text) = self.peek()? {
             self.next()?;
-            let part = unescape(text).ok_or_else(|| self.error("invalid escape in a string"))?;
-            bytes.extend(part);
+            // Karapace stores a value such as `Acme\Shop` without escaping it.
+            bytes.extend(unescape(text).unwrap_or_else(|| text.into()));
         }
         Ok(bytes)
     }

@@ -113,7 +113,7 @@ impl RegistryCoordinator {
         Ok((changed, verdict.await))
     }
 
-    /// Why the registry would refuse changes if it got this topic, judged by the records read until `deadline`.
+    /// Why the registry should not get this topic, judged by the records read until `deadline`.
     pub(crate) async fn inspect(
         &self,
         topic: TopicId,
@@ -124,7 +124,7 @@ impl RegistryCoordinator {
         let partition = partition.map_err(|_| Unserved::NotLeader)?;
         let (clock, code) = (&self.runtime.env.clock, Arc::clone(self.code()));
         let shard = load::inspect::<RegistryShard>(clock, &partition, code, deadline).await;
-        Ok(shard.ok_or(Unserved::NotLeader)?.state().write_block())
+        Ok(shard.ok_or(Unserved::NotLeader)?.state().handover_block())
     }
 
     /// What a request does and needs.

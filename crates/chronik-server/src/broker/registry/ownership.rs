@@ -127,7 +127,7 @@ impl Broker {
         let text = match response.as_deref() {
             Some([]) => return Ok(()),
             Some(reason) => format!(
-                "The registry could give out an id twice, because {}. Nothing was changed. See \"Unreadable records\" in docs/schema-registry.md.",
+                "Records could be read with the wrong schema, because {}. Nothing was changed. See \"Unreadable records\" in docs/schema-registry.md.",
                 String::from_utf8_lossy(reason)
             ),
             None => format!(

@@ -42,6 +42,11 @@ pub trait RegistryState: Send {
     /// Why writes are blocked.
     fn write_block(&self) -> Option<String>;
 
+    /// Why these records of another registry should not be taken over.
+    fn handover_block(&self) -> Option<String> {
+        self.write_block()
+    }
+
     /// Records that keep the highest ids through compaction, where another registry has written none.
     fn missing_id_records(&self) -> Vec<RegistryRecord>;
 
