@@ -3,8 +3,9 @@
 //! The figure is the broker's processor time per GB: on a shared machine it repeats within a few
 //! percent where throughput does not. Rules, each kept by the part that is named:
 //! - broker on core 0, client on core 1, one broker running at a time (`broker`);
-//! - both warm, the page cache full before each run where the machine lets it (`workload`, `machine`);
+//! - both warm, the page cache full before each run where the machine lets it (`warmup`, `machine`);
 //! - pairs in the order A B B A, the first pair discarded (here);
+//! - the floor of a workload runs after each pair (`floor`);
 //! - what was produced is read back and counted before its figure counts (`workload`);
 //! - a throughput target is met by the median (`ratios`), any other by nearly all pairs (`stats`);
 //! - compaction, where nothing is wanted but to know, has three pairs (`compaction`).
@@ -14,19 +15,21 @@
 mod broker;
 mod compaction;
 mod cpu;
+mod floor;
 mod machine;
 mod ratios;
 mod report;
 mod stats;
 mod throughput;
 mod tls;
+mod warmup;
 mod workload;
 
 use std::path::Path;
 
 use crate::{Setup, tools};
 use broker::{Broker, System};
-use throughput::THROUGHPUT;
+use throughput::{BURSTS, COMPARED, THROUGHPUT};
 use tls::{TLS, TlsFiles};
 use workload::{Runs, Session};
 
@@ -45,7 +48,7 @@ pub struct Options {
     #[arg(long)]
     records: Option<u64>,
     #[arg(long)]
-    warmup_records: Option<u64>,
+    warmup_rounds: Option<usize>,
     #[arg(long)]
     seconds: Option<f64>,
     #[arg(long)]
@@ -59,7 +62,10 @@ pub struct Options {
 pub(crate) struct Plan {
     pairs: usize,
     records: u64,
-    warmup_records: u64,
+    /// 1 leaves out the discarded pair.
+    first_pair: usize,
+    warmup_rounds_max: usize,
+    is_kafka_warm: bool,
     latency_seconds: f64,
     tail_seconds: f64,
     fill: bool,
@@ -68,44 +74,46 @@ pub(crate) struct Plan {
     only: Vec<String>,
 }
 
-/// What a claim needs: pairs, records of warm-up, and seconds of latency at 4,883 records each.
+/// What a claim needs: pairs, and seconds of latency at 4,883 records each.
 const CLAIM_PAIRS: usize = 5;
-const CLAIM_WARMUP: u64 = 20_000_000;
 const CLAIM_SECONDS: f64 = 20.5;
 
 const WORKLOADS: [&str; 5] = [THROUGHPUT, "latency", "tail", TLS, COMPACTION];
 const COMPACTION: &str = "compaction";
 const COMPACTION_PAIRS: usize = 3;
-/// The pairs after which the bare program runs.
-const BARE_PAIRS: usize = 3;
 
 impl Plan {
     fn of(args: &Options, only: &[String]) -> Result<Self, String> {
-        let base = if args.quick {
-            (3, 1_000_000, 5_000_000, 22.0, 8.0)
-        } else {
-            (5, 1_000_000, 20_000_000, 22.0, 20.0)
-        };
-        let known = |name: &&String| !WORKLOADS.contains(&name.as_str());
-        if let Some(unknown) = only.iter().find(known) {
+        let is_unknown = |name: &&String| !WORKLOADS.contains(&name.as_str()) && !is_row(name);
+        if let Some(unknown) = only.iter().find(is_unknown) {
             return Err(format!(
-                "unknown workload {unknown}; the workloads are {}",
-                WORKLOADS.join(", ")
+                "unknown workload {unknown}; the workloads are {}, and the rows of {THROUGHPUT}: {}",
+                WORKLOADS.join(", "),
+                COMPARED.map(|row| row.name).join(", ")
             ));
         }
-        let latency_seconds = args.seconds.unwrap_or(base.3);
+        let (pairs, warmup_rounds, tail_seconds) = if args.quick {
+            (2, 6, 8.0)
+        } else {
+            (CLAIM_PAIRS, 20, 20.0)
+        };
         // The discarded pair is all that compaction alone wants.
         let warms = only.is_empty() || only.iter().any(|name| name != COMPACTION);
-        let warmup_records = if warms { base.2 } else { 0 };
+        let warmup_rounds = if warms { warmup_rounds } else { 0 };
         Ok(Self {
-            pairs: args.pairs.unwrap_or(base.0),
-            records: args.records.unwrap_or(base.1),
-            warmup_records: args.warmup_records.unwrap_or(warmup_records),
-            latency_seconds,
-            tail_seconds: args.seconds.unwrap_or(base.4),
-            fill: !args.no_fill,
+            pairs: args.pairs.unwrap_or(pairs),
+            records: args.records.unwrap_or(1_000_000),
+            first_pair: usize::from(args.quick),
+            warmup_rounds_max: args.warmup_rounds.unwrap_or(warmup_rounds),
+            is_kafka_warm: false,
+            latency_seconds: args.seconds.unwrap_or(22.0),
+            tail_seconds: args.seconds.unwrap_or(tail_seconds),
+            fill: !args.no_fill && !args.quick,
             cache_stays: true,
-            only: only.to_vec(),
+            only: match only {
+                [] if args.quick => BURSTS.map(str::to_owned).to_vec(),
+                _ => only.to_vec(),
+            },
         })
     }
 
@@ -126,11 +134,8 @@ impl Plan {
                 format!("{} pairs of {CLAIM_PAIRS}", self.pairs),
             ),
             short(
-                self.warmup_records < CLAIM_WARMUP,
-                format!(
-                    "{} records of warm-up, but Kafka's JVM needs {CLAIM_WARMUP}",
-                    self.warmup_records
-                ),
+                !self.is_kafka_warm,
+                "Kafka's last three rounds of warm-up did not agree within 10 %".to_owned(),
             ),
             short(
                 self.latency_seconds < CLAIM_SECONDS && workload == "latency",
@@ -148,7 +153,17 @@ impl Plan {
     }
 
     fn measures(&self, workload: &str) -> bool {
-        self.only.is_empty() || self.only.iter().any(|name| name == workload)
+        let is_chosen =
+            |name: &String| name == workload || (workload == THROUGHPUT && is_row(name));
+        self.only.is_empty() || self.only.iter().any(is_chosen)
+    }
+
+    fn measures_row(&self, row: &str) -> bool {
+        self.only.is_empty()
+            || self
+                .only
+                .iter()
+                .any(|name| name == row || name == THROUGHPUT)
     }
 }
 
@@ -180,14 +195,17 @@ pub fn run(
     let tls = || TlsFiles::create(setup.chronik(), dir, plan.records);
     let tls = plan.measures(TLS).then(tls).transpose()?;
     let chronik = Broker::chronik(setup, dir, results, tls.as_ref())?;
-    let mut session = Session::new(&plan, client, dir, runs);
+    let session = Session::new(&plan, client, dir, runs);
     session.warm(&chronik)?;
     chronik.node.pause()?;
     let kafka = Broker::kafka(setup, dir, results, tls.as_ref())?;
     facts.chronik_flags.clone_from(&chronik.flags);
     facts.kafka_flags.clone_from(&kafka.flags);
-    session.warm(&kafka)?;
+    let is_kafka_warm = session.warm(&kafka)?;
     kafka.node.pause()?;
+    let runs = session.runs;
+    plan.is_kafka_warm = is_kafka_warm;
+    let mut session = Session::new(&plan, client, dir, runs);
     measure(&plan, &mut session, &[chronik, kafka], tls.as_ref())?;
 
     let old = std::fs::read_to_string(page).unwrap_or_default();
@@ -213,7 +231,7 @@ fn measure(
     tls: Option<&TlsFiles>,
 ) -> Result<(), String> {
     for workload in WORKLOADS.into_iter().filter(|name| plan.measures(name)) {
-        for pair in 0..=plan.pairs_of(workload) {
+        for pair in plan.first_pair..=plan.pairs_of(workload) {
             for system in order(pair) {
                 let broker = brokers.iter().find(|broker| broker.system == system);
                 let broker = broker.ok_or("both brokers run")?;
@@ -228,8 +246,8 @@ fn measure(
                 }
                 broker.node.pause()?;
             }
-            if workload == THROUGHPUT && (1..=BARE_PAIRS).contains(&pair) {
-                session.bare_programs(pair)?;
+            if workload == THROUGHPUT && pair > 0 {
+                session.floors(pair)?;
             }
         }
     }
@@ -242,6 +260,10 @@ fn order(pair: usize) -> [System; 2] {
         0 => [System::Chronik, System::Kafka],
         _ => [System::Kafka, System::Chronik],
     }
+}
+
+fn is_row(name: &str) -> bool {
+    COMPARED.iter().any(|row| row.name == name)
 }
 
 fn create_dir(folder: &Path) -> Result<(), String> {
@@ -257,7 +279,9 @@ mod tests {
         let mut plan = Plan {
             pairs: 9,
             records: 4_000_000,
-            warmup_records: 20_000_000,
+            first_pair: 0,
+            warmup_rounds_max: 20,
+            is_kafka_warm: true,
             latency_seconds: 25.0,
             tail_seconds: 20.0,
             fill: true,
@@ -266,7 +290,7 @@ mod tests {
         };
         assert_eq!(plan.shortfalls("latency"), Vec::<String>::new());
         plan.pairs = 3;
-        plan.warmup_records = 5_000_000;
+        plan.is_kafka_warm = false;
         assert_eq!(plan.shortfalls("latency").len(), 2);
         plan.fill = false;
         plan.latency_seconds = 20.0;

@@ -178,6 +178,12 @@ pub trait File: Debug + Send + Sync + 'static {
     fn allocate(&self, len: u64) -> io::Result<()>;
     /// Starts writing dirty pages of a range back, without waiting and without any promise.
     fn start_writeback(&self, offset: u64, len: u64);
+    /// Like [`File::start_writeback`], but ready when the device has taken the pages, which makes nothing
+    /// durable. An error counts as that of a sync, because the next sync may not report it again.
+    fn write_back(&self, offset: u64, len: u64) -> IoFuture<()> {
+        self.start_writeback(offset, len);
+        Box::pin(std::future::ready(Ok(())))
+    }
     /// `fdatasync`: what was written before the call is durable when the future is ready. It runs
     /// off the caller's thread. After an error nothing written since the last success may be
     /// believed, and the caller ends the process for what it covers.

@@ -81,7 +81,11 @@ pub struct LogManagerOptions {
     pub journal_frame_bytes_max: usize,
     /// Bytes of one log in one commit from which they bypass the journal; `None` journals everything.
     pub bypass_bytes: Option<u64>,
-    /// Journaled bytes after which a checkpoint begins.
+    /// The most bytes that the journal may take to absorb bursts; `None` absorbs none.
+    pub burst_bytes: Option<u64>,
+    /// The load from which the journal absorbs it as a burst.
+    pub burst_bytes_per_second: u64,
+    /// Journaled bytes after which a checkpoint begins, except in a burst.
     pub checkpoint_bytes: u64,
     /// Bytes waiting for the journal beyond which [`crate::LogManager::wait_for_journal_space`] waits.
     pub pending_bytes_max: u64,
@@ -116,6 +120,14 @@ pub struct LogManagerOptions {
     pub upkeep: MaintenanceOptions,
 }
 
+impl LogManagerOptions {
+    /// The least room in the journal with which a burst is absorbed.
+    #[must_use]
+    pub const fn burst_bytes_min(&self) -> u64 {
+        self.checkpoint_bytes.saturating_mul(4)
+    }
+}
+
 impl Default for LogManagerOptions {
     fn default() -> Self {
         Self {
@@ -124,6 +136,8 @@ impl Default for LogManagerOptions {
             journal_files_max: 4,
             journal_frame_bytes_max: 4 << 20,
             bypass_bytes: Some(512 << 10),
+            burst_bytes: Some(2 << 30),
+            burst_bytes_per_second: 8 << 20,
             checkpoint_bytes: 64 << 20,
             pending_bytes_max: 64 << 20,
             idle_cover: Duration::from_millis(100),

@@ -1,11 +1,12 @@
 //! All logs of a data directory: opening, creating, deleting, checkpoints, closing.
 //!
-//! Four tasks: the journal's writer, the housekeeper, the cleaner and the remover; none per
+//! Five tasks: the journal's writer, the housekeeper, the burst task, the cleaner and the remover; none per
 //! partition. Lock order: the map of logs, then a log, then the queue.
 //!
 //! - `recovery`: from a stopped directory to logs and a fresh journal file.
 //! - `journal_writer`: group commits. - `bypass`: large appends, which are synced in their segments.
 //! - `housekeeper`: checkpoints, journal files. - `flush`: a sync of one log on request.
+//! - `burst_policy`: when writeback is deferred. - `bursts`: its task.
 //! - `cleaner`: compaction of the dirtiest log, and of the next.
 //! - `expiry`: idle producers, and the memory budget of producer state.
 //! - `integrity`: corrupt logs, and requests for a scrub.
@@ -13,6 +14,8 @@
 //! - `callbacks`: what the tasks report to the server and request from it.
 //! - `checkpoint_files`: the text files Kafka reads, written on a clean stop.
 
+mod burst_policy;
+mod bursts;
 mod bypass;
 mod callbacks;
 mod checkpoint_files;
@@ -132,7 +135,8 @@ struct Tasks {
     /// Ends with the sender below.
     remover: Mutex<Option<JoinHandle<()>>>,
     cleaner: Mutex<Option<JoinHandle<()>>>,
-    /// Ends cleaner and remover, which come first.
+    bursts: Mutex<Option<JoinHandle<()>>>,
+    /// Ends the cleaner, the remover and the burst task, which come first.
     stop_cleaning: tokio::sync::watch::Sender<bool>,
     closing: tokio::sync::watch::Sender<bool>,
 }
@@ -181,6 +185,10 @@ impl LogManager {
         let (closing, closed) = tokio::sync::watch::channel(false);
         let (stop_cleaning, stopped) = tokio::sync::watch::channel(false);
         let remover = remover::run(Arc::clone(&shared), stopped.clone());
+        let bursts = shared.options.burst_bytes.map(|_| {
+            let run = bursts::run(Arc::clone(&shared), stopped.clone());
+            spawn_owner(&env.exit, "journal bursts", run)
+        });
         let cleaner = options_clean.then(|| {
             spawn_owner(
                 &env.exit,
@@ -197,6 +205,7 @@ impl LogManager {
             ))),
             remover: Mutex::new(Some(spawn_owner(&env.exit, "log remover", remover))),
             cleaner: Mutex::new(cleaner),
+            bursts: Mutex::new(bursts),
             stop_cleaning,
             closing,
         };
@@ -381,7 +390,7 @@ impl LogManager {
         broker_epoch: Option<BrokerEpoch>,
     ) -> Result<(), LogError> {
         self.tasks.stop_cleaning.send_replace(true);
-        for task in [&self.tasks.cleaner, &self.tasks.remover] {
+        for task in [&self.tasks.cleaner, &self.tasks.remover, &self.tasks.bursts] {
             let task = task.lock().take();
             if let Some(task) = task {
                 let _ = task.await;
@@ -415,9 +424,10 @@ impl LogManager {
             housekeeper,
             remover,
             cleaner,
+            bursts,
             ..
         } = &*self.tasks;
-        let tasks = [writer, housekeeper, remover, cleaner].map(|task| task.lock().take());
+        let tasks = [writer, housekeeper, remover, cleaner, bursts].map(|task| task.lock().take());
         tasks.iter().flatten().for_each(JoinHandle::abort);
         for task in tasks.into_iter().flatten() {
             let _ = task.await;
@@ -438,6 +448,13 @@ impl LogManager {
         self.shared.journal.files.growth_bytes()
     }
 
+    /// Reports the free bytes of the data directory's volume. On a filling one, the journal removes its files for bursts.
+    pub fn note_available_space(&self, bytes: u64) {
+        if self.shared.journal.files.must_shrink(bytes) {
+            self.shared.housekeeper.wake();
+        }
+    }
+
     /// Counters since the start, and what is in use now.
     #[must_use]
     pub fn stats(&self) -> LogStats {
@@ -452,6 +469,7 @@ impl LogManager {
         });
         LogStats {
             checkpoint_lag_bytes: shared.housekeeper.since_checkpoint(),
+            bursts: shared.bursts.count(),
             pending_bytes: shared.journal.queue.pending_bytes(),
             journal_files_live: live,
             journal_files_free: free,

@@ -1,6 +1,6 @@
 //! What the logs of one data directory share with each other and with the manager's tasks.
 //!
-//! Each task owns one part, through which the logs pass it work: `journal`, `housekeeper`, `cleaner`
+//! Each task owns one part, through which the logs pass it work: `journal`, `housekeeper`, `bursts`, `cleaner`
 //! and `remover`. The parts hold logs without knowing their type `L`, so that imports point from
 //! the log to this module only.
 //!
@@ -9,6 +9,7 @@
 //! - `producer_memory`: the memory of all producer state.
 
 pub(crate) mod bandwidth;
+mod bursts;
 mod cleaner;
 mod descriptors;
 mod housekeeper;
@@ -26,6 +27,7 @@ use crate::codec_pool::CodecPool;
 use crate::config::{Layout, LogManagerOptions, MaintenanceOptions};
 use crate::journal::Journal;
 use crate::stats::Counters;
+use bursts::BurstState;
 use cleaner::CleanerState;
 use descriptors::Descriptors;
 use housekeeper::HousekeeperState;
@@ -43,6 +45,7 @@ pub(crate) struct SharedState<L> {
     upkeep: watch::Sender<MaintenanceOptions>,
     pub(crate) journal: Journal<L>,
     pub(crate) housekeeper: HousekeeperState<L>,
+    pub(crate) bursts: BurstState,
     pub(crate) cleaner: CleanerState<L>,
     pub(crate) remover: RemoverState<L>,
     pub(crate) codecs: CodecPool,
@@ -61,7 +64,8 @@ impl<L> SharedState<L> {
         Self {
             upkeep: watch::Sender::new(options.upkeep),
             journal: Journal::new(&env.disk, layout.journal(), &options),
-            housekeeper: HousekeeperState::new(options.checkpoint_bytes),
+            housekeeper: HousekeeperState::new(),
+            bursts: BurstState::default(),
             cleaner: CleanerState::new(&options),
             remover: RemoverState::new(env.clone(), layout.clone()),
             codecs: CodecPool::new(
@@ -79,6 +83,12 @@ impl<L> SharedState<L> {
             options,
             layout,
         }
+    }
+
+    /// Whether enough was journaled for a checkpoint.
+    pub(crate) fn is_checkpoint_due(&self) -> bool {
+        self.housekeeper.since_checkpoint() >= self.options.checkpoint_bytes
+            && !self.bursts.is_deferring()
     }
 
     /// The settings that can change while the logs are open, as they are now.

@@ -45,6 +45,8 @@ pub struct LogStats {
     pub journal_bytes: u64,
     /// Bytes of large appends that were synced in their segments instead.
     pub bypassed_bytes: u64,
+    /// Bursts for which the writeback of segments was deferred.
+    pub bursts: u64,
     /// Microseconds spent in commits.
     pub sync_micros: u64,
     /// Commits per bucket of [`SYNC_MICROS_BOUNDS`], and a last one for the rest.

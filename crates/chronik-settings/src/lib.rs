@@ -849,16 +849,28 @@ const GENERAL: &[Setting] = &[
         "Size of each file of the journal, the write-ahead log shared by all partitions, in bytes; capped so that all journal files together take a sixteenth of the volume.",
     ),
     plain(
+        "chronik.journal.burst.bytes",
+        "2147483648",
+        Kind::Int(0, 1 << 40),
+        "Size to which the journal grows after a burst, in bytes; it then absorbs bursts of half that size. Capped at a sixteenth of the volume and a sixth of the memory. 0 turns this off, which is the default if chronik.journal.dir, chronik.journal.file.bytes, chronik.journal.files.max or chronik.checkpoint.max.bytes is set.",
+    ),
+    plain(
+        "chronik.journal.burst.min.bytes.per.second",
+        "8388608",
+        Kind::Int(1, i64::MAX),
+        "Write rate of the node from which the journal absorbs it as a burst.",
+    ),
+    plain(
         "chronik.journal.files.max",
         "4",
         Kind::Int(2, 64),
-        "Maximum number of journal files.",
+        "Maximum number of journal files, apart from those for bursts.",
     ),
     plain(
         "chronik.checkpoint.max.bytes",
         "134217728",
-        Kind::Int(MIB, 1 << 40),
-        "Journal data that can await a checkpoint under moderate load, in bytes; a larger value lengthens crash recovery. Capped at a sixteenth of the volume divided by twice chronik.journal.files.max.",
+        Kind::Int(MIB / 16, 1 << 40),
+        "Journal data that can await a checkpoint outside of a burst, in bytes; a larger value lengthens crash recovery. Capped at a sixteenth of the volume divided by twice chronik.journal.files.max.",
     ),
     plain(
         "chronik.disk.reserve.bytes",

@@ -133,6 +133,10 @@ pub struct NodeConfig {
     pub quota_windows: QuotaWindows,
     /// `chronik.journal.bypass.bytes`; `None` journals everything.
     pub journal_bypass_bytes: Option<u64>,
+    /// `chronik.journal.burst.bytes`; `None` absorbs no bursts.
+    pub journal_burst_bytes: Option<u64>,
+    /// `chronik.journal.burst.min.bytes.per.second`
+    pub journal_burst_bytes_per_second: u64,
     /// `chronik.checkpoint.max.bytes`
     pub checkpoint_bytes_max: u64,
     /// `chronik.disk.reserve.bytes`; `None` is chosen at start.
@@ -331,6 +335,9 @@ impl NodeConfig {
             quota_windows: read.quota_windows()?,
             journal_bypass_bytes: Some(read.parsed("chronik.journal.bypass.bytes")?)
                 .filter(|bytes| *bytes > 0),
+            journal_burst_bytes: read.journal_burst_bytes()?,
+            journal_burst_bytes_per_second: read
+                .parsed("chronik.journal.burst.min.bytes.per.second")?,
             checkpoint_bytes_max: read.parsed("chronik.checkpoint.max.bytes")?,
             disk_reserve_bytes: Some(read.parsed("chronik.disk.reserve.bytes")?)
                 .filter(|bytes| *bytes > 0),
@@ -439,6 +446,20 @@ impl Reader<'_> {
     pub(crate) fn is_given(&self, name: &str) -> bool {
         let value = self.0.get(name);
         value.is_some_and(|(_, source)| *source != Source::Default)
+    }
+
+    /// The default yields to an operator who has placed or sized the journal.
+    fn journal_burst_bytes(&self) -> Result<Option<u64>, InvalidSetting> {
+        const NAME: &str = "chronik.journal.burst.bytes";
+        let others = [
+            "chronik.journal.dir",
+            "chronik.journal.file.bytes",
+            "chronik.journal.files.max",
+            "chronik.checkpoint.max.bytes",
+        ];
+        let is_set = |name| self.is_given(name) && !self.text(name).is_empty();
+        let yields = !is_set(NAME) && others.into_iter().any(is_set);
+        Ok(Some(self.parsed(NAME)?).filter(|bytes| *bytes > 0 && !yields))
     }
 
     fn groups(&self) -> Result<GroupConfig, InvalidSetting> {

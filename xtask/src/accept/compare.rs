@@ -1,7 +1,7 @@
 //! `cargo xtask compare`: builds what the acceptance run `compare` needs, and starts it.
 
 use super::{COMPARE, release_or, runs, write_results};
-use crate::process::{build_tested, run_shown_to_end, tail, target};
+use crate::process::{build_tested, built, cargo, run_shown_to_end, tail, target};
 use crate::{rdkafka, setup};
 use std::path::PathBuf;
 
@@ -10,11 +10,11 @@ pub(super) const KAFKA_COMPARED: &str = "4.4.0";
 
 #[derive(clap::Args, Default)]
 pub(crate) struct Compare {
-    /// Three pairs and a short warm-up, within 20 minutes; too few for a claim
+    /// The three bursts in two pairs, with an `experiment` build: three minutes, and too little for a claim
     #[arg(long)]
     quick: bool,
-    /// Measure only this: throughput, latency, tail, tls or compaction; may be repeated. The page keeps
-    /// its other sections
+    /// Measure only this: throughput or one of its rows (such as idempotent or sustained), latency, tail, tls or
+    /// compaction; may be repeated. The page keeps its other sections
     #[arg(long, value_name = "WORKLOAD")]
     only: Vec<String>,
     /// Pairs of runs after the discarded first pair
@@ -23,9 +23,9 @@ pub(crate) struct Compare {
     /// Records of 1 KiB in a throughput run; compaction uses at most a million
     #[arg(long)]
     records: Option<u64>,
-    /// Records of 1 KiB that warm up Kafka
+    /// The most rounds of 1 GB that warm up Kafka
     #[arg(long)]
-    warmup_records: Option<u64>,
+    warmup_rounds: Option<usize>,
     /// Measured seconds of a latency run; 22 give 100,000 samples
     #[arg(long)]
     seconds: Option<f64>,
@@ -59,7 +59,7 @@ impl Compare {
             self.no_fill.then(|| "--no-fill".to_owned()),
             self.pairs.map(|n| format!("--pairs={n}")),
             self.records.map(|n| format!("--records={n}")),
-            self.warmup_records.map(|n| format!("--warmup-records={n}")),
+            self.warmup_rounds.map(|n| format!("--warmup-rounds={n}")),
             self.seconds.map(|n| format!("--seconds={n}")),
         ];
         let only = self.only.iter().map(|name| format!("--only={name}"));
@@ -68,7 +68,18 @@ impl Compare {
 }
 
 pub(crate) fn run_compare(args: &Compare) -> Result<(), String> {
-    let binary = release_or(args.binary.as_deref())?;
+    let binary = if args.quick && args.binary.is_none() {
+        run_shown_to_end(&mut cargo([
+            "build",
+            "--profile=experiment",
+            "--locked",
+            "-p",
+            "chronik",
+        ]))?;
+        built("experiment", "chronik")
+    } else {
+        release_or(args.binary.as_deref())?
+    };
     // The load comes from the librdkafka client, so `accept` itself needs no optimisation.
     run_shown_to_end(&mut build_tested())?;
     let log = target().join("accept/librdkafka.log");

@@ -4,12 +4,11 @@ use std::fmt::Write;
 
 use chronik_testkit::stats::median;
 
+use super::floor::Way;
 use super::stats::spread;
-use super::throughput::{BARE_VARIANTS, COMPARED, GROWTH, READ_BACK};
+use super::throughput::{COMPARED, GROWTH, READ_BACK, Target};
 use super::workload::Runs;
 
-/// The share of the bare program's throughput that counts as the disk's limit.
-const OF_BARE: f64 = 0.9;
 /// The factor by which CPU per record may grow with a tenfold load.
 const GROWTH_MAX: f64 = 2.0;
 
@@ -32,75 +31,87 @@ impl Pairs {
     }
 }
 
+/// MB/s and CPU-s/GB, pair by pair.
+struct FloorFigures {
+    way: Way,
+    rates: Vec<f64>,
+    costs: Vec<f64>,
+}
+
 struct Row {
     title: &'static str,
     rate: Pairs,
     cpu: Pairs,
-    /// MB/s and CPU-s/GB of the bare program's faster variant.
-    bare: Option<(f64, f64)>,
-    throughput_min: f64,
+    floor: Option<FloorFigures>,
+    throughput_min: Target,
     cpu_max: Option<f64>,
 }
 
 impl Row {
-    fn throughput_verdict(&self) -> &'static str {
-        if middle(&self.rate.ratios()) >= self.throughput_min {
-            return "met";
-        }
-        // If the bare program reaches the target, the disk is not the limit.
-        let wanted = self.throughput_min * middle(&self.rate.kafka);
-        match self.bare {
-            Some((bare, _)) if bare < wanted && middle(&self.rate.chronik) >= OF_BARE * bare => {
-                "at the disk's limit"
-            }
-            _ => "**missed**",
-        }
+    fn floor_ratios(&self) -> Vec<f64> {
+        let floor = self.floor.as_ref();
+        floor.map_or(Vec::new(), |floor| ratios(&self.rate.chronik, &floor.rates))
+    }
+
+    fn throughput_target(&self) -> String {
+        let (least, of, ratios) = match self.throughput_min {
+            Target::OfKafka(least) => (least, "Kafka", self.rate.ratios()),
+            Target::OfFloor(least) => (least, "the floor", self.floor_ratios()),
+        };
+        format!("{least} of {of}: {}", verdict(middle(&ratios) >= least))
     }
 }
 
 fn rows(runs: &Runs) -> Vec<Row> {
-    let row = |name, title, throughput_min, cpu_max| {
-        let variants = BARE_VARIANTS.iter().filter_map(|variant| {
-            let of = |figure| runs.column(name, variant, figure);
-            let rates = of("mb_per_s");
-            (!rates.is_empty()).then(|| (middle(&rates), middle(&of("cpu_per_gb"))))
-        });
-        Row {
-            title,
-            rate: Pairs::of(runs, name, "mb_per_s"),
-            cpu: Pairs::of(runs, name, "cpu_per_gb"),
-            bare: variants.max_by(|a, b| a.0.total_cmp(&b.0)),
-            throughput_min,
-            cpu_max,
-        }
+    let row = |name, title, floor: Option<Way>, throughput_min, cpu_max| Row {
+        title,
+        rate: Pairs::of(runs, name, "mb_per_s"),
+        cpu: Pairs::of(runs, name, "cpu_per_gb"),
+        floor: floor.map(|way| FloorFigures {
+            way,
+            rates: runs.column(name, way.name(), "mb_per_s"),
+            costs: runs.column(name, way.name(), "cpu_per_gb"),
+        }),
+        throughput_min,
+        cpu_max,
     };
     let writes = COMPARED.iter();
-    let writes = writes.map(|w| row(w.name, w.title, w.throughput_min, w.cpu_max));
-    let read = row(READ_BACK, "reading the first row back", 1.0, Some(0.7));
+    let writes = writes.map(|w| row(w.name, w.title, w.floor, w.throughput_min, w.cpu_max));
+    let read = row(
+        READ_BACK,
+        "reading the first row back",
+        None,
+        Target::OfKafka(1.0),
+        Some(0.7),
+    );
     let rows = writes.chain([read]);
     rows.filter(|row| !row.rate.ratios().is_empty()).collect()
 }
 
 /// The table of ratios, and the table of growth.
 pub(super) fn tables(runs: &Runs) -> String {
-    let mut text = "| Workload | Chronik: MB/s (CPU-s/GB) | Kafka | Bare program | Throughput ratio | Target | \
-                    CPU ratio | Target |\n|---|---|---|---|---|---|---|---|\n"
+    let mut text = "| Workload | Chronik: MB/s (CPU-s/GB) | Kafka | Floor | Throughput ratio to Kafka | To the floor | Target | \
+                    CPU ratio | Target |\n|---|---|---|---|---|---|---|---|---|\n"
         .to_owned();
     let cell = |(rate, cpu): (f64, f64)| format!("{rate:.0} ({cpu:.2})");
     for row in rows(runs) {
+        let floor = row.floor.as_ref().map(|floor| {
+            let figures = cell((middle(&floor.rates), middle(&floor.costs)));
+            format!("`{}` {figures}", floor.way.name())
+        });
         let cpu_target = row
             .cpu_max
             .map(|max| format!("{max}: {}", verdict(middle(&row.cpu.ratios()) <= max)));
         let _ = writeln!(
             text,
-            "| {} | {} | {} | {} | {} | {}: {} | {} | {} |",
+            "| {} | {} | {} | {} | {} | {} | {} | {} | {} |",
             row.title,
             cell((middle(&row.rate.chronik), middle(&row.cpu.chronik))),
             cell((middle(&row.rate.kafka), middle(&row.cpu.kafka))),
-            row.bare.map(cell).unwrap_or_default(),
+            floor.unwrap_or_default(),
             spread(&row.rate.ratios(), 2),
-            row.throughput_min,
-            row.throughput_verdict(),
+            spread(&row.floor_ratios(), 2),
+            row.throughput_target(),
             spread(&row.cpu.ratios(), 2),
             cpu_target.unwrap_or_default(),
         );
@@ -111,6 +122,9 @@ pub(super) fn tables(runs: &Runs) -> String {
     for (what, before, after) in &GROWTH {
         let of = |name| runs.column(name, "chronik", "cpu_per_gb");
         let growth = ratios(&of(after.name), &of(before.name));
+        if growth.is_empty() {
+            continue;
+        }
         let verdict = verdict(middle(&growth) <= GROWTH_MAX);
         let growth = spread(&growth, 2);
         let _ = writeln!(text, "| {what} | {growth} | {GROWTH_MAX}: {verdict} |");
@@ -184,25 +198,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bare_program_excuses_a_missed_target_only_if_it_misses_it_too() {
-        let verdict = |chronik, bare| {
+    fn a_target_is_judged_against_the_system_that_it_names() {
+        let target = |throughput_min| {
             let pairs = || Pairs {
-                chronik: vec![chronik],
-                kafka: vec![100.0],
+                chronik: vec![90.0],
+                kafka: vec![80.0],
+            };
+            let floor = FloorFigures {
+                way: Way::Lazy,
+                rates: vec![100.0],
+                costs: vec![1.0],
             };
             let row = Row {
                 title: "",
                 rate: pairs(),
                 cpu: pairs(),
-                bare: Some((bare, 1.0)),
-                throughput_min: 1.0,
+                floor: Some(floor),
+                throughput_min,
                 cpu_max: None,
             };
-            row.throughput_verdict()
+            row.throughput_target()
         };
-        assert_eq!(verdict(100.0, 200.0), "met");
-        assert_eq!(verdict(75.0, 80.0), "at the disk's limit");
-        assert_eq!(verdict(70.0, 80.0), "**missed**");
-        assert_eq!(verdict(99.0, 105.0), "**missed**");
+        assert_eq!(target(Target::OfKafka(1.0)), "1 of Kafka: met");
+        assert_eq!(
+            target(Target::OfFloor(0.95)),
+            "0.95 of the floor: **missed**"
+        );
     }
 }

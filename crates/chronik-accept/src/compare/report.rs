@@ -198,8 +198,8 @@ fn conditions(plan: &Plan, facts: &Facts, runs: &Runs) -> String {
          | commit | {} |\n| Chronik | {}; defaults, durability class `quorum-fsync`; `{}` |\n\
          | Kafka | {version}, {}; one combined node, default durability (page cache) |\n\
          | Kafka's flags | `{}` |\n| client | {}, built by `tests/clients/rdkafka` |\n\
-         | warm-up | {} records of 1 KiB written and read by Kafka; at most a million by Chronik |\n\
-         | a throughput run | {} records |\n| pairs | {} after a discarded one |\n\
+         | warm-up | rounds of 1 GB, written and read: Kafka until its last three agree within 10 %, at most {}; Chronik one, and a pause for its journal to grow |\n\
+         | a throughput run | {} records |\n| pairs | {} |\n\
          | raw figures | `target/accept/parts/compare/{raw}` |\n\n\
          Broker on core 0, client on core 1. Both brokers stay up, and the one that is not measured \
          is stopped with SIGSTOP: a restart would throw away what the JVM compiled. After \
@@ -223,7 +223,7 @@ fn conditions(plan: &Plan, facts: &Facts, runs: &Runs) -> String {
         facts.java,
         facts.kafka_flags,
         facts.client,
-        plan.warmup_records,
+        plan.warmup_rounds_max,
         plan.records,
         plan.pairs,
         if !plan.cache_stays {

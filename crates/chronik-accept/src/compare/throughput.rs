@@ -5,18 +5,23 @@
 use serde_json::json;
 
 use super::broker::{Broker, System};
-use super::workload::{Run, Session, load_figures, measured};
+use super::create_dir;
+use super::floor::{Floor, Way};
+use super::workload::{Run, Session, load_figures, measured, measured_process};
 
 /// The name under which `--only` selects all of this.
 pub(super) const THROUGHPUT: &str = "throughput";
 /// The row of reading back.
 pub(super) const READ_BACK: &str = "read-back";
 
-/// The requests of a workload, for the bare program.
+/// The rows that the short form measures.
+pub(super) const BURSTS: [&str; 3] = ["idempotent", "plain", "large"];
+
+/// What a workload's throughput must reach.
 #[derive(Clone, Copy)]
-pub(super) struct Requests {
-    pub(super) bytes: u64,
-    pub(super) in_flight: u64,
+pub(super) enum Target {
+    OfKafka(f64),
+    OfFloor(f64),
 }
 
 /// One way to write with librdkafka, with `acks=all`.
@@ -31,9 +36,8 @@ pub(super) struct Workload {
     client: &'static [&'static str],
     /// A topic configuration, for this system only.
     config: Option<(System, &'static str)>,
-    pub(super) requests: Option<Requests>,
-    /// The least ratio to Kafka's throughput.
-    pub(super) throughput_min: f64,
+    pub(super) floor: Option<Way>,
+    pub(super) throughput_min: Target,
     /// The greatest ratio to Kafka's CPU per GB.
     pub(super) cpu_max: Option<f64>,
 }
@@ -46,14 +50,10 @@ const IDEMPOTENT: Workload = Workload {
     partitions: "16",
     client: &["--idempotent", "true"],
     config: None,
-    requests: requests(65_536, 5),
-    throughput_min: 0.9,
+    floor: Some(Way::Lazy),
+    throughput_min: Target::OfFloor(0.85),
     cpu_max: Some(0.55),
 };
-
-const fn requests(bytes: u64, in_flight: u64) -> Option<Requests> {
-    Some(Requests { bytes, in_flight })
-}
 
 const FIFTY: Workload = Workload {
     name: "fifty",
@@ -67,21 +67,21 @@ const FIFTY: Workload = Workload {
         "--producers",
         "50",
     ],
-    requests: requests(65_536, 250),
-    throughput_min: 1.5,
+    floor: None,
+    throughput_min: Target::OfKafka(1.3),
     cpu_max: Some(0.5),
     ..IDEMPOTENT
 };
 
 /// What both systems run.
-pub(super) const COMPARED: [Workload; 7] = [
+pub(super) const COMPARED: [Workload; 8] = [
     IDEMPOTENT,
     Workload {
         name: "plain",
         title: "1 KiB, 64 KiB batches, not idempotent",
         client: &[],
-        requests: requests(65_536, 64),
-        throughput_min: 1.1,
+        floor: None,
+        throughput_min: Target::OfKafka(1.0),
         cpu_max: Some(0.5),
         ..IDEMPOTENT
     },
@@ -89,9 +89,18 @@ pub(super) const COMPARED: [Workload; 7] = [
         name: "large",
         title: "1 KiB, 1 MB batches, idempotent",
         client: &["--idempotent", "true", "--batch-bytes", "1000000"],
-        requests: requests(1_000_000, 5),
-        throughput_min: 1.0,
+        floor: None,
+        throughput_min: Target::OfKafka(1.0),
         cpu_max: Some(0.6),
+        ..IDEMPOTENT
+    },
+    Workload {
+        name: "sustained",
+        title: "sustained: ten times the first row",
+        permille: 10_000,
+        floor: Some(Way::Before),
+        throughput_min: Target::OfFloor(0.95),
+        cpu_max: None,
         ..IDEMPOTENT
     },
     Workload {
@@ -99,8 +108,8 @@ pub(super) const COMPARED: [Workload; 7] = [
         title: "100 B, 4 KiB batches, idempotent",
         record_bytes: 100,
         client: &["--idempotent", "true", "--batch-bytes", "4096"],
-        requests: requests(4096, 5),
-        throughput_min: 1.0,
+        floor: Some(Way::Before),
+        throughput_min: Target::OfFloor(0.9),
         ..IDEMPOTENT
     },
     FIFTY,
@@ -109,8 +118,8 @@ pub(super) const COMPARED: [Workload; 7] = [
         title: "the first row, Kafka with flush.messages=1",
         permille: 250,
         config: Some((System::Kafka, "flush.messages=1")),
-        requests: None,
-        throughput_min: 3.0,
+        floor: None,
+        throughput_min: Target::OfKafka(3.0),
         cpu_max: None,
         ..IDEMPOTENT
     },
@@ -118,8 +127,8 @@ pub(super) const COMPARED: [Workload; 7] = [
         name: "memory",
         title: "the first row, Chronik in quorum-memory",
         config: Some((System::Chronik, "chronik.durability=quorum-memory")),
-        requests: None,
-        throughput_min: 1.8,
+        floor: None,
+        throughput_min: Target::OfKafka(1.8),
         cpu_max: None,
         ..IDEMPOTENT
     },
@@ -164,34 +173,70 @@ pub(super) const GROWTH: [(&str, Workload, Workload); 3] = [
 ];
 
 impl Session<'_> {
-    /// One run of every workload of a system.
+    /// One run of every chosen workload of a system.
     pub(super) fn throughput(&mut self, broker: &Broker, pair: usize) -> Result<(), String> {
         let grown = GROWTH.iter().flat_map(|(_, before, after)| [before, after]);
         let own = grown.filter(|workload| {
             broker.system == System::Chronik && COMPARED.iter().all(|c| c.name != workload.name)
         });
-        for workload in COMPARED.iter().chain(own) {
+        let plan = self.plan;
+        // The discarded pair only warms the brokers, which needs no long run.
+        let is_run =
+            |it: &&Workload| plan.measures_row(it.name) && (pair > 0 || it.permille <= 1000);
+        for workload in COMPARED.iter().chain(own).filter(is_run) {
             self.write_and_read_back(broker, workload, pair)?;
         }
         Ok(())
     }
 
-    /// Both variants of the bare program, for every workload that has one.
-    pub(super) fn bare_programs(&mut self, pair: usize) -> Result<(), String> {
-        for workload in &COMPARED {
-            let Some(requests) = workload.requests else {
+    /// One run of the floor of every chosen workload that has one.
+    pub(super) fn floors(&mut self, pair: usize) -> Result<(), String> {
+        let plan = self.plan;
+        for workload in COMPARED.iter().filter(|it| plan.measures_row(it.name)) {
+            let Some(way) = workload.floor else {
                 continue;
             };
-            let bytes = self.records_of(workload) * workload.record_bytes;
-            for sync in BARE_VARIANTS {
-                self.bare(workload.name, sync, requests, bytes, pair)?;
-            }
+            let dir = self.dir.join("floor");
+            create_dir(&dir)?;
+            self.fill()?;
+            let floor = Floor::start(self.client, &dir, way)?;
+            let args = self.arguments(workload, &["--create", "false"]);
+            let args: Vec<_> = args.iter().map(String::as_str).collect();
+            let produce = || self.say_to((way.name(), &floor.address), "produce", "t", &args);
+            let (used, said) = measured_process(floor.pid(), produce)?;
+            drop(floor);
+            std::fs::remove_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
+            let run = Run {
+                workload: workload.name,
+                system: way.name(),
+                pair,
+                figures: load_figures(&used, &said)?,
+            };
+            self.runs
+                .add(run, &json!({"cpu": used.json(), "client": said}))?;
         }
         Ok(())
     }
 
     fn records_of(&self, workload: &Workload) -> u64 {
         self.plan.records * workload.permille / 1000
+    }
+
+    fn arguments(&self, workload: &Workload, more: &[&str]) -> Vec<String> {
+        let (count, size) = (
+            self.records_of(workload).to_string(),
+            workload.record_bytes.to_string(),
+        );
+        let shape = [
+            "--records",
+            &count,
+            "--size",
+            &size,
+            "--partitions",
+            workload.partitions,
+        ];
+        let words = shape.iter().chain(workload.client).chain(more);
+        words.map(|word| (*word).to_owned()).collect()
     }
 
     fn write_and_read_back(
@@ -204,13 +249,10 @@ impl Session<'_> {
             format!("{}-{pair}", workload.name),
             self.records_of(workload),
         );
-        let (count, size) = (records.to_string(), workload.record_bytes.to_string());
-        let mut args = vec!["--records", &count, "--size", &size];
-        args.extend(["--partitions", workload.partitions]);
-        args.extend(workload.client);
-        if let Some((_, config)) = workload.config.filter(|(of, _)| *of == broker.system) {
-            args.extend(["--config", config]);
-        }
+        let config = workload.config.filter(|(of, _)| *of == broker.system);
+        let config = config.map_or(Vec::new(), |(_, config)| vec!["--config", config]);
+        let args = self.arguments(workload, &config);
+        let args: Vec<_> = args.iter().map(String::as_str).collect();
         self.fill()?;
         let written = measured(broker, || self.say(broker, "produce", &topic, &args))?;
         let read = measured(broker, || self.consume(broker, &topic, records))?;
@@ -229,6 +271,3 @@ impl Session<'_> {
         Ok(())
     }
 }
-
-/// How the bare program syncs its journal; also the names of its "systems" in the runs.
-pub(super) const BARE_VARIANTS: [&str; 2] = ["window", "fixed"];

@@ -103,7 +103,7 @@ impl Session<'_> {
     ) -> Result<(), String> {
         // The discarded pair warms the JVM's TLS code, which the plaintext warm-up does not reach.
         let rounds = match pair {
-            0 => (self.plan.warmup_records / 2 / files.records).max(1),
+            0 => (self.plan.warmup_rounds_max / 2).max(1),
             _ => 1,
         };
         for round in 0..rounds {

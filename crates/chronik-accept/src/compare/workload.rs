@@ -4,27 +4,23 @@
 //! each tail run makes the load twice. The throughput workloads are in `throughput`.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use chronik_testkit::process::{supervised, wait};
 use serde_json::{Value, json};
 
-use super::broker::{BROKER_CORE, Broker, System, on_client_core};
+use super::Plan;
+use super::broker::{Broker, on_client_core};
 use super::cpu::{Sample, Used};
 use super::machine::{PageCache, until_calm};
-use super::throughput::Requests;
-use super::{Plan, create_dir};
 
 pub(super) const SIZE: u64 = 1024;
 const PARTITIONS: &str = "16";
 const BATCH_BYTES: &str = "65536";
 const TAIL_RATE_MB: &str = "10";
 const GONE_MAX: Duration = Duration::from_secs(120);
-const BARE_MAX: Duration = Duration::from_secs(600);
 
 /// One run, as a line of the raw file.
 pub(crate) struct Run {
@@ -92,7 +88,7 @@ impl Runs {
 pub(super) struct Session<'a> {
     pub(super) plan: &'a Plan,
     pub(super) client: &'a Path,
-    dir: &'a Path,
+    pub(super) dir: &'a Path,
     page_cache: PageCache,
     pub(super) runs: Runs,
 }
@@ -106,22 +102,6 @@ impl<'a> Session<'a> {
             page_cache: PageCache::new(dir),
             runs,
         }
-    }
-
-    /// Writes and reads until a virtual machine has compiled what it will; nothing counts.
-    pub(super) fn warm(&self, broker: &Broker) -> Result<(), String> {
-        let records = match broker.system {
-            System::Kafka => self.plan.warmup_records,
-            // Enough to prepare all of its journal files.
-            System::Chronik => self.plan.warmup_records.min(1_000_000),
-        };
-        if records == 0 {
-            return Ok(());
-        }
-        println!("warming {} with {records} records", broker.system.name());
-        self.produce(broker, "warm-up", records)?;
-        self.consume(broker, "warm-up", records)?;
-        self.delete(broker, "warm-up", records * SIZE)
     }
 
     /// After a stop: sessions, connections and caches are as in any running broker again.
@@ -196,40 +176,6 @@ impl<'a> Session<'a> {
         self.runs.add(run, &raw)
     }
 
-    /// The I/O of a workload without a broker.
-    pub(super) fn bare(
-        &mut self,
-        workload: &'static str,
-        sync: &'static str,
-        requests: Requests,
-        bytes: u64,
-        pair: usize,
-    ) -> Result<(), String> {
-        let dir = self.dir.join("bare");
-        create_dir(&dir)?;
-        self.fill()?;
-        let mut receiver = Receiver::start(self.client, &dir, sync, requests)?;
-        let mut sender = on_client_core(self.client);
-        sender.args(["bare-send", "--request-bytes", &requests.bytes.to_string()]);
-        sender.args(["--to", &receiver.address, "--bytes"]);
-        let sent = sender.arg(bytes.to_string()).status();
-        if !sent.map_err(|e| e.to_string())?.success() {
-            return Err("the bare sender failed".to_owned());
-        }
-        let said = receiver.report()?;
-        std::fs::remove_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
-        let run = Run {
-            workload,
-            system: sync,
-            pair,
-            figures: vec![
-                ("cpu_per_gb", number(&said, "cpu_per_gb")?),
-                ("mb_per_s", number(&said, "mb_per_s")?),
-            ],
-        };
-        self.runs.add(run, &said)
-    }
-
     pub(super) fn fill(&mut self) -> Result<(), String> {
         if self.plan.fill {
             self.page_cache.fill()?;
@@ -279,11 +225,26 @@ impl<'a> Session<'a> {
         topic: &str,
         args: &[&str],
     ) -> Result<Value, String> {
+        self.say_to(
+            (broker.system.name(), &broker.bootstrap()),
+            what,
+            topic,
+            args,
+        )
+    }
+
+    /// The same for a system with this name and address.
+    pub(super) fn say_to(
+        &self,
+        (name, address): (&str, &str),
+        what: &str,
+        topic: &str,
+        args: &[&str],
+    ) -> Result<Value, String> {
         let mut client = on_client_core(self.client);
-        client.args([what, "--bootstrap", &broker.bootstrap()]);
+        client.args([what, "--bootstrap", address]);
         client.args(["--topic", topic]).args(args);
         let output = client.output().map_err(|e| e.to_string())?;
-        let name = broker.system.name();
         if output.status.success() {
             return serde_json::from_slice(&output.stdout)
                 .map_err(|e| format!("{what} at {name}: {e}"));
@@ -325,9 +286,16 @@ pub(super) fn measured(
     broker: &Broker,
     work: impl FnOnce() -> Result<Value, String>,
 ) -> Result<(Used, Value), String> {
-    let before = Sample::take(broker.pid())?;
+    measured_process(broker.pid(), work)
+}
+
+pub(super) fn measured_process(
+    pid: u32,
+    work: impl FnOnce() -> Result<Value, String>,
+) -> Result<(Used, Value), String> {
+    let before = Sample::take(pid)?;
     let said = work()?;
-    Ok((Sample::take(broker.pid())?.since(&before), said))
+    Ok((Sample::take(pid)?.since(&before), said))
 }
 
 pub(super) fn load_figures(used: &Used, said: &Value) -> Result<Vec<(&'static str, f64)>, String> {
@@ -368,56 +336,4 @@ fn disk_usage(folder: &Path) -> u64 {
         Err(_) => 0,
     };
     entries.flatten().map(size).sum()
-}
-
-/// The receiver of the bare program, on the brokers' core.
-struct Receiver {
-    child: Child,
-    lines: BufReader<std::process::ChildStdout>,
-    address: String,
-}
-
-impl Receiver {
-    fn start(program: &Path, dir: &Path, sync: &str, requests: Requests) -> Result<Self, String> {
-        let mut receiver = supervised("taskset");
-        receiver.args(["-c", BROKER_CORE]).arg(program);
-        receiver.args([
-            "bare-receive",
-            "--request-bytes",
-            &requests.bytes.to_string(),
-        ]);
-        receiver.args(["--in-flight", &requests.in_flight.to_string()]);
-        receiver.args(["--sync", sync, "--dir"]);
-        let mut child = receiver
-            .arg(dir)
-            .stdout(Stdio::piped())
-            .spawn()
-            .map_err(|e| format!("cannot start the bare receiver: {e}"))?;
-        let stdout = child.stdout.take().ok_or("its output is piped")?;
-        let mut lines = BufReader::new(stdout);
-        let mut line = String::new();
-        lines.read_line(&mut line).map_err(|e| e.to_string())?;
-        let address = line.trim().strip_prefix("listening ");
-        let address = address.unwrap_or_default().to_owned();
-        Ok(Self {
-            child,
-            lines,
-            address,
-        })
-    }
-
-    fn report(&mut self) -> Result<Value, String> {
-        let mut text = String::new();
-        let read = self.lines.read_to_string(&mut text);
-        read.map_err(|e| e.to_string())?;
-        wait(&mut self.child, BARE_MAX)?;
-        serde_json::from_str(&text).map_err(|e| format!("the bare receiver printed {text:?}: {e}"))
-    }
-}
-
-impl Drop for Receiver {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }

@@ -20,6 +20,18 @@ const SMALL: [(&str, &str); 2] = [
     ("CHRONIK_CHECKPOINT_MAX_BYTES", "4194304"),
 ];
 
+/// The rounds take turns: any load is a burst, for which no segment is synced; all appends are synced in their
+/// segments, as only large ones are otherwise; neither.
+const FORCED: [&[(&str, &str)]; 3] = [
+    &[],
+    &[
+        ("CHRONIK_JOURNAL_BURST_BYTES", "67108864"),
+        ("CHRONIK_JOURNAL_BURST_MIN_BYTES_PER_SECOND", "1"),
+        ("CHRONIK_CHECKPOINT_MAX_BYTES", "131072"),
+    ],
+    &[("CHRONIK_JOURNAL_BYPASS_BYTES", "1")],
+];
+
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let mut outcome = Outcome::default();
     if let Some(reason) = impossible(setup)? {
@@ -81,9 +93,8 @@ async fn cut(
         image.copy()?;
         node.kill()?;
         image.go_on_from_the_copy()?;
-        // Every other round syncs all appends in their segments, as only large ones are otherwise.
-        let bypass = (round % 2 == 1).then_some(("CHRONIK_JOURNAL_BYPASS_BYTES", "1"));
-        let environment: Vec<_> = environment.iter().copied().chain(bypass).collect();
+        let forced = FORCED[round % FORCED.len()];
+        let environment = [environment.as_slice(), forced].concat();
         node = setup.node(&data, &at, &environment).start()?;
         progress(format_args!("power ({durability}): {round} of {rounds}"));
     }

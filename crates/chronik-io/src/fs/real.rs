@@ -275,6 +275,17 @@ impl File for RealFile {
         self.pool.hint(move || start_writeback(&fd, offset, len));
     }
 
+    #[cfg(target_os = "linux")]
+    fn write_back(&self, offset: u64, len: u64) -> IoFuture<()> {
+        let (fd, range) = (
+            Arc::clone(&self.fd),
+            (offset.cast_signed(), len.cast_signed()),
+        );
+        let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+        let write = move || sync_range(fd.as_fd(), range, flags);
+        self.pool.run(Urgency::Background, write)
+    }
+
     fn sync(&self) -> IoFuture<()> {
         let fd = Arc::clone(&self.fd);
         self.pool.run(Urgency::Background, move || sync_data(&fd))
@@ -478,12 +489,17 @@ fn sync_filesystem(on: BorrowedFd<'_>) -> io::Result<bool> {
 /// descriptor. Waits for pages that are being written.
 #[cfg(target_os = "linux")]
 fn check_written_back(fd: BorrowedFd<'_>) -> io::Result<()> {
+    sync_range(fd, (0, 0), libc::SYNC_FILE_RANGE_WAIT_BEFORE)
+}
+
+/// `sync_file_range` for an offset and a length, or `fdatasync` where the filesystem lacks it.
+#[cfg(target_os = "linux")]
+fn sync_range(fd: BorrowedFd<'_>, (offset, len): (i64, i64), flags: u32) -> io::Result<()> {
     use std::os::fd::AsRawFd as _;
 
-    let wait = libc::SYNC_FILE_RANGE_WAIT_BEFORE;
     // SAFETY: the descriptor is open while it is borrowed, and the call takes no memory of ours.
     #[allow(unsafe_code)]
-    let call = || match unsafe { libc::sync_file_range(fd.as_raw_fd(), 0, 0, wait) } {
+    let call = || match unsafe { libc::sync_file_range(fd.as_raw_fd(), offset, len, flags) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     };

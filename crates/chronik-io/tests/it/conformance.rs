@@ -201,6 +201,7 @@ async fn a_commit_is_a_write_and_a_sync(on: On) {
     file.commit(bufs, 1).await.unwrap();
     assert_eq!(content(&*file), "\0abcd");
     file.start_writeback(0, 5);
+    file.write_back(0, 4096).await.unwrap();
     file.sync().await.unwrap();
     on.disk.sync_dir(&on.dir).await.unwrap();
 }

@@ -3,6 +3,9 @@
 //! Keeps the journal working on a disk without a free byte. There are at least three files: the one
 //! being written, one to switch to, and a spare that recovery can write its result to. The last two
 //! are small until the journal is in use. The writer takes the spare only as a last resort.
+//!
+//! Files beyond `journal_files_max` absorb bursts. No space is reserved for them, and they are removed while the
+//! volume is nearly full.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -37,6 +40,10 @@ struct Inner {
     live: VecDeque<(u64, JournalFile)>,
     /// Smallest first.
     free: Vec<JournalFile>,
+    /// A file for bursts that is being prepared, with the bytes that are filled.
+    growing: Option<(JournalFile, u64)>,
+    /// The volume had no space for such files at the last check.
+    is_volume_filling: bool,
     last_slot: u32,
     /// What was left of the file being written, at the last write.
     unwritten_bytes: u64,
@@ -129,6 +136,17 @@ impl Files {
         inner.unwritten_bytes + next_bytes < inner.full_size(&self.options) / 2
     }
 
+    /// Bytes that can be journaled before the writer begins its last file, which starts a checkpoint.
+    pub(crate) fn room_bytes(&self) -> u64 {
+        let inner = self.inner.lock();
+        match inner.free.as_slice() {
+            [_spare, _last, others @ ..] => {
+                inner.unwritten_bytes + others.iter().map(|file| file.bytes).sum::<u64>()
+            }
+            _ => 0,
+        }
+    }
+
     /// Whether a checkpoint can free a file.
     pub(crate) fn has_older_live(&self) -> bool {
         self.inner.lock().live.len() > 1
@@ -206,6 +224,9 @@ impl Files {
     /// Prepares the files that are missing, as far as the disk has space for them.
     pub(crate) async fn prepare_ahead(&self) -> Result<(), FileError> {
         let left = self.options.journal_free_bytes_min;
+        let is_filling =
+            self.has_burst_files() && !self.has_space_for(&self.dir, 0, self.burst_floor());
+        self.inner.lock().is_volume_filling = is_filling;
         loop {
             self.remove_surplus()?;
             let missing = self.inner.lock().missing(&self.options);
@@ -222,30 +243,89 @@ impl Files {
         }
     }
 
+    /// Whether files for bursts take space that a volume with `available` free bytes needs.
+    pub(crate) fn must_shrink(&self, available: u64) -> bool {
+        available < self.burst_floor() && self.has_burst_files()
+    }
+
+    fn has_burst_files(&self) -> bool {
+        let inner = self.inner.lock();
+        inner.growing.is_some() || inner.full_size_count(&self.options) > files_max(&self.options)
+    }
+
+    /// The free bytes below which the volume has no space for bursts.
+    fn burst_floor(&self) -> u64 {
+        let burst_bytes = self.options.burst_bytes.unwrap_or(0);
+        self.options
+            .journal_free_bytes_min
+            .saturating_add(burst_bytes)
+    }
+
+    /// Prepares one step of a file for bursts. False if none is missing, or the volume lacks the space.
+    pub(crate) async fn grow(&self) -> Result<bool, FileError> {
+        let growing = self.inner.lock().growing.clone();
+        let Some((file, filled)) = growing else {
+            let (bytes, missing) = self.inner.lock().missing_for_bursts(&self.options);
+            // With a margin, so that the files do not come and go.
+            let needed = (missing as u64 * bytes).saturating_mul(2);
+            if missing == 0 || !self.has_space_for(&self.dir, needed, self.burst_floor()) {
+                return Ok(false);
+            }
+            let file = self.allocate(bytes).await?;
+            let mut inner = self.inner.lock();
+            (inner.growing, inner.is_volume_filling) = (Some((file, 0)), false);
+            return Ok(true);
+        };
+        let mut result = self.fill_step(&file, filled).await;
+        let is_complete = filled + FILL_STEP_BYTES >= file.bytes;
+        if is_complete && result.is_ok() {
+            result = self.sync_names().await;
+        }
+        let mut inner = self.inner.lock();
+        // It has been removed meanwhile if the volume is filling.
+        let is_wanted = inner.growing.take().is_some();
+        result?;
+        match (is_wanted, is_complete) {
+            (true, true) => {
+                inner.add_free(file);
+                self.freed.notify_one();
+            }
+            (true, false) => inner.growing = Some((file, filled + FILL_STEP_BYTES)),
+            (false, _) => {}
+        }
+        Ok(is_wanted)
+    }
+
     async fn prepare(&self, bytes: u64) -> Result<JournalFile, FileError> {
+        let made = self.allocate(bytes).await?;
+        for at in (0..made.bytes).step_by(FILL_STEP_BYTES as usize) {
+            self.fill_step(&made, at).await?;
+        }
+        self.sync_names().await?;
+        Ok(made)
+    }
+
+    async fn allocate(&self, bytes: u64) -> Result<JournalFile, FileError> {
         let slot = {
             let mut inner = self.inner.lock();
             inner.last_slot += 1;
             inner.last_slot
         };
-        let disk = Arc::clone(&self.disk);
-        let dir = self.dir.clone();
-        let prepared = {
-            let (disk, dir) = (Arc::clone(&disk), dir.clone());
-            chronik_io::task::blocking(move || JournalFile::allocate(&*disk, &dir, slot, bytes))
-        };
-        let made = prepared.await?;
-        for at in (0..made.bytes).step_by(FILL_STEP_BYTES as usize) {
-            let (disk, file) = (Arc::clone(&disk), made.clone());
-            let range = at..made.bytes.min(at + FILL_STEP_BYTES);
-            chronik_io::task::blocking(move || file.fill(&*disk, range)).await?;
-            let synced = made.file.sync().await;
-            synced.map_err(|e| FileError::new("sync", &made.path, e))?;
-        }
-        disk.sync_dir(&dir)
-            .await
-            .map_err(|e| FileError::new("sync", &dir, e))?;
-        Ok(made)
+        let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
+        chronik_io::task::blocking(move || JournalFile::allocate(&*disk, &dir, slot, bytes)).await
+    }
+
+    async fn fill_step(&self, made: &JournalFile, at: u64) -> Result<(), FileError> {
+        let (disk, file) = (Arc::clone(&self.disk), made.clone());
+        let range = at..made.bytes.min(at + FILL_STEP_BYTES);
+        chronik_io::task::blocking(move || file.fill(&*disk, range)).await?;
+        let synced = made.file.sync().await;
+        synced.map_err(|e| FileError::new("sync", &made.path, e))
+    }
+
+    async fn sync_names(&self) -> Result<(), FileError> {
+        let synced = self.disk.sync_dir(&self.dir).await;
+        synced.map_err(|e| FileError::new("sync", &self.dir, e))
     }
 
     /// Removes the free files that better ones have replaced.
@@ -254,15 +334,19 @@ impl Files {
             let Some(file) = self.inner.lock().take_surplus(&self.options) else {
                 return Ok(());
             };
-            let removed = self.disk.remove_file(&file.path);
-            removed.map_err(|e| FileError::new("remove", &file.path, e))?;
+            match self.disk.remove_file(&file.path) {
+                // A growing file removes itself when a write to it fails.
+                Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
+                removed => removed.map_err(|e| FileError::new("remove", &file.path, e))?,
+            }
         }
     }
 
     /// Live files, free files, and the bytes of all of them.
     pub(crate) fn usage(&self) -> (usize, usize, u64) {
         let inner = self.inner.lock();
-        let bytes = inner.all().map(|file| file.bytes).sum();
+        let growing = inner.growing.iter().map(|(file, _)| file);
+        let bytes = inner.all().chain(growing).map(|file| file.bytes).sum();
         (inner.live.len(), inner.free.len(), bytes)
     }
 
@@ -290,7 +374,8 @@ impl Inner {
     }
 
     fn add_free(&mut self, file: JournalFile) {
-        let at = self.free.partition_point(|free| free.bytes < file.bytes);
+        // The writer takes the last, so a steady load keeps reusing the same few files.
+        let at = self.free.partition_point(|free| free.bytes <= file.bytes);
         self.free.insert(at, file);
     }
 
@@ -335,13 +420,33 @@ impl Inner {
         is_missing.then_some(Missing::FullSize(full_size))
     }
 
+    /// The most full-size files, with those for bursts.
+    fn files_allowed(&self, options: &LogManagerOptions) -> usize {
+        let bytes = options.burst_bytes.filter(|_| !self.is_volume_filling);
+        let for_bursts = bytes.unwrap_or(0) / self.full_size(options);
+        files_max(options).max(usize::try_from(for_bursts).unwrap_or(usize::MAX))
+    }
+
+    /// The size and the number of the files that the journal lacks to absorb the largest burst.
+    fn missing_for_bursts(&self, options: &LogManagerOptions) -> (u64, usize) {
+        let full_size = self.full_size(options);
+        let wanted = usize::try_from(options.burst_bytes.unwrap_or(0) / full_size).unwrap_or(0);
+        (
+            full_size,
+            wanted.saturating_sub(self.full_size_count(options)),
+        )
+    }
+
     fn take_surplus(&mut self, options: &LogManagerOptions) -> Option<JournalFile> {
+        if self.is_volume_filling && self.growing.is_some() {
+            return self.growing.take().map(|(file, _)| file);
+        }
         let (least, full_size) = (
             spare_bytes(options, self.catalog_bytes),
             self.full_size(options),
         );
         let (spare, large_enough) = (self.spare(options)?, self.large_enough_count(options));
-        let has_too_many = self.full_size_count(options) > files_max(options);
+        let has_too_many = self.full_size_count(options) > self.files_allowed(options);
         let is_surplus = |bytes: u64| match bytes {
             _ if bytes < least => large_enough >= FILES_MIN,
             _ => large_enough > FILES_MIN && (bytes != full_size || has_too_many),

@@ -19,6 +19,7 @@ use chronik_types::{Durability, Offset};
 use chronik_variants::BrokenVariant;
 use tokio::sync::oneshot;
 
+use super::segment::Writeback;
 use super::snapshots::{LargeSnapshot, SnapshotPlan};
 use super::{Gate, OWNER_FILE, PartitionLog, Shared, State, Written};
 use crate::epochs;
@@ -257,7 +258,9 @@ impl PartitionLog {
         // Nothing fails from here on.
         for (at, segment) in (first..).zip(state.segments.range_mut(first..)) {
             let is_active = at + 1 == count;
-            segment.dirty &= is_active && !with_active;
+            if with_active || !is_active {
+                segment.set_clean();
+            }
             let cut = segment.offsets.must_be_synced() || segment.times.must_be_synced();
             if with_indexes || !is_active || (with_active && cut) {
                 segment.offsets.set_clean();
@@ -385,6 +388,17 @@ impl PartitionLog {
         }
         // Operations may be on their way into the file being written.
         oldest
+    }
+
+    /// Writes back up to about `bytes_max` of what a burst has deferred; `None` if nothing is left.
+    pub(crate) fn write_back(&self, bytes_max: u64) -> Option<Writeback> {
+        let mut state = self.lock();
+        if state.class != Durability::QuorumFsync || state.gate == Gate::Deleted {
+            return None;
+        }
+        let first = state.first_unsynced_segment();
+        let mut segments = state.segments.range_mut(first..);
+        segments.find_map(|segment| segment.write_back(bytes_max))
     }
 
     /// Whether all that was appended is synced, or in the journal, as far as that is written.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chronik_io::fs::{File, OpenMode};
+use chronik_io::fs::{File, IoFuture, OpenMode};
 use chronik_types::{Offset, Timestamp};
 
 use super::index_builder::IndexBuilder;
@@ -65,6 +65,14 @@ pub(super) struct Segment {
 /// So much is written back at a time while a segment grows. A checkpoint would otherwise send all of
 /// it at once, and the journal's syncs would wait behind that.
 const WRITEBACK_BYTES: u64 = 256 << 10;
+const PAGE_BYTES: u64 = 4096;
+
+/// A writeback that has begun.
+pub(crate) struct Writeback {
+    pub(crate) path: PathBuf,
+    pub(crate) bytes: u64,
+    pub(crate) done: IoFuture<()>,
+}
 
 /// The name of a file of the segment at `base`.
 pub(super) fn file_name(base: Offset, suffix: &str) -> String {
@@ -176,8 +184,7 @@ impl Segment {
 
     /// Begins writing back what has gathered, without waiting.
     pub(super) fn write_back_early(&mut self) {
-        // Whole pages: the next append shall not wait for the one it goes on in.
-        let whole = self.size & !4095;
+        let whole = self.whole_pages();
         if whole < self.written_back + WRITEBACK_BYTES {
             return;
         }
@@ -185,6 +192,28 @@ impl Segment {
             file.start_writeback(self.written_back, whole - self.written_back);
         }
         self.written_back = whole;
+    }
+
+    /// Writes back the oldest pages that were not yet, about `bytes_max` of them at most.
+    pub(super) fn write_back(&mut self, bytes_max: u64) -> Option<Writeback> {
+        let left = self.whole_pages().saturating_sub(self.written_back);
+        let bytes = left.min(bytes_max.next_multiple_of(PAGE_BYTES));
+        let file = self.file.as_ref().filter(|_| self.dirty && bytes > 0)?;
+        let done = file.write_back(self.written_back, bytes);
+        self.written_back += bytes;
+        let path = self.path.clone();
+        Some(Writeback { path, bytes, done })
+    }
+
+    /// A sync of all that was written begins.
+    pub(super) fn set_clean(&mut self) {
+        self.dirty = false;
+        self.written_back = self.whole_pages();
+    }
+
+    /// The last page is left out: the next append would wait for its writeback.
+    fn whole_pages(&self) -> u64 {
+        self.size / PAGE_BYTES * PAGE_BYTES
     }
 
     /// Takes note of a batch written at the end.
@@ -327,6 +356,7 @@ impl Segment {
         segment.size = file
             .len()
             .map_err(|e| FileError::new("get the size of", &segment.path, e))?;
+        segment.written_back = segment.whole_pages();
         // Records without timestamps age from when they were written.
         segment.begun = file.modified().map_or(begun, |time| time.as_millis());
         segment.written_at = segment.begun;

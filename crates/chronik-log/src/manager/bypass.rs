@@ -2,7 +2,7 @@
 //!
 //! They are parked here while a checkpoint of their logs syncs the segments. The checkpoint's state
 //! record is the journal's marker: it raises the recovery point over the appends, and they are durable
-//! once it is. Other logs keep committing through the journal meanwhile.
+//! once it is. Other logs keep committing through the journal meanwhile. Nothing is parked during a burst.
 //!
 //! A log's operations stay in order: while it has parked appends, the writer holds none of its
 //! operations. Whatever a checkpoint does not cover goes back to the journal, so nothing waits for ever.
@@ -60,7 +60,10 @@ impl Bypass {
         let Some(bytes_min) = shared.options.bypass_bytes else {
             return;
         };
-        self.park_large(held, bytes_min, is_known);
+        let is_deferring = shared.bursts.is_deferring();
+        if !is_deferring {
+            self.park_large(held, bytes_min, is_known);
+        }
         let is_running = |is_over: &Arc<AtomicBool>| !is_over.load(Ordering::Acquire);
         if self.checkpoint.as_ref().is_some_and(is_running) {
             return;
@@ -68,7 +71,8 @@ impl Bypass {
         self.checkpoint = None;
         self.logs.retain(|_, parked| {
             // Half the size keeps a log on this path, so that a steady load does not alternate.
-            let stays = parked.appends[0].operation > parked.tried
+            let stays = !is_deferring
+                && parked.appends[0].operation > parked.tried
                 && bytes_of(&parked.appends) >= bytes_min / 2;
             if !stays {
                 held.extend(parked.appends.drain(..));

@@ -80,7 +80,7 @@ async fn work(shared: &Arc<Shared>, logs: &Mutex<Logs>, again: bool) -> Result<(
         }
         done => done?,
     }
-    let due = shared.housekeeper.since_checkpoint() >= shared.options.checkpoint_bytes;
+    let due = shared.is_checkpoint_due();
     // Each is asked, because asking takes it back.
     let asked = shared.housekeeper.take_request() | (again && shared.housekeeper.take_put_off());
     if due || shared.journal.files.wants_checkpoint() || asked {

@@ -321,6 +321,7 @@ impl Writer {
         self.apply(entries)?;
         self.release(bytes);
         let shared = &*self.shared;
+        shared.bursts.note_load(bytes);
         if self.catalog_bytes != catalog_before
             && shared.journal.files.set_catalog_bytes(self.catalog_bytes)
         {
@@ -502,7 +503,7 @@ impl Writer {
             .journal
             .files
             .note_use(self.position.at, self.position.file.bytes);
-        if begins {
+        if begins || self.shared.is_checkpoint_due() {
             self.shared.housekeeper.wake();
         }
         if !self.shared.journal.files.has_next() && self.position.at * 2 > self.position.file.bytes

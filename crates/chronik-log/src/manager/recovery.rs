@@ -6,7 +6,8 @@
 //! from the old ones. Keeps I1 and I13.
 //!
 //! A disk without space for that takes a second path, which needs none: the logs are synced as in a
-//! checkpoint, and only their states are written, to a journal file that is not in use.
+//! checkpoint, and only their states are written, to a journal file that is not in use. So does a journal with
+//! more to redo than two checkpoints' worth, as after a burst, whose copy would double the time of the start.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -194,7 +195,9 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
     // A long log may take longer than all others together, so it does not wait for its turn.
     found.sort_by_key(|(_, found, _)| Reverse(found.state.recovery_point.offset));
     progress.begin("preallocating a journal file");
-    let bytes = new_file_bytes(shared, &found, scanned.deleted.len());
+    let redone_bytes: u64 = found.iter().map(|(_, found, _)| found.size().0).sum();
+    let is_copied = redone_bytes / 2 <= shared.options.checkpoint_bytes;
+    let bytes = new_file_bytes(shared, &found, scanned.deleted.len(), is_copied);
     // Twice, because a power cut may have taken the same records from the segments.
     let left = shared.options.cleaner_free_bytes_min;
     let has_space = |dir| shared.journal.files.has_space_for(dir, 2 * bytes, left);
@@ -202,7 +205,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         true => unless_out_of_space(JournalFile::prepare(disk, &dir, slot, bytes))?,
         false => None,
     };
-    let keeps_operations = file.is_some();
+    let keeps_operations = is_copied && file.is_some();
     let file = match file {
         Some(file) => file,
         None => reuse_file(shared, &mut scanned, &found, slot)?,
@@ -387,17 +390,23 @@ fn loss_of(traced: &Traced, hole: bool) -> Option<Loss> {
     (hole && !traced.seen_after_hole).then_some(Loss::Unproven)
 }
 
-/// Room for everything that is kept, and at least a first file.
-fn new_file_bytes(shared: &Shared, found: &[(LogId, Found, Option<Loss>)], deleted: usize) -> u64 {
+/// Room for the states, with the operations if they are copied, and at least a first file.
+fn new_file_bytes(
+    shared: &Shared,
+    found: &[(LogId, Found, Option<Loss>)],
+    deleted: usize,
+    is_copied: bool,
+) -> u64 {
     let frame_max = shared.options.journal_frame_bytes_max as u64;
     let mut total = 0;
     for (_, found, _) in found {
-        let (bytes, records) = found.size();
+        let (bytes, records) = if is_copied { found.size() } else { (0, 2) };
         total += bytes + records * 512;
     }
     total += deleted as u64 * 512;
     let largest = found
         .iter()
+        .filter(|_| is_copied)
         .flat_map(|(_, found, _)| &found.appends)
         .map(|append| append.batches.bytes)
         .max()

@@ -22,21 +22,19 @@ pub(crate) struct HousekeeperState<L> {
     pub(crate) flush_requests: Mutex<Vec<Arc<L>>>,
     /// Bytes journaled since the last checkpoint began.
     since_checkpoint: AtomicU64,
-    checkpoint_bytes: u64,
     is_requested: AtomicBool,
     is_put_off: AtomicBool,
     is_busy: AtomicBool,
 }
 
 impl<L> HousekeeperState<L> {
-    pub(super) fn new(checkpoint_bytes: u64) -> Self {
+    pub(super) fn new() -> Self {
         Self {
             work: Notify::new(),
             dirty: Mutex::default(),
             checkpointing: Arc::default(),
             flush_requests: Mutex::default(),
             since_checkpoint: AtomicU64::new(0),
-            checkpoint_bytes,
             is_requested: AtomicBool::new(false),
             is_put_off: AtomicBool::new(false),
             is_busy: AtomicBool::new(false),
@@ -81,12 +79,8 @@ impl<L> HousekeeperState<L> {
         }
     }
 
-    /// Counts journaled bytes, and wakes the housekeeper once they call for a checkpoint.
     pub(crate) fn note_journaled(&self, bytes: u64) {
-        let before = self.since_checkpoint.fetch_add(bytes, Ordering::Relaxed);
-        if before + bytes >= self.checkpoint_bytes {
-            self.wake();
-        }
+        self.since_checkpoint.fetch_add(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn since_checkpoint(&self) -> u64 {

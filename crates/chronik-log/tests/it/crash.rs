@@ -424,9 +424,19 @@ async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
     let rng = Rng::seeded(seed);
     // In two runs of three, all appends or the larger ones bypass the journal.
     let bypass_bytes = [None, Some(1), Some(3000)][(seed % 3) as usize];
-    let options = || LogManagerOptions {
-        bypass_bytes,
-        ..tiny()
+    // In every other run, any load is a burst, and a start with a few appends to redo copies none of them.
+    let options = || match seed / 3 % 2 {
+        0 => LogManagerOptions {
+            bypass_bytes,
+            ..tiny()
+        },
+        _ => LogManagerOptions {
+            bypass_bytes,
+            burst_bytes: Some(6 * (96 << 10)),
+            burst_bytes_per_second: 1,
+            checkpoint_bytes: 2 << 10,
+            ..tiny()
+        },
     };
     let mut model = Model::default();
     let mut lives = BTreeMap::new();

@@ -1,5 +1,6 @@
 //! Tests of chronik-log from outside, one binary.
 
+mod bursts;
 mod bypass;
 mod compact;
 mod copied;

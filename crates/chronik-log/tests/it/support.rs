@@ -24,6 +24,7 @@ pub(crate) fn options() -> LogManagerOptions {
         journal_frame_bytes_max: 16 << 10,
         // Large appends are to reach the journal; the tests of the bypass turn it on.
         bypass_bytes: None,
+        burst_bytes: None,
         checkpoint_bytes: 1 << 40,
         idle_cover: Duration::from_millis(100),
         ..LogManagerOptions::default()

@@ -41,6 +41,10 @@ impl Derived<'_> {
                 (logs.checkpoint_bytes * 2).to_string(),
             ),
             (
+                "chronik.journal.burst.bytes",
+                logs.burst_bytes.unwrap_or(0).to_string(),
+            ),
+            (
                 "chronik.journal.file.bytes",
                 logs.journal_file_bytes.to_string(),
             ),

@@ -1,5 +1,5 @@
 //! Limits the journal, the segments and the metadata log to what a small volume or a small memory
-//! budget allows. From a volume of 64 GiB and a budget of 256 MiB on, the defaults are unchanged.
+//! budget allows. From a volume of 64 GiB, 12 GiB of memory and a budget of 256 MiB on, the defaults are unchanged.
 
 use std::path::Path;
 
@@ -13,6 +13,7 @@ const MIB: u64 = 1 << 20;
 /// What the node has, in bytes.
 pub(super) struct Sizing {
     volume: u64,
+    memory: u64,
     memory_budget: u64,
 }
 
@@ -21,6 +22,7 @@ impl Sizing {
         let total = env.disk.space(data_dir).map(|space| space.total);
         Self {
             volume: total.ok().filter(|total| *total > 0).unwrap_or(u64::MAX),
+            memory: chronik_io::memory_bytes().unwrap_or(u64::MAX),
             memory_budget: config.memory_budget() as u64,
         }
     }
@@ -35,6 +37,10 @@ impl Sizing {
         lower(&mut options.journal_first_file_bytes, file);
         lower(&mut options.checkpoint_bytes, file / 2);
         lower(&mut options.segment_bytes_max, whole_mib(self.volume / 64));
+        // Up to half of a burst is in dirty pages, and Linux slows writers down from a tenth of the memory on.
+        let burst_max = sixteenth.min(self.memory / 6);
+        let burst_bytes = options.burst_bytes.map(|bytes| bytes.min(burst_max));
+        options.burst_bytes = burst_bytes.filter(|bytes| *bytes >= options.burst_bytes_min());
         let buffered = whole_mib(self.memory_budget / 4);
         lower(&mut options.pending_bytes_max, buffered);
         lower(&mut options.recent_bytes, buffered);
@@ -67,6 +73,7 @@ mod tests {
     fn limited(volume_mib: u64, budget_mib: u64) -> LogManagerOptions {
         let sizing = Sizing {
             volume: volume_mib * MIB,
+            memory: budget_mib * 48 * MIB,
             memory_budget: budget_mib * MIB,
         };
         let mut options = LogManagerOptions::default();
@@ -103,5 +110,8 @@ mod tests {
             small.pending_bytes_max,
         ];
         assert_eq!(sizes, [2 * MIB, 2 * MIB, 8 * MIB]);
+        assert_eq!(limited(16 << 10, 256).burst_bytes, Some(1 << 30));
+        assert_eq!(limited(64 << 10, 128).burst_bytes, Some(1 << 30));
+        assert_eq!(limited(64 << 10, 16).burst_bytes, None);
     }
 }

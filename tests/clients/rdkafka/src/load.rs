@@ -36,6 +36,7 @@ pub(crate) fn produce(mut args: Args) -> Result<(), String> {
     let keys: u64 = args.or("keys", 0)?;
     let size: usize = args.or("size", 1024)?;
     let producers: u64 = args.or("producers", 1)?;
+    let creates: bool = args.or("create", true)?;
     let settings = [
         ("acks", args.or("acks", "all".to_owned())?),
         (
@@ -55,7 +56,9 @@ pub(crate) fn produce(mut args: Args) -> Result<(), String> {
             "--size is at least 8, and --producers from 1 to {QUEUED_MAX}"
         ));
     }
-    topic.create(&bootstrap)?;
+    if creates {
+        topic.create(&bootstrap)?;
+    }
     let mut config = config(&bootstrap, &[("message.timeout.ms", "120000")]);
     let queued = (QUEUED_MAX / producers).to_string();
     config.set("queue.buffering.max.messages", queued);

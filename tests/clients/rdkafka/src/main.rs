@@ -2,14 +2,14 @@
 //!
 //! `roundtrip` is a client suite; `produce`, `consume` and `latency` load a broker and print one
 //! line of JSON; `steady`, `paced` and `follow` show what a client sees while nodes come and go;
-//! `bare-receive` and `bare-send` are what a produce costs without a broker.
+//! `floor` is the least that a durable broker must do for `produce`.
 //! `cargo xtask clients`, `compare` and `accept` run it. Consumers are assigned by hand, so that only
 //! `follow` needs a group coordinator, though librdkafka always wants a group's name.
 
 mod args;
-mod bare;
 mod client;
 mod compacted;
+mod floor;
 mod follow;
 mod latency;
 mod load;
@@ -24,7 +24,7 @@ const USAGE: &str = "rdkafka-clients COMMAND [--NAME VALUE]...
   roundtrip    --bootstrap H:P [--only PREFIX]...
   produce      --bootstrap H:P --topic T --records N [--partitions 1] [--size 1024]
                [--batch-bytes 65536] [--acks all] [--compression none] [--keys 0]
-               [--idempotent false] [--linger-ms 5] [--producers 1]
+               [--idempotent false] [--linger-ms 5] [--producers 1] [--create true]
   consume      --bootstrap H:P --topic T --records N [--max-fetch-bytes N]
   latency      --bootstrap H:P --topic T [--rate-mb 5] [--size 1024] [--seconds 30]
                [--warmup-seconds 2] [--partitions 4] [--linger-ms 0] [--consume true]
@@ -37,8 +37,7 @@ const USAGE: &str = "rdkafka-clients COMMAND [--NAME VALUE]...
   configure    --bootstrap H:P --topic T [--config KEY=VALUE]...
   delete       --bootstrap H:P --topic T
   version
-  bare-receive --dir D [--sync window|fixed] [--request-bytes 65536] [--in-flight 5]
-  bare-send    --to H:P --bytes N [--request-bytes 65536]
+  floor        --dir D --way before|lazy
 `produce` and `latency` create the topic if it is not there, with [--replicas 1] and
 [--config KEY=VALUE]... A value begins with its number.";
 
@@ -61,8 +60,7 @@ fn main() -> ExitCode {
             println!("librdkafka {version}");
             args.end()
         }
-        "bare-receive" => bare::receive(args),
-        "bare-send" => bare::send(args),
+        "floor" => floor::run(args),
         _ => Err(USAGE.to_owned()),
     });
     match result {

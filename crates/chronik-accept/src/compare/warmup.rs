@@ -1,0 +1,65 @@
+//! Brings a broker into the state in which it is measured. Nothing here counts.
+
+use std::time::Duration;
+
+use super::broker::{Broker, System};
+use super::workload::{SIZE, Session, number};
+
+const ROUND_RECORDS: u64 = 1_000_000;
+/// Kafka is warm when the throughput of this many rounds in a row is within [`SPREAD_MAX`].
+const AGREEING_ROUNDS: usize = 3;
+const SPREAD_MAX: f64 = 1.1;
+/// Longer than the pause after which a journal grows.
+const QUIET: Duration = Duration::from_secs(2);
+
+impl Session<'_> {
+    /// Returns whether the broker is warm: Kafka's JVM has compiled its code, or Chronik's journal has grown.
+    pub(super) fn warm(&self, broker: &Broker) -> Result<bool, String> {
+        let mut rates = Vec::new();
+        for round in 0..self.plan.warmup_rounds_max {
+            let topic = format!("warm-up-{round}");
+            let rate = number(&self.produce(broker, &topic, ROUND_RECORDS)?, "mb_per_s")?;
+            println!("warming {}: {rate:.0} MB/s", broker.system.name());
+            self.consume(broker, &topic, ROUND_RECORDS)?;
+            self.delete(broker, &topic, ROUND_RECORDS * SIZE)?;
+            rates.push(rate);
+            if broker.system == System::Chronik {
+                return until_journal_has_grown(broker).map(|()| true);
+            }
+            if have_settled(&rates) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+fn until_journal_has_grown(broker: &Broker) -> Result<(), String> {
+    let mut before = None;
+    loop {
+        let bytes = broker.node.metrics()?.value("chronik_journal_files_bytes");
+        if before.replace(bytes) == Some(bytes) {
+            return Ok(());
+        }
+        std::thread::sleep(QUIET);
+    }
+}
+
+fn have_settled(rates: &[f64]) -> bool {
+    rates.last_chunk::<AGREEING_ROUNDS>().is_some_and(|last| {
+        let lowest = last.iter().copied().fold(f64::INFINITY, f64::min);
+        last.iter().all(|rate| *rate <= lowest * SPREAD_MAX)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_three_rounds_must_agree_within_a_tenth() {
+        assert!(have_settled(&[50.0, 100.0, 109.0, 104.0]));
+        assert!(!have_settled(&[100.0, 100.0]));
+        assert!(!have_settled(&[100.0, 100.0, 105.0, 111.0]));
+    }
+}

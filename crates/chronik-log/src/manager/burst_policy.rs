@@ -1,0 +1,300 @@
+//! Decides when the writeback of segments is deferred, so that a burst has the disk for its journal writes.
+//!
+//! ```text
+//! steady ─ load begins, the journal has room ─► deferring ─ the backlog is written back ─► steady
+//!            load: nothing is written back at first, then more and more as room and time run out
+//!            pause: the backlog is written back at once
+//! ```
+//!
+//! While it defers, appends start no writeback, large ones do not bypass the journal, and the journal's size
+//! starts no checkpoint: each would force the writeback. A load is absorbed once, and again after a pause.
+//! A checkpoint that something else needs is never delayed. Absent: I/O, which is in `bursts`.
+
+use std::time::Duration;
+
+use chronik_types::Instant;
+
+use crate::config::LogManagerOptions;
+
+/// A load has ended when it was below the rate of a burst for this long.
+const PAUSE: Duration = Duration::from_millis(250);
+/// The journal grows only in a pause of this length.
+const IDLE: Duration = Duration::from_secs(1);
+/// Writeback resumes between these shares of the journal's room, or these ages of the load in seconds.
+const RESUME_AT_SHARE: (f64, f64) = (0.5, 0.75);
+const RESUME_AT_AGE: (f64, f64) = (6.0, 8.0);
+/// Once it has resumed, at least this many bytes are written back for each that arrives.
+const PACE_MIN: f64 = 2.0;
+/// One step of writeback, in parts of `checkpoint_bytes`. A journal write may wait behind it.
+const STEP_PARTS_MIN: u64 = 64;
+const STEP_PARTS_IN_PAUSE: u64 = 8;
+const STEP_PARTS_MAX: u64 = 2;
+
+/// What the policy is told before each step.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Observed {
+    pub(super) now: Instant,
+    /// Bytes made durable since the start, through the journal or its bypass.
+    pub(super) load: u64,
+    /// Bytes journaled since the last checkpoint began.
+    pub(super) used: u64,
+    /// Bytes that the journal can take before it needs a checkpoint.
+    pub(super) room: u64,
+}
+
+/// What to do next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Step {
+    /// Until the load reaches [`BurstPolicy::next_sample`], or until this time.
+    Wait(Option<Instant>),
+    /// Up to this many bytes; [`BurstPolicy::note_written_back`] follows.
+    WriteBack(u64),
+    /// Prepares a piece of a further journal file; [`BurstPolicy::note_grown`] follows if none is missing.
+    Grow,
+}
+
+/// A load without a pause.
+#[derive(Clone, Copy, Debug)]
+struct Busy {
+    since: Instant,
+    last_seen: Instant,
+    bytes: u64,
+}
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub(super) struct BurstPolicy {
+    bytes_per_second: u64,
+    checkpoint_bytes: u64,
+    /// A burst is absorbed with this much room, and one of this size lets the journal grow.
+    large_bytes: u64,
+    /// The time and the load of the last sample.
+    sample: (Instant, u64),
+    /// The latest load, which may have ended.
+    busy: Option<Busy>,
+    /// While deferring: the bytes that are not written back.
+    backlog: Option<u64>,
+    /// Bytes of the backlog that are due.
+    due: u64,
+    wants_growth: bool,
+}
+
+impl BurstPolicy {
+    pub(super) fn new(options: &LogManagerOptions, now: Instant) -> Self {
+        Self {
+            bytes_per_second: options.burst_bytes_per_second,
+            checkpoint_bytes: options.checkpoint_bytes,
+            large_bytes: options.burst_bytes_min(),
+            sample: (now, 0),
+            busy: None,
+            backlog: None,
+            due: 0,
+            wants_growth: false,
+        }
+    }
+
+    pub(super) fn is_deferring(&self) -> bool {
+        self.backlog.is_some()
+    }
+
+    /// The load at which the policy wants its next step: a tenth of a second at the rate of a burst.
+    pub(super) fn next_sample(&self) -> u64 {
+        self.sample.1 + self.bytes_per_second.div_ceil(10).max(1)
+    }
+
+    pub(super) fn step(&mut self, observed: Observed) -> Step {
+        if observed.load >= self.next_sample() {
+            self.take_sample(observed);
+        }
+        let Some(busy) = self.busy else {
+            return Step::Wait(None);
+        };
+        let is_paused = observed.now >= busy.last_seen + PAUSE;
+        // A checkpoint has written back everything before it.
+        let backlog = self.backlog.map(|backlog| backlog.min(observed.used));
+        let is_resuming = is_paused || pressure(busy, observed) > 0.0;
+        let is_caught_up = |backlog| is_resuming && backlog <= self.checkpoint_bytes / 2;
+        self.backlog = backlog.filter(|backlog| observed.room > 0 && !is_caught_up(*backlog));
+        let part = |parts: u64| self.checkpoint_bytes.div_ceil(parts);
+        match self.backlog {
+            Some(_) if is_paused => Step::WriteBack(part(STEP_PARTS_IN_PAUSE)),
+            Some(_) if self.due >= part(STEP_PARTS_MIN) => {
+                Step::WriteBack(self.due.min(part(STEP_PARTS_MAX)))
+            }
+            Some(_) => Step::Wait(Some(busy.last_seen + PAUSE)),
+            None if !self.wants_growth => Step::Wait(None),
+            None if observed.now >= busy.last_seen + IDLE => Step::Grow,
+            None => Step::Wait(Some(busy.last_seen + IDLE)),
+        }
+    }
+
+    /// No bytes means that no segment has any left.
+    pub(super) fn note_written_back(&mut self, bytes: u64) {
+        self.due = self.due.saturating_sub(bytes);
+        let backlog = self.backlog.filter(|_| bytes > 0);
+        self.backlog = backlog.map(|backlog| backlog.saturating_sub(bytes));
+    }
+
+    /// The journal has all the files that it can get.
+    pub(super) fn note_grown(&mut self) {
+        self.wants_growth = false;
+    }
+
+    fn take_sample(&mut self, observed: Observed) {
+        let Observed {
+            now, load, room, ..
+        } = observed;
+        let (before, load_before) = std::mem::replace(&mut self.sample, (now, load));
+        let (bytes, large) = (load - load_before, self.large_bytes);
+        if bytes as f64 >= self.bytes_per_second as f64 * now.since(before).as_secs_f64() {
+            // A slow step of writeback can delay a sample, which is no pause.
+            let ongoing = self.busy.filter(|busy| before < busy.last_seen + PAUSE);
+            let ongoing = ongoing.filter(|_| self.is_deferring() || now < before + PAUSE);
+            if ongoing.is_none() {
+                self.due = 0;
+                if room >= large {
+                    self.backlog.get_or_insert(0);
+                }
+            }
+            let (since, earlier) = ongoing.map_or((now, 0), |busy| (busy.since, busy.bytes));
+            self.busy = Some(Busy {
+                since,
+                last_seen: now,
+                bytes: earlier + bytes,
+            });
+            let is_young = now.since(since).as_secs_f64() < RESUME_AT_AGE.1;
+            self.wants_growth |= is_young && earlier + bytes >= large;
+        }
+        if let Some((backlog, busy)) = self.backlog.as_mut().zip(self.busy) {
+            *backlog += bytes;
+            // At this pace the backlog is gone when the room is.
+            let pace = PACE_MIN.max(1.0 + *backlog as f64 / room.max(1) as f64);
+            let due = bytes as f64 * pace * pressure(busy, observed);
+            self.due = self.due.saturating_add(due as u64).min(*backlog);
+        }
+    }
+}
+
+/// How far writeback has resumed, from 0 to 1.
+fn pressure(busy: Busy, observed: Observed) -> f64 {
+    let ramp = |value: f64, (from, to): (f64, f64)| ((value - from) / (to - from)).clamp(0.0, 1.0);
+    let share = observed.used as f64 / (observed.used + observed.room).max(1) as f64;
+    let age = observed.now.since(busy.since).as_secs_f64();
+    ramp(share, RESUME_AT_SHARE).max(ramp(age, RESUME_AT_AGE))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+    const TICK: Duration = Duration::from_millis(10);
+
+    /// A journal and a disk that follow the policy.
+    struct Model {
+        policy: BurstPolicy,
+        observed: Observed,
+        /// The bytes written back in each tick.
+        written: Vec<u64>,
+        growth_steps: usize,
+    }
+
+    impl Model {
+        fn new(room_mib: u64) -> Self {
+            let now = Instant::from_nanos(0);
+            Self {
+                policy: BurstPolicy::new(&LogManagerOptions::default(), now),
+                observed: Observed {
+                    now,
+                    load: 0,
+                    used: 0,
+                    room: room_mib * MIB,
+                },
+                written: Vec::new(),
+                growth_steps: 0,
+            }
+        }
+
+        /// Returns the MiB written back. One step fits into a tick.
+        fn run(&mut self, mib_per_second: u64, millis: u64) -> u64 {
+            let first = self.written.len();
+            for _ in 0..millis / 10 {
+                let (bytes, observed) = (mib_per_second * MIB / 100, &mut self.observed);
+                observed.now = observed.now + TICK;
+                (observed.load, observed.used) = (observed.load + bytes, observed.used + bytes);
+                observed.room = (observed.room.checked_sub(bytes)).expect("the journal is full");
+                match self.policy.step(*observed) {
+                    Step::WriteBack(bytes) => {
+                        self.policy.note_written_back(bytes);
+                        self.written.push(bytes);
+                    }
+                    Step::Grow => self.growth_steps += 1,
+                    Step::Wait(_) => self.written.push(0),
+                }
+                if !self.policy.is_deferring() && observed.used >= 64 * MIB {
+                    observed.room += std::mem::take(&mut observed.used);
+                }
+            }
+            self.written[first..].iter().sum::<u64>() / MIB
+        }
+    }
+
+    #[test]
+    fn a_burst_is_written_back_in_the_pause_after_it_and_the_next_one_is_absorbed_too() {
+        let mut model = Model::new(1920);
+        for _ in 0..2 {
+            assert_eq!(model.run(240, 4000), 0);
+            assert!(model.policy.is_deferring());
+            assert!(model.run(0, 2000) > 900);
+            assert!(!model.policy.is_deferring());
+        }
+    }
+
+    #[test]
+    fn a_sustained_load_resumes_writeback_gradually_before_the_room_ends_and_stays_steady() {
+        for (rate, room) in [(20, 1920), (100, 1920), (400, 1920), (400, 384)] {
+            let mut model = Model::new(room);
+            model.run(rate, 20_000);
+            assert!(!model.policy.is_deferring(), "{rate} MiB/s");
+            let mut per_100_ms = model.written.chunks(10).map(|it| it.iter().sum::<u64>());
+            let first = per_100_ms.find(|bytes| *bytes > 0).unwrap();
+            assert!(first < rate * MIB / 10 * 3, "{rate} MiB/s: {first}");
+            assert_eq!(model.run(rate, 10_000), 0);
+            assert!(!model.policy.is_deferring());
+        }
+    }
+
+    #[test]
+    fn a_light_load_or_a_small_journal_defers_nothing() {
+        for (rate, room) in [(5, 1920), (200, 128)] {
+            let mut model = Model::new(room);
+            for _ in 0..100 {
+                model.run(rate, 100);
+                assert!(!model.policy.is_deferring(), "{rate} MiB/s");
+            }
+        }
+    }
+
+    #[test]
+    fn the_journal_grows_only_in_a_pause_after_a_large_burst() {
+        for (rate, grows) in [(20, false), (200, true)] {
+            let mut model = Model::new(128);
+            model.run(rate, 60_000);
+            model.run(0, 900);
+            assert_eq!(model.growth_steps, 0);
+            model.run(5, 500);
+            assert_eq!(model.growth_steps > 0, grows, "{rate} MiB/s");
+        }
+    }
+
+    #[test]
+    fn a_checkpoint_or_a_deleted_topic_ends_the_backlog() {
+        let mut model = Model::new(1920);
+        model.run(200, 3000);
+        model.observed.used = 0;
+        assert_eq!(model.run(0, 1000), 0);
+        model.run(200, 3000);
+        model.policy.note_written_back(0);
+        assert!(!model.policy.is_deferring());
+    }
+}

@@ -1,0 +1,105 @@
+//! The task that carries out `burst_policy`: it writes deferred segments back, and lets the journal grow.
+//!
+//! No acknowledgement depends on it. A failed writeback ends the process, as a failed sync does.
+
+use std::sync::Arc;
+
+use chronik_io::ExitCode;
+use tokio::sync::watch;
+
+use super::burst_policy::{BurstPolicy, Observed, Step};
+use crate::error::FileError;
+use crate::log::{PartitionLog, Shared};
+
+/// The bytes of one call, and the calls of one step. Other background work waits behind them.
+const RANGE_BYTES_MAX: u64 = 4 << 20;
+const RANGES_MAX: usize = 32;
+
+/// Runs until told to stop.
+pub(super) async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>) {
+    let mut policy = BurstPolicy::new(&shared.options, shared.env.clock.now());
+    let mut pass = Vec::new();
+    while !*stopped.borrow() && stopped.has_changed().is_ok() {
+        let step = policy.step(Observed {
+            now: shared.env.clock.now(),
+            load: shared.bursts.load(),
+            used: shared.housekeeper.since_checkpoint(),
+            room: shared.journal.files.room_bytes(),
+        });
+        publish(&shared, &policy);
+        let result = match step {
+            Step::Wait(until) => {
+                pass.retain(|_| policy.is_deferring());
+                let timer = async {
+                    match until {
+                        Some(until) => shared.env.clock.sleep_until(until).await,
+                        None => std::future::pending().await,
+                    }
+                };
+                tokio::select! {
+                    biased;
+                    _ = stopped.wait_for(|stopped| *stopped) => return,
+                    () = shared.bursts.wait_for_load(policy.next_sample()) => {}
+                    () = timer => {}
+                }
+                Ok(())
+            }
+            Step::WriteBack(bytes) => {
+                let written = write_back(&shared, &mut pass, bytes).await;
+                written.map(|bytes| policy.note_written_back(bytes))
+            }
+            Step::Grow => grow(&shared, &mut policy).await,
+        };
+        if let Err(error) = result {
+            let exit = &shared.env.exit;
+            exit.fatal(ExitCode::Storage, &error.to_string()).await;
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+}
+
+fn publish(shared: &Shared, policy: &BurstPolicy) {
+    let was_deferring = shared.bursts.set_deferring(policy.is_deferring());
+    if was_deferring && !policy.is_deferring() {
+        shared.housekeeper.wake();
+    }
+}
+
+/// Writes up to `bytes` back, log after log; returns how many. `pass` has the logs that are left of this round.
+async fn write_back(
+    shared: &Shared,
+    pass: &mut Vec<Arc<PartitionLog>>,
+    bytes: u64,
+) -> Result<u64, FileError> {
+    let (mut writes, mut written, mut is_new_pass) = (Vec::new(), 0, false);
+    while written < bytes && writes.len() < RANGES_MAX {
+        let Some(log) = pass.last() else {
+            if std::mem::replace(&mut is_new_pass, true) {
+                break;
+            }
+            *pass = shared.housekeeper.dirty();
+            continue;
+        };
+        match log.write_back(RANGE_BYTES_MAX.min(bytes - written)) {
+            Some(write) => {
+                written += write.bytes;
+                writes.push(write);
+            }
+            None => _ = pass.pop(),
+        }
+    }
+    for write in writes {
+        let failed = |error| FileError::new("write back", &write.path, error);
+        write.done.await.map_err(failed)?;
+    }
+    Ok(written)
+}
+
+async fn grow(shared: &Shared, policy: &mut BurstPolicy) -> Result<(), FileError> {
+    match shared.journal.files.grow().await {
+        Ok(true) => {}
+        Err(error) if !error.is_full() => return Err(error),
+        Ok(false) | Err(_) => policy.note_grown(),
+    }
+    Ok(())
+}

@@ -1,0 +1,56 @@
+//! The burst task's part of the shared state: the load that it watches, and its decision.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use tokio::sync::Notify;
+
+/// Whether the journal is absorbing a burst.
+#[derive(Debug, Default)]
+pub(crate) struct BurstState {
+    /// Bytes made durable since the start.
+    load: AtomicU64,
+    /// The load that the task waits for.
+    wake_at: AtomicU64,
+    reached: Notify,
+    is_deferring: AtomicBool,
+    /// How often deferring has begun.
+    count: AtomicU64,
+}
+
+impl BurstState {
+    pub(crate) fn note_load(&self, bytes: u64) {
+        let load = self.load.fetch_add(bytes, Ordering::SeqCst) + bytes;
+        if load >= self.wake_at.load(Ordering::SeqCst) {
+            self.reached.notify_one();
+        }
+    }
+
+    pub(crate) fn load(&self) -> u64 {
+        self.load.load(Ordering::SeqCst)
+    }
+
+    pub(crate) async fn wait_for_load(&self, load: u64) {
+        self.wake_at.store(load, Ordering::SeqCst);
+        while self.load() < load {
+            self.reached.notified().await;
+        }
+    }
+
+    /// Whether early writeback, the bypass and checkpoints by size are deferred.
+    pub(crate) fn is_deferring(&self) -> bool {
+        self.is_deferring.load(Ordering::Relaxed)
+    }
+
+    /// Returns the former value.
+    pub(crate) fn set_deferring(&self, is_deferring: bool) -> bool {
+        let was_deferring = self.is_deferring.swap(is_deferring, Ordering::Relaxed);
+        if is_deferring && !was_deferring {
+            self.count.fetch_add(1, Ordering::Relaxed);
+        }
+        was_deferring
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.count.load(Ordering::Relaxed)
+    }
+}
