@@ -7,7 +7,7 @@
 //! ```
 //!
 //! While it defers, appends start no writeback, large ones do not bypass the journal, and the journal's size
-//! starts no checkpoint: each would force the writeback. A load is absorbed once, and again after a pause.
+//! starts no checkpoint: each would force the writeback. A load is absorbed once, and again after a second without it.
 //! A checkpoint that something else needs is never delayed. Absent: I/O, which is in `bursts`.
 
 use std::time::Duration;
@@ -16,13 +16,15 @@ use chronik_types::Instant;
 
 use crate::config::LogManagerOptions;
 
-/// A load has ended when it was below the rate of a burst for this long.
+/// The backlog is written back at once when the load was below the rate of a burst for this long.
 const PAUSE: Duration = Duration::from_millis(250);
-/// The journal grows only in a pause of this length.
+/// After this long, which a stall of the disk seldom lasts, the load has ended and the journal may grow.
 const IDLE: Duration = Duration::from_secs(1);
 /// Writeback resumes between these shares of the journal's room, or these ages of the load in seconds.
 const RESUME_AT_SHARE: (f64, f64) = (0.5, 0.75);
-const RESUME_AT_AGE: (f64, f64) = (6.0, 8.0);
+const RESUME_AT_AGE: (f64, f64) = (10.0, 14.0);
+/// A burst that is large within this time lets the journal grow.
+const GROWTH_WINDOW: Duration = Duration::from_secs(8);
 /// Once it has resumed, at least this many bytes are written back for each that arrives.
 const PACE_MIN: f64 = 2.0;
 /// One step of writeback, in parts of `checkpoint_bytes`. A journal write may wait behind it.
@@ -53,12 +55,11 @@ pub(super) enum Step {
     Grow,
 }
 
-/// A load without a pause.
+/// A load that has not been idle.
 #[derive(Clone, Copy, Debug)]
 struct Busy {
     since: Instant,
     last_seen: Instant,
-    bytes: u64,
 }
 
 /// See the module's documentation.
@@ -76,6 +77,8 @@ pub(super) struct BurstPolicy {
     backlog: Option<u64>,
     /// Bytes of the backlog that are due.
     due: u64,
+    /// When the current [`GROWTH_WINDOW`] began, and its bytes.
+    window: (Instant, u64),
     wants_growth: bool,
 }
 
@@ -89,6 +92,7 @@ impl BurstPolicy {
             busy: None,
             backlog: None,
             due: 0,
+            window: (now, 0),
             wants_growth: false,
         }
     }
@@ -115,6 +119,7 @@ impl BurstPolicy {
         let is_resuming = is_paused || pressure(busy, observed) > 0.0;
         let is_caught_up = |backlog| is_resuming && backlog <= self.checkpoint_bytes / 2;
         self.backlog = backlog.filter(|backlog| observed.room > 0 && !is_caught_up(*backlog));
+        self.due = self.due.min(self.backlog.unwrap_or(0));
         let part = |parts: u64| self.checkpoint_bytes.div_ceil(parts);
         match self.backlog {
             Some(_) if is_paused => Step::WriteBack(part(STEP_PARTS_IN_PAUSE)),
@@ -145,32 +150,30 @@ impl BurstPolicy {
             now, load, room, ..
         } = observed;
         let (before, load_before) = std::mem::replace(&mut self.sample, (now, load));
-        let (bytes, large) = (load - load_before, self.large_bytes);
+        let bytes = load - load_before;
         if bytes as f64 >= self.bytes_per_second as f64 * now.since(before).as_secs_f64() {
-            // A slow step of writeback can delay a sample, which is no pause.
-            let ongoing = self.busy.filter(|busy| before < busy.last_seen + PAUSE);
-            let ongoing = ongoing.filter(|_| self.is_deferring() || now < before + PAUSE);
-            if ongoing.is_none() {
-                self.due = 0;
-                if room >= large {
-                    self.backlog.get_or_insert(0);
-                }
+            // The sample itself is no pause, however long a step of writeback has delayed it.
+            let ongoing = self.busy.filter(|busy| before < busy.last_seen + IDLE);
+            let ongoing = ongoing.filter(|_| self.is_deferring() || now < before + IDLE);
+            if ongoing.is_none() && room >= self.large_bytes {
+                self.backlog.get_or_insert(0);
             }
-            let (since, earlier) = ongoing.map_or((now, 0), |busy| (busy.since, busy.bytes));
             self.busy = Some(Busy {
-                since,
+                since: ongoing.map_or(now, |busy| busy.since),
                 last_seen: now,
-                bytes: earlier + bytes,
             });
-            let is_young = now.since(since).as_secs_f64() < RESUME_AT_AGE.1;
-            self.wants_growth |= is_young && earlier + bytes >= large;
+            if self.window.1 == 0 || now >= self.window.0 + GROWTH_WINDOW {
+                self.window = (now, 0);
+            }
+            self.window.1 += bytes;
+            self.wants_growth |= self.window.1 >= self.large_bytes;
         }
         if let Some((backlog, busy)) = self.backlog.as_mut().zip(self.busy) {
             *backlog += bytes;
             // At this pace the backlog is gone when the room is.
             let pace = PACE_MIN.max(1.0 + *backlog as f64 / room.max(1) as f64);
             let due = bytes as f64 * pace * pressure(busy, observed);
-            self.due = self.due.saturating_add(due as u64).min(*backlog);
+            self.due = self.due.saturating_add(due as u64);
         }
     }
 }
@@ -254,12 +257,13 @@ mod tests {
     fn a_sustained_load_resumes_writeback_gradually_before_the_room_ends_and_stays_steady() {
         for (rate, room) in [(20, 1920), (100, 1920), (400, 1920), (400, 384)] {
             let mut model = Model::new(room);
-            model.run(rate, 20_000);
+            model.run(rate, 30_000);
             assert!(!model.policy.is_deferring(), "{rate} MiB/s");
             let mut per_100_ms = model.written.chunks(10).map(|it| it.iter().sum::<u64>());
             let first = per_100_ms.find(|bytes| *bytes > 0).unwrap();
             assert!(first < rate * MIB / 10 * 3, "{rate} MiB/s: {first}");
-            assert_eq!(model.run(rate, 10_000), 0);
+            model.run(0, 500);
+            assert_eq!(model.run(rate, 2000), 0, "a stall is no end of the load");
             assert!(!model.policy.is_deferring());
         }
     }
@@ -292,7 +296,7 @@ mod tests {
         let mut model = Model::new(1920);
         model.run(200, 3000);
         model.observed.used = 0;
-        assert_eq!(model.run(0, 1000), 0);
+        assert_eq!(model.run(0, 2000), 0);
         model.run(200, 3000);
         model.policy.note_written_back(0);
         assert!(!model.policy.is_deferring());
