@@ -852,7 +852,7 @@ const GENERAL: &[Setting] = &[
         "chronik.journal.burst.bytes",
         "2147483648",
         Kind::Int(0, 1 << 40),
-        "Size to which the journal grows after a burst, in bytes; it then absorbs bursts of half that size. Capped at a sixteenth of the volume and a sixth of the memory. 0 turns this off, which is the default if chronik.journal.dir, chronik.journal.file.bytes, chronik.journal.files.max or chronik.checkpoint.max.bytes is set.",
+        "Size to which the journal grows after a burst, in bytes; it then absorbs bursts of half that size. Capped at a sixteenth of the volume, a sixth of the memory and 64 files. 0 turns this off, which is the default if chronik.journal.dir, chronik.journal.file.bytes, chronik.journal.files.max or chronik.checkpoint.max.bytes is set.",
     ),
     plain(
         "chronik.journal.burst.min.bytes.per.second",

@@ -446,7 +446,9 @@ impl Inner {
             self.full_size(options),
         );
         let (spare, large_enough) = (self.spare(options)?, self.large_enough_count(options));
-        let has_too_many = self.full_size_count(options) > self.files_allowed(options);
+        // Until a checkpoint has freed the live files, the writer needs two to go on in.
+        let has_too_many = self.full_size_count(options) > self.files_allowed(options)
+            && (self.live.len() == 1 || self.free.len() > FILES_MIN);
         let is_surplus = |bytes: u64| match bytes {
             _ if bytes < least => large_enough >= FILES_MIN,
             _ => large_enough > FILES_MIN && (bytes != full_size || has_too_many),

@@ -27,7 +27,7 @@ pub(super) async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>)
             room: shared.journal.files.room_bytes(),
         });
         publish(&shared, &policy);
-        let result = match step {
+        match step {
             Step::Wait(until) => {
                 pass.retain(|_| policy.is_deferring());
                 let timer = async {
@@ -42,17 +42,15 @@ pub(super) async fn run(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>)
                     () = shared.bursts.wait_for_load(policy.next_sample()) => {}
                     () = timer => {}
                 }
-                Ok(())
             }
             Step::WriteBack(bytes) => {
-                let written = write_back(&shared, &mut pass, bytes).await;
-                written.map(|bytes| policy.note_written_back(bytes))
+                policy.note_written_back(write_back(&shared, &mut pass, bytes).await);
             }
-            Step::Grow => grow(&shared, &mut policy).await,
-        };
-        if let Err(error) = result {
-            let exit = &shared.env.exit;
-            exit.fatal(ExitCode::Storage, &error.to_string()).await;
+            Step::Grow => match shared.journal.files.grow().await {
+                Ok(true) => {}
+                Err(error) if !error.is_full() => fatal(&shared, &error).await,
+                Ok(false) | Err(_) => policy.note_grown(),
+            },
         }
         tokio::task::coop::consume_budget().await;
     }
@@ -66,11 +64,9 @@ fn publish(shared: &Shared, policy: &BurstPolicy) {
 }
 
 /// Writes up to `bytes` back, log after log; returns how many. `pass` has the logs that are left of this round.
-async fn write_back(
-    shared: &Shared,
-    pass: &mut Vec<Arc<PartitionLog>>,
-    bytes: u64,
-) -> Result<u64, FileError> {
+async fn write_back(shared: &Shared, pass: &mut Vec<Arc<PartitionLog>>, bytes: u64) -> u64 {
+    // Linux reports a write error once. A checkpoint beside these calls could succeed although one has failed.
+    let _alone = shared.housekeeper.checkpointing.lock().await;
     let (mut writes, mut written, mut is_new_pass) = (Vec::new(), 0, false);
     while written < bytes && writes.len() < RANGES_MAX {
         let Some(log) = pass.last() else {
@@ -89,17 +85,14 @@ async fn write_back(
         }
     }
     for write in writes {
-        let failed = |error| FileError::new("write back", &write.path, error);
-        write.done.await.map_err(failed)?;
+        if let Err(error) = write.done.await {
+            fatal(shared, &FileError::new("write back", &write.path, error)).await;
+        }
     }
-    Ok(written)
+    written
 }
 
-async fn grow(shared: &Shared, policy: &mut BurstPolicy) -> Result<(), FileError> {
-    match shared.journal.files.grow().await {
-        Ok(true) => {}
-        Err(error) if !error.is_full() => return Err(error),
-        Ok(false) | Err(_) => policy.note_grown(),
-    }
-    Ok(())
+async fn fatal(shared: &Shared, error: &FileError) -> ! {
+    let exit = &shared.env.exit;
+    exit.fatal(ExitCode::Storage, &error.to_string()).await
 }

@@ -198,9 +198,10 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
     let redone_bytes: u64 = found.iter().map(|(_, found, _)| found.size().0).sum();
     let is_copied = redone_bytes / 2 <= shared.options.checkpoint_bytes;
     let bytes = new_file_bytes(shared, &found, scanned.deleted.len(), is_copied);
-    // Twice, because a power cut may have taken the same records from the segments.
+    // A power cut may have taken the records from the segments too.
     let left = shared.options.cleaner_free_bytes_min;
-    let has_space = |dir| shared.journal.files.has_space_for(dir, 2 * bytes, left);
+    let needed = bytes + bytes.max(redone_bytes);
+    let has_space = |dir| shared.journal.files.has_space_for(dir, needed, left);
     let file = match has_space(&dir) && has_space(&shared.layout.root) {
         true => unless_out_of_space(JournalFile::prepare(disk, &dir, slot, bytes))?,
         false => None,

@@ -38,9 +38,13 @@ impl Sizing {
         lower(&mut options.checkpoint_bytes, file / 2);
         lower(&mut options.segment_bytes_max, whole_mib(self.volume / 64));
         // Up to half of a burst is in dirty pages, and Linux slows writers down from a tenth of the memory on.
-        let burst_max = sixteenth.min(self.memory / 6);
+        // Each file stays open.
+        let files_bytes = options.journal_file_bytes * (options.open_files_max as u64 / 4).min(64);
+        let burst_max = sixteenth.min(self.memory / 6).min(files_bytes);
+        // The room for a burst is without the last file, and the first is partly used.
+        let burst_min = options.burst_bytes_min() + 2 * options.journal_file_bytes;
         let burst_bytes = options.burst_bytes.map(|bytes| bytes.min(burst_max));
-        options.burst_bytes = burst_bytes.filter(|bytes| *bytes >= options.burst_bytes_min());
+        options.burst_bytes = burst_bytes.filter(|bytes| *bytes >= burst_min);
         let buffered = whole_mib(self.memory_budget / 4);
         lower(&mut options.pending_bytes_max, buffered);
         lower(&mut options.recent_bytes, buffered);
@@ -112,6 +116,6 @@ mod tests {
         assert_eq!(sizes, [2 * MIB, 2 * MIB, 8 * MIB]);
         assert_eq!(limited(16 << 10, 256).burst_bytes, Some(1 << 30));
         assert_eq!(limited(64 << 10, 128).burst_bytes, Some(1 << 30));
-        assert_eq!(limited(64 << 10, 16).burst_bytes, None);
+        assert_eq!(limited(64 << 10, 48).burst_bytes, None);
     }
 }

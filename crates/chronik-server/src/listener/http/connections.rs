@@ -13,7 +13,6 @@ use axum::http::HeaderValue;
 use axum::http::header::CONNECTION;
 use axum::{Extension, Router};
 use chronik_io::net::real::TcpListener;
-use chronik_io::net::{OwnedReadHalf, OwnedWriteHalf};
 use chronik_io::task;
 use chronik_settings::HTTP_LISTENER;
 use chronik_tls::{HandshakeError, ReadHalf, WriteHalf, looks_like_tls};
@@ -106,7 +105,17 @@ pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reus
         let (tls, router, flag) = (tls.clone(), router.clone(), Arc::clone(&has_request));
         let served = async move {
             let _ = socket.set_nodelay(true);
-            let Some(halves) = establish(socket.into_split(), tls).await else {
+            let ((mut read, write), mut first) = (socket.into_split(), [0]);
+            let is_plain = match tls {
+                Tls::Required(_) => false,
+                Tls::Off | Tls::Optional(_) => {
+                    match tokio::time::timeout(REQUEST_TIMEOUT, read.peek(&mut first)).await {
+                        Ok(Ok(_)) => !looks_like_tls(&first),
+                        Ok(Err(_)) | Err(_) => return,
+                    }
+                }
+            };
+            let Some(halves) = establish((read, write), tls, is_plain).await else {
                 return;
             };
             match halves {
@@ -129,20 +138,16 @@ pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reus
 }
 
 /// The halves of a connection, with the principal and the expiry of the client's certificate.
-type Established = (ReadHalf, WriteHalf, Option<(Principal, u64)>);
+type Established<R, W> = (ReadHalf<R>, WriteHalf<W>, Option<(Principal, u64)>);
 
-/// `None` if the client has closed the connection or sends nothing. The error is that of the TLS handshake.
-async fn establish(
-    (mut read, write): (OwnedReadHalf, OwnedWriteHalf),
+/// `None` if the client has closed the connection. The error is that of the TLS handshake.
+async fn establish<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+    (read, write): (R, W),
     tls: Tls,
-) -> Option<Result<Established, String>> {
-    let mut first = [0];
-    if !matches!(tls, Tls::Required(_)) {
-        let peeked = tokio::time::timeout(REQUEST_TIMEOUT, read.peek(&mut first)).await;
-        peeked.ok()?.ok()?;
-        if !looks_like_tls(&first) {
-            return Some(Ok((ReadHalf::Plain(read), WriteHalf::Plain(write), None)));
-        }
+    is_plain: bool,
+) -> Option<Result<Established<R, W>, String>> {
+    if is_plain {
+        return Some(Ok((ReadHalf::Plain(read), WriteHalf::Plain(write), None)));
     }
     let (Tls::Optional(tls) | Tls::Required(tls)) = tls else {
         return Some(Err(UNEXPECTED_TLS.to_owned()));
