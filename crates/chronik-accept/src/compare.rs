@@ -29,7 +29,7 @@ use std::path::Path;
 
 use crate::{Setup, tools};
 use broker::{Broker, System};
-use throughput::{BURSTS, COMPARED, THROUGHPUT};
+use throughput::{BURSTS, COMPARED, SUSTAINED, THROUGHPUT};
 use tls::{TLS, TlsFiles};
 use workload::{Runs, Session};
 
@@ -46,6 +46,8 @@ pub struct Options {
     #[arg(long)]
     pairs: Option<usize>,
     #[arg(long)]
+    sustained_pairs: Option<usize>,
+    #[arg(long)]
     records: Option<u64>,
     #[arg(long)]
     warmup_rounds: Option<usize>,
@@ -61,6 +63,8 @@ pub struct Options {
 /// How much is measured.
 pub(crate) struct Plan {
     pairs: usize,
+    /// The sustained row runs only in the first pairs, and never in the discarded one.
+    sustained_pairs: usize,
     records: u64,
     /// 1 leaves out the discarded pair.
     first_pair: usize,
@@ -102,6 +106,7 @@ impl Plan {
         let warmup_rounds = if warms { warmup_rounds } else { 0 };
         Ok(Self {
             pairs: args.pairs.unwrap_or(pairs),
+            sustained_pairs: args.sustained_pairs.unwrap_or(usize::MAX),
             records: args.records.unwrap_or(1_000_000),
             first_pair: usize::from(args.quick),
             warmup_rounds_max: args.warmup_rounds.unwrap_or(warmup_rounds),
@@ -134,6 +139,10 @@ impl Plan {
                 format!("{} pairs of {CLAIM_PAIRS}", self.pairs),
             ),
             short(
+                self.sustained_pairs < CLAIM_PAIRS && workload == THROUGHPUT,
+                format!("{} sustained pairs of {CLAIM_PAIRS}", self.sustained_pairs),
+            ),
+            short(
                 !self.is_kafka_warm,
                 "Kafka's last three rounds of warm-up did not agree within 10 %".to_owned(),
             ),
@@ -158,12 +167,10 @@ impl Plan {
         self.only.is_empty() || self.only.iter().any(is_chosen)
     }
 
-    fn measures_row(&self, row: &str) -> bool {
-        self.only.is_empty()
-            || self
-                .only
-                .iter()
-                .any(|name| name == row || name == THROUGHPUT)
+    fn measures_row(&self, row: &str, pair: usize) -> bool {
+        let is_chosen = |name: &String| name == row || name == THROUGHPUT;
+        (self.only.is_empty() || self.only.iter().any(is_chosen))
+            && (row != SUSTAINED || (1..=self.sustained_pairs).contains(&pair))
     }
 }
 
@@ -278,6 +285,7 @@ mod tests {
     fn only_the_full_form_claims() {
         let mut plan = Plan {
             pairs: 9,
+            sustained_pairs: 9,
             records: 4_000_000,
             first_pair: 0,
             warmup_rounds_max: 20,

@@ -20,6 +20,9 @@ pub(crate) struct Compare {
     /// Pairs of runs after the discarded first pair
     #[arg(long)]
     pairs: Option<usize>,
+    /// Fewer pairs for the row sustained, which takes several minutes in each
+    #[arg(long)]
+    sustained_pairs: Option<usize>,
     /// Records of 1 KiB in a throughput run; compaction uses at most a million
     #[arg(long)]
     records: Option<u64>,
@@ -58,6 +61,8 @@ impl Compare {
             self.quick.then(|| "--quick".to_owned()),
             self.no_fill.then(|| "--no-fill".to_owned()),
             self.pairs.map(|n| format!("--pairs={n}")),
+            self.sustained_pairs
+                .map(|n| format!("--sustained-pairs={n}")),
             self.records.map(|n| format!("--records={n}")),
             self.warmup_rounds.map(|n| format!("--warmup-rounds={n}")),
             self.seconds.map(|n| format!("--seconds={n}")),

@@ -14,6 +14,7 @@ pub(super) const THROUGHPUT: &str = "throughput";
 /// The row of reading back.
 pub(super) const READ_BACK: &str = "read-back";
 
+pub(super) const SUSTAINED: &str = "sustained";
 /// The rows that the short form measures.
 pub(super) const BURSTS: [&str; 3] = ["idempotent", "plain", "large"];
 
@@ -95,7 +96,7 @@ pub(super) const COMPARED: [Workload; 8] = [
         ..IDEMPOTENT
     },
     Workload {
-        name: "sustained",
+        name: SUSTAINED,
         title: "sustained: ten times the first row",
         permille: 10_000,
         floor: Some(Way::Before),
@@ -180,9 +181,7 @@ impl Session<'_> {
             broker.system == System::Chronik && COMPARED.iter().all(|c| c.name != workload.name)
         });
         let plan = self.plan;
-        // The discarded pair only warms the brokers, which needs no long run.
-        let is_run =
-            |it: &&Workload| plan.measures_row(it.name) && (pair > 0 || it.permille <= 1000);
+        let is_run = |it: &&Workload| plan.measures_row(it.name, pair);
         for workload in COMPARED.iter().chain(own).filter(is_run) {
             self.write_and_read_back(broker, workload, pair)?;
         }
@@ -192,7 +191,10 @@ impl Session<'_> {
     /// One run of the floor of every chosen workload that has one.
     pub(super) fn floors(&mut self, pair: usize) -> Result<(), String> {
         let plan = self.plan;
-        for workload in COMPARED.iter().filter(|it| plan.measures_row(it.name)) {
+        for workload in COMPARED
+            .iter()
+            .filter(|it| plan.measures_row(it.name, pair))
+        {
             let Some(way) = workload.floor else {
                 continue;
             };

@@ -34,7 +34,7 @@ struct Checks<'a> {
     transactions: OpenTransactions<'a>,
 }
 
-impl Checks<'_> {
+impl<'a> Checks<'a> {
     async fn run(
         &mut self,
         cluster: &Cluster,
@@ -51,10 +51,12 @@ impl Checks<'_> {
     /// Switches the schema registry on in one more rolling restart, and checks it after each node.
     async fn start_registry(
         &mut self,
-        setup: &Setup,
+        setup: &'a Setup,
         cluster: &mut Cluster,
         outcome: &mut Outcome,
     ) -> Result<(), Failure> {
+        // The old binary has no command for schemas.
+        self.security.binary = setup.chronik();
         self.schemas = Some(Schemas::configure(cluster)?);
         for (count, id) in (1..).zip(NODES) {
             self.schemas.iter_mut().for_each(|it| it.serving = count);

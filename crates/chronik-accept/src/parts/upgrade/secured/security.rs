@@ -34,8 +34,8 @@ const QUOTA_USAGE: &str = r#"chronik_quota_usage_ratio{quota="producer_byte_rate
 
 /// The SASL_SSL listeners, and the users that were created so far.
 pub(super) struct Security<'a> {
-    /// The old binary, whose commands must work with nodes of both releases.
-    binary: &'a Path,
+    /// Runs the commands. Those of the old binary must work with nodes of both releases.
+    pub(super) binary: &'a Path,
     /// Has the certificates and the password.
     folder: TempDir,
     /// In the order of the node ids.
@@ -159,7 +159,7 @@ impl<'a> Security<'a> {
         Ok(())
     }
 
-    /// Runs a command of the old binary in the folder of [`Self::path`].
+    /// Runs a command in the folder of [`Self::path`].
     pub(super) fn json_as_admin(&self, words: &str) -> Result<Value, Failure> {
         self.json(ADMIN, &self.listeners[0], words)
     }
