@@ -325,12 +325,13 @@ fn gb(said: &Value) -> Result<f64, String> {
     Ok(number(said, "bytes")? / 1e9)
 }
 
-/// Bytes of disk blocks below a folder; what vanishes meanwhile is not there.
+/// Bytes of disk blocks below a folder, without a journal, which may grow; what vanishes meanwhile is not there.
 fn disk_usage(folder: &Path) -> u64 {
     let Ok(entries) = std::fs::read_dir(folder) else {
         return 0;
     };
     let size = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(_) if entry.file_name() == "journal" => 0,
         Ok(metadata) if metadata.is_dir() => disk_usage(&entry.path()),
         Ok(metadata) => metadata.blocks() * 512,
         Err(_) => 0,

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! While it defers, appends start no writeback, large ones do not bypass the journal, and the journal's size
-//! starts no checkpoint: each would force the writeback. A load is absorbed once, and again after a second without it.
+//! starts no checkpoint: each would force the writeback. A load that outlasts this is absorbed again only after a second without it.
 //! A checkpoint that something else needs is never delayed. Absent: I/O, which is in `bursts`.
 
 use std::time::Duration;
@@ -75,6 +75,8 @@ pub(super) struct BurstPolicy {
     busy: Option<Busy>,
     /// While deferring: the bytes that are not written back.
     backlog: Option<u64>,
+    /// Whether the load has outlasted its deferral, so that it is not absorbed again.
+    is_sustained: bool,
     /// Bytes of the backlog that are due.
     due: u64,
     /// When the current [`GROWTH_WINDOW`] began, and its bytes.
@@ -91,6 +93,7 @@ impl BurstPolicy {
             sample: (now, 0),
             busy: None,
             backlog: None,
+            is_sustained: false,
             due: 0,
             window: (now, 0),
             wants_growth: false,
@@ -119,6 +122,7 @@ impl BurstPolicy {
         let is_resuming = is_paused || pressure(busy, observed) > 0.0;
         let is_caught_up = |backlog| is_resuming && backlog <= self.checkpoint_bytes / 2;
         self.backlog = backlog.filter(|backlog| observed.room > 0 && !is_caught_up(*backlog));
+        self.is_sustained |= !is_paused && pressure(busy, observed) > 0.0;
         self.due = self.due.min(self.backlog.unwrap_or(0));
         let part = |parts: u64| self.checkpoint_bytes.div_ceil(parts);
         match self.backlog {
@@ -155,7 +159,13 @@ impl BurstPolicy {
             // The sample itself is no pause, however long a step of writeback has delayed it.
             let ongoing = self.busy.filter(|busy| before < busy.last_seen + IDLE);
             let ongoing = ongoing.filter(|_| self.is_deferring() || now < before + IDLE);
-            if ongoing.is_none() && room >= self.large_bytes {
+            // After a short gap, a load that was only small so far is still a burst.
+            let is_new = ongoing.is_none_or(|busy| {
+                !self.is_sustained && !self.is_deferring() && now >= busy.last_seen + PAUSE
+            });
+            let ongoing = ongoing.filter(|_| !is_new);
+            self.is_sustained &= !is_new;
+            if is_new && room >= self.large_bytes {
                 self.backlog.get_or_insert(0);
             }
             self.busy = Some(Busy {
@@ -266,6 +276,16 @@ mod tests {
             assert_eq!(model.run(rate, 2000), 0, "a stall is no end of the load");
             assert!(!model.policy.is_deferring());
         }
+    }
+
+    #[test]
+    fn a_burst_that_closely_follows_a_small_one_is_absorbed() {
+        let mut model = Model::new(1920);
+        model.run(200, 250);
+        model.run(0, 700);
+        assert!(!model.policy.is_deferring());
+        assert_eq!(model.run(200, 4000), 0);
+        assert!(model.policy.is_deferring());
     }
 
     #[test]
