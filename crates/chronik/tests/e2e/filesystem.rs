@@ -124,9 +124,14 @@ impl Filesystem {
     /// Fills it until `left` bytes are free.
     pub(crate) fn fill_but(&self, left: u64) {
         let file = std::fs::File::create(self.ballast()).unwrap();
-        let (free, _) = self.space();
-        let flags = rustix::fs::FallocateFlags::empty();
-        rustix::fs::fallocate(&file, flags, 0, free.checked_sub(left).unwrap()).unwrap();
+        assert!(self.space().0 >= left, "the volume is already fuller");
+        let (flags, mut taken) = (rustix::fs::FallocateFlags::empty(), 0);
+        // A running node takes space too, so each small step measures again.
+        while let excess @ 1.. = self.space().0.saturating_sub(left) {
+            let step = excess.min(MIB);
+            rustix::fs::fallocate(&file, flags, taken, step).unwrap();
+            taken += step;
+        }
     }
 
     /// Takes every byte that is free now, as another program would.

@@ -113,6 +113,8 @@ async fn tombstones_free_the_volumes_of_both_full_followers() {
         ("cleanup.policy", "compact"),
         ("segment.ms", "1"),
         ("min.cleanable.dirty.ratio", "0"),
+        // The cleaner's copies would change the free space while the volumes are being filled.
+        ("min.compaction.lag.ms", "1000000000"),
     ];
     create_topic(&cluster.connect(1).await, "t", &configs).await;
     let whole = |told: &Told| told.in_sync(3);
@@ -137,6 +139,8 @@ async fn tombstones_free_the_volumes_of_both_full_followers() {
     in_time("a refusal", until_refused).await;
     let is_minimal = |told: &Told| told.in_sync(2);
     cluster.until_all_tell(&[leader], &["t"], is_minimal).await;
+    let compact = "topic alter t --config min.compaction.lag.ms=0";
+    cluster.node(leader).run(compact, "");
 
     for key in 0..24 {
         assert_eq!(write(key, None).await, 0);
