@@ -21,6 +21,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 
 use super::Failure;
+use super::load_test::usage;
 use super::output::note;
 use profiles::Profiles;
 use registry::RegistrySettings;
@@ -46,6 +47,14 @@ impl Target {
         fallback: impl FnOnce() -> Result<Vec<String>, Failure>,
     ) -> Result<Self, Failure> {
         Self::with_settings(layered(args)?, fallback)
+    }
+
+    /// Another cluster than that of the connection options. No profile or variable applies to it.
+    pub(crate) fn of_source(addresses: &str, properties: Option<&str>) -> Result<Self, Failure> {
+        let read = |path| client_properties::read(path, true);
+        let mut settings = properties.map(read).transpose()?.unwrap_or_default();
+        settings.set(BOOTSTRAP, addresses);
+        Self::with_settings(settings, || Err(usage("--from names no broker")))
     }
 
     fn with_settings(

@@ -22,6 +22,7 @@ mod load_test;
 mod log;
 pub mod log_filter;
 mod man;
+mod migrate;
 pub mod os;
 mod output;
 mod partitions;
@@ -115,6 +116,7 @@ fn command(version: &'static str) -> Command {
         .subcommand(group::command())
         .subcommand(txn::command())
         .subcommand(cluster::command())
+        .subcommand(migrate::command())
         .subcommand(user::command())
         .subcommand(acl::command())
         .subcommand(quota::command())
@@ -172,6 +174,7 @@ fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
         Some(("group", args)) => group::run(args),
         Some(("txn", args)) => txn::run(args),
         Some(("cluster", args)) => cluster::run_command(args),
+        Some(("migrate", args)) => migrate::run(args),
         Some(("user", args)) => user::run(args),
         Some(("acl", args)) => acl::run(args),
         Some(("quota", args)) => quota::run(args),

@@ -222,13 +222,18 @@ impl ProgressLine {
             false => note(line),
         }
     }
+
+    /// Clears the line on a terminal, for other output.
+    pub(crate) fn erase(&self) {
+        if self.is_terminal && self.last.take().is_some() {
+            let _ = write!(std::io::stderr(), "{}", Self::ERASE);
+        }
+    }
 }
 
 impl Drop for ProgressLine {
     fn drop(&mut self) {
-        if self.is_terminal && self.last.get().is_some() {
-            let _ = write!(std::io::stderr(), "{}", Self::ERASE);
-        }
+        self.erase();
     }
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct Backoff {
 
 /// One operation being tried.
 #[derive(Debug)]
-pub(crate) struct Retry {
+pub struct Retry {
     clock: Clock,
     started: Instant,
     patience: Duration,
@@ -46,7 +46,7 @@ impl Retry {
     }
 
     /// Waits before the next try, or gives the error back if there shall be none.
-    pub(crate) async fn again(&mut self, error: ClientError) -> Result<(), ClientError> {
+    pub async fn again(&mut self, error: ClientError) -> Result<(), ClientError> {
         if !error.is_retriable() {
             return Err(error);
         }

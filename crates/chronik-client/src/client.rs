@@ -6,6 +6,7 @@
 
 mod acls;
 mod admin;
+mod bulk;
 mod configs;
 pub(crate) mod coordinator;
 mod group_states;
@@ -44,6 +45,7 @@ use crate::{ClientError, Cluster, Connection, ConnectionOptions, Topic};
 pub use acls::AclBinding;
 pub(crate) use admin::first;
 pub use admin::{CreatedTopic, Election, NewTopic, ProducerIdentity};
+pub use bulk::{Commit, Commits};
 pub use configs::{ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
 pub(crate) use coordinator::CoordinatorKey;
 pub use group_states::GroupStates;
@@ -120,12 +122,25 @@ struct Inner {
     doubts: AtomicUsize,
 }
 
+/// The cluster after a Metadata request, and the topics that failed in it.
+type Refreshed = (Arc<Cluster>, Vec<(String, ErrorCode)>);
+
 /// Where a partition is led.
 #[derive(Clone, Debug)]
-pub(crate) struct Leader {
-    pub(crate) addr: String,
-    pub(crate) epoch: Option<LeaderEpoch>,
-    pub(crate) topic_id: Option<TopicId>,
+pub struct Leader {
+    /// The leader's `host:port`.
+    pub addr: String,
+    /// Its epoch, where the server says it.
+    pub epoch: Option<LeaderEpoch>,
+    /// The topic's id, where the server knows ids.
+    pub topic_id: Option<TopicId>,
+}
+
+impl Cluster {
+    /// Where a partition is led, as far as this metadata says.
+    pub fn leader(&self, topic: &str, partition: PartitionId) -> Result<Leader, ClientError> {
+        find_leader(self, topic, partition)
+    }
 }
 
 impl Client {
@@ -151,6 +166,27 @@ impl Client {
             client.refresh(Some(&[]), IfMissing::Fail).await?;
             Ok(client)
         })
+    }
+
+    /// A client of the same cluster whose requests do not wait behind this one's.
+    #[must_use]
+    pub fn with_own_connections(&self) -> Self {
+        Self(Arc::new(Inner {
+            pool: Pool::new(self.options().connection.clone()),
+            options: self.options().clone(),
+            bootstrap: self.0.bootstrap.clone(),
+            clock: self.clock().clone(),
+            cluster: Mutex::new(self.cluster()),
+            doubts: AtomicUsize::new(0),
+        }))
+    }
+
+    /// Asks any node about these topics, once. Those that fail are absent from the cluster, and listed beside it.
+    pub fn metadata<'a>(
+        &'a self,
+        topics: &'a [&'a str],
+    ) -> BoxFuture<'a, Result<Refreshed, ClientError>> {
+        self.ask_metadata(Some(topics), IfMissing::Fail)
     }
 
     /// What is known about the cluster, without asking.
@@ -217,7 +253,8 @@ impl Client {
         &self.0.options
     }
 
-    pub(crate) fn clock(&self) -> &Clock {
+    /// The clock of its timeouts.
+    pub fn clock(&self) -> &Clock {
         &self.0.clock
     }
 
@@ -228,7 +265,8 @@ impl Client {
         }
     }
 
-    pub(crate) fn retry(&self) -> Retry {
+    /// Starts an operation that is repeated within this client's patience.
+    pub fn retry(&self) -> Retry {
         Retry::new(self.clock(), self.backoff(), self.options().patience)
     }
 
@@ -255,7 +293,7 @@ impl Client {
     }
 
     /// The next request that any node can serve goes to another one.
-    pub(crate) fn prefer_another_node(&self) {
+    pub fn prefer_another_node(&self) {
         self.0.doubts.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -266,6 +304,22 @@ impl Client {
         topics: Option<&'a [&'a str]>,
         missing: IfMissing,
     ) -> BoxFuture<'a, Result<Arc<Cluster>, ClientError>> {
+        Box::pin(async move {
+            let (cluster, failed) = self.ask_metadata(topics, missing).await?;
+            for (topic, code) in failed {
+                if code != ErrorCode::UnknownTopicOrPartition && topics.is_some() {
+                    ClientError::check(ApiKey::Metadata, &topic, code.code(), None)?;
+                }
+            }
+            Ok(cluster)
+        })
+    }
+
+    fn ask_metadata<'a>(
+        &'a self,
+        topics: Option<&'a [&'a str]>,
+        missing: IfMissing,
+    ) -> BoxFuture<'a, Result<Refreshed, ClientError>> {
         Box::pin(async move {
             let named = |name: &&str| MetadataRequestTopic {
                 name: Some(Str::from(*name)),
@@ -278,21 +332,13 @@ impl Client {
             };
             let response = self.ask_any(&request).await?;
             ClientError::check(ApiKey::Metadata, "", response.error_code, None)?;
-            let (cluster, failed) = {
-                let mut cache = self.cache();
-                let cluster = Arc::make_mut(&mut cache);
-                if topics.is_none() {
-                    cluster.topics.clear();
-                }
-                let failed = cluster.update(&response);
-                (Arc::clone(&cache), failed)
-            };
-            for (topic, code) in failed {
-                if code != ErrorCode::UnknownTopicOrPartition && topics.is_some() {
-                    ClientError::check(ApiKey::Metadata, &topic, code.code(), None)?;
-                }
+            let mut cache = self.cache();
+            let cluster = Arc::make_mut(&mut cache);
+            if topics.is_none() {
+                cluster.topics.clear();
             }
-            Ok(cluster)
+            let failed = cluster.update(&response);
+            Ok((Arc::clone(&cache), failed))
         })
     }
 
@@ -343,7 +389,8 @@ impl Client {
         Err(last)
     }
 
-    pub(crate) async fn connection(&self, addr: &str) -> Result<Connection, ClientError> {
+    /// The shared connection to a node, with its versions negotiated.
+    pub async fn connection(&self, addr: &str) -> Result<Connection, ClientError> {
         self.0.pool.get(addr).await
     }
 

@@ -27,8 +27,9 @@ use crate::ClientError;
 use crate::backoff::Retry;
 use crate::client::{Client, OffsetSpec};
 use crate::pool::Pool;
+pub use aborted::AbortedTransactions;
 use cursor::Cursor;
-pub(crate) use cursor::check_crc;
+pub use cursor::check_crc;
 use flight::Flight;
 
 /// How a fetcher behaves.

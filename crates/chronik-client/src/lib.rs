@@ -24,6 +24,7 @@ mod security;
 mod share;
 mod transactional;
 
+pub use backoff::Retry;
 pub use client::{AclBinding, DelegationToken, QuotaEntity, QuotaLimits, ScramCredentials};
 pub use client::{
     ActiveProducer, DescribedTransaction, HangingReason, ListedTransaction, OpenTransaction,
@@ -36,6 +37,7 @@ pub use client::{
     NodeDisk, NodeImage, OffsetSpec, PartitionStorage, ProducerIdentity, Quorum, QuorumReplica,
     RegisteredNode, ReplicatedPartition, ReplicatedTopic,
 };
+pub use client::{Commit, Commits, Leader};
 pub use client::{
     DrainState, Move, MoveProgress, NodeLoad, NodeState, Operation, Operations, Plan, PlannedNode,
     Unplaced,
@@ -44,7 +46,8 @@ pub use client::{GroupStates, PlannedOffset, ResetPlan, ResetScope, ResetTarget,
 pub use connection::{Connection, ConnectionOptions, Transport};
 pub use error::ClientError;
 pub use fetcher::{
-    FetchedRecord, Fetcher, FetcherOptions, PartitionRange, Start, Stop, TransactionalBatch,
+    AbortedTransactions, FetchedRecord, Fetcher, FetcherOptions, PartitionRange, Start, Stop,
+    TransactionalBatch, check_crc,
 };
 pub use membership::{Assignor, Generation, Membership, MembershipOptions, Owned, Reconciliation};
 pub use metadata::{Broker, Cluster, Partition, Topic};

@@ -37,6 +37,7 @@ mod response;
 pub mod schema_validation;
 mod snapshot;
 pub mod topic_config;
+pub mod topic_import;
 
 pub use batch::{BatchFull, DecisionBatch};
 pub use codec::DecodeError;

@@ -1,7 +1,7 @@
 //! Topic configurations: Kafka's names, types, defaults and bounds, and those of the schema registry.
 //!
 //! One table, used to judge values here and to answer DescribeConfigs in the server. Documented
-//! exceptions from Kafka are `chronik.durability`, the registry's and, where it is not set, `min.insync.replicas`
+//! exceptions from Kafka are `chronik.durability`, the registry's, an import's and, where it is not set, `min.insync.replicas`
 //! ([`crate::effective_min_isr`]).
 //! Absent: what the values do, which is the log's business.
 
@@ -11,6 +11,7 @@ use crate::config_def::{Bounds, check_value};
 pub use crate::config_def::{ConfigType, Effect, list};
 use crate::response::ApiError;
 use crate::schema_validation::{self as schemas, DEFAULT_STRATEGY, STRATEGIES};
+use crate::topic_import;
 
 /// The name of Kafka's metadata log, which no client can create or configure as a topic.
 pub(crate) const CLUSTER_METADATA: &str = "__cluster_metadata";
@@ -74,6 +75,10 @@ const NO_TIERING: &str = "Tiered Storage functionality is disabled in the broker
 pub const TOPIC_CONFIGS: &[TopicConfig] = &[
     row("chronik.durability", Text, "quorum-fsync", OneOf("quorum-fsync|quorum-memory"), "",
         "Durability of acknowledged writes: quorum-fsync (synced to disk) or quorum-memory (in the page cache, as in Kafka). Defaults to the cluster's value."),
+    row(topic_import::PROMOTED, Text, "", Any, "",
+        "Where a topic was imported from, and its end offsets when chronik migrate promote opened it for writes. Listed only for a client that names it."),
+    row(topic_import::SOURCE, Text, "", Any, "",
+        "The cluster and topic that chronik migrate copy is importing. Until the promotion the topic refuses writes, and only the source's log start deletes records. Listed only where it is set."),
     row(crate::registry_topic::OWNED, Boolean, "false", Any, "",
         "Whether the built-in schema registry owns the topic, so that clients can only read it. Only for _schemas, and listed only where it is set."),
     row(schemas::PAYLOAD_VALIDATION, Boolean, "false", Any, "",
@@ -198,7 +203,12 @@ impl TopicConfig {
     /// Whether a topic that does not set it reports its default.
     #[must_use]
     pub fn applies_to_all_topics(&self) -> bool {
-        self.name != crate::registry_topic::OWNED && !schemas::NAMES.contains(&self.name)
+        let own = [
+            crate::registry_topic::OWNED,
+            topic_import::SOURCE,
+            topic_import::PROMOTED,
+        ];
+        !own.contains(&self.name) && !schemas::NAMES.contains(&self.name)
     }
 
     /// Whether it does something here.

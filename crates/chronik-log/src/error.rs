@@ -190,7 +190,7 @@ impl std::error::Error for LogError {}
 pub enum AppendError {
     /// The bytes are not exactly one batch (leader) or not consecutive batches (follower).
     Malformed,
-    /// A follower's batch does not start at the log's end.
+    /// A follower's batch, or an import, does not start at the log's end.
     NotContiguous {
         /// Where the log ends.
         log_end: Offset,

@@ -30,9 +30,9 @@ pub use config::{LogConfig, LogManagerOptions, MaintenanceOptions, TimestampType
 pub use error::{AppendError, FileError, LogError, OpenError, ReadError};
 pub use journal::scan::JournalHole;
 pub use log::{
-    AppendAsLeader, Appended, CleanupOffsets, Compaction, CompactionProgress, CompactionRun,
-    Damage, FileRegion, Finding, LogOffsets, LogRead, Loss, NextDeletion, PartitionKey,
-    PartitionLog, ReplicaStanding, Retained, SegmentInfo, SegmentScrub, StableView,
+    AppendAsLeader, AppendImported, Appended, CleanupOffsets, Compaction, CompactionProgress,
+    CompactionRun, Damage, FileRegion, Finding, LogOffsets, LogRead, Loss, NextDeletion,
+    PartitionKey, PartitionLog, ReplicaStanding, Retained, SegmentInfo, SegmentScrub, StableView,
 };
 pub use manager::{
     DurableListener, IntegrityStats, LogManager, Progress, RecoveryReport, StableOffsets,

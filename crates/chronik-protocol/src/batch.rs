@@ -26,12 +26,12 @@ mod rewrite;
 mod stream;
 mod validate;
 
-pub use builder::{BatchBuilder, ProducerStamp};
+pub use builder::{BatchBuilder, ProducerStamp, empty_batch};
 pub use contents::{Excerpt, RecordContents, inspect_contents};
 pub use error::{BatchError, RecordProblem};
 pub use header::{
     BatchHeader, BatchIter, TimestampType, rewrite_base_offset_and_epoch, set_log_append_time,
-    set_max_timestamp,
+    set_max_timestamp, set_producer,
 };
 pub use recompress::recompress;
 pub use record::{Record, RecordHeader, RecordIter};

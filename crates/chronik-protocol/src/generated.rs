@@ -134,6 +134,8 @@ pub mod group_metadata_key;
 pub mod group_metadata_value;
 pub mod heartbeat_request;
 pub mod heartbeat_response;
+pub mod import_batches_request;
+pub mod import_batches_response;
 pub mod incremental_alter_configs_request;
 pub mod incremental_alter_configs_response;
 pub mod init_producer_id_request;
@@ -389,6 +391,8 @@ pub use group_metadata_key::GroupMetadataKey;
 pub use group_metadata_value::GroupMetadataValue;
 pub use heartbeat_request::HeartbeatRequest;
 pub use heartbeat_response::HeartbeatResponse;
+pub use import_batches_request::ImportBatchesRequest;
+pub use import_batches_response::ImportBatchesResponse;
 pub use incremental_alter_configs_request::IncrementalAlterConfigsRequest;
 pub use incremental_alter_configs_response::IncrementalAlterConfigsResponse;
 pub use init_producer_id_request::InitProducerIdRequest;
@@ -650,6 +654,8 @@ macro_rules! for_each_message {
                     GroupMetadataValue
                     HeartbeatRequest
                     HeartbeatResponse
+                    ImportBatchesRequest
+                    ImportBatchesResponse
                     IncrementalAlterConfigsRequest
                     IncrementalAlterConfigsResponse
                     InitProducerIdRequest

@@ -28,9 +28,10 @@ pub use assignment::{as_classic_description, decode_assignment, encode_assignmen
 pub use batch::{
     BatchBuilder, BatchError, BatchHeader, BatchIter, Excerpt, ProducerStamp, Record,
     RecordContents, RecordHeader, RecordInfo, RecordIter, RecordProblem, RecordSummary,
-    StoredRecord, TimestampType, find_record, for_each_record, inspect_contents, inspect_records,
-    read_demand, recompress, retain, rewrite_base_offset_and_epoch, rewrite_demand,
-    set_log_append_time, set_max_timestamp, validate, without_records,
+    StoredRecord, TimestampType, empty_batch, find_record, for_each_record, inspect_contents,
+    inspect_records, read_demand, recompress, retain, rewrite_base_offset_and_epoch,
+    rewrite_demand, set_log_append_time, set_max_timestamp, set_producer, validate,
+    without_records,
 };
 pub use compression::{Codec, CodecDemand, CodecLimits, Compression};
 pub use decoder::{DecodeError, Decoder, Limits, Trailing};

@@ -32,6 +32,7 @@ mod elect_leaders;
 mod fetch;
 mod find_coordinator;
 mod groups;
+mod import_batches;
 mod incremental_alter_configs;
 mod init_producer_id;
 mod list_config_resources;
@@ -162,6 +163,7 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<recover_quorum::RecoverQuorum>(),
     Api::of::<security::describe_security::DescribeSecurity>(),
     Api::of::<share::delivery::DescribeShareDelivery>(),
+    Api::of::<import_batches::ImportBatches>(),
 ];
 
 /// One API: its versions and its handler.

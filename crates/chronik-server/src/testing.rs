@@ -59,6 +59,7 @@ pub(crate) fn apply(image: &mut MetadataImage, records: Vec<MetadataRecord>) {
 pub(crate) fn rules() -> ProduceConfig {
     ProduceConfig {
         min_isr: MinIsr(1),
+        is_importing: false,
         max_message_bytes: 1 << 30,
         max_decompressed_record_bytes: usize::MAX,
         keys_required: true,

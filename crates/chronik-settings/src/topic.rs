@@ -21,6 +21,8 @@ use crate::broker::{BrokerSettings, Effective, Origin};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ProduceConfig {
     pub min_isr: MinIsr,
+    /// Whether the topic takes imported batches instead of writes.
+    pub is_importing: bool,
     /// `max.message.bytes`
     pub max_message_bytes: usize,
     /// `max.decompressed.message.bytes`
@@ -164,14 +166,16 @@ pub fn log_config(image: &MetadataImage, config: &NodeConfig, topic: &TopicName)
         topic,
     };
     let default = LogConfig::default();
+    // An importing topic follows its source's log start instead.
+    let retention = |name| read.limit(name).filter(|_| !image.is_importing(topic));
     LogConfig {
         segment_bytes: read.size("segment.bytes", default.segment_bytes),
         segment_ms: read.size("segment.ms", default.segment_ms),
         segment_jitter_ms: read.size("segment.jitter.ms", default.segment_jitter_ms),
         segment_index_bytes: read.size("segment.index.bytes", default.segment_index_bytes),
         index_interval_bytes: read.size("index.interval.bytes", default.index_interval_bytes),
-        retention_ms: read.limit("retention.ms"),
-        retention_bytes: read.limit("retention.bytes"),
+        retention_ms: retention("retention.ms"),
+        retention_bytes: retention("retention.bytes"),
         timestamp_type: if read.log_append_time() {
             TimestampType::LogAppendTime
         } else {
@@ -231,6 +235,7 @@ pub fn produce_rules(
     let max = read.number("max.message.bytes", 1_048_588);
     ProduceConfig {
         min_isr: MinIsr(min_isr),
+        is_importing: image.is_importing(&topic.name),
         max_message_bytes: usize::try_from(max).unwrap_or(0),
         max_decompressed_record_bytes: (read.text("max.decompressed.message.bytes").parse())
             .unwrap_or(usize::MAX),

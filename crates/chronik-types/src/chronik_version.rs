@@ -32,11 +32,13 @@ pub enum ChronikVersion {
     /// The partition count in the state of a share group. Nodes that support it serve DescribeShareDelivery,
     /// and check the records of `_schemas` before a handover.
     ShareState = 9,
+    /// Importing topics: `chronik.import.source`, `chronik.import.promoted` and ImportBatches.
+    Import = 10,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::ShareState;
+    pub const NEWEST: Self = Self::Import;
 }

@@ -83,6 +83,16 @@ number! {
     LogIndex(u64)
 }
 
+impl ProducerId {
+    /// Set in the ids of imported batches, and in none that this cluster hands out.
+    pub const IMPORTED_BIT: i64 = 1 << 62;
+
+    /// Whether this is the producer of another cluster.
+    pub const fn is_imported(self) -> bool {
+        self.0 >= Self::IMPORTED_BIT
+    }
+}
+
 impl Offset {
     /// The first offset of a log.
     pub const ZERO: Self = Self(0);

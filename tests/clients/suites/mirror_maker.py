@@ -34,7 +34,7 @@ def reserve_port() -> socket.socket:
     return reserved
 
 
-def start_kafka(context: Context) -> Context:
+def start_kafka(context: Context, settings: dict[str, object] | None = None) -> Context:
     """Starts one node, which ends with the test. Returns a context whose broker is that node."""
     with reserve_port() as first, reserve_port() as second:
         broker, controller = (f"127.0.0.1:{port.getsockname()[1]}" for port in [first, second])
@@ -49,6 +49,7 @@ def start_kafka(context: Context) -> Context:
             "offsets.topic.num.partitions": 1,
             "group.initial.rebalance.delay.ms": 0,
             "log.cleaner.dedupe.buffer.size": 4 << 20,
+            **(settings or {}),
         }
         file = write_properties(context, properties)
         context.java("kafka.tools.StorageTool", "format", "--standalone", "-t", "bWlycm9yLW1ha2VyLTIwMA", "-c", file)

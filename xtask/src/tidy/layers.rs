@@ -119,6 +119,16 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-verify",
         ],
     ),
+    (
+        "chronik-import",
+        &[
+            "chronik-types",
+            "chronik-protocol",
+            "chronik-io",
+            "chronik-controller",
+            "chronik-client",
+        ],
+    ),
     // No path to the server: an edit to the server does not compile the commands.
     (
         "chronik-cli",
@@ -137,6 +147,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-client",
             "chronik-verify",
             "chronik-bench",
+            "chronik-import",
         ],
     ),
     (

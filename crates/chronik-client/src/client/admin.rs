@@ -90,18 +90,8 @@ impl Client {
         topic: &'a NewTopic,
     ) -> BoxFuture<'a, Result<CreatedTopic, ClientError>> {
         Box::pin(async move {
-            let config = |(name, value): &(String, String)| CreatableTopicConfig {
-                name: name.into(),
-                value: Some(value.into()),
-            };
             let request = CreateTopicsRequest {
-                topics: vec![CreatableTopic {
-                    name: Str::from(&topic.name),
-                    num_partitions: topic.partitions.unwrap_or(-1),
-                    replication_factor: topic.replication_factor.unwrap_or(-1),
-                    assignments: Vec::new(),
-                    configs: topic.configs.iter().map(config).collect(),
-                }],
+                topics: vec![creatable(topic)],
                 timeout_ms: self.server_timeout_ms(),
                 validate_only: false,
             };
@@ -248,6 +238,20 @@ impl Client {
             })
             .await
         })
+    }
+}
+
+pub(super) fn creatable(topic: &NewTopic) -> CreatableTopic {
+    let config = |(name, value): &(String, String)| CreatableTopicConfig {
+        name: name.into(),
+        value: Some(value.into()),
+    };
+    CreatableTopic {
+        name: Str::from(&topic.name),
+        num_partitions: topic.partitions.unwrap_or(-1),
+        replication_factor: topic.replication_factor.unwrap_or(-1),
+        assignments: Vec::new(),
+        configs: topic.configs.iter().map(config).collect(),
     }
 }
 

@@ -4,6 +4,7 @@ use std::fmt;
 
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated::describe_configs_request::DescribeConfigsResource;
+use chronik_protocol::generated::describe_configs_response::DescribeConfigsResult;
 use chronik_protocol::generated::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
@@ -35,7 +36,7 @@ pub enum ConfigTarget {
 
 impl ConfigTarget {
     /// Kafka's number of the type of resource.
-    const fn kind(&self) -> i8 {
+    pub(super) const fn kind(&self) -> i8 {
         match self {
             Self::Topic(_) => 2,
             Self::Broker(_) | Self::Cluster => 4,
@@ -174,17 +175,7 @@ impl Client {
                 ..DescribeConfigsRequest::default()
             };
             self.ask_target(target, &request, |response| {
-                let result = first(ApiKey::DescribeConfigs, &name, response.results)?;
-                let message = result.error_message.as_deref();
-                ClientError::check(ApiKey::DescribeConfigs, &name, result.error_code, message)?;
-                let entries = result.configs.into_iter().map(|config| ConfigEntry {
-                    name: config.name.to_string(),
-                    value: config.value.map(|value| value.to_string()),
-                    source: ConfigSource::new(config.config_source),
-                    read_only: config.read_only,
-                    sensitive: config.is_sensitive,
-                });
-                Ok(entries.collect())
+                entries(first(ApiKey::DescribeConfigs, &name, response.results)?)
             })
             .await
         })
@@ -197,25 +188,9 @@ impl Client {
         changes: &'a [ConfigChange],
     ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
-            let change = |change: &ConfigChange| match change {
-                ConfigChange::Set(name, value) => AlterableConfig {
-                    name: name.into(),
-                    config_operation: SET,
-                    value: Some(value.into()),
-                },
-                ConfigChange::Delete(name) => AlterableConfig {
-                    name: name.into(),
-                    config_operation: DELETE,
-                    value: None,
-                },
-            };
             let name = target.name();
             let request = IncrementalAlterConfigsRequest {
-                resources: vec![AlterConfigsResource {
-                    resource_type: target.kind(),
-                    resource_name: name.as_str().into(),
-                    configs: changes.iter().map(change).collect(),
-                }],
+                resources: vec![alterations(target, changes)],
                 validate_only: false,
             };
             let check = |response: IncrementalAlterConfigsResponse| {
@@ -268,5 +243,38 @@ impl Client {
                 done => return done,
             }
         }
+    }
+}
+
+pub(super) fn entries(result: DescribeConfigsResult) -> Result<Vec<ConfigEntry>, ClientError> {
+    let (name, message) = (&result.resource_name, result.error_message.as_deref());
+    ClientError::check(ApiKey::DescribeConfigs, name, result.error_code, message)?;
+    let entries = result.configs.into_iter().map(|config| ConfigEntry {
+        name: config.name.to_string(),
+        value: config.value.map(|value| value.to_string()),
+        source: ConfigSource::new(config.config_source),
+        read_only: config.read_only,
+        sensitive: config.is_sensitive,
+    });
+    Ok(entries.collect())
+}
+
+pub(super) fn alterations(target: &ConfigTarget, changes: &[ConfigChange]) -> AlterConfigsResource {
+    let change = |change: &ConfigChange| match change {
+        ConfigChange::Set(name, value) => AlterableConfig {
+            name: name.into(),
+            config_operation: SET,
+            value: Some(value.into()),
+        },
+        ConfigChange::Delete(name) => AlterableConfig {
+            name: name.into(),
+            config_operation: DELETE,
+            value: None,
+        },
+    };
+    AlterConfigsResource {
+        resource_type: target.kind(),
+        resource_name: target.name().into(),
+        configs: changes.iter().map(change).collect(),
     }
 }

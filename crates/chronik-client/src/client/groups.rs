@@ -245,47 +245,60 @@ impl Client {
         offsets: &'a GroupOffsets,
     ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
-            let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-            for ((topic, partition), offset) in offsets {
-                topics.entry(topic).or_default().push(
-                    m::offset_commit_request::OffsetCommitRequestPartition {
-                        partition_index: partition.get(),
-                        committed_offset: offset.get(),
-                        committed_leader_epoch: -1,
-                        committed_metadata: Some(Str::default()),
-                    },
-                );
-            }
-            let topics = topics.into_iter().map(|(name, partitions)| {
-                m::offset_commit_request::OffsetCommitRequestTopic {
-                    name: name.into(),
-                    partitions,
-                    ..Default::default()
-                }
-            });
-            let request = m::OffsetCommitRequest {
-                group_id: group.into(),
-                generation_id_or_member_epoch: -1,
-                topics: topics.collect(),
-                ..Default::default()
-            };
-            let committed = self.coordinated(Group(group), &request, BY_NAME_MAX, |response| {
-                for topic in response.topics {
-                    for part in topic.partitions {
-                        let subject = format!("{}-{}", topic.name, part.partition_index);
-                        ClientError::check(ApiKey::OffsetCommit, &subject, part.error_code, None)?;
-                    }
-                }
-                Ok(())
-            });
-            match committed.await {
+            let commits: Vec<_> = offsets
+                .iter()
+                .map(|(at, offset)| (at, *offset, ""))
+                .collect();
+            match self.commit_without_member(group, &commits).await {
                 // A commit without a generation creates a missing group, so this one is a share group.
                 Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
                     self.set_share_group_offsets(group, offsets).await
                 }
-                done => done.map(drop),
+                done => done,
             }
         })
+    }
+
+    /// Commits offsets with their metadata, and without a leader epoch.
+    pub(super) async fn commit_without_member(
+        &self,
+        group: &str,
+        commits: &[(&(String, PartitionId), Offset, &str)],
+    ) -> Result<(), ClientError> {
+        let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        for ((topic, partition), offset, metadata) in commits {
+            topics.entry(topic).or_default().push(
+                m::offset_commit_request::OffsetCommitRequestPartition {
+                    partition_index: partition.get(),
+                    committed_offset: offset.get(),
+                    committed_leader_epoch: -1,
+                    committed_metadata: Some(Str::from(*metadata)),
+                },
+            );
+        }
+        let topics = topics.into_iter().map(|(name, partitions)| {
+            m::offset_commit_request::OffsetCommitRequestTopic {
+                name: name.into(),
+                partitions,
+                ..Default::default()
+            }
+        });
+        let request = m::OffsetCommitRequest {
+            group_id: group.into(),
+            generation_id_or_member_epoch: -1,
+            topics: topics.collect(),
+            ..Default::default()
+        };
+        let committed = self.coordinated(Group(group), &request, BY_NAME_MAX, |response| {
+            for topic in response.topics {
+                for part in topic.partitions {
+                    let subject = format!("{}-{}", topic.name, part.partition_index);
+                    ClientError::check(ApiKey::OffsetCommit, &subject, part.error_code, None)?;
+                }
+            }
+            Ok(())
+        });
+        committed.await.map(drop)
     }
 
     /// Deletes a group's offsets for partitions of a topic to which no member is subscribed.

@@ -41,7 +41,8 @@ pub enum OffsetSpec {
 }
 
 impl OffsetSpec {
-    fn timestamp(self) -> i64 {
+    /// As ListOffsets names it.
+    pub fn timestamp(self) -> i64 {
         match self {
             Self::Latest => -1,
             Self::Earliest => -2,

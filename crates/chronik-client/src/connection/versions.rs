@@ -29,6 +29,7 @@ impl Ranges {
         let is_served = |api: &&ApiKey| {
             let level = match api {
                 ApiKey::DescribeShareDelivery => ChronikVersion::ShareState,
+                ApiKey::ImportBatches => ChronikVersion::Import,
                 _ => ChronikVersion::Operations,
             };
             api.is_extension() && feature.is_some_and(|it| it.max_version >= level as i16)

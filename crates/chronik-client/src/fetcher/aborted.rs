@@ -14,7 +14,8 @@ use chronik_types::TransactionResult;
 /// The limit for a decompressed control batch, which holds one small record.
 const CONTROL_BATCH_BYTES_MAX: usize = 1 << 20;
 
-pub(super) struct AbortedTransactions {
+/// The aborted transactions of one partition of a response.
+pub struct AbortedTransactions {
     /// The transactions that start after the last batch, the earliest last.
     ahead: Vec<AbortedTransaction>,
     /// The producers that are inside an aborted transaction.
@@ -22,7 +23,8 @@ pub(super) struct AbortedTransactions {
 }
 
 impl AbortedTransactions {
-    pub(super) fn new(mut listed: Vec<AbortedTransaction>) -> Self {
+    /// From the response's list.
+    pub fn new(mut listed: Vec<AbortedTransaction>) -> Self {
         listed.sort_by_key(|transaction| Reverse(transaction.first_offset));
         Self {
             ahead: listed,
@@ -31,7 +33,7 @@ impl AbortedTransactions {
     }
 
     /// Whether this batch belongs to an aborted transaction. The caller passes every batch, in order.
-    pub(super) fn covers(&mut self, header: &BatchHeader, batch: &Bytes) -> bool {
+    pub fn covers(&mut self, header: &BatchHeader, batch: &Bytes) -> bool {
         let has_started = |next: &mut AbortedTransaction| next.first_offset <= header.last_offset();
         while let Some(started) = self.ahead.pop_if(has_started) {
             self.producers.insert(started.producer_id);

@@ -46,8 +46,8 @@ impl Cursor {
     }
 }
 
-/// Where the CRC of a batch begins to count, and what it must be.
-pub(crate) fn check_crc(header: &BatchHeader, batch: &Bytes) -> Result<(), BatchError> {
+/// Checks the CRC of exactly one batch.
+pub fn check_crc(header: &BatchHeader, batch: &Bytes) -> Result<(), BatchError> {
     const ATTRIBUTES_AT: usize = 21;
     let covered = batch.get(ATTRIBUTES_AT..).unwrap_or_default();
     let computed = crc_fast::crc32_iscsi(covered);

@@ -5,6 +5,7 @@ mod brokers;
 mod capacity;
 mod elections;
 mod features;
+mod imports;
 mod losses;
 mod model;
 mod operations;

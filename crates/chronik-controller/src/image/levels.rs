@@ -23,6 +23,8 @@ pub enum Capability {
     AdvertisedListeners,
     /// The built-in schema registry, whose topic an older node would not protect.
     Registry,
+    /// Importing topics, to which an older node would let clients write.
+    Import,
 }
 
 impl MetadataImage {
@@ -38,6 +40,7 @@ impl MetadataImage {
             Capability::Quotas => ("Client quotas need", ChronikVersion::Security),
             Capability::Transactions => ("Transactions need", ChronikVersion::Transactions),
             Capability::Registry => ("The schema registry needs", ChronikVersion::Registry),
+            Capability::Import => ("Importing topics needs", ChronikVersion::Import),
             Capability::AdvertisedListeners => (
                 "Changing advertised.listeners needs",
                 ChronikVersion::Transactions,

@@ -199,7 +199,7 @@ impl PartitionLog {
         }
     }
 
-    fn append_placed(
+    pub(super) fn append_placed(
         self: &Arc<Self>,
         state: &mut State,
         batches: Batches,
@@ -443,7 +443,7 @@ impl PartitionLog {
 }
 
 impl PartitionLog {
-    fn check_open(&self, state: &State) -> Result<(), AppendError> {
+    pub(super) fn check_open(&self, state: &State) -> Result<(), AppendError> {
         match state.gate {
             // What the last checkpoint does not see would be called safe all the same.
             Gate::Open if self.shared.is_closing.load(Ordering::Relaxed) => {

@@ -19,7 +19,8 @@ pub struct ProducerStamp {
 }
 
 impl ProducerStamp {
-    const NONE: Self = Self {
+    /// Of a batch that has no idempotent producer.
+    pub const NONE: Self = Self {
         producer_id: -1,
         producer_epoch: -1,
         base_sequence: -1,
@@ -40,6 +41,12 @@ pub struct BatchBuilder {
     count: i32,
     base_timestamp: i64,
     max_timestamp: i64,
+}
+
+/// A batch without records and timestamps that stands for one offset, as compaction leaves them.
+pub fn empty_batch(offset: i64) -> Bytes {
+    let built = BatchBuilder::new(Codec::None).base_offset(offset).write();
+    built.expect("a header alone is not too large")
 }
 
 impl BatchBuilder {
@@ -159,6 +166,10 @@ impl BatchBuilder {
         if self.count == 0 {
             return Err(BatchError::Empty);
         }
+        self.write()
+    }
+
+    fn write(self) -> Result<Bytes, BatchError> {
         let packed;
         let records: &[u8] = match self.codec {
             Codec::None => &self.records,
@@ -184,7 +195,7 @@ impl BatchBuilder {
             self.transactional,
             self.control,
         ));
-        out.put_i32(self.count - 1);
+        out.put_i32((self.count - 1).max(0));
         out.put_i64(self.base_timestamp);
         out.put_i64(self.max_timestamp);
         out.put_i64(self.producer.producer_id);

@@ -1,6 +1,6 @@
 //! The 61 bytes before the records, and the few of them that a broker rewrites.
 
-use super::{BatchError, crc32c};
+use super::{BatchError, ProducerStamp, crc32c};
 use crate::Codec;
 
 /// Where things are; see the picture in the parent module.
@@ -11,6 +11,7 @@ pub(super) const CRC_AT: usize = 17;
 pub(super) const ATTRIBUTES_AT: usize = 21;
 pub(super) const BASE_TIMESTAMP_AT: usize = 27;
 pub(super) const MAX_TIMESTAMP_AT: usize = 35;
+const PRODUCER_AT: usize = 43;
 pub(super) const COUNT_AT: usize = 57;
 pub(super) const RECORDS_AT: usize = 61;
 
@@ -176,6 +177,22 @@ fn at<const N: usize>(header: &[u8; RECORDS_AT], offset: usize) -> [u8; N] {
 pub fn rewrite_base_offset_and_epoch(batch: &mut [u8], base_offset: i64, leader_epoch: i32) {
     batch[..LENGTH_AT].copy_from_slice(&base_offset.to_be_bytes());
     batch[EPOCH_AT..MAGIC_AT].copy_from_slice(&leader_epoch.to_be_bytes());
+}
+
+/// Sets the producer, and redoes the CRC if that changes the batch. `batch` holds exactly one.
+///
+/// # Panics
+/// If `batch` is shorter than a header: it was validated before.
+pub fn set_producer(batch: &mut [u8], producer: ProducerStamp) {
+    let mut fields = [0; COUNT_AT - PRODUCER_AT];
+    fields[..8].copy_from_slice(&producer.producer_id.to_be_bytes());
+    fields[8..10].copy_from_slice(&producer.producer_epoch.to_be_bytes());
+    fields[10..].copy_from_slice(&producer.base_sequence.to_be_bytes());
+    if batch[PRODUCER_AT..COUNT_AT] != fields {
+        batch[PRODUCER_AT..COUNT_AT].copy_from_slice(&fields);
+        let crc = crc32c(&batch[ATTRIBUTES_AT..]);
+        batch[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
+    }
 }
 
 /// Makes `timestamp` (ms) the time of all records; redoes the CRC.

@@ -106,6 +106,7 @@ pub enum ApiKey {
     RecoverQuorum = 10002,
     DescribeSecurity = 10003,
     DescribeShareDelivery = 10004,
+    ImportBatches = 10005,
 }
 
 impl ApiKey {
@@ -207,6 +208,7 @@ impl ApiKey {
         Self::RecoverQuorum,
         Self::DescribeSecurity,
         Self::DescribeShareDelivery,
+        Self::ImportBatches,
     ];
 
     /// The number on the wire.
@@ -313,6 +315,7 @@ impl ApiKey {
             10002 => Some(Self::RecoverQuorum),
             10003 => Some(Self::DescribeSecurity),
             10004 => Some(Self::DescribeShareDelivery),
+            10005 => Some(Self::ImportBatches),
             _ => None,
         }
     }
@@ -416,6 +419,7 @@ impl ApiKey {
             Self::RecoverQuorum => "RecoverQuorum",
             Self::DescribeSecurity => "DescribeSecurity",
             Self::DescribeShareDelivery => "DescribeShareDelivery",
+            Self::ImportBatches => "ImportBatches",
         }
     }
 
@@ -518,6 +522,7 @@ impl ApiKey {
             Self::RecoverQuorum => 0..=0,
             Self::DescribeSecurity => 0..=0,
             Self::DescribeShareDelivery => 0..=0,
+            Self::ImportBatches => 0..=0,
         }
     }
 
@@ -620,6 +625,7 @@ impl ApiKey {
             Self::RecoverQuorum => 0,
             Self::DescribeSecurity => 0,
             Self::DescribeShareDelivery => 0,
+            Self::ImportBatches => 0,
         }
     }
 
@@ -722,6 +728,7 @@ impl ApiKey {
             Self::RecoverQuorum => Some(0),
             Self::DescribeSecurity => Some(0),
             Self::DescribeShareDelivery => Some(0),
+            Self::ImportBatches => Some(0),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! often it is asked; whole segments are deleted later, by retention. All partitions begin at once, so
 //! that a slow replica of one keeps no other waiting. The request's timeout ends the waiting and not the
 //! deletion. Refused for internal topics, and where `cleanup.policy` is to compact and not to delete:
-//! what a compacted topic holds is for its keys to say.
+//! what a compacted topic holds is for its keys to say. An importing topic keeps what its source has.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -133,7 +133,7 @@ fn begin(
     let positions = partition
         .positions(None)
         .map_err(|error| of_partition(&error))?;
-    if is_compacted_only(image, &node.config, &topic.name) {
+    if is_compacted_only(image, &node.config, &topic.name) || image.is_importing(&topic.name) {
         return Err(ErrorCode::PolicyViolation);
     }
     let start = match offset {

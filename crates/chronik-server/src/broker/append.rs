@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use chronik_log::{AppendError, VerificationGuard};
+use chronik_types::Timestamp;
 
 use super::Broker;
 use super::refused_batches::SequencedBatch;
 use super::registry::ValidatedTopic;
-use crate::replica::partition::{Append, ProduceError};
+use crate::replica::partition::{Append, Partition, ProduceError};
 use crate::replica::validator::{Allowance, AppendRequest, BatchValidator, Rejected, Validated};
 use crate::resources::disk_space::ReserveUse;
 
@@ -43,11 +44,7 @@ impl Broker {
         let has_grown = batch.len() > request.records.len();
         let now = self.env.clock.latest_wall();
         let disk = &self.disk_space;
-        let refusal = match disk.admits(now.as_millis(), batch.len()) {
-            true => (partition.needs_full_follower()).then_some(Rejected::FollowerDiskReserve),
-            false => Some(Rejected::DiskReserve),
-        };
-        if let Some(refusal) = refusal {
+        if let Some(refusal) = self.disk_refusal(&partition, batch.len(), now) {
             // Tombstones are the only way to delete records of a compacted topic.
             let is_admitted = disk.admits_from_reserve(ReserveUse::Tombstones, batch.len())
                 && Box::pin(validator.has_only_tombstones(batch.clone())).await;
@@ -85,5 +82,18 @@ impl Broker {
             logs.wait_for_journal_space().await;
         }
         Ok(append)
+    }
+
+    /// Why the disks of the leader or of its followers cannot take so many bytes, if they cannot.
+    pub(crate) fn disk_refusal(
+        &self,
+        partition: &Partition,
+        bytes: usize,
+        now: Timestamp,
+    ) -> Option<Rejected> {
+        match self.disk_space.admits(now.as_millis(), bytes) {
+            true => (partition.needs_full_follower()).then_some(Rejected::FollowerDiskReserve),
+            false => Some(Rejected::DiskReserve),
+        }
     }
 }

@@ -451,6 +451,9 @@ pub(super) fn failed(error: &ProduceError) -> AppendFailed {
         ProduceError::Refused(AppendRefused::NotEnoughReplicas { .. }) => {
             AppendFailed::NotEnoughReplicas
         }
+        ProduceError::Importing | ProduceError::NotImporting => {
+            AppendFailed::Rejected(ErrorCode::PolicyViolation)
+        }
         ProduceError::Log(error) => match error {
             AppendError::Storage(_) | AppendError::Fatal => AppendFailed::Storage,
             AppendError::Closed | AppendError::Busy | AppendError::StaleLeaderEpoch { .. } => {

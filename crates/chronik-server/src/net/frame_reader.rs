@@ -58,7 +58,7 @@ impl Frame {
         if size > max {
             return Err(ReadEnd::TooLarge { size, max, api_key });
         }
-        let is_produce = api_key == ApiKey::Produce as i16;
+        let is_produce = carries_batches(api_key);
         let mut reservation = budget.begin(size, decode_bytes_max(is_produce, size), is_produce);
         reservation.set_established();
         reservation.complete().await;
@@ -69,6 +69,11 @@ impl Frame {
             reservation,
         })
     }
+}
+
+/// Whether a request consists of record batches, so that its memory is that of a Produce.
+const fn carries_batches(api_key: i16) -> bool {
+    api_key == ApiKey::Produce as i16 || api_key == ApiKey::ImportBatches as i16
 }
 
 /// Why a connection's input ended.
@@ -303,7 +308,7 @@ impl FrameReader {
     fn begin_body(&self) -> Result<Body, ReadEnd> {
         let size = self.claimed_size()?;
         let api_key = self.api_key();
-        let is_produce = api_key == ApiKey::Produce as i16;
+        let is_produce = carries_batches(api_key);
         let max = self.frame_bytes_max.min(self.login_bytes_max);
         if size > max {
             if !self.is_established && looks_like_tls(&self.head) {

@@ -206,6 +206,11 @@ impl From<&ProduceError> for Failure {
                     ),
                 )
             }
+            ProduceError::Importing => Self::with(
+                ErrorCode::PolicyViolation,
+                "the topic is being copied from another cluster, and is read-only until `chronik migrate promote`",
+            ),
+            ProduceError::NotImporting => Self::bare(ErrorCode::PolicyViolation),
             ProduceError::Log(error) => Self::with(of_append(error), error),
         }
     }

@@ -32,7 +32,7 @@ use std::sync::Arc;
 
 use chronik_controller::PartitionRegistration;
 use chronik_io::sync::{Mutex, MutexGuard};
-use chronik_log::{AppendError, Appended, PartitionLog, StableView};
+use chronik_log::{AppendError, AppendImported, Appended, PartitionLog, StableView};
 use chronik_replication::{
     Acks, AppendRefused, BacklogSync, EpochRefused, Follower, Leader, LeaderLog, LeaderSettings,
     Registration,
@@ -122,6 +122,10 @@ impl PartitionError {
 pub(crate) enum ProduceError {
     Partition(PartitionError),
     Refused(AppendRefused),
+    /// The topic takes only imported batches.
+    Importing,
+    /// The topic takes no imported batches.
+    NotImporting,
     Log(AppendError),
 }
 
@@ -230,6 +234,13 @@ struct State {
     committed: Offset,
     /// Notified when the high watermark advances, so that it is checkpointed.
     high_watermarks: Arc<HighWatermarks>,
+}
+
+/// Where the batches of an append come from.
+#[derive(Clone, Copy)]
+enum Origin {
+    ThisCluster,
+    Import,
 }
 
 type Reply = oneshot::Sender<Result<(), LeadershipLost>>;
@@ -449,10 +460,35 @@ impl Partition {
         acks: Acks,
         write: impl FnOnce(&Arc<PartitionLog>, Leadership) -> Result<Appended, AppendError>,
     ) -> Result<Append, ProduceError> {
+        self.append_from(Origin::ThisCluster, acks, write)
+    }
+
+    /// Appends batches of another cluster. The result waits until the whole log is committed.
+    pub(crate) fn append_imported(
+        &self,
+        import: impl FnOnce(LeaderEpoch) -> AppendImported,
+    ) -> Result<Append, ProduceError> {
+        self.append_from(Origin::Import, Acks::All, |log, leadership| {
+            log.append_imported(import(leadership.epoch))
+        })
+    }
+
+    fn append_from(
+        &self,
+        origin: Origin,
+        acks: Acks,
+        write: impl FnOnce(&Arc<PartitionLog>, Leadership) -> Result<Appended, AppendError>,
+    ) -> Result<Append, ProduceError> {
         self.check_online()?;
         let mut state = self.lock();
         let (since, pending_durability) = (state.led_since, state.pending_durability);
+        let is_importing = state.rules.is_importing;
         let leader = state.leader()?;
+        match (origin, is_importing) {
+            (Origin::ThisCluster, true) => return Err(ProduceError::Importing),
+            (Origin::Import, false) => return Err(ProduceError::NotImporting),
+            (Origin::ThisCluster, false) | (Origin::Import, true) => {}
+        }
         if pending_durability == Some(Durability::QuorumFsync) {
             // The acknowledgement would promise a sync (I1).
             return Err(ProduceError::Log(AppendError::Busy));

@@ -7,6 +7,7 @@
 //! whether the schema ids that it collects are registered (`broker/registry/validation`).
 
 mod allowance;
+mod imported;
 mod record_errors;
 pub(crate) mod schema_ids;
 
@@ -23,6 +24,7 @@ use chronik_settings::topic::ProduceConfig;
 use chronik_types::{ErrorCode, PartitionId, TopicId};
 
 pub(crate) use allowance::Allowance;
+pub(crate) use imported::{InvalidImport, validate_imported};
 use record_errors::RecordChecker;
 pub(crate) use record_errors::RecordError;
 use schema_ids::{IDS, UsedSchemas};

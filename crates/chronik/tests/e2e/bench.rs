@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::node::{BINARY, Node, data_dir, ended};
 
 pub(crate) const FIRST: PartitionId = PartitionId::new(0);
-const DEADLINE: Duration = Duration::from_secs(60);
+pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A command of `chronik` that runs in a directory, and is killed if the test fails.
 pub(crate) struct Running<'a> {

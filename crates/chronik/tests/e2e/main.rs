@@ -27,6 +27,7 @@ mod interfaces;
 mod journal_dir;
 mod kill;
 mod large_requests;
+mod migrate;
 mod monitoring;
 mod node;
 mod quotas;

@@ -6,7 +6,7 @@ use super::*;
 use crate::registry_topic::{OWNED, TOPIC};
 use crate::schema_validation::{KEY_STRATEGY, PAYLOAD_VALIDATION, VALUE_VALIDATION};
 
-fn at_level(level: ChronikVersion) -> World {
+pub(super) fn at_level(level: ChronikVersion) -> World {
     let mut world = World::with_brokers(&[1]);
     let record = MetadataRecord::FeatureLevelSet {
         name: ChronikVersion::NAME.to_owned(),

@@ -8,6 +8,7 @@ use chronik_controller::broker_config::{
 };
 use chronik_controller::group_config::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS, GroupConfig};
 use chronik_controller::topic_config::{ConfigType, TOPIC_CONFIGS};
+use chronik_controller::topic_import;
 use chronik_protocol::Str;
 use chronik_protocol::generated::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsSynonym,
@@ -40,7 +41,9 @@ impl<'a> Wanted<'a> {
     }
 
     fn has(&self, name: &str) -> bool {
-        self.0.as_ref().is_none_or(|names| names.contains(name))
+        // Tools that copy all configurations of a topic would be refused for this one.
+        let is_listed = name != topic_import::PROMOTED;
+        (self.0.as_ref()).map_or(is_listed, |names| names.contains(name))
     }
 }
 

@@ -6,7 +6,7 @@ use tokio::task::coop::consume_budget;
 
 use super::ReplicaManager;
 use crate::replica::error_code::{of_partition, of_produce};
-use crate::replica::partition::{Committed, PartitionError};
+use crate::replica::partition::{Committed, PartitionError, ProduceError};
 
 impl ReplicaManager {
     /// Appends all markers, then waits until the high watermarks have passed them or until the
@@ -63,7 +63,11 @@ impl ReplicaManager {
             Err(PartitionError::Unknown) => return Err(ErrorCode::NotLeaderOrFollower),
             Err(error) => return Err(of_partition(&error)),
         };
-        let append = partition.append_marker(marker);
-        Ok(append.map_err(|error| of_produce(&error))?.committed)
+        match partition.append_marker(marker) {
+            Ok(append) => Ok(append.committed),
+            // It has refused the transaction's records, so there is nothing to end.
+            Err(ProduceError::Importing) if !marker.producer_id.is_imported() => Ok(None),
+            Err(error) => Err(of_produce(&error)),
+        }
     }
 }

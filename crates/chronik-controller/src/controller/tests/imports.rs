@@ -1,0 +1,97 @@
+//! The topic configurations that begin and end an import.
+
+use chronik_types::ChronikVersion;
+
+use super::registry::at_level;
+use super::*;
+use crate::topic_import::{PROMOTED, Promotion, SOURCE};
+
+fn importing(name: &str) -> CreatableTopic {
+    CreatableTopic {
+        configs: vec![(SOURCE.to_owned(), Some("c/t".to_owned()))],
+        ..topic(name, 2, 1)
+    }
+}
+
+fn alter(
+    world: &mut World,
+    topic: &str,
+    replace: bool,
+    changes: &[(&str, Option<&str>)],
+) -> Result<(), ErrorCode> {
+    let op = |(name, value): &(&str, Option<&str>)| {
+        let set = |value: &str| AlterConfigOp::Set(Some(value.to_owned()));
+        ((*name).to_owned(), value.map_or(AlterConfigOp::Delete, set))
+    };
+    let request = ControllerRequest::IncrementalAlterConfigs(IncrementalAlterConfigs {
+        resources: vec![ConfigAlteration {
+            resource: ConfigResource::Topic(TopicName::new(topic).unwrap()),
+            ops: changes.iter().map(op).collect(),
+            replace,
+        }],
+        validate_only: false,
+    });
+    match world.submit(request) {
+        ControllerResponse::IncrementalAlterConfigs(mut results) => {
+            results.remove(0).1.map_err(|error| error.code)
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn an_import_needs_level_10_and_a_new_ordinary_topic() {
+    let refused = at_level(ChronikVersion::ShareState).create(vec![importing("new")]);
+    assert!(refused.contains("level 10"), "{refused}");
+    let world = &mut at_level(ChronikVersion::Import);
+    let internal = world.create(vec![importing("__consumer_offsets")]);
+    assert!(internal.contains("cannot be imported"), "{internal}");
+    let existing = alter(world, "t", false, &[(SOURCE, Some("c/t"))]);
+    assert_eq!(existing, Err(ErrorCode::PolicyViolation));
+}
+
+#[test]
+fn only_a_promotion_ends_an_import_and_it_cannot_be_undone() {
+    let world = &mut at_level(ChronikVersion::Import);
+    world.create(vec![importing("new")]);
+    let (name, refused) = (
+        TopicName::new("new").unwrap(),
+        Err(ErrorCode::PolicyViolation),
+    );
+    for changes in [
+        &[(SOURCE, None)][..],
+        &[(SOURCE, Some("other"))],
+        &[(PROMOTED, Some("1;5,0;c/t"))],
+        &[(SOURCE, None), (PROMOTED, Some("1;5,0;other"))],
+    ] {
+        assert_eq!(alter(world, "new", false, changes), refused, "{changes:?}");
+    }
+    let retention = [("retention.ms", Some("1"))];
+    assert_eq!(alter(world, "new", true, &retention), Ok(()));
+    assert!(world.image.is_importing(&name));
+
+    let promotion = [(SOURCE, None), (PROMOTED, Some("1;5,0;c/t"))];
+    for _ in 0..2 {
+        assert_eq!(alter(world, "new", false, &promotion), Ok(()));
+    }
+    assert!(!world.image.is_importing(&name));
+    assert_eq!(alter(world, "new", true, &retention), Ok(()));
+    let kept = world.image.config(&ConfigResource::Topic(name), PROMOTED);
+    assert_eq!(kept, Some("1;5,0;c/t"));
+    assert_eq!(
+        alter(world, "new", false, &[(SOURCE, Some("c/t"))]),
+        refused
+    );
+}
+
+#[test]
+fn a_stored_promotion_is_read_and_too_many_ends_are_left_out() {
+    let stored = "1;12,0,4000000000;MkU3OEVBNTcwNTJENDM2Qg/Zp0Xf3aTQm2v8LrN1cYhJw";
+    let mut promotion = Promotion::parse(stored).unwrap();
+    assert_eq!(promotion.ends, Some(vec![12, 0, 4_000_000_000]));
+    assert_eq!(promotion.encode(), stored);
+    promotion.ends = Some(vec![4_000_000_000; 3_000]);
+    let shortened = Promotion::parse(&promotion.encode()).unwrap();
+    assert_eq!((shortened.ends, shortened.source), (None, promotion.source));
+    assert_eq!(Promotion::parse("2;1;c/t"), None);
+}

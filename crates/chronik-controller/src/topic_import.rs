@@ -1,0 +1,125 @@
+//! Whether a topic is being imported from another cluster, and how that ends.
+//!
+//! ```text
+//! created with SOURCE ─ importing ─► SOURCE replaced by PROMOTED, in one change ─► an ordinary topic
+//! ```
+//! No other change begins or ends an import, so a tool that removes unknown configurations promotes nothing.
+//! Absent: what an importing topic refuses, which its partitions enforce.
+
+use std::collections::BTreeMap;
+
+use chronik_types::{ErrorCode, TopicName};
+
+use crate::image::{Capability, MetadataImage};
+use crate::record::ConfigResource;
+use crate::registry_topic;
+use crate::response::{ApiError, ItemResult};
+
+/// The topic configuration that names the origin of an importing topic.
+pub const SOURCE: &str = "chronik.import.source";
+/// The topic configuration that holds a [`Promotion`]. It is listed only for a client that names it.
+pub const PROMOTED: &str = "chronik.import.promoted";
+
+/// What DescribeConfigs can return as one value.
+const VALUE_BYTES_MAX: usize = 32_767;
+const SOURCE_BYTES_MAX: usize = 1_000;
+
+type Configs = BTreeMap<String, String>;
+
+/// What a promoted topic keeps of its import, as `1;<end>,<end>...;<source>`; 1 is the format's version.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Promotion {
+    /// The former value of [`SOURCE`].
+    pub source: String,
+    /// The end offset of each partition. `None` for a topic with too many partitions for one value.
+    pub ends: Option<Vec<i64>>,
+}
+
+impl Promotion {
+    /// The value of [`PROMOTED`].
+    #[must_use]
+    pub fn encode(&self) -> String {
+        let ends: Vec<_> = self.ends.iter().flatten().map(i64::to_string).collect();
+        let value = format!("1;{};{}", ends.join(","), self.source);
+        match value.len() <= VALUE_BYTES_MAX {
+            true => value,
+            false => format!("1;;{}", self.source),
+        }
+    }
+
+    /// `None` for a value that [`Self::encode`] has not written.
+    #[must_use]
+    pub fn parse(value: &str) -> Option<Self> {
+        let (ends, source) = value.strip_prefix("1;")?.split_once(';')?;
+        let parsed = || ends.split(',').map(str::parse).collect::<Result<_, _>>();
+        Some(Self {
+            source: source.to_owned(),
+            ends: (!ends.is_empty()).then(parsed).transpose().ok()?,
+        })
+    }
+}
+
+impl MetadataImage {
+    /// Whether a topic takes imported batches, and no other writes.
+    #[must_use]
+    pub fn is_importing(&self, topic: &TopicName) -> bool {
+        (self.config(&ConfigResource::Topic(topic.clone()), SOURCE)).is_some()
+    }
+}
+
+fn invalid(text: String) -> ItemResult<()> {
+    Err(ApiError::new(ErrorCode::InvalidConfig, text))
+}
+
+/// Checks the configurations of a new topic.
+pub(crate) fn check_creation(
+    image: &MetadataImage,
+    topic: &TopicName,
+    configs: &Configs,
+) -> ItemResult<()> {
+    if configs.contains_key(PROMOTED) {
+        return invalid(format!("Only `chronik migrate promote` sets {PROMOTED}."));
+    }
+    let Some(source) = configs.get(SOURCE) else {
+        return Ok(());
+    };
+    image.check_level(Capability::Import)?;
+    if source.trim().is_empty() || source.len() > SOURCE_BYTES_MAX {
+        return invalid(format!("{SOURCE} must have 1 to {SOURCE_BYTES_MAX} bytes."));
+    }
+    if topic.is_internal() || registry_topic::is_owned(configs) {
+        return invalid(format!(
+            "The cluster writes {topic}, so it cannot be imported."
+        ));
+    }
+    Ok(())
+}
+
+/// Checks a change of a topic's configurations. One that replaces them all keeps the two of an import.
+pub(crate) fn check_change(
+    before: &Configs,
+    after: &mut Configs,
+    replaces: bool,
+) -> ItemResult<()> {
+    for (name, value) in before {
+        if replaces && [SOURCE, PROMOTED].contains(&name.as_str()) {
+            after.entry(name.clone()).or_insert_with(|| value.clone());
+        }
+    }
+    let promotion = after.get(PROMOTED);
+    let is_promotion = |source: &String| {
+        let promotion = promotion.and_then(|value| Promotion::parse(value));
+        promotion.is_some_and(|promotion| promotion.source == *source)
+    };
+    let is_kept = promotion.is_none() || promotion == before.get(PROMOTED);
+    let refusal = match (before.get(SOURCE), after.get(SOURCE)) {
+        (Some(source), None) if is_promotion(source) => return Ok(()),
+        (Some(_), Some(_)) if registry_topic::is_owned(after) => {
+            "The topic is being imported: run `chronik migrate promote` before the schema registry gets it.".to_owned()
+        }
+        (old, new) if old == new && is_kept => return Ok(()),
+        (None, Some(_)) => format!("{SOURCE} can be set only when a topic is created."),
+        _ => format!("Only `chronik migrate promote` changes {SOURCE} and {PROMOTED}."),
+    };
+    Err(ApiError::new(ErrorCode::PolicyViolation, refusal))
+}

@@ -1,0 +1,518 @@
+//! Copies partitions, and then follows them.
+//!
+//! ```text
+//! waiting ─► locating ─► active ─► finished
+//!    ▲──────────┴──────────┴─ a transient fault
+//! ```
+//! The active partitions of one source broker form a lane. A lane has one Fetch in flight and the imports
+//! of at most two earlier ones, so memory does not depend on the number of partitions. Each import names
+//! the end that it expects, so a repeated or overtaken one changes nothing. A leader of the target that
+//! hangs holds up its lanes until their requests time out.
+
+mod cursor;
+mod locate;
+mod progress;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_client::{Client, ClientError, Connection};
+use chronik_protocol::generated::fetch_response::PartitionData;
+use chronik_types::{Instant, IsolationLevel, TopicId};
+use tokio::task::JoinSet;
+
+use crate::endpoint::{Fault, Partition, Results, Route, Side};
+use crate::requests::{self, FetchLimits, Import, Imported};
+use crate::{Migration, TopicCopy};
+use cursor::{Cursor, Fetched, Step};
+use locate::{Located, locate};
+use progress::Meter;
+pub use progress::{CopyProgress, CopyReport};
+
+/// The Fetch responses that a lane holds or waits for.
+const RESPONSES_PER_LANE: usize = 3;
+/// One response of each lane together, and the bounds of a single one.
+const ROUND_BYTES: i32 = 12 << 20;
+const RESPONSE_BYTES: std::ops::RangeInclusive<i32> = 512 << 10..=4 << 20;
+const FETCH_WAIT: Duration = Duration::from_millis(200);
+/// The pause of a lane that has caught up. A Fetch costs the source time for each partition.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_PER_PARTITION: Duration = Duration::from_micros(20);
+const TICK: Duration = Duration::from_millis(50);
+const RETRY_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How often an idle topic is checked for a promotion.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a topic may be unknown before it counts as deleted.
+const MISSING_PATIENCE: Duration = Duration::from_secs(10);
+/// A copy that has an end gives a partition up after this long and this many faults. The time alone
+/// could pass while the partition waits for its turn.
+const PATIENCE: Duration = Duration::from_secs(60);
+const FAULTS_MIN: u32 = 5;
+
+/// When a copy ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Until {
+    /// Once it has what the source had at the start.
+    CaughtUp,
+    /// Once all topics are promoted. Transient faults are retried without a limit.
+    Promoted,
+}
+
+#[derive(Debug)]
+enum State {
+    Waiting(Instant),
+    Locating,
+    Active { source: Route, target: Connection },
+    CaughtUp,
+    Promoted,
+    Stopped(String),
+}
+
+/// The faults of a partition since its last progress.
+#[derive(Debug)]
+struct Trouble {
+    since: Instant,
+    count: u32,
+    last: Instant,
+    cause: String,
+}
+
+/// One partition.
+#[derive(Debug)]
+struct Slot {
+    partition: Partition,
+    state: State,
+    cursor: Cursor,
+    /// Counts the departures from [`State::Active`], so that late responses are recognised.
+    generation: u32,
+    goal: Option<i64>,
+    trouble: Option<Trouble>,
+    missing_since: Option<Instant>,
+    probe_at: Instant,
+    /// What was fetched of it, for estimating the rest.
+    bytes: u64,
+    offsets: u64,
+}
+
+impl Slot {
+    fn is_finished(&self) -> bool {
+        matches!(
+            self.state,
+            State::CaughtUp | State::Promoted | State::Stopped(_)
+        )
+    }
+
+    fn leave(&mut self, state: State) {
+        self.state = state;
+        self.generation += 1;
+    }
+}
+
+/// A slot in one generation.
+type Ticket = (usize, u32);
+
+#[derive(Debug)]
+struct Lane {
+    /// A partition that got records moves to the back, so that a full response starves none.
+    order: Vec<Ticket>,
+    is_fetching: bool,
+    /// Responses whose imports are in flight.
+    importing: usize,
+    not_before: Instant,
+}
+
+/// An import in flight: its slot, the end that it leads to, and its bytes.
+type Sent = (Ticket, i64, usize);
+type FetchResults = Vec<Result<Option<PartitionData>, ClientError>>;
+
+enum Event {
+    Located(Vec<usize>, Results<Located>),
+    Fetched(String, Vec<Ticket>, Result<FetchResults, ClientError>),
+    Imported(String, Vec<(Sent, Result<Imported, Fault>)>),
+}
+
+/// A running copy. Dropping [`Self::run`] stops it; [`Self::report`] then says how far it came.
+pub struct Copier<'a> {
+    migration: &'a Migration<'a>,
+    until: Until,
+    /// Has its own connections, so that no other request waits behind a Fetch.
+    fetches: Client,
+    slots: Vec<Slot>,
+    lanes: BTreeMap<String, Lane>,
+    promoted: BTreeSet<TopicId>,
+    tasks: JoinSet<Event>,
+    meter: Meter,
+}
+
+impl<'a> Copier<'a> {
+    /// Sends no request yet.
+    pub fn new(migration: &'a Migration<'a>, topics: &[Arc<TopicCopy>], until: Until) -> Self {
+        let now = migration.source.clock.now();
+        let slot = |partition: Partition| Slot {
+            state: match partition.topic.is_promoted() {
+                true => State::Promoted,
+                false => State::Waiting(now),
+            },
+            partition,
+            cursor: Cursor::default(),
+            generation: 0,
+            goal: None,
+            trouble: None,
+            missing_since: None,
+            probe_at: now + PROBE_INTERVAL,
+            bytes: 0,
+            offsets: 0,
+        };
+        Self {
+            migration,
+            until,
+            fetches: migration.source.client.with_own_connections(),
+            slots: Partition::all_of(topics).into_iter().map(slot).collect(),
+            lanes: BTreeMap::new(),
+            promoted: BTreeSet::new(),
+            tasks: JoinSet::new(),
+            meter: Meter::new(now),
+        }
+    }
+
+    /// Returns once every partition has caught up, was promoted or has stopped.
+    pub async fn run(&mut self) {
+        let clock = self.migration.source.clock.clone();
+        while !self.slots.iter().all(Slot::is_finished) {
+            let now = clock.now();
+            self.start_locating(now);
+            let wake = self.start_fetches(now);
+            if let Some(progress) = self.meter.sample(now, &self.slots) {
+                self.migration.observer.copying(&progress);
+            }
+            let event = tokio::select! {
+                biased;
+                Some(event) = self.tasks.join_next() => event.expect("a request does not panic"),
+                () = clock.sleep_until(wake) => continue,
+            };
+            let now = clock.now();
+            match event {
+                Event::Located(indexes, located) => self.on_located(now, indexes, located),
+                Event::Fetched(lane, asked, results) => self.on_fetched(now, lane, &asked, results),
+                Event::Imported(lane, results) => self.on_imported(now, &lane, results),
+            }
+            self.finish_promoted();
+        }
+    }
+
+    /// How far the copy has come.
+    pub fn report(&self) -> CopyReport {
+        (self.meter).report(self.migration.source.clock.now(), &self.slots)
+    }
+
+    fn start_locating(&mut self, now: Instant) {
+        let (mut indexes, mut partitions, mut tails) = (Vec::new(), Vec::new(), Vec::new());
+        for (index, slot) in self.slots.iter_mut().enumerate() {
+            if matches!(slot.state, State::Waiting(until) if until <= now) {
+                slot.state = State::Locating;
+                indexes.push(index);
+                partitions.push(slot.partition.clone());
+                tails.push(slot.cursor.tail);
+            }
+        }
+        if !indexes.is_empty() {
+            let Migration { source, target, .. } = self.migration;
+            let located = locate(source.clone(), target.clone(), partitions, tails);
+            (self.tasks).spawn(async move { Event::Located(indexes, located.await) });
+        }
+    }
+
+    fn on_located(&mut self, now: Instant, indexes: Vec<usize>, located: Results<Located>) {
+        for (index, located) in indexes.into_iter().zip(located) {
+            let slot = &mut self.slots[index];
+            if !matches!(slot.state, State::Locating) {
+                continue;
+            }
+            let located = located.and_then(|located| {
+                let position = slot.cursor.locate(located.position);
+                position.map(|()| located).map_err(Fault::Permanent)
+            });
+            let Located { source, target, .. } = match located {
+                Ok(located) => located,
+                Err(fault) => {
+                    self.fail(now, index, fault);
+                    continue;
+                }
+            };
+            slot.goal.get_or_insert(slot.cursor.source_end);
+            slot.missing_since = None;
+            let lane = self.lanes.entry(source.leader.addr.clone());
+            let lane = lane.or_insert_with(|| Lane {
+                order: Vec::new(),
+                is_fetching: false,
+                importing: 0,
+                not_before: now,
+            });
+            lane.order.push((index, slot.generation));
+            slot.state = State::Active { source, target };
+            self.check_caught_up(index);
+        }
+    }
+
+    /// Returns when to look again.
+    fn start_fetches(&mut self, now: Instant) -> Instant {
+        let lanes = self.lanes.values().filter(|lane| !lane.order.is_empty());
+        let share = ROUND_BYTES / i32::try_from(lanes.count()).unwrap_or(i32::MAX).max(1);
+        let limits = FetchLimits {
+            bytes: share.clamp(*RESPONSE_BYTES.start(), *RESPONSE_BYTES.end()),
+            wait: FETCH_WAIT,
+            isolation: IsolationLevel::ReadUncommitted,
+        };
+        let mut wake = now + TICK;
+        for (addr, lane) in &mut self.lanes {
+            if lane.is_fetching || lane.importing >= RESPONSES_PER_LANE {
+                continue;
+            }
+            if lane.not_before > now {
+                wake = wake.min(lane.not_before);
+                continue;
+            }
+            let mut wanted = Vec::with_capacity(lane.order.len());
+            lane.order.retain(|(index, generation)| {
+                let slot = &self.slots[*index];
+                match &slot.state {
+                    State::Active { source, .. } if slot.generation == *generation => {
+                        wanted.push((source.clone(), slot.cursor.fetch_offset()));
+                        true
+                    }
+                    _ => false,
+                }
+            });
+            if wanted.is_empty() {
+                continue;
+            }
+            lane.is_fetching = true;
+            let (client, addr, asked) = (self.fetches.clone(), addr.clone(), lane.order.clone());
+            self.tasks.spawn(async move {
+                let fetch = async {
+                    let connection = client.connection(&addr).await?;
+                    requests::fetch(&connection, &wanted, limits).await
+                };
+                let results = fetch.await;
+                Event::Fetched(addr, asked, results)
+            });
+        }
+        wake
+    }
+
+    fn on_fetched(
+        &mut self,
+        now: Instant,
+        addr: String,
+        asked: &[Ticket],
+        results: Result<FetchResults, ClientError>,
+    ) {
+        let results = results.unwrap_or_else(|error| vec![Err(error); asked.len()]);
+        let mut data = results.iter().flatten().flatten();
+        let is_empty = data.all(|data| data.records.as_ref().is_none_or(|it| it.is_empty()));
+        let (mut imports, mut served, mut is_behind) = (Vec::new(), BTreeSet::new(), false);
+        for (ticket, result) in asked.iter().copied().zip(results) {
+            let (index, generation) = ticket;
+            if self.slots[index].generation != generation {
+                continue;
+            }
+            let result = result.map_err(|error| Fault::of(Side::Source, &error));
+            match result.and_then(|data| self.take(now, index, data, is_empty)) {
+                Ok(import) => {
+                    let cursor = &self.slots[index].cursor;
+                    is_behind |= cursor.fetch_offset() < cursor.source_end;
+                    if import.as_ref().is_some_and(|it| !it.batches.is_empty()) {
+                        served.insert(index);
+                    }
+                    imports.extend(import.map(|import| (ticket, import)));
+                }
+                Err(fault) => self.fail(now, index, fault),
+            }
+        }
+        let lane = self.lanes.get_mut(&addr).expect("a lane is never removed");
+        lane.is_fetching = false;
+        lane.order.sort_by_key(|(index, _)| served.contains(index));
+        if !is_behind || is_empty {
+            let partitions = u32::try_from(asked.len()).unwrap_or(u32::MAX);
+            lane.not_before = now + PAUSE_MIN + PAUSE_PER_PARTITION * partitions;
+        }
+        if !imports.is_empty() {
+            lane.importing += 1;
+            self.send(addr, imports);
+        }
+        for (index, _) in asked {
+            self.check_caught_up(*index);
+        }
+    }
+
+    /// What to import of one partition of a response.
+    fn take(
+        &mut self,
+        now: Instant,
+        index: usize,
+        data: Option<PartitionData>,
+        is_response_empty: bool,
+    ) -> Result<Option<Import>, Fault> {
+        let (slot, Some(data)) = (&mut self.slots[index], data) else {
+            return Ok(None);
+        };
+        let fetched = Fetched {
+            records: data.records.unwrap_or_default(),
+            log_start: data.log_start_offset,
+            high_watermark: data.high_watermark,
+            may_end_empty: is_response_empty && slot.partition.topic.tombstone_retention.is_some(),
+        };
+        let from = slot.cursor.fetch_offset();
+        let step = slot.cursor.on_fetched(now, &fetched);
+        let step = step.map_err(Fault::Permanent)?;
+        if let Some(import) = &step.import {
+            slot.bytes += import.batches.len() as u64;
+            slot.offsets += slot.cursor.sent_end.abs_diff(from);
+        } else if slot.cursor.lag() == 0 {
+            slot.trouble = None;
+        }
+        let is_due = slot.partition.id.get() == 0 && slot.probe_at <= now;
+        let probe = is_due.then(|| {
+            slot.probe_at = now + PROBE_INTERVAL;
+            slot.cursor.probe()
+        });
+        self.warn(&self.slots[index].partition, &step);
+        Ok(step.import.or(probe))
+    }
+
+    fn warn(&self, partition: &Partition, step: &Step) {
+        let observer = self.migration.observer;
+        if let Some(skipped) = &step.skipped {
+            observer.warning(&format!(
+                "{partition}: the source deleted offsets {} to {} before they were copied; continuing at {}",
+                skipped.start,
+                skipped.end - 1,
+                skipped.end
+            ));
+        }
+        let now = self.migration.source.clock.wall().as_millis();
+        let since = (step.compacted_since).zip(partition.topic.tombstone_retention);
+        if since.is_some_and(|(since, retention)| now.saturating_sub(since) > retention) {
+            observer.warning(&format!(
+                "{partition}: the copy resumes at records that are older than delete.retention.ms. If it was stopped for that long, it may have missed tombstones: run `chronik migrate verify` before you stop the applications"
+            ));
+        }
+    }
+
+    /// Sends one request to each leader of the target.
+    fn send(&mut self, lane: String, imports: Vec<(Ticket, Import)>) {
+        let mut by_leader: Vec<(&Connection, Vec<Sent>, Vec<_>)> = Vec::new();
+        for (ticket, import) in imports {
+            let slot = &self.slots[ticket.0];
+            let State::Active { target, .. } = &slot.state else {
+                continue;
+            };
+            let known = by_leader.iter().position(|it| it.0.is_same(target));
+            let at = known.unwrap_or_else(|| {
+                by_leader.push((target, Vec::new(), Vec::new()));
+                by_leader.len() - 1
+            });
+            let (_, sent, imports) = &mut by_leader[at];
+            sent.push((ticket, slot.cursor.sent_end, import.batches.len()));
+            imports.push((slot.partition.clone(), import));
+        }
+        let pending = by_leader.into_iter().map(|(connection, sent, imports)| {
+            (sent, requests::import(connection, imports.into_iter()))
+        });
+        let pending: Vec<_> = pending.collect();
+        self.tasks.spawn(async move {
+            let mut results = Vec::new();
+            for (sent, response) in pending {
+                results.extend(sent.into_iter().zip(response.await));
+            }
+            Event::Imported(lane, results)
+        });
+    }
+
+    fn on_imported(
+        &mut self,
+        now: Instant,
+        lane: &str,
+        results: Vec<(Sent, Result<Imported, Fault>)>,
+    ) {
+        let lane = self.lanes.get_mut(lane).expect("a lane is never removed");
+        lane.importing -= 1;
+        for (((index, generation), end, bytes), result) in results {
+            let slot = &mut self.slots[index];
+            if result.is_ok() {
+                self.meter.add(bytes);
+            }
+            match result {
+                _ if slot.generation != generation => {}
+                Ok(imported) if imported.end == end => {
+                    slot.cursor.on_imported(imported);
+                    slot.trouble = None;
+                    self.check_caught_up(index);
+                }
+                Ok(_) => {
+                    let text = "target: only a part of the batches was stored".to_owned();
+                    self.fail(now, index, Fault::Transient(text));
+                }
+                Err(fault) => self.fail(now, index, fault),
+            }
+        }
+    }
+
+    fn check_caught_up(&mut self, index: usize) {
+        let slot = &mut self.slots[index];
+        let has_reached = slot.goal.is_some_and(|goal| slot.cursor.has_reached(goal));
+        let is_active = matches!(slot.state, State::Active { .. });
+        if self.until == Until::CaughtUp && is_active && has_reached {
+            slot.leave(State::CaughtUp);
+        }
+    }
+
+    fn fail(&mut self, now: Instant, index: usize, fault: Fault) {
+        let slot = &mut self.slots[index];
+        let (since, count) =
+            (slot.trouble.as_ref()).map_or((now, 1), |it| (it.since, it.count.saturating_add(1)));
+        let is_missing = matches!(fault, Fault::Missing(_));
+        slot.missing_since = is_missing.then(|| slot.missing_since.unwrap_or(now));
+        let is_deleted = (slot.missing_since).is_some_and(|it| now.since(it) >= MISSING_PATIENCE);
+        let gives_up =
+            self.until == Until::CaughtUp && now.since(since) >= PATIENCE && count >= FAULTS_MIN;
+        match fault {
+            Fault::Promoted => drop(self.promoted.insert(slot.partition.topic.target_id)),
+            // The command ends, so that a supervisor can start it with the new secret.
+            Fault::Login(text) => {
+                for slot in self.slots.iter_mut().filter(|slot| !slot.is_finished()) {
+                    slot.leave(State::Stopped(text.clone()));
+                }
+            }
+            Fault::Transient(text) | Fault::Missing(text) if !is_deleted && !gives_up => {
+                let wait = (now.since(since) / 4).clamp(TICK, RETRY_WAIT_MAX);
+                slot.trouble = Some(Trouble {
+                    since,
+                    count,
+                    last: now,
+                    cause: text,
+                });
+                slot.leave(State::Waiting(now + wait));
+            }
+            Fault::Transient(text) | Fault::Missing(text) | Fault::Permanent(text) => {
+                let warning = format!("{} has stopped: {text}", slot.partition);
+                self.migration.observer.warning(&warning);
+                slot.leave(State::Stopped(text));
+            }
+        }
+    }
+
+    /// One partition that refuses imports speaks for its topic.
+    fn finish_promoted(&mut self) {
+        if self.promoted.is_empty() {
+            return;
+        }
+        for slot in self.slots.iter_mut() {
+            if self.promoted.contains(&slot.partition.topic.target_id) {
+                slot.leave(State::Promoted);
+            }
+        }
+        self.promoted.clear();
+    }
+}

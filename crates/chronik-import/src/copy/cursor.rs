@@ -1,0 +1,258 @@
+//! How far one partition is copied, and what a Fetch response adds to it. No I/O.
+//!
+//! Keeps: after every start and every change of a leader, the source must still have the copy's last
+//! batch before anything is imported or deleted. So two histories are never joined.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_protocol::{BatchError, BatchHeader, BatchIter, empty_batch};
+use chronik_types::Instant;
+
+use crate::requests::{Import, Imported};
+
+/// An older Kafka can compact away the last batches of a log, and then returns nothing below its high
+/// watermark. After this long the copy skips those offsets.
+const EMPTY_END_WAIT: Duration = Duration::from_secs(3);
+
+/// What is compared of a batch on both sides. The producer is not, because the import rewrites it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Fingerprint {
+    base: i64,
+    pub(super) next: i64,
+    max_timestamp: i64,
+    is_empty: bool,
+    /// The first timestamp and the CRC of the records; `None` once compaction has rewritten the batch.
+    contents: Option<(i64, u32)>,
+}
+
+impl Fingerprint {
+    pub(super) fn of(header: &BatchHeader, batch: &[u8]) -> Self {
+        let offsets = header.next_offset().saturating_sub(header.base_offset);
+        let is_whole = i64::from(header.count) == offsets && header.delete_horizon().is_none();
+        let records = &batch[BatchHeader::SIZE..header.size()];
+        Self {
+            base: header.base_offset,
+            next: header.next_offset(),
+            max_timestamp: header.max_timestamp,
+            is_empty: header.count == 0,
+            contents: is_whole.then(|| (header.base_timestamp, crc_fast::crc32_iscsi(records))),
+        }
+    }
+
+    fn contradicts(&self, other: &Self) -> bool {
+        let contents = self.contents.zip(other.contents);
+        let differs = self.base != other.base || contents.is_some_and(|(a, b)| a != b);
+        differs && !self.is_empty && !other.is_empty
+    }
+}
+
+/// Both sides of a partition at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Position {
+    pub(super) source_start: i64,
+    pub(super) source_end: i64,
+    pub(super) target: Imported,
+    /// The copy's last batch, if it has one.
+    pub(super) tail: Option<Fingerprint>,
+}
+
+/// One partition of a Fetch response.
+#[derive(Clone, Debug)]
+pub(super) struct Fetched {
+    pub(super) records: Bytes,
+    pub(super) log_start: i64,
+    pub(super) high_watermark: i64,
+    /// Whether the topic is compacted and no partition of the response has records.
+    pub(super) may_end_empty: bool,
+}
+
+/// What a response leads to.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Step {
+    pub(super) import: Option<Import>,
+    /// Offsets that the source deleted before they were copied.
+    pub(super) skipped: Option<std::ops::Range<i64>>,
+    /// Set once: compaction has removed records after a batch of this time, at which the copy resumed.
+    pub(super) compacted_since: Option<i64>,
+}
+
+/// All ends are exclusive.
+#[derive(Debug, Default)]
+pub(super) struct Cursor {
+    pub(super) source_end: i64,
+    source_start: i64,
+    /// The target's offsets once the imports in flight have succeeded.
+    sent_start: i64,
+    pub(super) sent_end: i64,
+    committed_start: i64,
+    pub(super) committed_end: i64,
+    /// The batch that ends at `sent_end`.
+    pub(super) tail: Option<Fingerprint>,
+    /// Whether the source is known to continue the copy.
+    is_checked: bool,
+    /// Whether the copy has begun, so that a log start beyond its end is a loss.
+    has_begun: bool,
+    reported_skip: i64,
+    was_located: bool,
+    resumed_at: Option<i64>,
+    empty_since: Option<(Instant, i64)>,
+}
+
+impl Cursor {
+    /// Continues from what both sides report. Imports in flight are forgotten.
+    pub(super) fn locate(&mut self, position: Position) -> Result<(), String> {
+        let Position { target, tail, .. } = position;
+        (self.committed_start, self.committed_end) = (target.start, target.end);
+        if position.source_end < target.end {
+            return Err(format!(
+                "the source was truncated: it ends at offset {}, and the copy at {}",
+                position.source_end, target.end
+            ));
+        }
+        (self.source_start, self.source_end) = (position.source_start, position.source_end);
+        (self.sent_start, self.sent_end) = (target.start, target.end);
+        self.tail = tail;
+        self.is_checked = tail.is_none() || self.source_start >= target.end;
+        self.has_begun |= target.end > 0 || self.source_start == 0;
+        if !std::mem::replace(&mut self.was_located, true) && self.source_end > target.end {
+            self.resumed_at = tail.map(|tail| tail.max_timestamp);
+        }
+        self.empty_since = None;
+        Ok(())
+    }
+
+    pub(super) fn fetch_offset(&self) -> i64 {
+        (self.sent_end - i64::from(!self.is_checked)).max(self.source_start)
+    }
+
+    /// The offsets that the source has and the target has not committed.
+    pub(super) fn lag(&self) -> u64 {
+        let copied = self.committed_end.max(self.source_start);
+        u64::try_from(self.source_end.saturating_sub(copied)).unwrap_or(0)
+    }
+
+    /// Whether the target has committed the source's log start, and everything below `goal`.
+    pub(super) fn has_reached(&self, goal: i64) -> bool {
+        self.is_checked && self.committed_end >= goal && self.committed_start >= self.source_start
+    }
+
+    /// An import that changes nothing, but fails once the topic is promoted.
+    pub(super) fn probe(&self) -> Import {
+        Import {
+            expected_end: self.sent_end,
+            ..Import::PROBE
+        }
+    }
+
+    pub(super) fn on_imported(&mut self, imported: Imported) {
+        self.committed_start = self.committed_start.max(imported.start);
+        self.committed_end = self.committed_end.max(imported.end);
+    }
+
+    /// Takes the response to a Fetch at [`Self::fetch_offset`]. An error stops the partition.
+    pub(super) fn on_fetched(&mut self, now: Instant, fetched: &Fetched) -> Result<Step, String> {
+        let (expected_end, asked) = (self.sent_end, self.fetch_offset());
+        self.source_end = self.source_end.max(fetched.high_watermark);
+        let mut step = Step::default();
+        let mut batches = self.take_batches(&fetched.records, &mut step)?;
+        if fetched.records.is_empty() && self.ends_empty(now, fetched, asked) {
+            self.is_checked = true;
+            if fetched.high_watermark > self.sent_end {
+                batches = empty_batch(fetched.high_watermark - 1);
+                (self.sent_end, self.tail) = (fetched.high_watermark, None);
+            }
+        }
+        if !self.is_checked {
+            return Ok(step);
+        }
+        // A start that has passed the fetch offset is found by the next Fetch, which is out of range.
+        let start = fetched.log_start.min(self.sent_end);
+        self.source_start = self.source_start.max(start);
+        let log_start = self.source_start.min(self.sent_end);
+        if batches.is_empty() && (log_start <= self.sent_start || self.source_start > log_start) {
+            return Ok(step);
+        }
+        let lost = expected_end.max(self.reported_skip)..log_start;
+        if self.has_begun && !lost.is_empty() {
+            self.reported_skip = lost.end;
+            step.skipped = Some(lost);
+        }
+        self.has_begun = true;
+        self.sent_start = self.sent_start.max(log_start);
+        step.import = Some(Import {
+            expected_end,
+            log_start,
+            batches,
+        });
+        Ok(step)
+    }
+
+    /// The whole batches of a response that the copy lacks.
+    fn take_batches(&mut self, records: &Bytes, step: &mut Step) -> Result<Bytes, String> {
+        let (mut first, mut last) = (None, None);
+        for batch in BatchIter::new(records) {
+            let (at, header) = match batch {
+                Ok(batch) => batch,
+                // The batches before it are copied first.
+                Err(_) if first.is_some() => break,
+                Err(error) => return Err(unreadable(self.sent_end, &error)),
+            };
+            if header.base_offset < self.sent_end {
+                self.check_tail(&header, &records[at..])?;
+                continue;
+            }
+            let offsets = header.next_offset().saturating_sub(self.sent_end);
+            if offsets != i64::from(header.count) && self.sent_end >= self.source_start {
+                step.compacted_since = step.compacted_since.or_else(|| self.resumed_at.take());
+            }
+            self.is_checked = true;
+            self.sent_end = header.next_offset();
+            first.get_or_insert(at);
+            last = Some((at, header));
+        }
+        let (Some(first), Some((at, header))) = (first, last) else {
+            return Ok(Bytes::new());
+        };
+        self.tail = Some(Fingerprint::of(&header, &records[at..]));
+        Ok(records.slice(first..at + header.size()))
+    }
+
+    fn check_tail(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<(), String> {
+        let found = Fingerprint::of(header, batch);
+        if found.next < self.sent_end {
+            return Ok(());
+        }
+        if found.next > self.sent_end || self.tail.is_some_and(|tail| tail.contradicts(&found)) {
+            return Err(format!(
+                "the source was truncated and written again: it has other records at offset {} than the copy",
+                self.sent_end - 1
+            ));
+        }
+        self.is_checked = true;
+        Ok(())
+    }
+
+    /// Whether the source has no batch from the offset `asked` up to its high watermark.
+    fn ends_empty(&mut self, now: Instant, fetched: &Fetched, asked: i64) -> bool {
+        let end = fetched.high_watermark;
+        if end <= asked {
+            return end == self.source_start;
+        }
+        let known = self.empty_since.filter(|(_, at)| *at == end);
+        self.empty_since = (fetched.may_end_empty).then_some(known.unwrap_or((now, end)));
+        (self.empty_since).is_some_and(|(since, _)| now.since(since) >= EMPTY_END_WAIT)
+    }
+}
+
+fn unreadable(offset: i64, error: &BatchError) -> String {
+    match error {
+        BatchError::OldMagic(version) => format!(
+            "the records after offset {offset} have message format {version}, from before Kafka 0.11, which cannot be copied"
+        ),
+        _ => format!("the source's batch after offset {offset} is unreadable: {error}"),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,136 @@
+//! Finds the leaders and offsets of partitions on both sides, and the last batch of each copy.
+//!
+//! The target comes first: its end then never exceeds the source's unless the source was truncated, and a
+//! promotion is noticed although the source is gone.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use chronik_client::{ClientError, Connection, OffsetSpec};
+use chronik_protocol::BatchIter;
+use chronik_types::IsolationLevel::ReadUncommitted;
+
+use super::cursor::{Fingerprint, Position};
+use crate::endpoint::{Endpoint, Fault, Partition, Results, Route, Side, with_nothing};
+use crate::requests::{self, FetchLimits};
+
+/// Partitions in one request for last batches.
+const TAILS_PER_REQUEST: usize = 256;
+const TAIL_LIMITS: FetchLimits = FetchLimits {
+    bytes: 2 << 20,
+    wait: Duration::ZERO,
+    isolation: ReadUncommitted,
+};
+
+pub(super) struct Located {
+    pub(super) position: Position,
+    pub(super) source: Route,
+    /// To the target's leader.
+    pub(super) target: Connection,
+}
+
+/// `known` has the last batch that was sent to each partition, which often saves reading it.
+pub(super) async fn locate(
+    source: Endpoint,
+    target: Endpoint,
+    partitions: Vec<Partition>,
+    known: Vec<Option<Fingerprint>>,
+) -> Results<Located> {
+    let routes = target.routes(&partitions).await;
+    let probed = (target.ask_leaders(with_nothing(&routes), requests::probe)).await;
+    if probed.iter().all(Result::is_err) {
+        target.client.prefer_another_node();
+        return probed
+            .into_iter()
+            .filter_map(Result::err)
+            .map(Err)
+            .collect();
+    }
+    let asked = routes.into_iter().zip(&probed).zip(known);
+    let asked = asked.map(|((route, probed), known)| {
+        let (offsets, _) = probed.as_ref().map_err(Clone::clone)?;
+        let tail = match known.filter(|tail| tail.next == offsets.end) {
+            _ if offsets.start >= offsets.end => Tail::Known(None),
+            Some(known) => Tail::Known(Some(known)),
+            None => Tail::Before(offsets.end),
+        };
+        Ok((route?, tail))
+    });
+    let tails = target.ask_leaders(asked.collect(), read_tails).await;
+    let routes = source.routes(&partitions).await;
+    let starts = (source.offsets(&routes, OffsetSpec::Earliest, ReadUncommitted)).await;
+    let ends = (source.offsets(&routes, OffsetSpec::Latest, ReadUncommitted)).await;
+    for (endpoint, has_failed) in [
+        (&target, tails.iter().any(Result::is_err)),
+        (&source, ends.iter().any(Result::is_err)),
+    ] {
+        if has_failed {
+            endpoint.client.prefer_another_node();
+        }
+    }
+    let all = (probed.into_iter().zip(tails)).zip(routes.into_iter().zip(starts).zip(ends));
+    let located = all.map(|((probed, tail), ((route, start), end))| {
+        let (offsets, connection) = probed?;
+        Ok(Located {
+            source: route?,
+            position: Position {
+                source_start: start?,
+                source_end: end?,
+                target: offsets,
+                tail: tail?,
+            },
+            target: connection,
+        })
+    });
+    located.collect()
+}
+
+enum Tail {
+    Known(Option<Fingerprint>),
+    /// The batch that ends at this offset must be read.
+    Before(i64),
+}
+
+async fn read_tails(
+    connection: Connection,
+    asked: Vec<(Route, Tail)>,
+) -> Result<Results<Option<Fingerprint>>, ClientError> {
+    let unread = Fault::Transient("target: the last batch of the copy was not returned".to_owned());
+    let (mut results, mut pending) = (Vec::new(), VecDeque::new());
+    for (index, (route, tail)) in asked.into_iter().enumerate() {
+        results.push(match tail {
+            Tail::Known(known) => Ok(known),
+            Tail::Before(end) => {
+                pending.push_back((index, (route, end - 1)));
+                Err(unread.clone())
+            }
+        });
+    }
+    while !pending.is_empty() {
+        let count = pending.len().min(TAILS_PER_REQUEST);
+        let (indexes, wanted): (Vec<_>, Vec<_>) = pending.drain(..count).unzip();
+        let fetched = requests::fetch(&connection, &wanted, TAIL_LIMITS).await?;
+        let mut left_out = Vec::new();
+        for ((index, wanted), data) in indexes.into_iter().zip(wanted).zip(fetched) {
+            let records = match data {
+                Ok(data) => data.and_then(|data| data.records).unwrap_or_default(),
+                Err(error) => {
+                    results[index] = Err(Fault::of(Side::Target, &error));
+                    continue;
+                }
+            };
+            match BatchIter::new(&records).next() {
+                Some(Ok((_, header))) => {
+                    let is_last = header.last_offset() == wanted.1;
+                    results[index] = Ok(is_last.then(|| Fingerprint::of(&header, &records)));
+                }
+                // The response was full.
+                Some(Err(_)) | None => left_out.push((index, wanted)),
+            }
+        }
+        if left_out.len() < count {
+            pending.extend(left_out);
+        }
+    }
+    Ok(results)
+}

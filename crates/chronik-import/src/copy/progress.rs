@@ -1,0 +1,139 @@
+//! The figures of a copy: while it runs, and at its end.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use chronik_types::Instant;
+
+use super::{Slot, State};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The rate is that of this many intervals.
+const SAMPLES: usize = 10;
+/// A fault that passes sooner, such as a change of leader, is not shown.
+const SHOWN_AFTER: Duration = Duration::from_secs(3);
+
+/// The state of a running copy.
+#[derive(Clone, Debug, PartialEq)]
+pub struct CopyProgress {
+    /// Committed by the target in this run.
+    pub bytes: u64,
+    /// Over the last ten seconds.
+    pub bytes_per_second: u64,
+    /// The offsets that the source has and the target lacks.
+    pub lag: u64,
+    /// At that rate; `None` while nothing is being copied.
+    pub time_left: Option<Duration>,
+    /// How many partitions are held up, and the cause for the first.
+    pub waiting: Option<(usize, String)>,
+    /// How many partitions have stopped for good.
+    pub stopped: usize,
+}
+
+/// What a copy has done.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CopyReport {
+    /// Committed by the target in this run.
+    pub bytes: u64,
+    /// The duration of the run.
+    pub elapsed: Duration,
+    /// All selected partitions.
+    pub partitions: usize,
+    /// Those whose topic is promoted.
+    pub promoted: usize,
+    /// The offsets that the source has and the target lacks, without stopped partitions.
+    pub lag: u64,
+    /// The topic, number and reason of each partition that has stopped.
+    pub stopped: Vec<(String, i32, String)>,
+}
+
+#[derive(Debug)]
+pub(super) struct Meter {
+    started: Instant,
+    bytes: u64,
+    samples: VecDeque<(Instant, u64)>,
+}
+
+fn running(slots: &[Slot]) -> impl Iterator<Item = &Slot> + Clone {
+    let is_running = |slot: &&Slot| !matches!(slot.state, State::Promoted | State::Stopped(_));
+    slots.iter().filter(is_running)
+}
+
+impl Meter {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            started: now,
+            bytes: 0,
+            samples: VecDeque::from([(now, 0)]),
+        }
+    }
+
+    pub(super) fn add(&mut self, bytes: usize) {
+        self.bytes += bytes as u64;
+    }
+
+    /// `None` until the next sample is due.
+    pub(super) fn sample(&mut self, now: Instant, slots: &[Slot]) -> Option<CopyProgress> {
+        let (&(since, before), &(last, _)) = self.samples.front().zip(self.samples.back())?;
+        if now.since(last) < INTERVAL {
+            return None;
+        }
+        if self.samples.len() == SAMPLES {
+            self.samples.pop_front();
+        }
+        self.samples.push_back((now, self.bytes));
+        let rate = (self.bytes - before) as f64 / now.since(since).as_secs_f64();
+        let held_up = running(slots).filter_map(|slot| {
+            let trouble = slot.trouble.as_ref()?;
+            let has_passed = matches!(slot.state, State::Active { .. } | State::CaughtUp)
+                && now.since(trouble.last) >= SHOWN_AFTER;
+            (now.since(trouble.since) >= SHOWN_AFTER && !has_passed)
+                .then_some((&slot.partition, &trouble.cause))
+        });
+        let first = held_up.clone().next();
+        Some(CopyProgress {
+            bytes: self.bytes,
+            bytes_per_second: rate as u64,
+            lag: running(slots).map(|slot| slot.cursor.lag()).sum(),
+            time_left: Duration::try_from_secs_f64(bytes_left(slots) / rate).ok(),
+            stopped: (slots
+                .iter()
+                .filter(|slot| matches!(slot.state, State::Stopped(_))))
+            .count(),
+            waiting: first.map(|(name, cause)| (held_up.count(), format!("{name}: {cause}"))),
+        })
+    }
+
+    pub(super) fn report(&self, now: Instant, slots: &[Slot]) -> CopyReport {
+        let stopped = slots.iter().filter_map(|slot| match &slot.state {
+            State::Stopped(reason) => {
+                let topic = slot.partition.topic.name.clone();
+                Some((topic, slot.partition.id.get(), reason.clone()))
+            }
+            _ => None,
+        });
+        let promoted = (slots.iter()).filter(|slot| matches!(slot.state, State::Promoted));
+        CopyReport {
+            bytes: self.bytes,
+            elapsed: now.since(self.started),
+            partitions: slots.len(),
+            promoted: promoted.count(),
+            lag: running(slots).map(|slot| slot.cursor.lag()).sum(),
+            stopped: stopped.collect(),
+        }
+    }
+}
+
+/// By each partition's bytes per offset so far, or else by those of all.
+fn bytes_left(slots: &[Slot]) -> f64 {
+    let bytes: u64 = slots.iter().map(|slot| slot.bytes).sum();
+    let offsets: u64 = slots.iter().map(|slot| slot.offsets).sum();
+    let left = running(slots).map(|slot| {
+        let (bytes, offsets) = match slot.offsets {
+            0 => (bytes, offsets.max(1)),
+            own => (slot.bytes, own),
+        };
+        slot.cursor.lag() as f64 * bytes as f64 / offsets as f64
+    });
+    left.sum()
+}

@@ -1,0 +1,297 @@
+//! One of the two clusters, and requests to the leaders of many partitions at once.
+//!
+//! Results keep the order of their partitions, and a leader that is down fails only its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_client::{Client, ClientError, Cluster, Connection, Leader, OffsetSpec};
+use chronik_io::Clock;
+use chronik_protocol::ApiKey;
+use chronik_types::{CollectBTree, ErrorCode, IsolationLevel, PartitionId};
+use tokio::task::JoinSet;
+
+use crate::{Error, TopicCopy, requests};
+
+const RETRY_WAIT: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Side {
+    Source,
+    Target,
+}
+
+impl fmt::Display for Side {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Source => "source",
+            Self::Target => "target",
+        })
+    }
+}
+
+/// A partition of a copied topic.
+#[derive(Clone, Debug)]
+pub(crate) struct Partition {
+    pub(crate) topic: Arc<TopicCopy>,
+    pub(crate) id: PartitionId,
+}
+
+impl Partition {
+    /// The partitions that these topics have at the source.
+    pub(crate) fn all_of(topics: &[Arc<TopicCopy>]) -> Vec<Self> {
+        let of_topic = |topic: &Arc<TopicCopy>| {
+            let topic = Arc::clone(topic);
+            (0..topic.partitions).map(move |id| Self {
+                topic: Arc::clone(&topic),
+                id: PartitionId::new(id),
+            })
+        };
+        topics.iter().flat_map(of_topic).collect()
+    }
+}
+
+impl fmt::Display for Partition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.topic.name, self.id)
+    }
+}
+
+/// A partition with its leader on one side.
+#[derive(Clone, Debug)]
+pub(crate) struct Route {
+    pub(crate) partition: Partition,
+    pub(crate) leader: Leader,
+}
+
+/// Why a partition cannot go on now.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Fault {
+    /// Another attempt may succeed.
+    Transient(String),
+    /// The topic is unknown: deleted, or a node has not heard of it yet.
+    Missing(String),
+    Permanent(String),
+    /// TLS or the login has failed, which no partition will get past once its connection ends.
+    Login(String),
+    /// The target's topic takes no more imports.
+    Promoted,
+}
+
+impl Fault {
+    pub(crate) fn of(side: Side, error: &ClientError) -> Self {
+        let text = format!("{side}: {error}");
+        match error {
+            ClientError::UnknownTopic(_) | ClientError::UnknownPartition { .. } => {
+                Self::Missing(text)
+            }
+            ClientError::Security { .. } => Self::Login(text),
+            ClientError::Refused {
+                code:
+                    ErrorCode::OffsetOutOfRange
+                    | ErrorCode::UnknownServerError
+                    | ErrorCode::BrokerNotAvailable,
+                ..
+            } => Self::Transient(text),
+            _ if error.is_retriable() => Self::Transient(text),
+            _ => Self::Permanent(text),
+        }
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Transient(text)
+            | Self::Missing(text)
+            | Self::Permanent(text)
+            | Self::Login(text) => f.write_str(text),
+            Self::Promoted => f.write_str("the topic has been promoted"),
+        }
+    }
+}
+
+/// One result for each partition.
+pub(crate) type Results<T> = Vec<Result<T, Fault>>;
+
+/// The offsets of a partition. Ends are exclusive.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Bounds {
+    pub(crate) start: i64,
+    /// The last stable offset, at most `end`.
+    pub(crate) stable: i64,
+    /// The high watermark.
+    pub(crate) end: i64,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Endpoint {
+    pub(crate) client: Client,
+    pub(crate) side: Side,
+    pub(crate) clock: Clock,
+}
+
+impl Endpoint {
+    pub(crate) fn new(client: Client, side: Side) -> Self {
+        let clock = client.clock().clone();
+        Self {
+            client,
+            side,
+            clock,
+        }
+    }
+
+    /// Finds the leaders with one Metadata request.
+    pub(crate) async fn routes(&self, partitions: &[Partition]) -> Results<Route> {
+        let names = partitions.iter().map(|it| it.topic.name.as_str());
+        let names: Vec<_> = names.collect_btree::<BTreeSet<_>>().into_iter().collect();
+        let (cluster, failed) = match self.client.metadata(&names).await {
+            Ok((cluster, failed)) => (
+                cluster,
+                failed.into_iter().collect_btree::<BTreeMap<_, _>>(),
+            ),
+            Err(error) => return vec![Err(Fault::of(self.side, &error)); partitions.len()],
+        };
+        let route = |partition: &Partition| {
+            let code = failed.get(&partition.topic.name).copied();
+            let code = code.filter(|code| *code != ErrorCode::UnknownTopicOrPartition);
+            let checked =
+                ClientError::check(ApiKey::Metadata, "", code.map_or(0, ErrorCode::code), None);
+            checked.map_err(|error| Fault::of(self.side, &error))?;
+            self.route(&cluster, partition)
+        };
+        partitions.iter().map(route).collect()
+    }
+
+    /// Refuses a topic that has the name of the copied one, but another id.
+    pub(crate) fn route(&self, cluster: &Cluster, partition: &Partition) -> Result<Route, Fault> {
+        let (topic, side) = (&partition.topic, self.side);
+        let expected = match side {
+            Side::Source => topic.source_id,
+            Side::Target => Some(topic.target_id),
+        };
+        let found = cluster.topics.get(&topic.name).and_then(|found| found.id);
+        if expected.zip(found).is_some_and(|(a, b)| a != b) {
+            let text = format!("the topic was deleted and created again at the {side}");
+            return Err(Fault::Permanent(text));
+        }
+        let leader = cluster.leader(&topic.name, partition.id);
+        Ok(Route {
+            partition: partition.clone(),
+            leader: leader.map_err(|error| Fault::of(side, &error))?,
+        })
+    }
+
+    /// Calls `ask` once for each leader, all at the same time. It returns one result for each route.
+    pub(crate) async fn ask_leaders<A, T, F>(
+        &self,
+        asked: Results<(Route, A)>,
+        ask: impl Fn(Connection, Vec<(Route, A)>) -> F + Clone + Send + 'static,
+    ) -> Results<T>
+    where
+        A: Send + 'static,
+        T: Send + 'static,
+        F: Future<Output = Result<Results<T>, ClientError>> + Send,
+    {
+        let mut results: Vec<Option<Result<T, Fault>>> = Vec::with_capacity(asked.len());
+        let mut by_leader = BTreeMap::<String, (Vec<usize>, Vec<(Route, A)>)>::new();
+        for (index, asked) in asked.into_iter().enumerate() {
+            results.push(asked.as_ref().err().cloned().map(Err));
+            if let Ok(asked) = asked {
+                let (indexes, routes) = by_leader.entry(asked.0.leader.addr.clone()).or_default();
+                indexes.push(index);
+                routes.push(asked);
+            }
+        }
+        let mut pending = JoinSet::new();
+        for (addr, (indexes, routes)) in by_leader {
+            let (client, ask) = (self.client.clone(), ask.clone());
+            pending.spawn(async move {
+                let answers = match client.connection(&addr).await {
+                    Ok(connection) => ask(connection, routes).await,
+                    Err(error) => Err(error),
+                };
+                (indexes, answers)
+            });
+        }
+        for (indexes, answers) in pending.join_all().await {
+            let answers = answers.unwrap_or_else(|error| {
+                let fault = Fault::of(self.side, &error);
+                indexes.iter().map(|_| Err(fault.clone())).collect()
+            });
+            for (index, answer) in indexes.into_iter().zip(answers) {
+                results[index] = Some(answer);
+            }
+        }
+        let results = results.into_iter();
+        results
+            .map(|result| result.expect("every route has a result"))
+            .collect()
+    }
+
+    /// One offset of each partition; one attempt.
+    pub(crate) async fn offsets(
+        &self,
+        routes: &Results<Route>,
+        spec: OffsetSpec,
+        isolation: IsolationLevel,
+    ) -> Results<i64> {
+        let side = self.side;
+        let ask = move |connection, routes| {
+            requests::list_offsets(side, connection, routes, spec, isolation)
+        };
+        self.ask_leaders(with_nothing(routes), ask).await
+    }
+
+    /// The offsets of all these partitions, within the client's patience.
+    pub(crate) async fn bounds(&self, partitions: &[Partition]) -> Result<Vec<Bounds>, Error> {
+        use IsolationLevel::{ReadCommitted, ReadUncommitted};
+        let attempt = || async move {
+            let routes = self.routes(partitions).await;
+            let starts = (self.offsets(&routes, OffsetSpec::Earliest, ReadUncommitted)).await;
+            let ends = (self.offsets(&routes, OffsetSpec::Latest, ReadUncommitted)).await;
+            let stable = (self.offsets(&routes, OffsetSpec::Latest, ReadCommitted)).await;
+            let all = starts.into_iter().zip(ends).zip(stable);
+            let bounds = all.map(|((start, end), stable)| {
+                let (start, end) = (start?, end?);
+                let stable = stable?.min(end);
+                Ok(Bounds { start, stable, end })
+            });
+            bounds.collect()
+        };
+        self.until_all_succeed(partitions, attempt).await
+    }
+
+    /// Repeats an attempt while its faults may pass, within the client's patience.
+    pub(crate) async fn until_all_succeed<T, F: Future<Output = Results<T>>>(
+        &self,
+        partitions: &[Partition],
+        attempt: impl Fn() -> F,
+    ) -> Result<Vec<T>, Error> {
+        let deadline = self.clock.now() + self.client.options().patience;
+        loop {
+            let results = partitions.iter().zip(attempt().await);
+            let results = results.map(|(partition, it)| it.map_err(|fault| (partition, fault)));
+            match results.collect() {
+                Ok(all) => return Ok(all),
+                Err((_, Fault::Transient(_) | Fault::Missing(_)))
+                    if self.clock.now() < deadline =>
+                {
+                    self.client.prefer_another_node();
+                    tokio::time::sleep(RETRY_WAIT).await;
+                }
+                Err((partition, fault)) => {
+                    return Err(Error::Failed(format!("{partition}: {fault}")));
+                }
+            }
+        }
+    }
+}
+
+/// Routes for a request that needs nothing else about a partition.
+pub(crate) fn with_nothing(routes: &Results<Route>) -> Results<(Route, ())> {
+    let routes = routes.iter().cloned();
+    routes.map(|route| Ok((route?, ()))).collect()
+}

@@ -1,0 +1,89 @@
+//! Copies topics from another cluster with the same offsets: `chronik migrate`.
+//!
+//! ```text
+//! source ─ Fetch ─► copy ─ ImportBatches ─► target: importing ─ promote ─► writable
+//! ```
+//! Keeps: the source is only read, and all state is in the target, so every step can be interrupted and
+//! run again. Absent: ACLs, quotas, and the positions of share groups.
+
+mod copy;
+mod endpoint;
+mod groups;
+mod promote;
+mod requests;
+mod settings;
+mod topics;
+mod verify;
+
+use std::fmt;
+
+use chronik_client::{Client, ClientError};
+
+pub use copy::{Copier, CopyProgress, CopyReport, Until};
+use endpoint::{Endpoint, Side};
+pub use promote::{PromoteOptions, Promoted};
+pub use topics::{IfAbsent, Selection, TopicCopy};
+pub use verify::{Difference, TopicVerdict};
+
+/// A source, a target, and the receiver of messages for the operator.
+pub struct Migration<'a> {
+    source: Endpoint,
+    target: Endpoint,
+    observer: &'a dyn Observer,
+}
+
+impl<'a> Migration<'a> {
+    /// Sends no request yet.
+    pub fn new(source: Client, target: Client, observer: &'a dyn Observer) -> Self {
+        Self {
+            source: Endpoint::new(source, Side::Source),
+            target: Endpoint::new(target, Side::Target),
+            observer,
+        }
+    }
+}
+
+/// Receives what the operator should see while a step runs.
+pub trait Observer {
+    /// Something that was done, or that the step waits for.
+    fn notice(&self, text: &str);
+    /// Something that the operator may have to act on.
+    fn warning(&self, text: &str);
+    /// The state of a copy, about once a second.
+    fn copying(&self, progress: &CopyProgress);
+    /// How many partitions have been compared.
+    fn verifying(&self, done: usize, total: usize);
+}
+
+/// Why a step failed.
+#[derive(Debug)]
+pub enum Error {
+    /// A request to the source failed.
+    Source(ClientError),
+    /// A request to the target failed.
+    Target(ClientError),
+    /// The cause and, where there is one, the remedy.
+    Failed(String),
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Source(error) => write!(f, "source: {error}"),
+            Self::Target(error) => write!(f, "target: {error}"),
+            Self::Failed(text) => f.write_str(text),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
+
+/// The first few names, and how many others there are.
+pub fn some_of(names: impl IntoIterator<Item = impl fmt::Display>) -> String {
+    let mut names = names.into_iter();
+    let shown: Vec<_> = names.by_ref().take(5).map(|it| it.to_string()).collect();
+    match names.count() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}

@@ -1,0 +1,200 @@
+//! Which of a source topic's settings its copy gets.
+//!
+//! The copy behaves as the original did: it gets the topic's own settings, and those of the source's
+//! brokers that differ from the target's defaults. Whatever is changed or left out is reported.
+
+use std::collections::BTreeMap;
+
+use chronik_client::{ConfigEntry, ConfigSource};
+use chronik_controller::topic_config::{list, topic_config};
+use chronik_controller::{registry_topic, schema_validation, topic_import};
+
+const MIN_ISR: &str = "min.insync.replicas";
+const SEGMENT_BYTES: &str = "segment.bytes";
+const SEGMENT_BYTES_MIN: i64 = 1 << 20;
+/// Until Kafka 3.5 one setting bounded timestamps in both directions.
+const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+const TIMESTAMP_BOUNDS: [&str; 2] = [
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+];
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Translated {
+    pub(crate) configs: BTreeMap<String, String>,
+    /// What differs from the source, as sentences without the topic's name.
+    pub(crate) remarks: Vec<String>,
+}
+
+fn value_of<'a>(entries: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
+    let entry = entries.iter().find(|entry| entry.name == name)?;
+    entry.value.as_deref().map(str::trim)
+}
+
+/// `delete.retention.ms` if the topic is compacted.
+pub(crate) fn tombstone_retention(entries: &[ConfigEntry]) -> Option<i64> {
+    let policy = value_of(entries, "cleanup.policy")?;
+    let retention = value_of(entries, "delete.retention.ms").and_then(|ms| ms.parse().ok());
+    (list(policy).any(|item| item == "compact")).then(|| retention.unwrap_or(0))
+}
+
+/// The settings that decide which records a topic keeps.
+pub(crate) const RETENTION: [&str; 4] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+
+/// The setting by which the copy would delete records that the original keeps, if there is one.
+pub(crate) fn keeps_less(copy: &[ConfigEntry], original: &[ConfigEntry]) -> Option<String> {
+    let has_policy = |entries, policy| {
+        value_of(entries, RETENTION[0]).is_some_and(|it| list(it).any(|it| it == policy))
+    };
+    let limit = |entries: &[ConfigEntry], name: &str| {
+        value_of(entries, name)
+            .and_then(|it| it.parse::<u64>().ok())
+            .unwrap_or(u64::MAX)
+    };
+    let gains = |policy| has_policy(copy, policy) && !has_policy(original, policy);
+    let is_lower =
+        |name: &&str| has_policy(copy, "delete") && limit(copy, name) < limit(original, name);
+    let name = match gains("compact") || gains("delete") {
+        true => RETENTION[0],
+        false => ["retention.ms", "retention.bytes"]
+            .into_iter()
+            .find(is_lower)?,
+    };
+    let (ours, theirs) = (value_of(copy, name)?, value_of(original, name)?);
+    Some(format!(
+        "{name} is {ours} at the target, but {theirs} at the source"
+    ))
+}
+
+/// Settings that describe the source's brokers, its remote storage or its schema registry.
+fn stays_behind(name: &str) -> bool {
+    name.ends_with(".throttled.replicas")
+        || name.starts_with("remote.")
+        || name.starts_with("local.retention.")
+        || name == registry_topic::OWNED
+        || schema_validation::NAMES.contains(&name)
+}
+
+/// `defaults` are the settings of a new topic at the target, and `replicas` its replication factor.
+pub(crate) fn translate(
+    entries: &[ConfigEntry],
+    defaults: &BTreeMap<String, String>,
+    replicas: i16,
+) -> Translated {
+    let mut translated = Translated::default();
+    for entry in entries {
+        let Some(value) = entry.value.as_deref().map(str::trim) else {
+            continue;
+        };
+        let names = match entry.name.as_str() {
+            topic_import::SOURCE => continue,
+            TIMESTAMP_DIFFERENCE if value_of(entries, TIMESTAMP_BOUNDS[0]).is_none() => {
+                &TIMESTAMP_BOUNDS[..]
+            }
+            name => &[name],
+        };
+        for name in names {
+            let is_default = defaults.get(*name).is_some_and(|default| default == value);
+            if entry.source == ConfigSource::Topic || !is_default {
+                translated.add(name, value, entry.source, replicas);
+            }
+        }
+    }
+    translated
+}
+
+impl Translated {
+    fn add(&mut self, name: &str, value: &str, source: ConfigSource, replicas: i16) {
+        let number = value.parse::<i64>().ok();
+        let fitted = match (name, number) {
+            // Kafka's default suits any replication factor. Here it would weaken the target's.
+            (MIN_ISR, Some(1)) if source != ConfigSource::Topic => return,
+            (MIN_ISR, Some(count)) if count > i64::from(replicas) => replicas.to_string(),
+            (SEGMENT_BYTES, Some(bytes)) if bytes < SEGMENT_BYTES_MIN => {
+                SEGMENT_BYTES_MIN.to_string()
+            }
+            _ => value.to_owned(),
+        };
+        let is_valid = topic_config(name).is_some_and(|row| row.validate(&fitted).is_ok());
+        if !is_valid || stays_behind(name) {
+            if source != ConfigSource::Default && !value.is_empty() {
+                self.remarks.push(format!("{name}={value} is left out"));
+            }
+            return;
+        }
+        if fitted != value {
+            (self.remarks).push(format!("{name} is {fitted} instead of {value}"));
+        }
+        self.configs.insert(name.to_owned(), fitted);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ConfigSource::{Cluster, Default, Static, Topic};
+
+    use super::*;
+
+    fn translated(entries: &[(&str, &str, ConfigSource)], replicas: i16) -> (String, String) {
+        let entry = |(name, value, source): &(&str, &str, ConfigSource)| ConfigEntry {
+            name: (*name).to_owned(),
+            value: Some((*value).to_owned()),
+            source: *source,
+            read_only: false,
+            sensitive: false,
+        };
+        let entries: Vec<_> = entries.iter().map(entry).collect();
+        let defaults = [("retention.ms", "604800000"), ("cleanup.policy", "delete")];
+        let defaults = defaults.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let translated = translate(&entries, &defaults.into(), replicas);
+        let configs = translated.configs.iter();
+        let configs: Vec<_> = configs.map(|(name, it)| format!("{name}={it}")).collect();
+        (configs.join(" "), translated.remarks.join("; "))
+    }
+
+    #[test]
+    fn a_brokers_default_is_copied_where_the_target_has_another() {
+        let entries = [
+            ("retention.ms", "-1", Static),
+            ("cleanup.policy", "delete", Default),
+            (TIMESTAMP_DIFFERENCE, "5", Topic),
+        ];
+        let expected =
+            "message.timestamp.after.max.ms=5 message.timestamp.before.max.ms=5 retention.ms=-1";
+        assert_eq!(translated(&entries, 3), (expected.into(), String::new()));
+        let own = [("cleanup.policy", "delete", Topic)];
+        assert_eq!(translated(&own, 3).0, "cleanup.policy=delete");
+    }
+
+    #[test]
+    fn what_the_target_cannot_apply_is_fitted_or_left_out_and_reported() {
+        let entries = [
+            (MIN_ISR, "2", Cluster),
+            (SEGMENT_BYTES, "1000", Topic),
+            ("remote.storage.enable", "true", Topic),
+            ("vendor.placement", "x", Topic),
+            ("message.format.version", "3.0-IV1", Default),
+            (registry_topic::OWNED, "true", Topic),
+        ];
+        let (configs, remarks) = translated(&entries, 1);
+        assert_eq!(configs, "min.insync.replicas=1 segment.bytes=1048576");
+        assert_eq!(
+            remarks,
+            "min.insync.replicas is 1 instead of 2; segment.bytes is 1048576 instead of 1000; \
+             remote.storage.enable=true is left out; vendor.placement=x is left out; \
+             chronik.registry.owned=true is left out"
+        );
+    }
+
+    #[test]
+    fn only_a_topics_own_setting_lowers_the_minimum_isr_to_one() {
+        assert_eq!(translated(&[(MIN_ISR, "1", Cluster)], 3).0, "");
+        let own = translated(&[(MIN_ISR, "1", Topic)], 3);
+        assert_eq!(own.0, "min.insync.replicas=1");
+    }
+}

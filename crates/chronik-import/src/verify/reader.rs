@@ -1,0 +1,189 @@
+//! Reads a range of one partition on one side, batch by batch.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_client::{AbortedTransactions, ClientError, check_crc};
+use chronik_protocol::generated::fetch_response::PartitionData;
+use chronik_protocol::{BatchError, BatchHeader, BatchIter, Record, RecordIter};
+use chronik_types::IsolationLevel;
+
+use crate::endpoint::{Endpoint, Fault, Partition};
+use crate::requests::{self, FetchLimits};
+
+const FETCH_BYTES: i32 = 1 << 20;
+const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
+/// An older Kafka can compact away the last batches of a log. After this many empty responses in a row,
+/// with a pause after each, the rest of the range counts as missing.
+const EMPTY_RESPONSES_MAX: u32 = 6;
+const EMPTY_RESPONSE_WAIT: Duration = Duration::from_millis(500);
+
+/// Why a range was not read to its end.
+#[derive(Debug)]
+pub(super) enum ReadError {
+    /// Retention has deleted the next offset.
+    Trimmed,
+    Failed(String),
+}
+
+/// A batch that has records.
+#[derive(Debug)]
+pub(super) struct Batch {
+    pub(super) header: BatchHeader,
+    pub(super) bytes: Bytes,
+}
+
+pub(super) struct Reader<'a> {
+    endpoint: &'a Endpoint,
+    partition: &'a Partition,
+    /// With `read_committed`, markers and aborted batches are left out.
+    isolation: IsolationLevel,
+    range: std::ops::Range<i64>,
+    position: i64,
+    fetched: VecDeque<Batch>,
+    /// The records of the batch that [`Self::next_record`] has opened.
+    open: Option<RecordIter>,
+    /// The end of the last batch before or in which compaction has removed a record.
+    pub(super) compacted_end: i64,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(
+        endpoint: &'a Endpoint,
+        partition: &'a Partition,
+        isolation: IsolationLevel,
+        range: std::ops::Range<i64>,
+    ) -> Self {
+        Self {
+            endpoint,
+            partition,
+            isolation,
+            position: range.start,
+            range,
+            fetched: VecDeque::new(),
+            open: None,
+            compacted_end: 0,
+        }
+    }
+
+    /// The next batch that has offsets in the range.
+    pub(super) async fn next_batch(&mut self) -> Result<Option<Batch>, ReadError> {
+        let mut empty_responses = 0;
+        while self.fetched.is_empty() && self.position < self.range.end {
+            let before = self.position;
+            let data = self.fetch().await?;
+            self.take(data).map_err(|error| self.unreadable(&error))?;
+            empty_responses = if self.position > before {
+                0
+            } else {
+                tokio::time::sleep(EMPTY_RESPONSE_WAIT).await;
+                empty_responses + 1
+            };
+            if empty_responses == EMPTY_RESPONSES_MAX {
+                (self.position, self.compacted_end) = (self.range.end, self.range.end);
+            }
+        }
+        Ok(self.fetched.pop_front())
+    }
+
+    /// The next record in the range.
+    pub(super) async fn next_record(&mut self) -> Result<Option<Record>, ReadError> {
+        loop {
+            match self.open.as_mut().and_then(Iterator::next) {
+                Some(Ok(record)) if self.range.contains(&record.offset) => return Ok(Some(record)),
+                Some(Ok(_)) => {}
+                Some(Err(error)) => return Err(self.unreadable(&error)),
+                None => match self.next_batch().await? {
+                    Some(batch) => self.open = Some(self.open_batch(&batch)?),
+                    None => return Ok(None),
+                },
+            }
+        }
+    }
+
+    /// The records of a batch that are in the range.
+    pub(super) fn records_of(&self, batch: &Batch) -> Result<Vec<Record>, ReadError> {
+        let records: Result<Vec<_>, _> = self.open_batch(batch)?.collect();
+        let mut records = records.map_err(|error| self.unreadable(&error))?;
+        records.retain(|record| self.range.contains(&record.offset));
+        Ok(records)
+    }
+
+    fn open_batch(&self, batch: &Batch) -> Result<RecordIter, ReadError> {
+        RecordIter::new(&batch.bytes, DECOMPRESSED_BYTES_MAX).map_err(|it| self.unreadable(&it))
+    }
+
+    fn unreadable(&self, error: &BatchError) -> ReadError {
+        let (side, offset) = (self.endpoint.side, self.position);
+        ReadError::Failed(format!("{side}: a batch near offset {offset}: {error}"))
+    }
+
+    fn take(&mut self, data: PartitionData) -> Result<(), BatchError> {
+        let records = data.records.unwrap_or_default();
+        let mut aborted = AbortedTransactions::new(data.aborted_transactions.unwrap_or_default());
+        for batch in BatchIter::new(&records) {
+            let (at, header) = batch?;
+            let bytes = records.slice(at..at + header.size());
+            check_crc(&header, &bytes)?;
+            let is_hidden = self.isolation == IsolationLevel::ReadCommitted
+                && (aborted.covers(&header, &bytes) || header.is_control());
+            if header.next_offset() <= self.position {
+                continue;
+            }
+            let offsets = header.next_offset() - self.position.min(header.base_offset);
+            if offsets != i64::from(header.count) {
+                self.compacted_end = header.next_offset();
+            }
+            self.position = header.next_offset();
+            if header.count > 0 && header.base_offset < self.range.end && !is_hidden {
+                self.fetched.push_back(Batch { header, bytes });
+            }
+        }
+        Ok(())
+    }
+
+    /// Retries within the client's patience.
+    async fn fetch(&self) -> Result<PartitionData, ReadError> {
+        let Endpoint { client, side, .. } = self.endpoint;
+        let deadline = self.endpoint.clock.now() + client.options().patience;
+        let mut route = self.endpoint.route(&client.cluster(), self.partition);
+        loop {
+            let fault = match route {
+                Ok(route) => match self.fetch_once(route).await {
+                    Ok(Some(data)) => return Ok(data),
+                    // A quota has emptied the response, and the broker holds the next request back.
+                    Ok(None) => Fault::Transient(format!("{side}: the partition was not returned")),
+                    Err(error) if requests::is_out_of_range(&error) => {
+                        return Err(ReadError::Trimmed);
+                    }
+                    Err(error) => Fault::of(*side, &error),
+                },
+                Err(fault) => fault,
+            };
+            if matches!(fault, Fault::Permanent(_) | Fault::Login(_))
+                || self.endpoint.clock.now() >= deadline
+            {
+                return Err(ReadError::Failed(fault.to_string()));
+            }
+            client.prefer_another_node();
+            tokio::time::sleep(client.options().backoff_min).await;
+            let partitions = std::slice::from_ref(self.partition);
+            route = self.endpoint.routes(partitions).await.swap_remove(0);
+        }
+    }
+
+    async fn fetch_once(
+        &self,
+        route: crate::endpoint::Route,
+    ) -> Result<Option<PartitionData>, ClientError> {
+        let limits = FetchLimits {
+            bytes: FETCH_BYTES,
+            wait: Duration::ZERO,
+            isolation: self.isolation,
+        };
+        let connection = self.endpoint.client.connection(&route.leader.addr).await?;
+        let wanted = [(route, self.position)];
+        (requests::fetch(&connection, &wanted, limits).await?).swap_remove(0)
+    }
+}

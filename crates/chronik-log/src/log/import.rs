@@ -1,0 +1,177 @@
+//! Appends batches of another cluster at their own offsets, as the partition's leader.
+//!
+//! The batches may leave gaps. An empty batch is written at the start of a gap that begins an import, since a
+//! follower learns where a leader epoch starts from the batches alone, and of one that is too long for a
+//! segment's index. Absent: checks of the records and of their producers, which the caller makes.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use chronik_protocol::{empty_batch, rewrite_base_offset_and_epoch};
+use chronik_types::{
+    LeaderEpoch, Offset, Timestamp, TransactionMarker, TransactionResult, TransactionVersion,
+};
+
+use super::compact::shows_compaction;
+use super::{Appended, PartitionLog, State};
+use crate::batch::{Batches, Header, Place, headers};
+use crate::error::AppendError;
+use crate::transactions::marker_batch;
+
+/// Half of what a segment's index reaches.
+const GAP_MAX: i64 = 1 << 30;
+
+/// Batches to append at their own offsets.
+#[derive(Debug)]
+pub struct AppendImported {
+    /// Wall-clock time of the append.
+    pub now: Timestamp,
+    /// Replaces the leader epoch of every batch.
+    pub leader_epoch: LeaderEpoch,
+    /// Where the log must end; `None` for any end.
+    pub expected_end: Option<Offset>,
+    /// Where the other cluster's log starts. If that is beyond this log's end, the markers of the
+    /// transactions that are open here may be lost, so those transactions are aborted.
+    pub source_start: Offset,
+    /// Whole batches with ascending offsets, validated; possibly none.
+    pub batches: BytesMut,
+}
+
+impl PartitionLog {
+    /// The result ends at the log's new end, and spans as many offsets as records were appended. If the disk
+    /// refuses a part of the batches, that end is before theirs.
+    pub fn append_imported(
+        self: &Arc<Self>,
+        mut import: AppendImported,
+    ) -> Result<Appended, AppendError> {
+        let state = &mut *self.lock();
+        self.check_open(state)?;
+        let (before, epoch) = (state.log_end, import.leader_epoch);
+        if let Some(latest) = state.epochs.latest().filter(|latest| *latest > epoch) {
+            return Err(AppendError::StaleLeaderEpoch { latest });
+        }
+        if let Some(expected) = import.expected_end.filter(|expected| *expected != before) {
+            return Err(AppendError::NotContiguous {
+                log_end: before,
+                base_offset: expected,
+            });
+        }
+        let placed = stamp(&mut import.batches, before, epoch)?;
+        let batches = std::mem::take(&mut import.batches).freeze();
+        match self.write_imported(state, &import, &batches, &placed) {
+            Err(error) if state.log_end == before => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+        let stored = placed.iter().map(|(_, header)| header);
+        let stored = stored.filter(|header| header.next_offset() <= state.log_end);
+        let (records, bytes) = stored.fold((0, 0), |(records, bytes), header| {
+            (records + i64::from(header.count), bytes + header.size)
+        });
+        Ok(Appended {
+            base_offset: state.log_end.plus(-records),
+            last_offset: state.log_end.plus(-1),
+            bytes,
+            log_append_time: None,
+            log_start: state.log_start,
+            duplicate: false,
+        })
+    }
+
+    fn write_imported(
+        self: &Arc<Self>,
+        state: &mut State,
+        import: &AppendImported,
+        batches: &Bytes,
+        placed: &[(usize, Header)],
+    ) -> Result<(), AppendError> {
+        let mut rest = placed;
+        while let Some((at, first)) = rest.first() {
+            let is_first = rest.len() == placed.len();
+            if first.base_offset > state.log_end {
+                state.cleaning.removal.on_compacted_batches();
+                let lost_end = import.source_start.min(first.base_offset);
+                self.abort_open_transactions(state, import, lost_end)?;
+            }
+            let gap = first.base_offset.get() - state.log_end.get();
+            if gap >= GAP_MAX || (gap > 0 && is_first) {
+                self.append_own(state, import, &empty_batch(0))?;
+            }
+            let is_near = |(_, it): &&(usize, Header)| {
+                it.last_offset().get() - first.base_offset.get() < GAP_MAX
+            };
+            let (run, later) = rest.split_at(rest.iter().take_while(is_near).count().max(1));
+            let mut end = (state.log_end, *at);
+            for (at, header) in run {
+                if shows_compaction(header, end.0) {
+                    state.cleaning.removal.on_compacted_batches();
+                }
+                end = (header.next_offset(), at + header.size);
+            }
+            let run = Batches::verbatim(batches.slice(*at..end.1));
+            self.append_placed(state, run, import.now)?;
+            rest = later;
+        }
+        Ok(())
+    }
+
+    /// Writes abort markers at offsets below `end`, which the log start is about to pass.
+    fn abort_open_transactions(
+        self: &Arc<Self>,
+        state: &mut State,
+        import: &AppendImported,
+        end: Offset,
+    ) -> Result<(), AppendError> {
+        for open in state.producers.describe_open() {
+            if state.log_end >= end {
+                break;
+            }
+            let marker = TransactionMarker {
+                producer_id: open.id,
+                producer_epoch: open.epoch,
+                coordinator_epoch: -1,
+                result: TransactionResult::Abort,
+                version: TransactionVersion::V1,
+            };
+            self.append_own(state, import, &marker_batch(&marker, import.now))?;
+        }
+        Ok(())
+    }
+
+    /// Appends a batch of one offset at the log's end.
+    fn append_own(
+        self: &Arc<Self>,
+        state: &mut State,
+        import: &AppendImported,
+        batch: &Bytes,
+    ) -> Result<(), AppendError> {
+        let place = Place {
+            base_offset: state.log_end,
+            leader_epoch: import.leader_epoch,
+            stamp: None,
+        };
+        self.append_placed(state, Batches::placed(batch, place), import.now)
+    }
+}
+
+/// Writes the leader epoch into each batch, and returns their positions and headers.
+fn stamp(
+    batches: &mut [u8],
+    log_end: Offset,
+    epoch: LeaderEpoch,
+) -> Result<Vec<(usize, Header)>, AppendError> {
+    let placed: Vec<_> = headers(batches).collect();
+    let (mut end, mut bytes) = (log_end, 0);
+    for (at, header) in &placed {
+        let is_countable =
+            (0..=i64::from(header.last_offset_delta) + 1).contains(&header.count.into());
+        if header.base_offset < end || header.last_offset().get() == i64::MAX || !is_countable {
+            return Err(AppendError::Malformed);
+        }
+        rewrite_base_offset_and_epoch(&mut batches[*at..], header.base_offset.get(), epoch.get());
+        (end, bytes) = (header.next_offset(), bytes + header.size);
+    }
+    match bytes == batches.len() {
+        true => Ok(placed),
+        false => Err(AppendError::Malformed),
+    }
+}

@@ -1,0 +1,187 @@
+//! ImportBatches: v0, Chronik's own. Appends batches of another cluster at their own offsets.
+//!
+//! Behaviour: success means that the partition's whole log is committed, so a request without batches reads
+//! the offsets from which an import resumes. OFFSET_OUT_OF_RANGE: the log does not end where the request
+//! expects. POLICY_VIOLATION: the topic is not being imported. The log start moves last, and also while the
+//! disk refuses batches, because it frees space.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use chronik_controller::acl::AclOperation;
+use chronik_log::{AppendError, AppendImported};
+use chronik_protocol::generated::import_batches_request::{
+    ImportBatchesRequest as Request, ImportedPartition,
+};
+use chronik_protocol::generated::import_batches_response::{
+    ImportBatchesResponse as Response, ImportResult,
+};
+use chronik_types::{ErrorCode, Instant, Offset, PartitionId, TopicId};
+use tokio::task::coop::consume_budget;
+
+use super::{Access, Context, Handled, Handler, message};
+use crate::broker::Broker;
+use crate::replica::error_code::{Failure, of_partition};
+use crate::replica::partition::{Committed, Partition, ProduceError};
+use crate::replica::validator::{Allowance, InvalidImport, validate_imported};
+
+pub(super) struct ImportBatches;
+
+impl Handler for ImportBatches {
+    type Request = Request;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<Request> = Access::cluster(AclOperation::Alter, |_, _, error| Response {
+        error_code: error.code.code(),
+        error_message: message(error.message),
+        results: Vec::new(),
+    });
+    const IS_PIPELINED: bool = true;
+
+    async fn handle(context: Context, request: Request) -> Handled<Response> {
+        let node = context.node;
+        node.replicas.logs().wait_for_journal_space().await;
+        let now = node.env.clock.now();
+        let deadline = now + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+        let mut allowance = Allowance::new(now);
+        let mut begun = Vec::with_capacity(request.partitions.len());
+        for asked in &request.partitions {
+            consume_budget().await;
+            begun.push(begin(&node, asked, &mut allowance).await);
+        }
+        Handled::Later(Box::pin(async move {
+            let results = finish(&node, begun, deadline).await;
+            Response {
+                results,
+                ..Response::default()
+            }
+            .into()
+        }))
+    }
+}
+
+/// An import that is in the leader's log, but perhaps not committed.
+struct Begun {
+    partition: Arc<Partition>,
+    committed: Option<Committed>,
+    start: Offset,
+    end: Offset,
+    /// Set if the disk has no room for the batches.
+    refusal: Option<Failure>,
+}
+
+async fn begin(
+    node: &Broker,
+    asked: &ImportedPartition,
+    allowance: &mut Allowance,
+) -> Result<Begun, Failure> {
+    let id = PartitionId::new(asked.partition_index);
+    let partition = node.partition(TopicId::new(asked.topic_id), id);
+    let partition = partition.map_err(|error| Failure::bare(of_partition(&error)))?;
+    let records = asked.records.clone().unwrap_or_default();
+    let expected = asked.expected_end_offset;
+    if expected < 0 && !records.is_empty() {
+        let text = "batches need the end offset that they follow";
+        return Err(Failure::with(ErrorCode::InvalidRequest, text));
+    }
+    let now = node.env.clock.latest_wall();
+    let refusal = (!records.is_empty()).then(|| node.disk_refusal(&partition, records.len(), now));
+    let refusal = refusal.flatten().map(|refusal| Failure::from(&refusal));
+    let codecs = node.replicas.logs().codec_pool();
+    let batches = match refusal {
+        Some(_) => BytesMut::new(),
+        None => {
+            (validate_imported(&records, expected, codecs, allowance).await).map_err(invalid)?
+        }
+    };
+    let source_start = Offset::new(asked.log_start_offset.max(0));
+    node.cold_reads.note_write(node.env.clock.now());
+    let append = partition.append_imported(|leader_epoch| AppendImported {
+        now,
+        leader_epoch,
+        expected_end: (expected >= 0).then(|| Offset::new(expected)),
+        source_start,
+        batches,
+    });
+    let append = append.map_err(|error| match &error {
+        ProduceError::Log(AppendError::NotContiguous { log_end, .. }) => {
+            let text = format!("the log ends at offset {log_end}, not at {expected}");
+            Failure::with(ErrorCode::OffsetOutOfRange, text)
+        }
+        other => other.into(),
+    })?;
+    let end = append.appended.last_offset.next();
+    Ok(Begun {
+        partition,
+        committed: append.committed,
+        start: source_start.min(end),
+        end,
+        refusal,
+    })
+}
+
+fn invalid(error: InvalidImport) -> Failure {
+    let code = match error {
+        InvalidImport::Batch(..) | InvalidImport::Header(..) => ErrorCode::InvalidRecord,
+        InvalidImport::CodecPoolBusy => ErrorCode::RequestTimedOut,
+    };
+    Failure::with(code, error)
+}
+
+/// Waits until the imports are committed, and then moves the log starts.
+async fn finish(
+    node: &Broker,
+    begun: Vec<Result<Begun, Failure>>,
+    deadline: Instant,
+) -> Vec<ImportResult> {
+    let clock = &node.env.clock;
+    let (mut results, mut moved) = (Vec::with_capacity(begun.len()), Vec::new());
+    for begun in begun {
+        let done = async {
+            let begun = begun?;
+            if let Some(committed) = begun.committed {
+                tokio::select! {
+                    biased;
+                    outcome = committed => outcome.ok().and_then(Result::ok).ok_or(ErrorCode::NotLeaderOrFollower),
+                    () = clock.sleep_until(deadline) => Err(ErrorCode::RequestTimedOut),
+                }
+                .map_err(Failure::bare)?;
+            }
+            if (begun.partition.delete_records(begun.start)).map_err(Failure::bare)? {
+                moved.push(results.len());
+            }
+            let start = begun.partition.log_offsets().log_start;
+            begun.refusal.map_or(Ok((start, begun.end)), Err)
+        };
+        let result = result(done.await);
+        results.push(result);
+    }
+    if !moved.is_empty() {
+        // On a full disk this starts retention, which deletes the segments.
+        node.disk_space.refresh();
+        tokio::select! {
+            biased;
+            () = node.replicas.logs().flush() => {}
+            () = clock.sleep_until(deadline) => for at in moved {
+                results[at] = result(Err(Failure::bare(ErrorCode::RequestTimedOut)));
+            },
+        }
+    }
+    results
+}
+
+fn result(outcome: Result<(Offset, Offset), Failure>) -> ImportResult {
+    match outcome {
+        Ok((start, end)) => ImportResult {
+            log_start_offset: start.get(),
+            log_end_offset: end.get(),
+            ..ImportResult::default()
+        },
+        Err(Failure { code, text }) => ImportResult {
+            error_code: code.code(),
+            error_message: message(text),
+            ..ImportResult::default()
+        },
+    }
+}
