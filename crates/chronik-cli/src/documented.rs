@@ -139,7 +139,7 @@ fn check_sentences(root: &Command, text: &str, is_page: bool) -> Vec<(String, Re
         let words = match words.split_first()? {
             (first, rest) if first == "chronik" => rest,
             _ if is_bare_command(&words) => &words,
-            (first, [flag, ..]) if is_page && flag.starts_with("--") => {
+            (first, [flag, ..]) if is_page && flag.starts_with("--") && first != "verify" => {
                 // A subcommand without its family, such as `remove-node --shrink`.
                 let families = root
                     .get_subcommands()

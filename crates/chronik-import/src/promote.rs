@@ -226,7 +226,7 @@ impl Migration<'_> {
         let shares = some_of(shares.map(|group| &group.group));
         if !shares.is_empty() {
             self.observer.warning(&format!(
-                "the positions of share groups are not copied; set them with `chronik group reset` before their consumers start: {shares}"
+                "the positions of share groups are not copied; set them with `chronik group reset-offsets` before their consumers start: {shares}"
             ));
         }
         Ok(())

@@ -67,7 +67,7 @@ impl Pair {
 
 /// The offsets and values that a `read_committed` consumer gets.
 fn read(node: &Node, topic: &str) -> String {
-    let options = "--from-beginning --isolation-level read_committed --format %o=%v";
+    let options = "--from-beginning --isolation-level read_committed --format %o=%v\\n";
     let lines = node.run(&format!("consume {topic} {options}"), "");
     lines.trim_end().replace('\n', " ")
 }
