@@ -178,7 +178,7 @@ def move(source: Context, nodes: Nodes) -> None:
     def copies_more() -> None:
         for partition in range(LIVE_PARTITIONS):
             goal = bounds(source, live, partition)[1] + 20
-            eventually("the copy follows", lambda p=partition, goal=goal: bounds(target, live, p)[1] > goal, WAIT_SECONDS)
+            eventually("it follows", lambda p=partition, goal=goal: bounds(target, live, p)[1] > goal, WAIT_SECONDS)
 
     load, copying = Load(source, live), Started(target, command)
     eventually("the topics are created", lambda: "created" in copying.complained(), WAIT_SECONDS)
@@ -220,7 +220,8 @@ def move(source: Context, nodes: Nodes) -> None:
     assert early.flush(WAIT_SECONDS) == 0 and results == list(range(300, 400)), results
     transact(target, topics["aborted"], [False, True])
     nodes.kill(confluent.leader(target, topics["compressed"], 0))
-    assert [record.value for _, record in read(target, topics["compressed"], 0)[300:]] == [b"%d" % n for n in range(100)]
+    written = [record.value for _, record in read(target, topics["compressed"], 0)[300:]]
+    assert written == [b"%d" % n for n in range(100)]
     committed = [record.value.decode() for _, record in read(target, topics["aborted"], 0)]
     assert committed == [f"committed {number}.{part}" for number in [0, 2, 1] for part in range(3)]
     assert json.loads(chronik(target, "migrate", "verify", *options, "--json"))["equal"]
