@@ -140,6 +140,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} archives records of a share group without dead letters."
           description: "The log event dead_letters_dropped has the group and the cause."
+      - alert: ChronikBackupBehind
+        expr: chronik_remote_behind > 0 or chronik_remote_failing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup of {{ $labels.instance }} fails or is behind."
+          description: "`chronik remote status` shows what would be lost now, and the cause."
+      - alert: ChronikBackupHasLostRecords
+        expr: chronik_remote_partitions_shortened > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A partition of {{ $labels.instance }} has lost records that only the backup has."
+          description: "`chronik remote status` names it."
       - alert: ChronikRegistryReadOnly
         expr: chronik_registry_read_only > 0
         labels: {severity: warning}

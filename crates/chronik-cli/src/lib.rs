@@ -31,6 +31,7 @@ mod profile;
 mod quota;
 #[cfg(test)]
 mod reference;
+mod remote;
 mod schema;
 mod security;
 mod spellings;
@@ -117,6 +118,7 @@ fn command(version: &'static str) -> Command {
         .subcommand(txn::command())
         .subcommand(cluster::command())
         .subcommand(migrate::command())
+        .subcommand(remote::command())
         .subcommand(user::command())
         .subcommand(acl::command())
         .subcommand(quota::command())
@@ -175,6 +177,7 @@ fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
         Some(("txn", args)) => txn::run(args),
         Some(("cluster", args)) => cluster::run_command(args),
         Some(("migrate", args)) => migrate::run(args),
+        Some(("remote", args)) => remote::run(args),
         Some(("user", args)) => user::run(args),
         Some(("acl", args)) => acl::run(args),
         Some(("quota", args)) => quota::run(args),

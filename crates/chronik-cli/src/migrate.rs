@@ -16,7 +16,7 @@ use chronik_types::CollectBTree;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, ValueHint, value_parser};
 use serde_json::json;
 
-use self::console::Console;
+pub(crate) use self::console::Console;
 use crate::connection::Target;
 use crate::load_test::{Signals, duration, failure, flag, option, value};
 use crate::output::{self, size, table};
@@ -120,7 +120,7 @@ async fn connect_source(source: &Target) -> Result<Client, Failure> {
 }
 
 /// The usual advice names the target's options, so the source has its own.
-fn explain(error: Error) -> Failure {
+pub(crate) fn explain(error: Error) -> Failure {
     failure(match &error {
         Error::Source(cause) => match cause.root() {
             ClientError::Connect { .. } | ClientError::NotKafka { .. } => {
@@ -138,7 +138,7 @@ fn explain(error: Error) -> Failure {
     })
 }
 
-fn selection(args: &ArgMatches) -> Selection {
+pub(crate) fn selection(args: &ArgMatches) -> Selection {
     let names = |id| -> Option<BTreeSet<String>> {
         Some(args.get_many::<String>(id)?.cloned().collect_btree())
     };

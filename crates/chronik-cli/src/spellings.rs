@@ -198,7 +198,8 @@ fn meant(root: &Command, args: &[OsString]) -> Option<String> {
     }
     // `chronik status` lacks the word `cluster`.
     paths.retain(|path| path.last() == words.first());
-    (paths.len() == 1).then(|| paths[0].join(" "))
+    let of_cluster = paths.iter().find(|path| path[0] == "cluster");
+    (of_cluster.or_else(|| paths.first().filter(|_| paths.len() == 1))).map(|path| path.join(" "))
 }
 
 #[cfg(test)]

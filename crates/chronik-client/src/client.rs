@@ -56,8 +56,8 @@ pub use log::{
 pub use offset_reset::{PlannedOffset, ResetPlan, ResetScope, ResetTarget};
 pub use open_transactions::{HangingReason, OpenTransaction, OpenTransactions};
 pub use operations::{
-    DrainState, Move, MoveProgress, NodeLoad, NodeState, Operation, Operations, Plan, PlannedNode,
-    Unplaced,
+    DrainState, Move, MoveProgress, NodeBackup, NodeLoad, NodeState, Operation, Operations, Plan,
+    PlannedNode, Unplaced,
 };
 pub use producers::ActiveProducer;
 pub use quotas::{QuotaEntity, QuotaLimits};

@@ -3,11 +3,12 @@
 //!
 //! A problem makes a cluster unhealthy: no leader of the metadata log, a node that is fenced, silent,
 //! behind, stalled, without room or in another cluster, a partition that refuses writes or has fewer replicas in
-//! sync than it has, a hanging transaction, a share group that drops dead letters. A remark does not: a long transaction, topics that were made with one replica, clocks that differ, a
+//! sync than it has, a hanging transaction, a share group that drops dead letters, a backup that fails or is behind. A remark does not: a long transaction, topics that were made with one replica, clocks that differ, a
 //! node that only this machine cannot reach, or that follows the metadata and is no broker, an unfinished
 //! upgrade. Nor does a warning: too few voters, a budget near its end, a clock so far off that its node deletes
 //! nothing by time.
 
+mod backup;
 mod budgets;
 mod dead_letters;
 mod levels;
@@ -24,6 +25,7 @@ use chronik_types::{NodeId, PartitionId};
 use self::voters::single_point_of_failure;
 use crate::{QuorumReplica, ReplicatedPartition};
 
+pub use self::backup::backup_problems;
 pub use self::levels::Levels;
 pub use self::overview::{Node, Overview};
 pub use self::status::{CONTROLLER, Status, drain, moved_bytes};
@@ -152,6 +154,7 @@ impl Health {
             }
         }
         health.problems.extend(transactions::hanging(overview));
+        (health.problems).extend(overview.operations.iter().flat_map(backup_problems));
         health.warnings.extend(single_point_of_failure(overview));
         health.warnings.extend(suspended_deletions(overview));
         budgets::add_to(&mut health, overview);

@@ -39,8 +39,8 @@ pub use client::{
 };
 pub use client::{Commit, Commits, Leader};
 pub use client::{
-    DrainState, Move, MoveProgress, NodeLoad, NodeState, Operation, Operations, Plan, PlannedNode,
-    Unplaced,
+    DrainState, Move, MoveProgress, NodeBackup, NodeLoad, NodeState, Operation, Operations, Plan,
+    PlannedNode, Unplaced,
 };
 pub use client::{GroupStates, PlannedOffset, ResetPlan, ResetScope, ResetTarget, ShareDelivery};
 pub use connection::{Connection, ConnectionOptions, Transport};

@@ -9,6 +9,7 @@
 
 pub mod acl;
 mod advice;
+pub mod backup;
 mod batch;
 pub mod broker_config;
 pub mod codec;

@@ -1,7 +1,7 @@
 //! Topic configurations: Kafka's names, types, defaults and bounds, and those of the schema registry.
 //!
 //! One table, used to judge values here and to answer DescribeConfigs in the server. Documented
-//! exceptions from Kafka are `chronik.durability`, the registry's, an import's and, where it is not set, `min.insync.replicas`
+//! exceptions from Kafka are `chronik.durability`, the registry's, an import's, the backup's and, where it is not set, `min.insync.replicas`
 //! ([`crate::effective_min_isr`]).
 //! Absent: what the values do, which is the log's business.
 
@@ -78,9 +78,11 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
     row(topic_import::PROMOTED, Text, "", Any, "",
         "Where a topic was imported from, and its end offsets when chronik migrate promote opened it for writes. Listed only for a client that names it."),
     row(topic_import::SOURCE, Text, "", Any, "",
-        "The cluster and topic that chronik migrate copy is importing. Until the promotion the topic refuses writes, and only the source's log start deletes records. Listed only where it is set."),
+        "The topic that chronik migrate copy or chronik remote restore is importing. Until the promotion the topic refuses writes, and only the source's log start deletes records. Listed only where it is set."),
     row(crate::registry_topic::OWNED, Boolean, "false", Any, "",
         "Whether the built-in schema registry owns the topic, so that clients can only read it. Only for _schemas, and listed only where it is set."),
+    row(crate::backup::ENABLED, Boolean, "true", Any, "",
+        "Whether the topic is backed up to the nodes' chronik.remote.url. Listed only where it is set."),
     row(schemas::PAYLOAD_VALIDATION, Boolean, "false", Any, "",
         "Whether a key or value whose schema id is validated must also conform to that schema. Listed only where it is set."),
     row("cleanup.policy", List, "delete", ManyOf("compact|delete"), "log.cleanup.policy",
@@ -204,6 +206,7 @@ impl TopicConfig {
     #[must_use]
     pub fn applies_to_all_topics(&self) -> bool {
         let own = [
+            crate::backup::ENABLED,
             crate::registry_topic::OWNED,
             topic_import::SOURCE,
             topic_import::PROMOTED,

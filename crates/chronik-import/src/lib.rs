@@ -1,4 +1,4 @@
-//! Copies topics from another cluster with the same offsets: `chronik migrate`.
+//! Imports topics with the same offsets: from another cluster (`chronik migrate`), or from a backup (`restore`).
 //!
 //! ```text
 //! source ─ Fetch ─► copy ─ ImportBatches ─► target: importing ─ promote ─► writable
@@ -11,7 +11,9 @@ mod endpoint;
 mod groups;
 mod promote;
 mod requests;
+mod restore;
 mod settings;
+mod target;
 mod topics;
 mod verify;
 
@@ -22,6 +24,7 @@ use chronik_client::{Client, ClientError};
 pub use copy::{Copier, CopyProgress, CopyReport, Until};
 use endpoint::{Endpoint, Side};
 pub use promote::{PromoteOptions, Promoted};
+pub use restore::{PlannedTopic, Restore, RestoreOptions, Restored, TargetState};
 pub use topics::{IfAbsent, Selection, TopicCopy};
 pub use verify::{Difference, TopicVerdict};
 

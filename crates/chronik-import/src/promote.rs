@@ -11,15 +11,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_client::{ClientError, ConfigChange};
-use chronik_controller::topic_import::{self, Promotion};
+use chronik_client::ClientError;
 use chronik_types::{CollectBTree, Instant};
 
-use crate::endpoint::{Bounds, Fault, Partition, with_nothing};
+use crate::endpoint::{Bounds, Partition};
 use crate::groups::{self, Groups};
-use crate::{Copier, Error, IfAbsent, Migration, Selection, TopicCopy, Until, requests, some_of};
+use crate::{Copier, Error, IfAbsent, Migration, Selection, TopicCopy, Until, some_of};
 
-const TOPICS_PER_REQUEST: usize = 100;
 /// The shortest time between two observations of a busy source.
 const BUSY_WAIT: Duration = Duration::from_millis(250);
 
@@ -153,7 +151,7 @@ impl Migration<'_> {
         let mut ends = Vec::new();
         if let Some((bounds, groups)) = &quiet {
             ends.extend(bounds.iter().map(|bounds| Some(bounds.end)));
-            self.switch(&pending, bounds).await?;
+            self.target.promote(&pending.topics, bounds).await?;
             promoted.groups.extend(groups.commits.keys().cloned());
         }
         let mut partitions = pending.partitions.clone();
@@ -162,7 +160,7 @@ impl Migration<'_> {
             partitions.push(partition);
         }
         let checked = async {
-            self.await_leaders(&partitions).await?;
+            self.target.await_promotion(&partitions).await?;
             self.abort_imported_transactions(&partitions).await?;
             self.written_since(&partitions, &ends).await
         };
@@ -408,50 +406,6 @@ impl Migration<'_> {
             }
         }
         Ok(None)
-    }
-
-    /// Replaces `chronik.import.source` by `chronik.import.promoted`, which is the promotion.
-    async fn switch(&self, pending: &Pending, bounds: &[Bounds]) -> Result<(), Error> {
-        let mut ends = bounds.iter().map(|bounds| bounds.end);
-        let changes = pending.topics.iter().map(|topic| {
-            let count = usize::try_from(topic.partitions).unwrap_or(0);
-            let promotion = Promotion {
-                source: topic.identity.clone(),
-                ends: Some(ends.by_ref().take(count).collect()),
-            };
-            let changes = vec![
-                ConfigChange::Delete(topic_import::SOURCE.to_owned()),
-                ConfigChange::Set(topic_import::PROMOTED.to_owned(), promotion.encode()),
-            ];
-            (topic.name.clone(), changes)
-        });
-        for changes in changes.collect::<Vec<_>>().chunks(TOPICS_PER_REQUEST) {
-            let altered = self.target.client.alter_topics(changes).await;
-            altered.map_err(|error| {
-                Error::Failed(format!(
-                    "some of the topics may be promoted (target: {error}); run the command again"
-                ))
-            })?;
-        }
-        Ok(())
-    }
-
-    /// Returns once every leader refuses imports, and so takes writes.
-    async fn await_leaders(&self, partitions: &[Partition]) -> Result<(), Error> {
-        let mut partitions = partitions.to_vec();
-        partitions.retain(|it| it.id.get() < it.topic.target_partitions);
-        let target = &self.target;
-        let attempt = async || {
-            let routes = with_nothing(&target.routes(&partitions).await);
-            let probed = target.ask_leaders(routes, requests::probe).await;
-            let results = probed.into_iter().map(|probed| match probed {
-                Err(Fault::Promoted) => Ok(()),
-                Err(fault) => Err(fault),
-                Ok(_) => Err(Fault::Transient("its leader still imports".to_owned())),
-            });
-            results.collect()
-        };
-        (target.until_all_succeed(&partitions, attempt).await).map(drop)
     }
 
     /// A running copy may have brought a late transaction without its marker, which no coordinator would end.

@@ -11,7 +11,7 @@ use chronik_client::{ClientError, ConfigEntry, NewTopic, Topic};
 use chronik_controller::registry_topic;
 use chronik_controller::topic_import::{self, Promotion};
 use chronik_protocol::ApiKey;
-use chronik_types::{CollectBTree, ErrorCode, TopicId, Uuid};
+use chronik_types::{CollectBTree, TopicId, Uuid};
 
 use crate::{Error, Migration, settings, some_of};
 
@@ -26,9 +26,9 @@ const NEVER_COPIED: [&str; 4] = [
 const OFFSET_FETCH_MIN: i16 = 8;
 const WATCH_INTERVAL: Duration = Duration::from_secs(30);
 /// Topics in one request for settings.
-const TOPICS_PER_REQUEST: usize = 100;
+pub(crate) const TOPICS_PER_REQUEST: usize = 100;
 /// A controller takes 10,000 records in a request: one for each topic, partition and setting.
-const PARTITIONS_PER_REQUEST: i32 = 4_000;
+pub(crate) const PARTITIONS_PER_REQUEST: i32 = 4_000;
 
 /// The topics that a command is about.
 #[derive(Clone, Debug, Default)]
@@ -73,6 +73,28 @@ pub struct TopicCopy {
 }
 
 impl TopicCopy {
+    /// What the target alone says of a topic; `None` if it was not imported.
+    pub(crate) fn of_target(name: &str, topic: &Topic, configs: &[ConfigEntry]) -> Option<Self> {
+        let value = |name| configs.iter().find(|it| it.name == name)?.value.as_deref();
+        let promotion = value(topic_import::PROMOTED).and_then(Promotion::parse);
+        let promoted_from = promotion.as_ref().map(|promotion| &*promotion.source);
+        let retention =
+            (configs.iter()).filter(|it| settings::RETENTION.contains(&it.name.as_str()));
+        Some(Self {
+            name: name.to_owned(),
+            partitions: count(topic),
+            target_partitions: count(topic),
+            source_id: None,
+            target_id: topic.id?,
+            is_at_source: false,
+            tombstone_retention: settings::tombstone_retention(configs),
+            retention: retention.cloned().collect(),
+            keeps_less: None,
+            identity: value(topic_import::SOURCE).or(promoted_from)?.to_owned(),
+            promotion,
+        })
+    }
+
     /// Whether the copy takes writes instead of imports.
     pub fn is_promoted(&self) -> bool {
         self.promotion.is_some()
@@ -102,31 +124,14 @@ fn as_copy(
     (original, copy): (Option<&Topic>, &Topic),
     configs: &[ConfigEntry],
 ) -> Option<TopicCopy> {
-    let value = |name| configs.iter().find(|it| it.name == name)?.value.as_deref();
-    let promotion = value(topic_import::PROMOTED).and_then(Promotion::parse);
-    let promoted_from = promotion.as_ref().map(|promotion| &*promotion.source);
-    let recorded = value(topic_import::SOURCE).or(promoted_from)?.to_owned();
-    let id = recorded.strip_prefix(cluster)?.strip_prefix('/')?;
-    let source_id = id.parse::<Uuid>().ok().map(TopicId::new);
+    let mut copy = TopicCopy::of_target(name, copy, configs)?;
+    let id = copy.identity.strip_prefix(cluster)?.strip_prefix('/')?;
+    copy.source_id = id.parse::<Uuid>().ok().map(TopicId::new);
     // A source that was upgraded meanwhile may have given its topics ids.
-    let original = original.filter(|original| source_id.is_none() || original.id == source_id);
-    Some(TopicCopy {
-        name: name.to_owned(),
-        partitions: count(original.unwrap_or(copy)),
-        target_partitions: count(copy),
-        source_id,
-        target_id: copy.id?,
-        is_at_source: original.is_some(),
-        tombstone_retention: settings::tombstone_retention(configs),
-        retention: (configs
-            .iter()
-            .filter(|it| settings::RETENTION.contains(&it.name.as_str()))
-            .cloned())
-        .collect(),
-        keeps_less: None,
-        identity: recorded,
-        promotion,
-    })
+    let original = original.filter(|it| copy.source_id.is_none() || it.id == copy.source_id);
+    copy.partitions = original.map_or(copy.partitions, count);
+    copy.is_at_source = original.is_some();
+    Some(copy)
 }
 
 /// The selected topics, by what the target has of them.
@@ -157,7 +162,7 @@ impl Migration<'_> {
                 survey = self.await_creation(&cluster, &names, &originals).await?;
             }
             for copy in survey.copies.iter_mut().filter(|it| !it.is_promoted()) {
-                self.add_partitions(copy).await?;
+                self.target.add_partitions(copy).await?;
             }
         }
         self.compare_retention(&mut survey.copies).await?;
@@ -316,21 +321,6 @@ impl Migration<'_> {
         Ok(())
     }
 
-    async fn add_partitions(&self, copy: &mut TopicCopy) -> Result<(), Error> {
-        while copy.target_partitions < copy.partitions {
-            let step = (copy.target_partitions).saturating_add(PARTITIONS_PER_REQUEST);
-            let count = step.min(copy.partitions);
-            match (self.target.client.create_partitions(&copy.name, count)).await {
-                Ok(()) => {}
-                // The topic has that many: an earlier attempt or another command has added them.
-                Err(error) if error.code() == Some(ErrorCode::InvalidPartitions) => {}
-                Err(error) => return Err(Error::Target(error)),
-            }
-            copy.target_partitions = count;
-        }
-        Ok(())
-    }
-
     /// Either side's settings may have changed since the creation.
     async fn compare_retention(&self, copies: &mut [TopicCopy]) -> Result<(), Error> {
         let keys = settings::RETENTION;
@@ -412,7 +402,7 @@ fn refuse_unusable(
 }
 
 /// Splits topics into runs that one CreateTopics request can hold.
-fn in_requests(topics: &[NewTopic]) -> impl Iterator<Item = &[NewTopic]> {
+pub(crate) fn in_requests(topics: &[NewTopic]) -> impl Iterator<Item = &[NewTopic]> {
     let records = |topic: &NewTopic| {
         let configs = i32::try_from(topic.configs.len()).unwrap_or(0);
         1 + topic.partitions.unwrap_or(1) + configs

@@ -12,6 +12,7 @@ pub mod net;
 pub mod panic;
 mod process;
 mod resolver;
+pub mod store;
 pub mod sync;
 pub mod task;
 pub mod text;

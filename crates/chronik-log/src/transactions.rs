@@ -11,9 +11,7 @@
 
 mod index;
 
-use bytes::Bytes;
-use chronik_protocol::{BatchBuilder, Codec, ProducerStamp};
-use chronik_types::{Timestamp, TransactionMarker, TransactionResult};
+use chronik_types::TransactionResult;
 
 pub use index::AbortedTransaction;
 pub(crate) use index::{AbortedSearch, ENTRY_BYTES, IndexDigest, TransactionIndex};
@@ -59,23 +57,6 @@ impl ControlRecord {
     }
 }
 
-/// The control batch of a marker, at offset 0.
-pub(crate) fn marker_batch(marker: &TransactionMarker, now: Timestamp) -> Bytes {
-    let key = [[0; 2], (marker.result as i16).to_be_bytes()].concat();
-    let value = [&[0; 2][..], &marker.coordinator_epoch.to_be_bytes()].concat();
-    let mut builder = BatchBuilder::new(Codec::None)
-        .producer(ProducerStamp {
-            producer_id: marker.producer_id.get(),
-            producer_epoch: marker.producer_epoch.get(),
-            base_sequence: -1,
-        })
-        .transactional()
-        .control();
-    let pushed = builder.push(now.as_millis(), Some(&key), Some(&value), &[]);
-    let built = pushed.and_then(|()| builder.build());
-    built.expect("a batch can hold one small record")
-}
-
 /// A key or value: its length, then its bytes.
 fn field<'a>(bytes: &'a [u8], at: &mut usize) -> Option<&'a [u8]> {
     let len = usize::try_from(varint(bytes, at)?).ok()?;
@@ -100,7 +81,9 @@ fn varint(bytes: &[u8], at: &mut usize) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
+    use chronik_protocol::marker_batch;
     use chronik_types::{ProducerEpoch, ProducerId, TransactionVersion};
+    use chronik_types::{Timestamp, TransactionMarker};
 
     use super::*;
 

@@ -29,7 +29,7 @@ pub use batch::{
     BatchBuilder, BatchError, BatchHeader, BatchIter, Excerpt, ProducerStamp, Record,
     RecordContents, RecordHeader, RecordInfo, RecordIter, RecordProblem, RecordSummary,
     StoredRecord, TimestampType, empty_batch, find_record, for_each_record, inspect_contents,
-    inspect_records, read_demand, recompress, retain, rewrite_base_offset_and_epoch,
+    inspect_records, marker_batch, read_demand, recompress, retain, rewrite_base_offset_and_epoch,
     rewrite_demand, set_log_append_time, set_max_timestamp, set_producer, validate,
     without_records,
 };

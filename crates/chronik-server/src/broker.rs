@@ -5,6 +5,7 @@
 mod append;
 pub(crate) mod authentication;
 mod authorization;
+mod backup;
 pub(crate) mod budget_usage;
 pub(crate) mod fetch_session;
 mod log_bounds;
@@ -58,6 +59,7 @@ use crate::resources::cold_read_throttle::ColdReadThrottle;
 use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
 use crate::security::Security;
+use crate::telemetry::backup::BackupProgress;
 use crate::telemetry::client_metrics::ClientMetrics;
 use crate::telemetry::clients::Clients;
 use crate::telemetry::health::{Health, Stage};
@@ -122,6 +124,7 @@ pub(crate) struct Broker {
     pub(crate) metrics: Metrics,
     pub(crate) registry_metrics: RegistryMetrics,
     pub(crate) history: History,
+    pub(crate) backup: BackupProgress,
     pub(crate) clients: Clients,
     pub(crate) client_metrics: ClientMetrics,
     pub(crate) log_levels: Arc<dyn LogLevels>,

@@ -825,6 +825,18 @@ const GENERAL: &[Setting] = &[
         "Bytes for one partition in one group commit from which they are synced in their segment instead of being written to the journal too; 0 journals everything.",
     ),
     plain(
+        "chronik.remote.url",
+        "",
+        Kind::Text,
+        "Store to which all topics and group offsets are backed up, as file:///PATH of a directory that all nodes share. Default: no backup.",
+    ),
+    plain(
+        "chronik.remote.upload.interval.ms",
+        "300000",
+        Kind::Int(100, 86_400_000),
+        "Interval at which the backup is brought up to date, in milliseconds; about as much is lost with the cluster.",
+    ),
+    plain(
         "chronik.old.reads.bytes.per.second",
         "",
         Kind::Optional(0, i64::MAX),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use chronik_controller::CreatableTopic;
 use chronik_controller::acl::AuthorizerConfig;
+use chronik_io::store::StoreUrl;
 use chronik_raft::SnapshotLimits;
 use chronik_types::{ChronikVersion, CollectBTree, Durability, NodeId, SecurityProtocol};
 
@@ -121,6 +122,10 @@ pub struct NodeConfig {
     pub produce_pipeline_max: usize,
     /// `chronik.old.reads.bytes.per.second`; `None` is chosen at start, 0 is no limit.
     pub old_reads_bytes_per_second: Option<u64>,
+    /// `chronik.remote.url`
+    pub remote_url: Option<StoreUrl>,
+    /// `chronik.remote.upload.interval.ms`
+    pub upload_interval: Duration,
     /// `chronik.scrub.bytes.per.second`; 0 turns the scrub off.
     pub scrub_bytes_per_second: u64,
     /// `chronik.scrub.interval.ms`
@@ -328,6 +333,8 @@ impl NodeConfig {
                 .filter(|bytes| *bytes > 0),
             produce_pipeline_max: read.parsed("chronik.produce.pipeline.max")?,
             old_reads_bytes_per_second: read.optional("chronik.old.reads.bytes.per.second")?,
+            remote_url: read.remote_url()?,
+            upload_interval: read.millis("chronik.remote.upload.interval.ms")?,
             scrub_bytes_per_second: read.parsed("chronik.scrub.bytes.per.second")?,
             scrub_interval: read.millis("chronik.scrub.interval.ms")?,
             journal_file_bytes: read.parsed("chronik.journal.file.bytes")?,
@@ -446,6 +453,19 @@ impl Reader<'_> {
     pub(crate) fn is_given(&self, name: &str) -> bool {
         let value = self.0.get(name);
         value.is_some_and(|(_, source)| *source != Source::Default)
+    }
+
+    fn remote_url(&self) -> Result<Option<StoreUrl>, InvalidSetting> {
+        const NAME: &str = "chronik.remote.url";
+        if self.text(NAME).trim().is_empty() {
+            return Ok(None);
+        }
+        let url = self.text(NAME).parse::<StoreUrl>();
+        let url = url.map_err(|problem| self.invalid(NAME, &problem))?;
+        match url.is_within(self.text("log.dirs").as_ref()) {
+            true => Err(self.invalid(NAME, "must be outside the data directory")),
+            false => Ok(Some(url)),
+        }
     }
 
     /// The default yields to an operator who has placed or sized the journal.

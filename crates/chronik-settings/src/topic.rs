@@ -4,6 +4,7 @@
 //! defaults, then in the node's own settings under the broker's name for it, then in the table.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_controller::registry_topic::is_true;
 use chronik_controller::schema_validation::{self as schemas, SubjectStrategy};
@@ -23,6 +24,8 @@ pub struct ProduceConfig {
     pub min_isr: MinIsr,
     /// Whether the topic takes imported batches instead of writes.
     pub is_importing: bool,
+    /// Set if the topic is backed up: how long its tombstones wait for a backup that makes no progress.
+    pub backup_patience: Option<Duration>,
     /// `max.message.bytes`
     pub max_message_bytes: usize,
     /// `max.decompressed.message.bytes`
@@ -236,6 +239,8 @@ pub fn produce_rules(
     ProduceConfig {
         min_isr: MinIsr(min_isr),
         is_importing: image.is_importing(&topic.name),
+        backup_patience: (config.remote_url.is_some() && image.is_backed_up(&topic.name))
+            .then(|| Duration::from_secs(3_600) + 2 * config.upload_interval),
         max_message_bytes: usize::try_from(max).unwrap_or(0),
         max_decompressed_record_bytes: (read.text("max.decompressed.message.bytes").parse())
             .unwrap_or(usize::MAX),

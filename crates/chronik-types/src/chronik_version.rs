@@ -34,11 +34,13 @@ pub enum ChronikVersion {
     ShareState = 9,
     /// Importing topics: `chronik.import.source`, `chronik.import.promoted` and ImportBatches.
     Import = 10,
+    /// The backup: its objects of format 1, `chronik.remote.backup`, and version 1 of the node report.
+    Backup = 11,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::Import;
+    pub const NEWEST: Self = Self::Backup;
 }

@@ -74,6 +74,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-server",
         &[
+            "chronik-remote",
             "chronik-types",
             "chronik-regex",
             "chronik-protocol",
@@ -120,8 +121,19 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "chronik-remote",
+        &[
+            "chronik-types",
+            "chronik-protocol",
+            "chronik-io",
+            "chronik-controller",
+        ],
+    ),
+    (
         "chronik-import",
         &[
+            "chronik-records",
+            "chronik-remote",
             "chronik-types",
             "chronik-protocol",
             "chronik-io",

@@ -1,4 +1,4 @@
-//! Shows the notices, warnings and progress of a migration on standard error.
+//! Shows the notices, warnings and progress of a migration or a restore on standard error.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::output::{note, printable, size};
 /// The warnings that `--json` repeats; a copy may run for months.
 const WARNINGS_KEPT: usize = 1_000;
 
-pub(super) struct Console {
+pub(crate) struct Console {
     progress: ProgressLine,
     /// An unchanged line is not repeated, so that an idle copy fills no log.
     shown: RefCell<String>,
@@ -21,7 +21,7 @@ pub(super) struct Console {
 }
 
 impl Console {
-    pub(super) fn new(args: &ArgMatches) -> Self {
+    pub(crate) fn new(args: &ArgMatches) -> Self {
         Self {
             progress: ProgressLine::new(args),
             shown: RefCell::default(),
@@ -30,7 +30,7 @@ impl Console {
     }
 
     /// Erases the progress line, and returns the warnings.
-    pub(super) fn finish(&self) -> Vec<String> {
+    pub(crate) fn finish(&self) -> Vec<String> {
         self.progress.erase();
         self.warnings.take()
     }

@@ -3,6 +3,7 @@
 //! Any node serves them, so a request goes on to the next node if one is unreachable, has no
 //! controller, or is too old. If all are too old, or are Kafka, the error is [`ClientError::Version`].
 
+mod backup;
 mod json;
 mod operation;
 mod state;
@@ -18,6 +19,7 @@ use chronik_types::ErrorCode;
 use super::{Client, IfMissing};
 use crate::ClientError;
 
+pub use backup::NodeBackup;
 pub use operation::{Move, NodeLoad, Operation, Plan, PlannedNode, Unplaced};
 pub use state::{DrainState, MoveProgress, NodeState, Operations};
 

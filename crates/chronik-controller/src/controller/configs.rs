@@ -103,6 +103,7 @@ fn alter_one(
         let partitions = topic.map_or(0, crate::TopicImage::partition_count);
         registry_topic::complete(image, name.as_str(), partitions, &mut after)?;
         crate::schema_validation::check(image, &after)?;
+        crate::backup::check(image, &after)?;
     }
     check_sizes(&after)?;
     check_kept(resource, &before, &after)?;

@@ -121,6 +121,7 @@ fn create_one(
     };
     registry_topic::complete(image, name.as_str(), replicas.len(), &mut configs)?;
     crate::schema_validation::check(image, &configs)?;
+    crate::backup::check(image, &configs)?;
     crate::topic_import::check_creation(image, &name, &configs)?;
     if !name.is_internal() {
         controller.capacity(image).take(replicas.iter().flatten())?;

@@ -25,6 +25,8 @@ pub enum Capability {
     Registry,
     /// Importing topics, to which an older node would let clients write.
     Import,
+    /// The backup, which would lack the partitions that an older node leads.
+    Backup,
 }
 
 impl MetadataImage {
@@ -41,6 +43,7 @@ impl MetadataImage {
             Capability::Transactions => ("Transactions need", ChronikVersion::Transactions),
             Capability::Registry => ("The schema registry needs", ChronikVersion::Registry),
             Capability::Import => ("Importing topics needs", ChronikVersion::Import),
+            Capability::Backup => ("The backup needs", ChronikVersion::Backup),
             Capability::AdvertisedListeners => (
                 "Changing advertised.listeners needs",
                 ChronikVersion::Transactions,

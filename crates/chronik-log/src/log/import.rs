@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use chronik_protocol::{empty_batch, rewrite_base_offset_and_epoch};
+use chronik_protocol::{empty_batch, marker_batch, rewrite_base_offset_and_epoch};
 use chronik_types::{
     LeaderEpoch, Offset, Timestamp, TransactionMarker, TransactionResult, TransactionVersion,
 };
@@ -16,7 +16,6 @@ use super::compact::shows_compaction;
 use super::{Appended, PartitionLog, State};
 use crate::batch::{Batches, Header, Place, headers};
 use crate::error::AppendError;
-use crate::transactions::marker_batch;
 
 /// Half of what a segment's index reaches.
 const GAP_MAX: i64 = 1 << 30;

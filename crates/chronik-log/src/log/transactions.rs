@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use chronik_io::task::blocking;
+use chronik_protocol::marker_batch;
 use chronik_types::{LeaderEpoch, Offset, Timestamp, TransactionMarker, TransactionVersion};
 use chronik_variants::BrokenVariant;
 
@@ -21,7 +22,7 @@ use super::segment::file_name;
 use super::{AppendAsLeader, Appended, PartitionLog, State};
 use crate::error::{AppendError, ReadError};
 use crate::producers::{Relation, TransactionalWrite, VerificationGuard};
-use crate::transactions::{AbortedSearch, AbortedTransaction, TransactionIndex, marker_batch};
+use crate::transactions::{AbortedSearch, AbortedTransaction, TransactionIndex};
 
 /// What a `read_committed` reader may see of a log at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,6 +1,7 @@
 //! `BatchBuilder`: records in, a batch out. For clients, coordinators and tests.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use chronik_types::{Timestamp, TransactionMarker};
 
 use super::header::{ATTRIBUTES_AT, CRC_AT, OVERHEAD, RECORDS_AT};
 use super::record::codec_error;
@@ -47,6 +48,23 @@ pub struct BatchBuilder {
 pub fn empty_batch(offset: i64) -> Bytes {
     let built = BatchBuilder::new(Codec::None).base_offset(offset).write();
     built.expect("a header alone is not too large")
+}
+
+/// The control batch of a marker, at offset 0.
+pub fn marker_batch(marker: &TransactionMarker, now: Timestamp) -> Bytes {
+    let key = [[0; 2], (marker.result as i16).to_be_bytes()].concat();
+    let value = [&[0; 2][..], &marker.coordinator_epoch.to_be_bytes()].concat();
+    let mut builder = BatchBuilder::new(Codec::None)
+        .producer(ProducerStamp {
+            producer_id: marker.producer_id.get(),
+            producer_epoch: marker.producer_epoch.get(),
+            base_sequence: -1,
+        })
+        .transactional()
+        .control();
+    let pushed = builder.push(now.as_millis(), Some(&key), Some(&value), &[]);
+    let built = pushed.and_then(|()| builder.build());
+    built.expect("a batch can hold one small record")
 }
 
 impl BatchBuilder {

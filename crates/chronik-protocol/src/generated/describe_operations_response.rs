@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use crate::{ApiKey, DecodeError, Decoder, EncodeError, Encoder, Message, Response, Str, Wire};
+use chronik_types::Uuid;
 
 /// Versions 0 to 0.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -16,6 +17,10 @@ pub struct DescribeOperationsResponse {
     pub moves: Vec<DescribedMove>,
     /// v0+, tag 0
     pub advice: Option<Str>,
+    /// v0+, tag 1
+    pub backups: Vec<NodeBackup>,
+    /// v0+, tag 2
+    pub opted_out_topics: Vec<Str>,
 }
 
 impl Wire for DescribeOperationsResponse {
@@ -33,6 +38,8 @@ impl Wire for DescribeOperationsResponse {
         m.moves = d.read()?;
         d.tags(true, |d, tag| match tag {
             0 => d.tagged(&mut m.advice),
+            1 => d.tagged(&mut m.backups),
+            2 => d.tagged(&mut m.opted_out_topics),
             _ => Ok(false),
         })?;
         Ok(m)
@@ -50,6 +57,12 @@ impl Wire for DescribeOperationsResponse {
         let tags = e.begin_tags(true);
         if self.advice.is_some() {
             e.tagged(tags, 0, &self.advice)?;
+        }
+        if !self.backups.is_empty() {
+            e.tagged(tags, 1, &self.backups)?;
+        }
+        if !self.opted_out_topics.is_empty() {
+            e.tagged(tags, 2, &self.opted_out_topics)?;
         }
         Ok(())
     }
@@ -165,6 +178,87 @@ impl Wire for DescribedMove {
         e.write(&self.bytes)?;
         e.write(&self.copied_bytes)?;
         e.write(&self.stall)?;
+        e.no_tags(true);
+        Ok(())
+    }
+}
+
+/// Part of [`DescribeOperationsResponse`].
+#[derive(Clone, Debug, PartialEq)]
+pub struct NodeBackup {
+    pub node_id: i32,
+    pub url: Str,
+    pub store_id: Uuid,
+    pub interval_ms: i64,
+    pub partitions: i32,
+    pub lag_offsets: i64,
+    pub lag_ms: i64,
+    pub lagging_partition: Option<Str>,
+    pub round_age_ms: i64,
+    pub behind: bool,
+    pub error: Option<Str>,
+    pub incomplete_topics: Vec<Str>,
+    pub shortened_partitions: Vec<Str>,
+}
+
+impl Default for NodeBackup {
+    fn default() -> Self {
+        Self {
+            node_id: 0,
+            url: Str::default(),
+            store_id: Uuid::ZERO,
+            interval_ms: 0,
+            partitions: 0,
+            lag_offsets: 0,
+            lag_ms: 0,
+            lagging_partition: None,
+            round_age_ms: -1,
+            behind: false,
+            error: None,
+            incomplete_topics: Vec::new(),
+            shortened_partitions: Vec::new(),
+        }
+    }
+}
+
+impl Wire for NodeBackup {
+    const MIN_WIRE: usize = 63;
+
+    #[inline]
+    fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let mut m = Self::default();
+        m.node_id = d.read()?;
+        m.url = d.read()?;
+        m.store_id = d.read()?;
+        m.interval_ms = d.read()?;
+        m.partitions = d.read()?;
+        m.lag_offsets = d.read()?;
+        m.lag_ms = d.read()?;
+        m.lagging_partition = d.read()?;
+        m.round_age_ms = d.read()?;
+        m.behind = d.read()?;
+        m.error = d.read()?;
+        m.incomplete_topics = d.read()?;
+        m.shortened_partitions = d.read()?;
+        d.skip_tags(true)?;
+        Ok(m)
+    }
+
+    #[inline]
+    fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
+        e.write(&self.node_id)?;
+        e.write(&self.url)?;
+        e.write(&self.store_id)?;
+        e.write(&self.interval_ms)?;
+        e.write(&self.partitions)?;
+        e.write(&self.lag_offsets)?;
+        e.write(&self.lag_ms)?;
+        e.write(&self.lagging_partition)?;
+        e.write(&self.round_age_ms)?;
+        e.write(&self.behind)?;
+        e.write(&self.error)?;
+        e.write(&self.incomplete_topics)?;
+        e.write(&self.shortened_partitions)?;
         e.no_tags(true);
         Ok(())
     }

@@ -60,6 +60,11 @@ impl Handler for DescribeOperations {
             concurrent_moves_max: count(settings.moves().concurrent_max),
             nodes,
             moves,
+            backups: survey.backups(),
+            opted_out_topics: (image.topics().map(|topic| &topic.name))
+                .filter(|name| !name.is_internal() && !image.is_backed_up(name))
+                .map(|name| Str::from(name.as_str()))
+                .collect(),
             advice: message(
                 survey
                     .is_current

@@ -1,10 +1,11 @@
-//! What a node reports to its peers about itself: its version, its disk, and the sizes of its replicas.
+//! What a node reports to its peers about itself: its version, its disk, the sizes of its replicas, and its backup.
 //!
 //! ```text
 //! request:  version u8, scope u8
-//! response: version u8, software version string, usage
+//! response: version u8, software version string, usage, from version 1 on: option backup
 //! ```
-//! Only nodes that have registered with support for level 2 of `chronik.version` are asked.
+//! Only nodes that have registered with support for level 2 of `chronik.version` are asked, and with
+//! version 1 only those that support level 11. The response has the request's version.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,13 +13,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_controller::{BrokerRegistration, Disk, MetadataImage, Usage};
+use chronik_protocol::generated::describe_operations_response::NodeBackup;
 use chronik_types::{ChronikVersion, CollectBTree, NodeId};
 
-use super::Broker;
+use super::{Broker, backup};
 use crate::peer::{Channel, PeerApiKey};
-use crate::replica::manager::ReplicaManager;
 
-const VERSION: u8 = 0;
+const VERSION: u8 = 1;
 
 /// The replicas whose sizes a report has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,14 +30,16 @@ pub(crate) enum Scope {
     All = 2,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub(crate) struct NodeReport {
     pub(crate) version: String,
     pub(crate) usage: Usage,
+    pub(crate) backup: Option<NodeBackup>,
 }
 
 impl NodeReport {
-    fn of(replicas: &ReplicaManager, image: &MetadataImage, scope: Scope) -> Self {
+    fn of(broker: &Broker, image: &MetadataImage, scope: Scope) -> Self {
+        let replicas = &broker.replicas;
         let (node, disk) = (
             replicas.replication().node,
             &replicas.replication().disk_space,
@@ -61,32 +64,41 @@ impl NodeReport {
                 disks: disks.into_iter().collect_btree(),
                 sizes: sizes.collect_btree(),
             },
+            backup: broker.backup_status(image),
         }
     }
 
-    fn encode(&self) -> Bytes {
+    fn encode(&self, version: u8) -> Bytes {
         let mut w = Writer::default();
-        w.u8(VERSION);
+        w.u8(version);
         w.str(&self.version);
         self.usage.write(&mut w);
+        if version >= 1 {
+            w.option(self.backup.as_ref(), backup::write);
+        }
         w.bytes.into()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = Reader::new(bytes);
-        read_version(&mut r)?;
+        let version = read_version(&mut r)?;
         let report = Self {
             version: r.str()?,
             usage: Usage::read(&mut r)?,
+            backup: if version >= 1 {
+                r.option(backup::read)?
+            } else {
+                None
+            },
         };
         r.end()?;
         Ok(report)
     }
 }
 
-fn read_version(r: &mut Reader<'_>) -> Result<(), DecodeError> {
+fn read_version(r: &mut Reader<'_>) -> Result<u8, DecodeError> {
     match r.u8()? {
-        VERSION => Ok(()),
+        version @ 0..=VERSION => Ok(version),
         version => Err(DecodeError::UnsupportedVersion {
             what: "a node report",
             version,
@@ -97,18 +109,18 @@ fn read_version(r: &mut Reader<'_>) -> Result<(), DecodeError> {
 
 /// Answers another node.
 pub(crate) fn answer(
-    replicas: &ReplicaManager,
+    broker: &Broker,
     image: &MetadataImage,
     body: &[u8],
 ) -> Result<Bytes, DecodeError> {
     let mut r = Reader::new(body);
-    read_version(&mut r)?;
+    let version = read_version(&mut r)?;
     let scope = [Scope::None, Scope::Moving, Scope::All].get(usize::from(r.u8()?));
     let scope = *scope.ok_or(DecodeError::Invalid {
         what: "scope of a node report",
     })?;
     r.end()?;
-    Ok(NodeReport::of(replicas, image, scope).encode())
+    Ok(NodeReport::of(broker, image, scope).encode(version))
 }
 
 /// The highest level of `chronik.version` that a broker supports.
@@ -132,18 +144,17 @@ impl Broker {
         limit: Duration,
     ) -> BTreeMap<NodeId, NodeReport> {
         let (me, clock) = (self.config.node_id, &self.env.clock);
-        let body = Bytes::from(vec![VERSION, scope as u8]);
         let others = image.brokers().filter(|b| b.node != me && reports(b));
         let calls = others.filter_map(|broker| {
             let address = self.peers.address(broker.node)?;
             let (channel, key) = (Channel::Control, PeerApiKey::NodeReport);
-            let call = self
-                .peers
-                .call(broker.node, &address, channel, key, body.clone());
+            let version = u8::from(level_max(broker) >= ChronikVersion::Backup as i16);
+            let body = Bytes::from(vec![version, scope as u8]);
+            let call = self.peers.call(broker.node, &address, channel, key, body);
             Some((broker.node, call))
         });
         let calls: Vec<_> = calls.collect();
-        let mut reports = BTreeMap::from([(me, NodeReport::of(&self.replicas, image, scope))]);
+        let mut reports = BTreeMap::from([(me, NodeReport::of(self, image, scope))]);
         let deadline = clock.now() + limit;
         for (node, call) in calls {
             let answer = tokio::select! {
@@ -189,8 +200,37 @@ mod tests {
                 .into(),
                 sizes: [(key, 7)].into(),
             },
+            backup: None,
         };
         assert_eq!(NodeReport::decode(&stored.concat()).unwrap(), report);
-        assert_eq!(report.encode(), stored.concat());
+        assert_eq!(report.encode(0), stored.concat());
+    }
+
+    #[test]
+    fn a_stored_report_of_version_1_is_read() {
+        let stored: &[&[u8]] = &[
+            b"\x01\0\0\0\x031.2\0\0\0\0\0\0\0\0",
+            b"\x01\0\0\0\x04\0\0\0\x01uaaaaaaaaaaaaaaaa\0\0\0\0\0\0\0\x05\0\0\0\x06",
+            b"\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x08\x01\0\0\0\x01p\0\0\0\0\0\0\0\x09",
+            b"\x01\x01\0\0\0\x01e\0\0\0\x01\0\0\0\x01t\0\0\0\x01\0\0\0\x01s",
+        ];
+        let backup = NodeBackup {
+            node_id: 4,
+            url: "u".into(),
+            store_id: Uuid::from_bytes([b'a'; 16]),
+            interval_ms: 5,
+            partitions: 6,
+            lag_offsets: 7,
+            lag_ms: 8,
+            lagging_partition: Some("p".into()),
+            round_age_ms: 9,
+            behind: true,
+            error: Some("e".into()),
+            incomplete_topics: vec!["t".into()],
+            shortened_partitions: vec!["s".into()],
+        };
+        let report = NodeReport::decode(&stored.concat()).unwrap();
+        assert_eq!(report.backup, Some(backup));
+        assert_eq!(report.encode(1), stored.concat());
     }
 }

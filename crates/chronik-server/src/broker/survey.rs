@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::{MetadataImage, TopicImage};
+use chronik_protocol::generated::describe_operations_response::NodeBackup;
 use chronik_types::{CollectBTree, NodeId, PartitionId};
 
 use super::Broker;
@@ -63,6 +64,12 @@ impl Survey {
 
     pub(crate) fn version(&self, node: NodeId) -> Option<&str> {
         Some(&self.reports.get(&node)?.version)
+    }
+
+    /// Of the nodes that have responded and have a store.
+    pub(crate) fn backups(&self) -> Vec<NodeBackup> {
+        let reports = self.reports.values();
+        reports.filter_map(|report| report.backup.clone()).collect()
     }
 
     /// Whether a node is active and, if it is new enough to report, has done so.

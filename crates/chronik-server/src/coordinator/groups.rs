@@ -2,6 +2,7 @@
 //!
 //! Absent: what groups are (`chronik-coordinator`), and the wire (`api/groups`).
 
+mod backup;
 mod cluster_view;
 mod report;
 

@@ -401,7 +401,7 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
         }
         Some(PeerApiKey::NodeReport) => {
             let image = services.raft.image().borrow().clone();
-            let report = node_reports::answer(&services.replicas, &image, body);
+            let report = node_reports::answer(&services.broker, &image, body);
             report.map_err(|error| error.to_string())
         }
         Some(PeerApiKey::TlsReport) => Box::pin(services.broker.serve_tls_report(body)).await,

@@ -10,8 +10,9 @@ use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::{clock_check, lost_voters, membership};
 use crate::tasks::lifecycle::{self, PreviousRun};
 use crate::tasks::{
-    alter_partition, cleanup, credentials, history, liveness_probe, moves, partition_maintenance,
-    rebuilds, repair, retention, scrub, share, tls_renewal, transaction_markers, vote_offer,
+    alter_partition, backup, cleanup, credentials, history, liveness_probe, moves,
+    partition_maintenance, rebuilds, repair, retention, scrub, share, tls_renewal,
+    transaction_markers, vote_offer,
 };
 use crate::telemetry::stalls;
 
@@ -80,6 +81,9 @@ pub(super) fn spawn_local_tasks(broker: &Arc<Broker>, tasks: &mut Owners) {
         "dead letters",
         share::write_dead_letters(Arc::clone(broker)),
     );
+    if let Some(url) = broker.config.remote_url.clone() {
+        tasks.spawn("backup", backup::run(Arc::clone(broker), url));
+    }
     tasks.spawn("scrub", scrub::run(Arc::clone(broker)));
     tasks.spawn("cleanup", cleanup::run(Arc::clone(broker)));
     tasks.spawn("rebuilds", rebuilds::run(Arc::clone(broker)));

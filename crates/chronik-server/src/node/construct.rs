@@ -54,6 +54,7 @@ use crate::security::sessions::Sessions;
 use crate::security::tls::NodeTls;
 use crate::tasks::lifecycle::PreviousRun;
 use crate::tasks::metadata_publisher;
+use crate::telemetry::backup::BackupProgress;
 use crate::telemetry::client_metrics::ClientMetrics;
 use crate::telemetry::clients::Clients;
 use crate::telemetry::health::{Health, Stage};
@@ -393,6 +394,7 @@ fn broker(
         metrics: Metrics::new(),
         registry_metrics: RegistryMetrics::default(),
         history: History::default(),
+        backup: BackupProgress::default(),
         clients: Clients::default(),
         client_metrics: ClientMetrics::new(budgets.client_metrics),
         refusals: Refusals::default(),

@@ -354,6 +354,7 @@ impl Partition {
         if !leads_on {
             state.fail_appends();
             state.led_since = epoch;
+            state.cleanup.backup_hold = (Offset::ZERO, now);
         }
         state.end_epoch(self.key());
         self.log.start_epoch(epoch);

@@ -3,6 +3,7 @@
 mod acls;
 mod addresses;
 mod answers;
+mod backup;
 mod bad_input;
 mod bench;
 mod budgets;

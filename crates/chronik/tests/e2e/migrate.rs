@@ -4,6 +4,7 @@
 
 mod import_batches;
 
+use std::borrow::Borrow;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -66,7 +67,7 @@ impl Pair {
 }
 
 /// The offsets and values that a `read_committed` consumer gets.
-fn read(node: &Node, topic: &str) -> String {
+pub(crate) fn read(node: &Node<impl Borrow<chronik_testkit::Node>>, topic: &str) -> String {
     let options = "--from-beginning --isolation-level read_committed --format %o=%v\\n";
     let lines = node.run(&format!("consume {topic} {options}"), "");
     lines.trim_end().replace('\n', " ")
@@ -78,7 +79,7 @@ async fn offset(client: &Client, topic: &str, spec: OffsetSpec) -> i64 {
     listed.unwrap()[&FIRST].unwrap().offset.get()
 }
 
-async fn commit(client: &Client, group: &str, offset: i64) {
+pub(crate) async fn commit(client: &Client, group: &str, offset: i64) {
     let commit = Commit {
         offset: Offset::new(offset),
         metadata: String::new(),
@@ -87,7 +88,7 @@ async fn commit(client: &Client, group: &str, offset: i64) {
     client.commit_offsets(group, &commits).await.unwrap();
 }
 
-async fn committed(client: &Client, group: &str) -> Vec<i64> {
+pub(crate) async fn committed(client: &Client, group: &str) -> Vec<i64> {
     let offsets = client.group_offsets(group).await.unwrap();
     offsets.into_values().map(Offset::get).collect()
 }

@@ -25,6 +25,8 @@ fn every_metric_of_the_dashboard_and_the_alert_rules_is_served() {
     let keystore = format!("ssl.keystore.location={}", keystore.display());
     let mut flags = vec!["--dev", "--listen", "SSL://127.0.0.1:0", "--set", &keystore];
     flags.extend(["--set", "offsets.topic.num.partitions=1"]);
+    let store = format!("chronik.remote.url=file://{}/store", dir.path().display());
+    flags.extend(["--set", &store]);
     let mut node = Node::start_with(&dir.path().join("data"), &flags);
     node.0.kafka = node.kafka.split(',').next().unwrap().to_owned();
     // Series with labels exist only after the first record, commit and error.

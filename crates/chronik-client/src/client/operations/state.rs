@@ -7,6 +7,7 @@ use chronik_protocol::generated::describe_operations_response::{DescribedMove, O
 use chronik_types::{NodeId, PartitionId};
 
 use super::super::status::nodes;
+use super::backup::NodeBackup;
 use super::operation::{Move, count};
 
 /// The operations of a cluster at one moment.
@@ -26,6 +27,8 @@ pub struct Operations {
     pub moves: Vec<MoveProgress>,
     /// The operator's next step while nodes are down.
     pub advice: Option<String>,
+    /// The topics with `chronik.remote.backup=false`.
+    pub opted_out_topics: Vec<String>,
 }
 
 /// One node in [`Operations`].
@@ -55,6 +58,8 @@ pub struct NodeState {
     pub stall: Option<String>,
     /// What is wrong with its TLS files, each as the end of a sentence about the node.
     pub tls_faults: Vec<String>,
+    /// `None` if it has no store, or did not respond.
+    pub backup: Option<NodeBackup>,
 }
 
 /// How far a node is on its way out of the cluster.
@@ -86,7 +91,16 @@ pub struct MoveProgress {
 
 impl Operations {
     pub(super) fn read(source: &str, response: m::DescribeOperationsResponse) -> Self {
-        let node = |node: OperatedNode| (NodeId::new(node.node_id), NodeState::read(node));
+        let node = |node: OperatedNode| {
+            let backup = response
+                .backups
+                .iter()
+                .find(|it| it.node_id == node.node_id);
+            (
+                NodeId::new(node.node_id),
+                NodeState::read(node, backup.map(NodeBackup::read)),
+            )
+        };
         Self {
             source: source.to_owned(),
             feature_level: response.feature_level,
@@ -95,12 +109,17 @@ impl Operations {
             nodes: response.nodes.into_iter().map(node).collect(),
             moves: response.moves.into_iter().map(MoveProgress::read).collect(),
             advice: response.advice.map(|advice| advice.to_string()),
+            opted_out_topics: response
+                .opted_out_topics
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
         }
     }
 }
 
 impl NodeState {
-    fn read(node: OperatedNode) -> Self {
+    fn read(node: OperatedNode, backup: Option<NodeBackup>) -> Self {
         let blockers = node.restart_blockers.iter();
         Self {
             version: node.version.map(|version| version.to_string()),
@@ -118,6 +137,7 @@ impl NodeState {
             out_of_sync_replicas: count(node.out_of_sync_replicas),
             restart_blockers: blockers.map(ToString::to_string).collect(),
             stall: node.stall.map(|stall| stall.to_string()),
+            backup,
             tls_faults: node.tls_faults.iter().map(ToString::to_string).collect(),
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use chronik_log::{LogError, ReplicaStanding};
 use chronik_replication::{Absences, CleanupNotice, CleanupReport, CleanupStep, Compacted};
-use chronik_types::{NodeId, Offset};
+use chronik_types::{Instant, NodeId, Offset};
 
 use super::{AfterFetch, Partition, PartitionError, Role, State};
 
@@ -30,6 +30,8 @@ pub(super) struct Cleanup {
     has_turn: bool,
     /// The size of the last records that the rebuild had no room for.
     refused_bytes: u64,
+    /// On the leader: the backup needs the tombstones and markers from this offset on; and when it last said so.
+    pub(super) backup_hold: (Offset, Instant),
 }
 
 /// A change of the log during which the follower does not fetch.
@@ -109,9 +111,34 @@ impl Partition {
         state.leader().is_ok() && state.cleanup.is_held
     }
 
+    /// Whether this node has a store, and the topic has not opted out.
+    pub(crate) fn is_backed_up(&self) -> bool {
+        self.lock().rules.backup_patience.is_some()
+    }
+
+    /// The backup has made progress, and needs the tombstones and markers from `offset` on.
+    pub(crate) fn hold_removal(&self, offset: Offset) {
+        self.lock().cleanup.backup_hold = (offset, self.replication.clock.now());
+    }
+
+    /// As [`Self::hold_removal`] without the progress, so the hold ends no later.
+    pub(crate) fn lower_removal_hold(&self, offset: Offset) {
+        let held = &mut self.lock().cleanup.backup_hold.0;
+        *held = offset.min(*held);
+    }
+
+    /// A backup that is stuck is given up, as an absent replica is. It then uploads the whole log again.
+    fn backup_hold(&self, state: &State) -> Option<Offset> {
+        let (patience, (offset, since)) = (state.rules.backup_patience?, state.cleanup.backup_hold);
+        (self.replication.clock.now().since(since) < patience).then_some(offset)
+    }
+
     pub(in crate::replica) fn standing(&self) -> ReplicaStanding {
-        match &self.lock().role {
-            Role::Leader(leader) if leader.is_sole() => ReplicaStanding::Sole,
+        let state = self.lock();
+        match &state.role {
+            Role::Leader(leader) if leader.is_sole() && self.backup_hold(&state).is_none() => {
+                ReplicaStanding::Sole
+            }
             Role::Leader(_) => ReplicaStanding::CaughtUp,
             Role::Follower { follower, .. } if follower.is_caught_up() => ReplicaStanding::CaughtUp,
             Role::Follower { .. } | Role::Elsewhere(_) | Role::Gone => ReplicaStanding::Behind,
@@ -162,10 +189,12 @@ impl Partition {
         if let Some(source) = state.source.as_ref().filter(|_| has_changed) {
             source.dirty.mark(self.key());
         }
+        let hold = self.backup_hold(&state);
         let Ok(leader) = state.leader() else { return };
         let now = self.replication.clock.now();
         let review = leader.review_removal(now, report.cleaned, absences);
-        self.log.raise_removal_offset(review.offset);
+        self.log
+            .raise_removal_offset(hold.map_or(review.offset, |hold| hold.min(review.offset)));
         let removal = self.compacted().removal;
         leader.set_removal_offset(removal);
         state.cleanup.is_held = review.is_held;

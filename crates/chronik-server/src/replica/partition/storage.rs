@@ -38,6 +38,11 @@ impl Partition {
         self.log.offsets()
     }
 
+    /// Whether the topic's `cleanup.policy` has `compact`.
+    pub(crate) fn is_compacted(&self) -> bool {
+        self.log.config().cleanup_compact
+    }
+
     /// Bytes of this replica's segments.
     pub(crate) fn size_bytes(&self) -> u64 {
         self.log.size_bytes()
@@ -87,9 +92,8 @@ impl Partition {
     }
 
     pub(crate) fn cleanup_status(&self) -> CleanupStatus {
-        let is_compacted = self.log.config().cleanup_compact;
         CleanupStatus {
-            compaction: is_compacted.then(|| self.log.compaction()),
+            compaction: self.is_compacted().then(|| self.log.compaction()),
             next_deletion: self.log.next_deletion(),
         }
     }

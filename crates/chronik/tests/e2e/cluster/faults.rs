@@ -5,6 +5,7 @@
 //! log, which leads a partition as well.
 
 mod advice;
+mod backup;
 mod clocks;
 mod corrupt;
 mod disks;

@@ -56,7 +56,7 @@ async fn follow_the_status(cluster: &Cluster) -> Vec<String> {
     transcript
 }
 
-async fn create(cluster: &Cluster, name: &str, replicas: &str) {
+pub(super) async fn create(cluster: &Cluster, name: &str, replicas: &str) {
     let mut created = topic(name, 1);
     created.replication_factor = Some(1);
     cluster

@@ -1,0 +1,164 @@
+//! `chronik remote restore`. The work is in `chronik-import`.
+
+use chronik_client::ClientOptions;
+use chronik_client::health::counted;
+use chronik_import::{PlannedTopic, Restore, RestoreOptions, Restored, TargetState, some_of};
+use chronik_io::store::StoreUrl;
+use chronik_records::time::rfc3339;
+use chronik_types::CollectBTree;
+use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
+use serde_json::json;
+
+use crate::load_test::{failure, flag, option, value};
+use crate::migrate::{Console, explain, selection};
+use crate::output::{self, size, table};
+use crate::topic::parse_config;
+use crate::{Outcome, cluster};
+
+pub(super) fn command() -> Command {
+    let command = Command::new("restore")
+        .about("Restore topics with their offsets, settings and groups' offsets into a running cluster")
+        .after_help(
+            "It reads the store from this machine, and never overwrites a topic. After an interruption, run it again. Examples:\n  \
+             chronik remote restore --from file:///mnt/backup --all\n  \
+             chronik remote restore --from file:///mnt/backup orders --as orders-restored\n\
+             Exit codes: 0 the topics take writes; 1 an error.",
+        )
+        .args([
+            Arg::new("TOPIC").num_args(1..).help("Topic names, also of deleted topics; or topic ids"),
+            flag("all", "All topics that the cluster had and backed up"),
+            option("exclude", "TOPIC", "Leave out this topic; repeatable").action(ArgAction::Append),
+            option("from", "URL", "The store, as in chronik.remote.url").required(true).value_parser(store_url),
+            option("cluster", "ID", "The cluster whose backup to read, if the store has several").allow_hyphen_values(true),
+            option("as", "NAME", "Restore one topic under this name").conflicts_with("all"),
+            flag("dry-run", "List what would be restored, and check that its objects are there"),
+            option("config", "NAME=VALUE", "Replace a topic setting of the backup; repeatable")
+                .action(ArgAction::Append)
+                .value_parser(parse_config),
+            option("replication-factor", "N", "Replicas of the topics [default: as before, as far as there are brokers]")
+                .value_parser(value_parser!(i16).range(1..)),
+            option("generation", "N", "Restore partitions that have lost records as they were before their Nth loss")
+                .value_parser(value_parser!(u16).range(1..)),
+            flag("no-groups", "Do not set the groups' offsets"),
+            flag("allow-empty", "Restore a partition empty if it was never backed up"),
+            flag("quiet", "Do not show progress"),
+        ])
+        .group(ArgGroup::new("topics").args(["TOPIC", "all"]).required(true));
+    cluster::with_json_and_bootstrap(command)
+}
+
+/// A plain path is taken too.
+fn store_url(text: &str) -> Result<StoreUrl, String> {
+    if text.contains("://") {
+        return text.parse();
+    }
+    let path = std::path::absolute(text).map_err(|error| error.to_string())?;
+    format!("file://{}", path.to_string_lossy().replace('%', "%25")).parse()
+}
+
+pub(super) fn run(args: &ArgMatches) -> Outcome {
+    let configs = args
+        .get_many::<(String, String)>("config")
+        .into_iter()
+        .flatten();
+    let options = RestoreOptions {
+        selection: selection(args),
+        rename: args.get_one("as").cloned(),
+        generation: args.get_one::<u16>("generation").map(|it| usize::from(*it)),
+        replication_factor: args.get_one("replication-factor").copied(),
+        configs: configs.cloned().collect_btree(),
+        brings_groups: !args.get_flag("no-groups"),
+        allows_empty: args.get_flag("allow-empty"),
+    };
+    let (target, url) = (cluster::target(args)?, value::<StoreUrl>(args, "from"));
+    let named = args.get_one::<String>("cluster").map(String::as_str);
+    cluster::run(Box::pin(async {
+        let client = cluster::connect_to(&target, ClientOptions::default()).await?;
+        let console = Console::new(args);
+        let mut restore = (Restore::open(&url, named, client, &console).await).map_err(explain)?;
+        let plan = restore.plan(&options).await.map_err(explain)?;
+        let restored = match args.get_flag("dry-run") {
+            true => restore.find_chunks(&plan).await.map(|()| None),
+            false => restore.run(&plan, &options).await.map(Some),
+        };
+        let warnings = console.finish();
+        report(
+            args,
+            &restore.cluster(),
+            &plan,
+            restored.map_err(explain)?.as_ref(),
+            &warnings,
+        )
+    }))
+}
+
+/// `restored` is `None` for a dry run.
+fn report(
+    args: &ArgMatches,
+    cluster: &str,
+    plan: &[PlannedTopic],
+    restored: Option<&Restored>,
+    warnings: &[String],
+) -> Outcome {
+    let error = |topic: &PlannedTopic| restored.and_then(|it| it.failed.get(&topic.name));
+    let state = |topic: &PlannedTopic| match (topic.state, restored) {
+        (TargetState::Restored, _) => "already restored",
+        (_, Some(_)) if error(topic).is_some() => "failed",
+        (_, Some(_)) => "restored",
+        (TargetState::Absent, None) => "to restore",
+        (TargetState::Begun, None) => "to resume",
+    };
+    let covered = |topic: &PlannedTopic| Some(topic.covered.as_millis()).filter(|time| *time > 0);
+    let topics = plan.iter().map(|topic| {
+        json!({
+            "topic": topic.name,
+            "original": topic.original.name,
+            "topic_id": topic.original.id.to_string(),
+            "partitions": topic.original.partitions,
+            "offsets": topic.offsets(),
+            "bytes": topic.bytes(),
+            "as_of_ms": covered(topic),
+            "state": state(topic),
+            "error": error(topic),
+        })
+    });
+    let json = json!({
+        "cluster_id": cluster,
+        "dry_run": restored.is_none(),
+        "topics": topics.collect::<Vec<_>>(),
+        "bytes": restored.map(|it| it.bytes),
+        "groups": restored.map(|it| &it.groups),
+        "warnings": warnings,
+    });
+    let rows = plan.iter().map(|topic| {
+        vec![
+            topic.name.clone(),
+            topic.original.partitions.to_string(),
+            topic.offsets().to_string(),
+            size(topic.bytes()),
+            covered(topic).map_or_else(|| "incomplete".to_owned(), rfc3339),
+            state(topic).to_owned(),
+        ]
+    });
+    let header = ["TOPIC", "PARTITIONS", "OFFSETS", "SIZE", "AS OF", "STATE"];
+    let summary = match restored {
+        None => format!("dry run of the backup of cluster {cluster}; nothing was changed"),
+        Some(restored) => format!(
+            "restored {} and the offsets of {} from the backup of cluster {cluster}",
+            counted(restored.topics.len(), "topic"),
+            counted(restored.groups.len(), "group"),
+        ),
+    };
+    output::result(
+        args,
+        &json,
+        &format!("{}\n{summary}", table(&header, &[1, 2, 3], rows)),
+    )?;
+    let failed = restored.into_iter().flat_map(|it| &it.failed);
+    failed.clone().next().map_or(Ok(()), |(_, reason)| {
+        Err(failure(format!(
+            "{reason}. Incomplete and read-only until the command is run again: {}",
+            some_of(failed.map(|(topic, _)| topic))
+        )))
+    })
+}

@@ -1,0 +1,57 @@
+//! What is wrong with a cluster's backup. A cluster without one has no problem.
+
+use std::collections::BTreeMap;
+
+use chronik_types::Uuid;
+
+use super::span;
+use crate::{NodeBackup, Operations};
+
+/// Nodes that are behind, fail, have no store, or write to different ones.
+pub fn backup_problems(operations: &Operations) -> Vec<String> {
+    if operations.nodes.values().all(|node| node.backup.is_none()) {
+        return Vec::new();
+    }
+    let (mut problems, mut stores) = (Vec::new(), BTreeMap::<Uuid, Vec<String>>::new());
+    for (id, node) in &operations.nodes {
+        let Some(backup) = &node.backup else {
+            let problem = format!("node {id} backs nothing up: it has no chronik.remote.url");
+            problems.extend(node.version.as_ref().map(|_| problem));
+            continue;
+        };
+        if let Some(store) = backup.store_id {
+            stores.entry(store).or_default().push(id.to_string());
+        }
+        let behind = backup.is_behind.then(|| delay(backup));
+        problems.extend(match (behind, &backup.error) {
+            (Some(behind), Some(error)) => {
+                Some(format!("the backup of node {id} {behind}: {error}"))
+            }
+            (Some(behind), None) => Some(format!("the backup of node {id} {behind}")),
+            (None, Some(error)) => Some(format!("the backup of node {id} fails: {error}")),
+            (None, None) => None,
+        });
+    }
+    if stores.len() > 1 {
+        let mut groups: Vec<_> = stores
+            .values()
+            .map(|ids| format!("node {}", ids.join(", ")))
+            .collect();
+        groups.sort();
+        problems.push(format!(
+            "the nodes back up to different stores ({}): chronik.remote.url must name a directory that all share",
+            groups.join("; ")
+        ));
+    }
+    problems
+}
+
+fn delay(backup: &NodeBackup) -> String {
+    match (&backup.lagging_partition, backup.round_age) {
+        (_, None) => "is behind: it has stored nothing since its start".to_owned(),
+        (Some(partition), Some(age)) if backup.lag > age + backup.interval => {
+            format!("is {} behind in {partition}", span(backup.lag))
+        }
+        (_, Some(age)) => format!("is {} behind", span(age.max(backup.lag))),
+    }
+}

@@ -1,0 +1,230 @@
+//! Fills a cluster from a backup: `chronik remote restore`.
+//!
+//! ```text
+//! plan ─► create the topics ─► records ─► end open transactions ─► group offsets ─► promote
+//! ```
+//! Keeps: the store is only read, and a topic takes writes only once it has all its records and offsets. All
+//! state is the target's, so every step can be interrupted and run again. Absent: users, ACLs and quotas.
+
+mod offsets;
+mod plan;
+mod records;
+mod retention;
+mod select;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use chronik_client::{Client, ConfigChange, NewTopic};
+use chronik_controller::topic_import;
+use chronik_io::store::StoreUrl;
+use chronik_remote::{ArchiveError, Backup};
+use chronik_types::CollectBTree;
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+pub use self::plan::{PlannedTopic, RestoreOptions, TargetState};
+use crate::endpoint::{Endpoint, Partition, Side};
+use crate::topics::{PARTITIONS_PER_REQUEST, in_requests};
+use crate::{Error, Observer, TopicCopy, settings, some_of};
+
+/// Partitions that are read at a time.
+const PARTITIONS_AT_ONCE: usize = 16;
+
+impl From<ArchiveError> for Error {
+    fn from(error: ArchiveError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+/// A backup, and the cluster to fill from it.
+pub struct Restore<'a> {
+    backup: Backup,
+    /// The topics of the target's own backup, if the same store has one beside `backup`.
+    own_topics: Vec<String>,
+    target: Endpoint,
+    observer: &'a dyn Observer,
+}
+
+/// What a restore has done.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Restored {
+    /// Committed by the target in this run.
+    pub bytes: u64,
+    /// The topics that take writes since this run.
+    pub topics: Vec<String>,
+    /// The groups whose offsets were set.
+    pub groups: Vec<String>,
+    /// The topics that are still read-only, each with the reason.
+    pub failed: BTreeMap<String, String>,
+}
+
+impl<'a> Restore<'a> {
+    /// Opens the backup of the named cluster, or else of the only one that is meant.
+    pub async fn open(
+        url: &StoreUrl,
+        cluster: Option<&str>,
+        target: Client,
+        observer: &'a dyn Observer,
+    ) -> Result<Self, Error> {
+        let own = target.cluster().id.clone();
+        let backup = select::backup(url, cluster, own.as_deref()).await?;
+        let unnamed = own.as_deref().filter(|_| cluster.is_none());
+        Ok(Self {
+            own_topics: select::own_topics(url, unnamed, backup.archive.cluster())
+                .await
+                .unwrap_or_default(),
+            backup,
+            target: Endpoint::new(target, Side::Target),
+            observer,
+        })
+    }
+
+    /// The id of the cluster that was backed up.
+    pub fn cluster(&self) -> String {
+        self.backup.archive.cluster().to_string()
+    }
+
+    /// Fails for the first chunk of a plan that the store lacks. Reads no records.
+    pub async fn find_chunks(&self, plan: &[PlannedTopic]) -> Result<(), Error> {
+        let partitions = plan.iter().flat_map(PlannedTopic::partitions);
+        let archive = &self.backup.archive;
+        let found = partitions.map(|(place, point)| archive.find_chunks(place, &point.manifest));
+        let found = stream::iter(found).buffered(PARTITIONS_AT_ONCE);
+        Ok(found.try_collect::<()>().await?)
+    }
+
+    /// Carries a plan out. A topic that cannot be restored does not stop the others.
+    pub async fn run(
+        &self,
+        plan: &[PlannedTopic],
+        options: &RestoreOptions,
+    ) -> Result<Restored, Error> {
+        let plan: Vec<_> = (plan.iter().filter(|it| it.state != TargetState::Restored)).collect();
+        let mut restored = Restored::default();
+        if plan.is_empty() {
+            return Ok(restored);
+        }
+        // Before anything is created, because a damaged snapshot needs the operator's decision.
+        let offsets = self.read_offsets(&plan, options).await?;
+        self.create(&plan, options).await?;
+        let mut topics = self.await_topics(&plan).await?;
+        (restored.bytes, restored.failed) = self.import_records(&topics).await;
+        topics.retain(|(planned, _)| !restored.failed.contains_key(&planned.name));
+        self.end_transactions(&topics).await?;
+        restored.groups = self.set_offsets(&topics, offsets, options).await?;
+        let copies: Vec<_> = topics.iter().map(|(_, copy)| Arc::clone(copy)).collect();
+        let partitions = Partition::all_of(&copies);
+        let bounds = self.target.bounds(&partitions).await?;
+        self.target.promote(&copies, &bounds).await?;
+        self.target.await_promotion(&partitions).await?;
+        for (planned, _) in topics {
+            self.set_registry_settings(planned).await;
+            restored.topics.push(planned.name.clone());
+        }
+        Ok(restored)
+    }
+
+    async fn create(&self, plan: &[&PlannedTopic], options: &RestoreOptions) -> Result<(), Error> {
+        let client = &self.target.client;
+        let absent: Vec<_> = plan
+            .iter()
+            .filter(|it| it.state == TargetState::Absent)
+            .collect();
+        let Some(first) = absent.first() else {
+            return Ok(());
+        };
+        let (_, defaults) = (client.topic_defaults(&first.name).await).map_err(Error::Target)?;
+        let brokers = i16::try_from(client.cluster().brokers.len()).unwrap_or(i16::MAX);
+        let (mut topics, mut remarks) = (Vec::new(), BTreeMap::<String, Vec<&str>>::new());
+        for planned in absent {
+            let had = planned.original.replication_factor;
+            let replicas = options
+                .replication_factor
+                .unwrap_or_else(|| had.min(brokers));
+            let (_, entries) = planned.settings();
+            let mut translated = settings::translate(&entries, &defaults, replicas);
+            if replicas != had {
+                (translated.remarks).push(format!(
+                    "the replication factor is {replicas} instead of {had}"
+                ));
+            }
+            for remark in translated.remarks {
+                remarks.entry(remark).or_default().push(&planned.name);
+            }
+            let mut configs = translated.configs;
+            configs.extend(options.configs.clone());
+            configs.insert(topic_import::SOURCE.to_owned(), planned.identity.clone());
+            topics.push(NewTopic {
+                name: planned.name.clone(),
+                partitions: Some(planned.original.partitions.min(PARTITIONS_PER_REQUEST)),
+                replication_factor: Some(replicas),
+                configs: configs.into_iter().collect(),
+            });
+        }
+        for topics in in_requests(&topics) {
+            (client.create_missing_topics(topics).await).map_err(Error::Target)?;
+        }
+        for (remark, names) in remarks {
+            self.observer
+                .warning(&format!("{remark}: {}", some_of(names)));
+        }
+        Ok(())
+    }
+
+    /// A client may have created one of the names meanwhile, and a node may not know the new topics yet.
+    async fn await_topics<'p>(
+        &self,
+        plan: &[&'p PlannedTopic],
+    ) -> Result<Vec<(&'p PlannedTopic, Arc<TopicCopy>)>, Error> {
+        let names: Vec<_> = plan.iter().map(|it| it.name.clone()).collect();
+        let mut retry = self.target.client.retry();
+        let mut existing = loop {
+            let existing = self.existing(&names).await?;
+            let Some(name) = names.iter().find(|name| !existing.contains_key(*name)) else {
+                break existing;
+            };
+            let unknown = chronik_client::ClientError::UnknownTopic(name.clone());
+            retry.again(unknown).await.map_err(Error::Target)?;
+        };
+        let mut topics = Vec::new();
+        for planned in plan {
+            let copy = existing.remove(&planned.name).flatten();
+            let copy = copy.filter(|it| it.identity == planned.identity && !it.is_promoted());
+            let mut copy = copy.ok_or_else(|| {
+                Error::Failed(format!(
+                    "a client or another restore has created {} meanwhile; stop it, and run the command again",
+                    planned.name
+                ))
+            })?;
+            copy.partitions = planned.original.partitions;
+            self.target.add_partitions(&mut copy).await?;
+            topics.push((*planned, Arc::new(copy)));
+        }
+        Ok(topics)
+    }
+
+    /// The registry checks its topic's records when it takes it over, so these settings come last.
+    async fn set_registry_settings(&self, planned: &PlannedTopic) {
+        let (entries, _) = planned.settings();
+        let settings = entries
+            .into_iter()
+            .filter_map(|it| Some((it.name, it.value?)));
+        let settings: BTreeMap<_, _> = settings.collect_btree();
+        if settings.is_empty() {
+            return;
+        }
+        let changes = settings
+            .clone()
+            .into_iter()
+            .map(|(name, value)| ConfigChange::Set(name, value));
+        let changes = [(planned.name.clone(), changes.collect())];
+        if let Err(error) = self.target.client.alter_topics(&changes).await {
+            let settings: Vec<_> = settings
+                .iter()
+                .map(|(name, value)| format!("{name}={value}"))
+                .collect();
+            let (name, settings) = (&planned.name, settings.join(", "));
+            (self.observer).warning(&format!("{name} lacks the settings {settings}: {error}"));
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Gives the groups their offsets of the restored topics.
+//!
+//! Keeps: no offset lies outside the restored records, where a consumer would reset it, and none is set after a topic's promotion.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_client::{Commit, Commits};
+use chronik_records::time::rfc3339;
+use chronik_remote::GroupOffsets;
+use chronik_types::{CollectBTree, GroupProtocol, Timestamp};
+
+use super::{PlannedTopic, Restore, RestoreOptions};
+use crate::groups::{self, Groups};
+use crate::{Error, TopicCopy, some_of};
+
+/// Offsets that one topic makes older by more than this are worth a warning.
+const HELD_BACK_MS: i64 = 600_000;
+
+impl Restore<'_> {
+    pub(super) async fn read_offsets(
+        &self,
+        plan: &[&PlannedTopic],
+        options: &RestoreOptions,
+    ) -> Result<Vec<GroupOffsets>, Error> {
+        if !options.brings_groups {
+            return Ok(Vec::new());
+        }
+        // A topic that was never whole would set every group back to its first snapshot.
+        let whole = plan.iter().filter(|it| it.covered > Timestamp::default());
+        let oldest = whole.clone().min_by_key(|it| it.covered);
+        let covered = oldest.map_or(self.backup.written, |it| it.covered);
+        let newest = whole.map(|it| it.covered.as_millis()).max().unwrap_or(0);
+        if let Some(oldest) = oldest.filter(|_| newest - covered.as_millis() > HELD_BACK_MS) {
+            self.observer.warning(&format!(
+                "all groups get their offsets of {}, because the backup of {} is that old; restoring it separately gives the others newer ones",
+                rfc3339(covered.as_millis()),
+                oldest.name
+            ));
+        }
+        self.backup.offsets(covered).await.map_err(|error| {
+            Error::Failed(format!(
+                "the groups' offsets: {error}. Repair the store, or restore without them with --no-groups"
+            ))
+        })
+    }
+
+    /// Returns the groups whose offsets were set.
+    pub(super) async fn set_offsets(
+        &self,
+        topics: &[(&PlannedTopic, Arc<TopicCopy>)],
+        stored: Vec<GroupOffsets>,
+        options: &RestoreOptions,
+    ) -> Result<Vec<String>, Error> {
+        let by_id: BTreeMap<_, _> = topics
+            .iter()
+            .map(|(it, _)| (it.original.id, *it))
+            .collect_btree();
+        let (mut commits, mut shares) = (BTreeMap::new(), BTreeSet::new());
+        for group in stored {
+            let positions = group.positions.into_iter().filter_map(|position| {
+                let (topic, id) = (by_id.get(&position.place.0)?, position.place.1);
+                let point = topic.points.get(usize::try_from(id.get()).ok()?)?;
+                let commit = Commit {
+                    offset: position
+                        .offset
+                        .max(point.manifest.log_start)
+                        .min(point.manifest.end()),
+                    metadata: position.metadata,
+                };
+                Some(((topic.name.clone(), id), commit))
+            });
+            let positions: Commits = positions.collect_btree();
+            if group.group_type == GroupProtocol::Share.name() {
+                shares.insert(group.name.clone());
+            }
+            commits.extend((!positions.is_empty()).then_some((group.name, positions)));
+        }
+        if commits.is_empty() {
+            return Ok(Vec::new());
+        }
+        let client = &self.target.client;
+        let names = topics
+            .iter()
+            .map(|(it, _)| it.name.as_str())
+            .collect_btree();
+        let target = Groups::read(client, &names).await.map_err(Error::Target)?;
+        let busy: Vec<_> = (target.with_members.iter())
+            .filter(|it| commits.remove(*it).is_some())
+            .collect();
+        if !busy.is_empty() {
+            let busy = some_of(busy);
+            if options.rename.is_none() {
+                return Err(Error::Failed(format!(
+                    "the records are restored, but the topics stay read-only, because these groups are running and cannot get their offsets: {busy}. Stop their consumers and run the command again, or pass --no-groups"
+                )));
+            }
+            (self.observer).notice(&format!(
+                "these groups are running, and get no offsets: {busy}"
+            ));
+        }
+        let set = commits.keys().cloned().collect();
+        for (group, starts) in shares.iter().filter_map(|it| commits.remove_entry(it)) {
+            let starts = starts
+                .into_iter()
+                .map(|(place, it)| (place, it.offset))
+                .collect_btree();
+            (client.set_share_group_offsets(&group, &starts).await).map_err(Error::Target)?;
+        }
+        (groups::commit(client, commits).await).map_err(Error::Target)?;
+        Ok(set)
+    }
+}

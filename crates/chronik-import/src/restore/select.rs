@@ -1,0 +1,157 @@
+//! Chooses the cluster and the topics that an operator means.
+
+use std::sync::Arc;
+
+use chronik_controller::backup;
+use chronik_controller::registry_topic::is_true;
+use chronik_io::store::StoreUrl;
+use chronik_remote::{Archive, ArchiveError, Backup, Catalog, CatalogTopic, clusters};
+use chronik_types::ClusterId;
+
+use crate::{Error, Observer, Selection, some_of};
+
+/// `own` is the target's cluster id. Its backup counts only if it is named, or is the only one.
+pub(super) async fn backup(
+    url: &StoreUrl,
+    named: Option<&str>,
+    own: Option<&str>,
+) -> Result<Backup, Error> {
+    let all = clusters(url).await?;
+    let is =
+        |id: &ClusterId, text: Option<&str>| Some(id.to_string().as_str()) == text.map(str::trim);
+    let meant = all.iter().filter(|id| match named {
+        Some(_) => is(id, named),
+        None => all.len() == 1 || !is(id, own),
+    });
+    let open = |id: ClusterId| Backup::open(Archive::new(url, id, Arc::default()));
+    if let [id] = meant.collect::<Vec<_>>()[..]
+        && let Some(backup) = open(*id).await.map_err(unreadable)?
+    {
+        return Ok(backup);
+    }
+    if all.is_empty() {
+        return Err(Error::Failed(format!(
+            "{url} has no backup: --from takes the nodes' chronik.remote.url, and this machine must have that directory"
+        )));
+    }
+    let mut text = match named {
+        Some(named) => format!("{url} has no backup of cluster {named}; it has these:"),
+        None => format!("{url} has the backups of several clusters; choose one with --cluster:"),
+    };
+    for id in all {
+        let facts = match open(id).await {
+            Ok(Some(backup)) => {
+                let topics = backup
+                    .catalog
+                    .topics
+                    .iter()
+                    .filter(|it| it.deleted.is_none());
+                let names = some_of(topics.map(|it| &it.name));
+                let written = chronik_records::time::rfc3339(backup.written.as_millis());
+                format!("last written {written}; topics: {names}")
+            }
+            Ok(None) => continue,
+            Err(error) => error.to_string(),
+        };
+        let mark = if is(&id, own) { " (the target)" } else { "" };
+        text += &format!("\n  {id}{mark}  {facts}");
+    }
+    Err(Error::Failed(text))
+}
+
+fn unreadable(error: ArchiveError) -> Error {
+    Error::Failed(match error.url.contains("/nodes/") {
+        true => format!(
+            "{error}. Repair it, or move the newest files of that directory away: the node's previous index then counts"
+        ),
+        false => error.to_string(),
+    })
+}
+
+/// The names in the target's own backup, unless that is the one to be restored or cannot be read.
+pub(super) async fn own_topics(
+    url: &StoreUrl,
+    own: Option<&str>,
+    chosen: ClusterId,
+) -> Option<Vec<String>> {
+    let own = Some(ClusterId::new(own?.parse().ok()?)).filter(|own| *own != chosen)?;
+    let backup = Backup::open(Archive::new(url, own, Arc::default()))
+        .await
+        .ok()??;
+    Some(
+        backup
+            .catalog
+            .topics
+            .into_iter()
+            .map(|it| it.name)
+            .collect(),
+    )
+}
+
+fn has_opted_out(topic: &CatalogTopic) -> bool {
+    topic
+        .setting(backup::ENABLED)
+        .is_some_and(|value| !is_true(value))
+}
+
+/// A name means the topic that the target is restoring, or else the one that exists, or else the one that was deleted last. A topic id means that topic.
+pub(super) fn topics(
+    catalog: &Catalog,
+    selection: &Selection,
+    is_begun: impl Fn(&CatalogTopic) -> bool,
+    observer: &dyn Observer,
+) -> Result<Vec<CatalogTopic>, Error> {
+    let is_included = |topic: &&CatalogTopic| !selection.excluded.contains(&topic.name);
+    let mut chosen = Vec::new();
+    if selection.names.is_none() {
+        let existing = catalog.topics.iter().filter(|it| it.deleted.is_none());
+        let (left_out, rest): (Vec<_>, _) = existing
+            .filter(is_included)
+            .partition(|it| has_opted_out(it));
+        if !left_out.is_empty() {
+            let names = some_of(left_out.iter().map(|it| &it.name));
+            observer.warning(&format!(
+                "not restored, because of {}=false: {names}",
+                backup::ENABLED
+            ));
+        }
+        chosen = rest;
+    }
+    for name in selection.names.iter().flatten() {
+        let is_named = |topic: &&CatalogTopic| topic.name == *name || topic.id.to_string() == *name;
+        let mut named: Vec<_> = catalog.topics.iter().filter(is_named).collect();
+        named.sort_by_key(|topic| (is_begun(topic), topic.deleted.is_none(), topic.deleted));
+        let Some(topic) = named.pop() else {
+            let names = some_of(catalog.topics.iter().map(|it| &it.name));
+            return Err(Error::Failed(format!(
+                "the backup has no topic {name}; it has: {names}"
+            )));
+        };
+        if let Some(deleted) = named.last().filter(|_| !is_begun(topic)) {
+            observer.warning(&format!(
+                "the backup also has an earlier topic {name}, which was deleted; its id selects it: {}",
+                deleted.id
+            ));
+        }
+        if has_opted_out(topic) {
+            observer.warning(&format!(
+                "{name} has {}=false, so its backup is old or absent",
+                backup::ENABLED
+            ));
+        }
+        chosen.extend(Some(topic).filter(is_included));
+    }
+    chosen.sort_by(|a, b| a.name.cmp(&b.name));
+    if let Some(twice) = chosen.windows(2).find(|pair| pair[0].name == pair[1].name) {
+        let name = &twice[0].name;
+        return Err(Error::Failed(format!(
+            "{name} is selected twice; restore one at a time, with --as"
+        )));
+    }
+    match chosen.is_empty() {
+        true => Err(Error::Failed(
+            "no topic is selected: the backup has none, or all are excluded".to_owned(),
+        )),
+        false => Ok(chosen.into_iter().cloned().collect()),
+    }
+}

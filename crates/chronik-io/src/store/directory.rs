@@ -1,0 +1,161 @@
+//! A store in a directory, which only the process's user can read.
+//!
+//! Each request runs on a thread of its own, so a mount that hangs takes no thread of a pool. The callers
+//! bound the number of requests.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Write};
+use std::ops::Range;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use super::ObjectStore;
+use crate::fs::IoFuture;
+
+/// The extension of an object while it is being written.
+const PARTIAL: &str = "partial";
+
+#[derive(Debug)]
+pub(super) struct Directory {
+    root: PathBuf,
+    /// A root that has existed is not created again, because its volume may be unmounted.
+    has_existed: Arc<AtomicBool>,
+}
+
+impl Directory {
+    pub(super) fn new(root: PathBuf) -> Self {
+        let has_existed = Arc::default();
+        Self { root, has_existed }
+    }
+
+    fn run<T: Send + 'static>(
+        &self,
+        key: &str,
+        request: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> IoFuture<T> {
+        let (path, (reply, result)) = (self.root.join(key), oneshot::channel());
+        let thread = std::thread::Builder::new().name("remote-store".to_owned());
+        let (root, has_existed) = (self.root.clone(), Arc::clone(&self.has_existed));
+        let checked = move || {
+            let exists = root.try_exists()?;
+            if has_existed.fetch_or(exists, Relaxed) && !exists {
+                return Err(io::Error::other(
+                    "the store's directory is gone; mount or create it",
+                ));
+            }
+            request(&path)
+        };
+        let spawned = thread.spawn(move || drop(reply.send(checked())));
+        Box::pin(async move {
+            spawned?;
+            result.await.map_err(io::Error::other)?
+        })
+    }
+}
+
+impl ObjectStore for Directory {
+    fn put(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
+        self.run(key, move |path| {
+            let (parent, partial) = (parent(path)?, path.with_extension(PARTIAL));
+            create_dirs(parent)?;
+            let written = write(&partial, &parts).and_then(|()| fs::rename(&partial, path));
+            if written.is_err() {
+                // On a full volume each attempt would otherwise leave a file.
+                let _ = fs::remove_file(&partial);
+            }
+            written.and_then(|()| sync_dir(parent))
+        })
+    }
+
+    fn get(&self, key: &str, range: Range<u64>) -> IoFuture<Bytes> {
+        self.run(key, move |path| {
+            let file = File::open(path)?;
+            let end = range.end.min(file.metadata()?.len());
+            let len = usize::try_from(end.saturating_sub(range.start));
+            let mut bytes = vec![0; len.map_err(io::Error::other)?];
+            file.read_exact_at(&mut bytes, range.start)?;
+            Ok(bytes.into())
+        })
+    }
+
+    fn list(&self, prefix: &str) -> IoFuture<Vec<String>> {
+        self.run(prefix, |path| {
+            let entries = match fs::read_dir(path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+                entries => entries?,
+            };
+            let mut names = Vec::new();
+            for entry in entries {
+                let name = entry?.file_name();
+                if Path::new(&name).extension().is_none_or(|it| it != PARTIAL) {
+                    names.extend(name.into_string());
+                }
+            }
+            Ok(names)
+        })
+    }
+}
+
+fn parent(path: &Path) -> io::Result<&Path> {
+    path.parent().ok_or_else(|| ErrorKind::InvalidInput.into())
+}
+
+fn create_dirs(dir: &Path) -> io::Result<()> {
+    if dir.try_exists()? {
+        return Ok(());
+    }
+    create_dirs(parent(dir)?)?;
+    match DirBuilder::new().mode(0o700).create(dir) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+        Ok(()) | Err(_) => sync_dir(parent(dir)?),
+    }
+}
+
+fn write(path: &Path, parts: &[Bytes]) -> io::Result<()> {
+    let mut options = File::options();
+    let mut file = options
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)?;
+    parts.iter().try_for_each(|part| file.write_all(part))?;
+    file.sync_data()
+}
+
+fn sync_dir(dir: &Path) -> io::Result<()> {
+    match File::open(dir)?.sync_all() {
+        // SMB and some FUSE filesystems cannot sync a directory.
+        Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
+        synced => synced,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn objects_are_private_and_are_read_by_range() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Directory::new(dir.path().join("new"));
+        assert!(store.list("a").await.unwrap().is_empty());
+        let parts = vec!["hello ".into(), "world".into()];
+        store.put("a/b", parts).await.unwrap();
+        fs::write(dir.path().join("new/a/c.partial"), "cut").unwrap();
+        assert_eq!(store.list("a").await.unwrap(), ["b"]);
+        assert_eq!(store.get("a/b", 4..7).await.unwrap(), "o w");
+        assert_eq!(store.get("a/b", 6..u64::MAX).await.unwrap(), "world");
+        let missing = store.get("a/c", 0..1).await.unwrap_err();
+        assert_eq!(missing.kind(), ErrorKind::NotFound);
+        let mode = |name| fs::metadata(dir.path().join(name)).unwrap().permissions();
+        let modes = ["new", "new/a", "new/a/b"].map(|name| mode(name).mode() & 0o777);
+        assert_eq!(modes, [0o700, 0o700, 0o600]);
+    }
+}

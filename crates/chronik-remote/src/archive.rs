@@ -1,0 +1,362 @@
+//! Reads and writes the objects of one cluster. Every error names the object.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::{fmt, io};
+
+use bytes::Bytes;
+use chronik_controller::codec::DecodeError;
+use chronik_io::store::{ObjectStore, StoreUrl};
+use chronik_types::{ClusterId, CollectBTree, Offset, Uuid};
+
+use crate::chunk::{Aborted, ChunkBuilder, Footer};
+use crate::manifest::{Entry, Manifest, Page};
+use crate::object::{Folder, Object, Place, Version, checksum, seal, unseal};
+
+/// What [`ChunkReader::next`] reads with one request, unless a block is larger.
+const READ_BYTES: u64 = 1 << 20;
+
+/// Why a request or an object is of no use.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Cause {
+    /// There is no such object.
+    Missing,
+    /// The object is damaged.
+    Corrupt(DecodeError),
+    /// A later release has written the object.
+    Newer(DecodeError),
+    /// The store's own words.
+    Store(String),
+}
+
+/// A [`Cause`], with the URL of the object.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ArchiveError {
+    /// The object, or the prefix that was listed.
+    pub url: String,
+    /// What went wrong.
+    pub cause: Cause,
+}
+
+impl fmt::Display for ArchiveError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let url = &self.url;
+        match &self.cause {
+            Cause::Missing => write!(f, "{url} is missing"),
+            Cause::Corrupt(error) => write!(f, "{url} is corrupt ({error})"),
+            Cause::Newer(error) => write!(f, "{url}: {error}"),
+            Cause::Store(error) => write!(f, "{url}: {error}"),
+        }
+    }
+}
+
+impl std::error::Error for ArchiveError {}
+
+/// The requests of an [`Archive`] so far.
+#[derive(Debug, Default)]
+pub struct Counters {
+    /// Objects written.
+    pub puts: AtomicU64,
+    /// Objects or ranges read.
+    pub gets: AtomicU64,
+    /// Listings.
+    pub lists: AtomicU64,
+    /// Of all objects that were stored.
+    pub put_bytes: AtomicU64,
+}
+
+/// The clusters that have a catalog in a store.
+pub async fn clusters(url: &StoreUrl) -> Result<Vec<ClusterId>, ArchiveError> {
+    let names = url.open().list("").await.map_err(|error| ArchiveError {
+        url: url.to_string(),
+        cause: Cause::Store(error.to_string()),
+    })?;
+    let mut found = Vec::new();
+    for id in names.iter().filter_map(|name| name.parse().ok()) {
+        let archive = Archive::new(url, ClusterId::new(id), Arc::default());
+        if !archive.versions(Folder::Catalog).await?.is_empty() {
+            found.push(archive.cluster);
+        }
+    }
+    found.sort();
+    Ok(found)
+}
+
+/// One cluster's part of a store.
+#[derive(Clone, Debug)]
+pub struct Archive {
+    store: Arc<dyn ObjectStore>,
+    url: Arc<str>,
+    cluster: ClusterId,
+    counters: Arc<Counters>,
+}
+
+impl Archive {
+    /// Makes no request yet.
+    #[must_use]
+    pub fn new(url: &StoreUrl, cluster: ClusterId, counters: Arc<Counters>) -> Self {
+        Self {
+            store: url.open(),
+            url: url.to_string().into(),
+            cluster,
+            counters,
+        }
+    }
+
+    /// The cluster that is backed up.
+    #[must_use]
+    pub const fn cluster(&self) -> ClusterId {
+        self.cluster
+    }
+
+    fn key(&self, folder: Folder, version: Version) -> String {
+        format!("{}/{folder}/{version}", self.cluster)
+    }
+
+    fn entry_key(&self, (topic, partition): Place, kind: &str, entry: &Entry) -> String {
+        let (cluster, name) = (self.cluster, entry.name());
+        format!("{cluster}/topics/{topic}/{partition}/{kind}/{name}")
+    }
+
+    fn error(&self, key: &str, cause: Cause) -> ArchiveError {
+        let url = format!("{}/{key}", self.url);
+        ArchiveError { url, cause }
+    }
+
+    fn undecodable(&self, key: &str, error: DecodeError) -> ArchiveError {
+        match error {
+            DecodeError::UnsupportedVersion { .. } => self.error(key, Cause::Newer(error)),
+            _ => self.error(key, Cause::Corrupt(error)),
+        }
+    }
+
+    async fn put_parts(&self, key: &str, parts: Vec<Bytes>) -> Result<(), ArchiveError> {
+        let bytes: usize = parts.iter().map(Bytes::len).sum();
+        self.counters.puts.fetch_add(1, Relaxed);
+        let stored = self.store.put(key, parts).await;
+        stored.map_err(|error| self.error(key, Cause::Store(error.to_string())))?;
+        self.counters.put_bytes.fetch_add(bytes as u64, Relaxed);
+        Ok(())
+    }
+
+    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ArchiveError> {
+        self.counters.gets.fetch_add(1, Relaxed);
+        let read = self.store.get(key, range).await;
+        read.map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => self.error(key, Cause::Missing),
+            _ => self.error(key, Cause::Store(error.to_string())),
+        })
+    }
+
+    async fn get_exact(&self, key: &str, range: Range<u64>) -> Result<Bytes, ArchiveError> {
+        let bytes = self.get_range(key, range.clone()).await?;
+        match bytes.len() as u64 == range.end - range.start {
+            true => Ok(bytes),
+            false => Err(self.undecodable(key, DecodeError::Truncated)),
+        }
+    }
+
+    async fn get_object<T: Object>(&self, key: &str) -> Result<T, ArchiveError> {
+        let bytes = self.get_range(key, 0..u64::MAX).await?;
+        unseal(key, &bytes).map_err(|error| self.undecodable(key, error))
+    }
+
+    /// The names below a prefix of the cluster. Those of other programs do not parse, and are left out.
+    pub(crate) async fn list<T: FromStr + Ord>(
+        &self,
+        prefix: &str,
+    ) -> Result<BTreeSet<T>, ArchiveError> {
+        let prefix = format!("{}/{prefix}", self.cluster);
+        self.counters.lists.fetch_add(1, Relaxed);
+        let names = self.store.list(&prefix).await;
+        let names = names.map_err(|error| self.error(&prefix, Cause::Store(error.to_string())))?;
+        Ok((names.iter().filter_map(|name| name.parse().ok())).collect_btree())
+    }
+
+    /// The topics that have objects.
+    pub async fn topics(&self) -> Result<BTreeSet<Uuid>, ArchiveError> {
+        self.list("topics").await
+    }
+
+    /// All versions in a folder.
+    pub async fn versions(&self, folder: Folder) -> Result<BTreeSet<Version>, ArchiveError> {
+        self.list(&folder.to_string()).await
+    }
+
+    /// Stores a new version.
+    pub async fn put<T: Object>(
+        &self,
+        folder: Folder,
+        version: Version,
+        object: &T,
+    ) -> Result<(), ArchiveError> {
+        let key = self.key(folder, version);
+        self.put_parts(&key, vec![seal(&key, object)]).await
+    }
+
+    /// Reads and checks a version.
+    pub async fn get<T: Object>(
+        &self,
+        folder: Folder,
+        version: Version,
+    ) -> Result<T, ArchiveError> {
+        self.get_object(&self.key(folder, version)).await
+    }
+
+    /// Whether a version is still there.
+    pub async fn has(&self, folder: Folder, version: Version) -> Result<bool, ArchiveError> {
+        match self.get_range(&self.key(folder, version), 0..1).await {
+            Err(error) if error.cause == Cause::Missing => Ok(false),
+            read => read.map(|_| true),
+        }
+    }
+
+    /// The store's id, which is `random` if it has none. Of those that nodes create at once, the least counts.
+    pub async fn store_id(&self, random: Uuid) -> Result<Uuid, ArchiveError> {
+        if let Some(id) = self.list("id").await?.pop_first() {
+            return Ok(id);
+        }
+        let key = format!("{}/id/{random}", self.cluster);
+        self.put_parts(&key, Vec::new()).await?;
+        Ok(self.list("id").await?.pop_first().unwrap_or(random))
+    }
+
+    /// Stores a chunk that is not empty, and returns its entry.
+    pub async fn put_chunk(
+        &self,
+        place: Place,
+        chunk: ChunkBuilder,
+    ) -> Result<Entry, ArchiveError> {
+        let (mut entry, mut parts, mut footer) = (chunk.entry, chunk.parts, chunk.footer);
+        footer.aborted.sort();
+        footer.aborted.dedup();
+        let key = self.entry_key(place, "chunks", &entry);
+        let footer = seal(&key, &footer);
+        entry.footer_bytes = u32::try_from(footer.len()).expect("a footer is below 4 GiB");
+        parts.push(footer);
+        self.put_parts(&key, parts).await.map(|()| entry)
+    }
+
+    /// Stores a page that is not empty, and returns its entry. `suffix` is random.
+    pub async fn put_page(
+        &self,
+        place: Place,
+        page: &Page,
+        suffix: u64,
+    ) -> Result<Entry, ArchiveError> {
+        let entry = page.entry(suffix).expect("a page has chunks");
+        let key = self.entry_key(place, "pages", &entry);
+        (self.put_parts(&key, vec![seal(&key, page)]).await).map(|()| entry)
+    }
+
+    /// The chunks of a manifest that end after `from` and its log start, with those of its pages.
+    pub async fn chunks(
+        &self,
+        place: Place,
+        manifest: &Manifest,
+        from: Offset,
+    ) -> Result<Vec<Entry>, ArchiveError> {
+        let (from, mut chunks) = (from.max(manifest.log_start), Vec::new());
+        for entry in manifest.pages.iter().filter(|page| page.end > from) {
+            let key = self.entry_key(place, "pages", entry);
+            let page: Page = self.get_object(&key).await?;
+            if page.entry(entry.suffix) != Some(*entry) {
+                return Err(self.undecodable(&key, DecodeError::Invalid { what: "totals" }));
+            }
+            chunks.extend(page.0);
+        }
+        chunks.extend(&manifest.chunks);
+        chunks.retain(|chunk| chunk.end > from);
+        Ok(chunks)
+    }
+
+    /// Fails for the first chunk of a manifest that the store does not list.
+    pub async fn find_chunks(&self, place: Place, manifest: &Manifest) -> Result<(), ArchiveError> {
+        let chunks = self.chunks(place, manifest, Offset::ZERO).await?;
+        let prefix = format!("topics/{}/{}/chunks", place.0, place.1);
+        let listed: BTreeSet<String> = self.list(&prefix).await?;
+        match chunks.iter().find(|chunk| !listed.contains(&chunk.name())) {
+            Some(lost) => Err(self.error(&self.entry_key(place, "chunks", lost), Cause::Missing)),
+            None => Ok(()),
+        }
+    }
+
+    /// Reads a chunk's footer. The reader begins with the block that has `from`.
+    pub async fn open_chunk(
+        &self,
+        place: Place,
+        entry: &Entry,
+        from: Offset,
+    ) -> Result<ChunkReader<'_>, ArchiveError> {
+        let key = self.entry_key(place, "chunks", entry);
+        let end = entry.bytes.saturating_add(entry.footer_bytes.into());
+        let start = if end <= READ_BYTES { 0 } else { entry.bytes };
+        let mut whole = self.get_exact(&key, start..end).await?;
+        let footer = whole.split_off(whole.len() - entry.footer_bytes as usize);
+        let footer: Footer = unseal(&key, &footer).map_err(|it| self.undecodable(&key, it))?;
+        let sizes = footer.blocks.iter().map(|block| u64::from(block.bytes));
+        if sizes.clone().sum::<u64>() != entry.bytes {
+            return Err(self.undecodable(&key, DecodeError::Invalid { what: "size" }));
+        }
+        let later = footer.blocks.partition_point(|it| it.first_offset <= from);
+        let block = later.saturating_sub(1);
+        Ok(ChunkReader {
+            archive: self,
+            position: sizes.take(block).sum(),
+            whole: (start == 0).then_some(whole),
+            key,
+            footer,
+            block,
+        })
+    }
+}
+
+/// Reads the batches of one chunk.
+#[derive(Debug)]
+pub struct ChunkReader<'a> {
+    archive: &'a Archive,
+    key: String,
+    footer: Footer,
+    /// A small chunk is read with its footer.
+    whole: Option<Bytes>,
+    block: usize,
+    position: u64,
+}
+
+impl ChunkReader<'_> {
+    /// The aborted transactions that overlap the chunk.
+    #[must_use]
+    pub fn aborted(&self) -> &[Aborted] {
+        &self.footer.aborted
+    }
+
+    /// The next whole batches, checked; `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, ArchiveError> {
+        let (first, start) = (self.block, self.position);
+        while let Some(block) = self.footer.blocks.get(self.block)
+            && self.position - start < READ_BYTES
+        {
+            self.position += u64::from(block.bytes);
+            self.block += 1;
+        }
+        if self.block == first {
+            return Ok(None);
+        }
+        let bytes = match &self.whole {
+            Some(whole) => whole.slice(usize::try_from(start).unwrap_or(0)..),
+            None => (self.archive.get_exact(&self.key, start..self.position)).await?,
+        };
+        let mut rest = &bytes[..];
+        for block in &self.footer.blocks[first..self.block] {
+            let batches = rest.split_off(..block.bytes as usize).unwrap_or_default();
+            if checksum([batches]) != block.crc {
+                let error = DecodeError::Invalid { what: "checksum" };
+                return Err(self.archive.undecodable(&self.key, error));
+            }
+        }
+        Ok(Some(bytes))
+    }
+}

@@ -1,0 +1,107 @@
+//! What a restore needs of the cluster's metadata.
+//!
+//! ```text
+//! catalog  list of node i32, list of topic, sized snapshot of the metadata image
+//! topic    id uuid, name string, partitions i32, replication factor i16, option deleted i64, list of setting
+//! setting  name string, value string, is the topic's own bool
+//! ```
+
+use bytes::Bytes;
+use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_types::{NodeId, Timestamp, TopicId};
+
+use crate::object::{Object, read_time, write_time};
+
+/// A topic configuration as it takes effect, wherever it was set.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Setting {
+    /// Its name.
+    pub name: String,
+    /// Its value.
+    pub value: String,
+    /// Whether the topic sets it, and not the cluster or a node.
+    pub is_own: bool,
+}
+
+/// A topic that is or was backed up.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CatalogTopic {
+    /// Names its objects.
+    pub id: TopicId,
+    /// Deleted topics may have the name of another.
+    pub name: String,
+    /// How many it has.
+    pub partitions: i32,
+    /// The least of its partitions.
+    pub replication_factor: i16,
+    /// When the controller noticed that it was deleted.
+    pub deleted: Option<Timestamp>,
+    /// All that apply to it, by name.
+    pub settings: Vec<Setting>,
+}
+
+impl CatalogTopic {
+    /// The value of a setting, without the white space around it.
+    #[must_use]
+    pub fn setting(&self, name: &str) -> Option<&str> {
+        let found = self.settings.iter().find(|it| it.name == name);
+        found.map(|it| it.value.trim())
+    }
+}
+
+/// The cluster's nodes and topics.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Catalog {
+    /// The registered brokers.
+    pub nodes: Vec<NodeId>,
+    /// Also those that have opted out, and the deleted ones.
+    pub topics: Vec<CatalogTopic>,
+    /// From `MetadataImage::encode`. It has the users' SCRAM verifiers, the ACLs and the quotas.
+    pub image: Bytes,
+}
+
+impl Object for Catalog {
+    const KIND: u8 = 4;
+
+    fn write(&self, w: &mut Writer) {
+        w.list(self.nodes.iter().copied(), Writer::node);
+        w.list(self.topics.iter(), |w, topic| {
+            w.uuid(topic.id.get());
+            w.str(&topic.name);
+            w.i32(topic.partitions);
+            w.i16(topic.replication_factor);
+            w.option(topic.deleted, write_time);
+            w.list(topic.settings.iter(), |w, setting| {
+                w.str(&setting.name);
+                w.str(&setting.value);
+                w.bool(setting.is_own);
+            });
+        });
+        w.sized(|w| w.bytes.extend_from_slice(&self.image));
+    }
+
+    fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let setting = |r: &mut Reader<'_>| {
+            Ok(Setting {
+                name: r.str()?,
+                value: r.str()?,
+                is_own: r.bool()?,
+            })
+        };
+        let topic = |r: &mut Reader<'_>| {
+            Ok(CatalogTopic {
+                id: TopicId::new(r.uuid()?),
+                name: r.str()?,
+                partitions: r.i32()?,
+                replication_factor: r.i16()?,
+                deleted: r.option(read_time)?,
+                settings: r.list(setting)?,
+            })
+        };
+        Ok(Self {
+            nodes: r.list(Reader::node)?,
+            topics: r.list(topic)?,
+            image: Bytes::copy_from_slice(r.sized()?.rest()),
+        })
+    }
+}

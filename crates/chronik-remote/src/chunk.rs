@@ -1,0 +1,161 @@
+//! A chunk: record batches as the log has them, then a footer in the envelope of an object.
+//!
+//! ```text
+//! footer   list of block, list of aborted, list of (leader epoch i32, first offset i64)
+//! block    first offset i64, bytes u32, max timestamp i64, CRC-32C u32
+//! aborted  producer id i64, first offset i64, offset of the marker i64
+//! ```
+//! The blocks are whole batches and follow each other from position 0, so a reader can fetch and check a part.
+
+use bytes::Bytes;
+use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_protocol::BatchIter;
+use chronik_types::{LeaderEpoch, Offset, ProducerId, Timestamp};
+
+use crate::manifest::Entry;
+use crate::object::{Object, checksum, read_time, write_time};
+
+/// A chunk is full once it has this many bytes.
+pub const CHUNK_BYTES: u64 = 16 << 20;
+const BLOCK_BYTES: usize = 256 << 10;
+
+/// An aborted transaction that overlaps a chunk.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Aborted {
+    /// Its first record.
+    pub first_offset: Offset,
+    /// Its marker, which may lie beyond the chunk.
+    pub last_offset: Offset,
+    /// Its producer.
+    pub producer_id: ProducerId,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Block {
+    pub(crate) first_offset: Offset,
+    pub(crate) bytes: u32,
+    pub(crate) max_timestamp: Timestamp,
+    pub(crate) crc: u32,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Footer {
+    pub(crate) blocks: Vec<Block>,
+    pub(crate) aborted: Vec<Aborted>,
+    /// Where each leader epoch begins within the chunk.
+    pub(crate) epochs: Vec<(LeaderEpoch, Offset)>,
+}
+
+impl Object for Footer {
+    const KIND: u8 = 3;
+
+    fn write(&self, w: &mut Writer) {
+        w.list(self.blocks.iter(), |w, block| {
+            w.i64(block.first_offset.get());
+            w.u32(block.bytes);
+            write_time(w, block.max_timestamp);
+            w.u32(block.crc);
+        });
+        w.list(self.aborted.iter(), |w, aborted| {
+            w.i64(aborted.producer_id.get());
+            w.i64(aborted.first_offset.get());
+            w.i64(aborted.last_offset.get());
+        });
+        w.list(self.epochs.iter(), |w, (epoch, offset)| {
+            w.i32(epoch.get());
+            w.i64(offset.get());
+        });
+    }
+
+    fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let blocks = r.list(|r| {
+            Ok(Block {
+                first_offset: Offset::new(r.i64()?),
+                bytes: r.u32()?,
+                max_timestamp: read_time(r)?,
+                crc: r.u32()?,
+            })
+        })?;
+        let aborted = r.list(|r| {
+            Ok(Aborted {
+                producer_id: ProducerId::new(r.i64()?),
+                first_offset: Offset::new(r.i64()?),
+                last_offset: Offset::new(r.i64()?),
+            })
+        })?;
+        let epochs = r.list(|r| Ok((LeaderEpoch::new(r.i32()?), Offset::new(r.i64()?))))?;
+        Ok(Self {
+            blocks,
+            aborted,
+            epochs,
+        })
+    }
+}
+
+/// Collects consecutive reads of a log.
+#[derive(Debug)]
+pub struct ChunkBuilder {
+    pub(crate) entry: Entry,
+    pub(crate) parts: Vec<Bytes>,
+    pub(crate) footer: Footer,
+}
+
+impl ChunkBuilder {
+    /// A chunk that follows one that ends at `base`. `suffix` is random.
+    #[must_use]
+    pub fn new(base: Offset, suffix: u64) -> Self {
+        let entry = Entry {
+            base,
+            end: base,
+            bytes: 0,
+            footer_bytes: 0,
+            max_timestamp: Timestamp::from_millis(-1),
+            last_epoch: LeaderEpoch::new(-1),
+            suffix,
+        };
+        Self {
+            entry,
+            parts: Vec::new(),
+            footer: Footer::default(),
+        }
+    }
+
+    /// Of the batches so far.
+    #[must_use]
+    pub const fn bytes(&self) -> u64 {
+        self.entry.bytes
+    }
+
+    /// Adds whole, verified batches, and the aborted transactions that overlap them.
+    pub fn push(&mut self, batches: Bytes, aborted: impl IntoIterator<Item = Aborted>) {
+        let (mut start, mut open) = (0, None::<(Offset, Timestamp)>);
+        for (at, header) in BatchIter::new(&batches).map_while(Result::ok) {
+            let (end, time) = (
+                at + header.size(),
+                Timestamp::from_millis(header.max_timestamp),
+            );
+            let offset = Offset::new(header.base_offset);
+            let (first_offset, max) = open.get_or_insert((offset, time));
+            *max = time.max(*max);
+            if end - start >= BLOCK_BYTES || end == batches.len() {
+                self.footer.blocks.push(Block {
+                    first_offset: *first_offset,
+                    bytes: u32::try_from(end - start).expect("a batch is below 2 GiB"),
+                    max_timestamp: *max,
+                    crc: checksum([&batches[start..end]]),
+                });
+                (start, open) = (end, None);
+            }
+            self.entry.end = Offset::new(header.next_offset());
+            let epoch = LeaderEpoch::new(header.partition_leader_epoch);
+            if std::mem::replace(&mut self.entry.last_epoch, epoch) != epoch {
+                self.footer.epochs.push((epoch, offset));
+            }
+            self.entry.max_timestamp = self.entry.max_timestamp.max(time);
+        }
+        assert_eq!(start, batches.len(), "a chunk takes only whole batches");
+        self.entry.bytes += batches.len() as u64;
+        self.parts.push(batches);
+        self.footer.aborted.extend(aborted);
+    }
+}

@@ -1,0 +1,198 @@
+//! The next manifest of a partition, which its leader builds from the newest one. No I/O.
+//!
+//! Keeps: a manifest's chunks belong to one history of the log, and a compacted topic's chunks have no value
+//! whose tombstone they lack. Records that the log has lost stay in an earlier generation.
+
+use chronik_types::{LeaderEpoch, Offset, Timestamp};
+
+use crate::manifest::{Entry, Generation, Manifest, Page};
+use crate::object::Version;
+
+/// The oldest chunks move to a page once a manifest has [`CHUNKS_MAX`].
+const PAGE_CHUNKS: usize = 64;
+const CHUNKS_MAX: usize = 96;
+/// A compacted topic is uploaded anew when its chunks exceed twice its log by this much.
+const SLACK_BYTES: u64 = 64 << 10;
+
+/// The leader's log at one moment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct LogView {
+    /// The log start offset.
+    pub start: Offset,
+    /// The log end offset, which may not be committed.
+    pub end: Offset,
+    /// Of its segments.
+    pub bytes: u64,
+    /// Whether `cleanup.policy` has `compact`.
+    pub is_compacted: bool,
+    /// Below it the log is compacted.
+    pub cleaned: Offset,
+    /// Below it tombstones and markers may be missing.
+    pub removal: Offset,
+}
+
+/// How a new leader goes on from the newest manifest.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Resumed {
+    /// The log has the manifest's last batch.
+    Continued(Draft),
+    /// The log has lost records, and has no new ones. The manifest stays in force.
+    Shorter,
+    /// The log has other records than the manifest, so the draft begins a new generation.
+    Diverged(Draft),
+}
+
+/// See the module's documentation.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Draft {
+    manifest: Manifest,
+    /// At or beyond the manifest's end: the log has no batch between the two.
+    position: Offset,
+    is_changed: bool,
+}
+
+impl Draft {
+    /// For a partition without a manifest.
+    #[must_use]
+    pub fn new(log: &LogView) -> Self {
+        let mut draft = Self::of(Manifest::default());
+        draft.restart(log);
+        draft.is_changed = log.start > Offset::ZERO;
+        draft
+    }
+
+    fn of(manifest: Manifest) -> Self {
+        Self {
+            position: manifest.end(),
+            manifest,
+            is_changed: false,
+        }
+    }
+
+    /// `epoch_at` gives the leader epoch of an offset in the log.
+    pub fn resume(
+        (version, manifest): (Version, &Manifest),
+        log: &LogView,
+        epoch_at: impl Fn(Offset) -> Option<LeaderEpoch>,
+        now: Timestamp,
+    ) -> Resumed {
+        let mut draft = Self::of(manifest.clone());
+        let Some(last) = manifest.entries().next_back() else {
+            if log.start != manifest.log_start {
+                draft.restart(log);
+            }
+            return Resumed::Continued(draft);
+        };
+        let agrees = |entry: &Entry| {
+            let epoch = epoch_at(entry.end.plus(-1));
+            // A replica that copied a compacted log knows no epoch whose batches were all removed.
+            let may_be_unknown = entry.end <= log.cleaned;
+            entry.end <= log.end
+                && (epoch == Some(entry.last_epoch)
+                    || (may_be_unknown && epoch < Some(entry.last_epoch)))
+        };
+        if last.end <= log.start || agrees(last) {
+            return Resumed::Continued(draft);
+        }
+        let has_new_records =
+            log.end > log.start && epoch_at(log.end.plus(-1)) > Some(last.last_epoch);
+        if log.end < last.end && !has_new_records {
+            return Resumed::Shorter;
+        }
+        draft.manifest.earlier.push(Generation {
+            manifest: version,
+            end: manifest.end(),
+            ended: now,
+        });
+        let shared = (manifest.entries().rev()).find(|it| it.end > log.start && agrees(it));
+        match shared.filter(|_| !log.is_compacted) {
+            Some(shared) => {
+                draft.manifest.pages.retain(|it| it.end <= shared.end);
+                draft.manifest.chunks.retain(|it| it.end <= shared.end);
+                (draft.position, draft.is_changed) = (shared.end, true);
+            }
+            None => draft.restart(log),
+        }
+        Resumed::Diverged(draft)
+    }
+
+    fn restart(&mut self, log: &LogView) {
+        self.manifest.pages.clear();
+        self.manifest.chunks.clear();
+        (self.manifest.log_start, self.manifest.removal) = (log.start, log.removal);
+        (self.position, self.is_changed) = (log.start, true);
+    }
+
+    /// Whether the log may lack tombstones or markers that the chunks need.
+    #[must_use]
+    pub fn is_stale(&self, log: &LogView) -> bool {
+        log.removal > self.position.max(self.manifest.removal)
+    }
+
+    /// Drops what the log has deleted. Begins anew if the chunks are stale, or mostly superseded values.
+    pub fn follow(&mut self, log: &LogView) {
+        let manifest = &mut self.manifest;
+        if log.start > manifest.log_start {
+            manifest.pages.retain(|page| page.end > log.start);
+            manifest.chunks.retain(|chunk| chunk.end > log.start);
+            manifest.log_start = log.start;
+            (self.position, self.is_changed) = (self.position.max(log.start), true);
+        }
+        let is_oversized = log.is_compacted && manifest.bytes() > 2 * log.bytes + SLACK_BYTES;
+        if manifest.entries().next().is_none() {
+            manifest.removal = log.removal;
+        } else if is_oversized || self.is_stale(log) {
+            self.restart(log);
+        }
+    }
+
+    /// Where the next read of the log begins.
+    #[must_use]
+    pub const fn position(&self) -> Offset {
+        self.position
+    }
+
+    /// The log was read up to `position`, and this chunk has all its batches.
+    pub fn advance(&mut self, chunk: Option<Entry>, position: Offset) {
+        if let Some(chunk) = chunk {
+            assert_eq!(chunk.base, self.manifest.end(), "chunks are contiguous");
+            self.manifest.chunks.push(chunk);
+            self.is_changed = true;
+        }
+        assert!(position >= self.manifest.end().max(self.position));
+        self.position = position;
+    }
+
+    /// The chunks that should move to a page now.
+    #[must_use]
+    pub fn full_page(&self) -> Option<Page> {
+        let chunks = &self.manifest.chunks;
+        (chunks.len() >= CHUNKS_MAX).then(|| Page(chunks[..PAGE_CHUNKS].to_vec()))
+    }
+
+    /// Replaces the chunks of a stored page by its entry.
+    pub fn on_page_stored(&mut self, page: Entry) {
+        self.manifest.chunks.retain(|chunk| chunk.end > page.end);
+        self.manifest.pages.push(page);
+    }
+
+    /// The manifest as it is now.
+    #[must_use]
+    pub const fn manifest(&self) -> &Manifest {
+        &self.manifest
+    }
+
+    /// The manifest to store, unless the stored one has the same records.
+    pub fn to_publish(&mut self, covered: Timestamp) -> Option<&Manifest> {
+        self.manifest.covered = covered;
+        self.is_changed.then_some(&self.manifest)
+    }
+
+    /// The result of [`Self::to_publish`] is stored.
+    pub const fn on_published(&mut self) {
+        self.is_changed = false;
+    }
+}
+
+#[cfg(test)]
+mod tests;

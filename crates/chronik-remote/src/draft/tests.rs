@@ -1,0 +1,141 @@
+//! What a leader publishes after retention, compaction and a loss of records.
+
+use super::*;
+
+const NOW: Timestamp = Timestamp::from_millis(9);
+
+fn chunk(base: i64, end: i64, epoch: i32) -> Entry {
+    Entry {
+        base: Offset::new(base),
+        end: Offset::new(end),
+        bytes: 100_000,
+        footer_bytes: 1,
+        max_timestamp: Timestamp::from_millis(end),
+        last_epoch: LeaderEpoch::new(epoch),
+        suffix: 0,
+    }
+}
+
+fn log(start: i64, end: i64) -> LogView {
+    LogView {
+        start: Offset::new(start),
+        end: Offset::new(end),
+        bytes: 1 << 20,
+        ..LogView::default()
+    }
+}
+
+fn compacted(end: i64, removal: i64) -> LogView {
+    LogView {
+        is_compacted: true,
+        removal: Offset::new(removal),
+        ..log(0, end)
+    }
+}
+
+/// Offsets 0 to 10 of epoch 1, and 10 to 20 of epoch 2.
+fn published(log: &LogView) -> Draft {
+    let mut draft = Draft::new(log);
+    for chunk in [chunk(0, 10, 1), chunk(10, 20, 2)] {
+        draft.advance(Some(chunk), chunk.end);
+    }
+    draft.on_published();
+    draft
+}
+
+/// `epochs` are the log's, each with its first offset.
+fn resume(log: &LogView, epochs: &[(i32, i64)]) -> Resumed {
+    let epoch_at = |offset: Offset| {
+        let found = epochs.iter().rfind(|(_, start)| *start <= offset.get());
+        found.map(|(epoch, _)| LeaderEpoch::new(*epoch))
+    };
+    let stored = published(&LogView::default());
+    let version = Version::after(None, 2, NOW, 7);
+    Draft::resume((version, stored.manifest()), log, epoch_at, NOW)
+}
+
+#[test]
+fn a_leader_with_the_last_batch_continues_and_writes_nothing_while_idle() {
+    let Resumed::Continued(mut draft) = resume(&log(0, 20), &[(1, 0), (2, 10), (3, 20)]) else {
+        panic!();
+    };
+    draft.follow(&log(0, 20));
+    assert_eq!((draft.position().get(), draft.to_publish(NOW)), (20, None));
+    assert_eq!(Draft::new(&log(0, 0)).to_publish(NOW), None);
+}
+
+#[test]
+fn a_shorter_log_leaves_the_manifest_alone_until_it_has_other_records() {
+    assert_eq!(resume(&log(0, 0), &[(3, 0)]), Resumed::Shorter);
+    let epochs = [(1, 0), (2, 10), (3, 15)];
+    assert_eq!(resume(&log(0, 15), &epochs), Resumed::Shorter);
+    for (end, epochs, position) in [(16, &epochs[..], 10), (30, &epochs, 10), (30, &[(3, 0)], 0)] {
+        let Resumed::Diverged(draft) = resume(&log(0, end), epochs) else {
+            panic!("{end}");
+        };
+        assert_eq!(draft.position().get(), position);
+        assert_eq!(draft.manifest().end(), draft.position());
+        assert_eq!(draft.manifest().earlier[0].end.get(), 20);
+    }
+}
+
+#[test]
+fn only_a_compacted_log_may_lack_the_epoch_of_the_last_batch() {
+    let epochs = [(1, 0), (3, 25)];
+    assert!(matches!(resume(&log(0, 30), &epochs), Resumed::Diverged(_)));
+    let uncleaned = compacted(30, 0);
+    assert!(matches!(resume(&uncleaned, &epochs), Resumed::Diverged(_)));
+    let cleaned = Offset::new(25);
+    let resumed = resume(
+        &LogView {
+            cleaned,
+            ..uncleaned
+        },
+        &epochs,
+    );
+    assert!(matches!(resumed, Resumed::Continued(_)));
+}
+
+#[test]
+fn the_start_follows_the_log_also_beyond_the_end() {
+    let mut draft = published(&log(0, 20));
+    draft.follow(&log(12, 20));
+    let manifest = draft.to_publish(NOW).unwrap();
+    assert_eq!(manifest.chunks, [chunk(10, 20, 2)]);
+    assert_eq!(manifest.log_start.get(), 12);
+    draft.follow(&log(50, 60));
+    assert_eq!(draft.position().get(), 50);
+    draft.advance(Some(chunk(50, 60, 2)), Offset::new(60));
+}
+
+#[test]
+fn a_compacted_topic_begins_anew_when_tombstones_may_be_missing_or_its_log_has_shrunk() {
+    let position = |first: LogView, later: LogView| {
+        let mut draft = published(&first);
+        draft.follow(&later);
+        draft.position().get()
+    };
+    assert_eq!(position(compacted(40, 0), compacted(40, 20)), 20);
+    assert_eq!(position(compacted(40, 0), compacted(40, 21)), 0);
+    assert_eq!(position(compacted(40, 30), compacted(40, 30)), 20);
+    let shrunk = |view| LogView { bytes: 100, ..view };
+    assert_eq!(position(compacted(40, 0), shrunk(compacted(40, 0))), 0);
+    assert_eq!(position(log(0, 40), shrunk(log(0, 40))), 20);
+}
+
+#[test]
+fn a_manifest_stays_small_with_many_chunks() {
+    let mut draft = Draft::new(&log(0, 0));
+    for base in 0..1_000 {
+        draft.advance(Some(chunk(base, base + 1, 1)), Offset::new(base + 1));
+        if let Some(page) = draft.full_page() {
+            draft.on_page_stored(page.entry(0).unwrap());
+        }
+    }
+    let manifest = draft.manifest();
+    assert_eq!((manifest.pages.len(), manifest.chunks.len()), (15, 40));
+    assert_eq!(
+        (manifest.end().get(), manifest.bytes()),
+        (1_000, 100_000_000)
+    );
+}

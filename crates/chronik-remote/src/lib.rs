@@ -1,0 +1,35 @@
+//! A cluster's backup in an object store (decision 0042).
+//!
+//! ```text
+//! <cluster id>/id/<store id>
+//!              catalog/<version>                 topics and settings, by the controller
+//!              nodes/<node>/<version>            the newest objects of a node, and their times
+//!              groups/<partition>/<version>      the offsets of one partition of __consumer_offsets
+//!              topics/<topic id>/<partition>/manifests/<version>
+//!                                            pages/<offset>-<suffix>
+//!                                            chunks/<offset>-<suffix>
+//! ```
+//! Keeps: no key is used twice, and of several versions the greatest counts. Only `archive` and `point` make
+//! requests. Absent: deleting.
+
+mod archive;
+mod catalog;
+mod chunk;
+mod draft;
+mod manifest;
+mod node_index;
+mod object;
+mod offsets;
+mod point;
+#[cfg(test)]
+mod tests;
+
+pub use archive::{Archive, ArchiveError, Cause, ChunkReader, Counters, clusters};
+pub use catalog::{Catalog, CatalogTopic, Setting};
+pub use chunk::{Aborted, CHUNK_BYTES, ChunkBuilder};
+pub use draft::{Draft, LogView, Resumed};
+pub use manifest::{Entry, Generation, Manifest, Page};
+pub use node_index::{IndexedPartition, NodeIndex};
+pub use object::{Folder, Object, Place, Version};
+pub use offsets::{GroupOffsets, Position, Snapshot};
+pub use point::{Backup, Choice, PartitionPoint};

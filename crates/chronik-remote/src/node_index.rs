@@ -1,0 +1,74 @@
+//! What a node has uploaded. A restore misses none of the objects that it names.
+//!
+//! ```text
+//! index      sampled i64, option base version, option catalog version,
+//!            list of (partition of __consumer_offsets i32, version), list of partition
+//! partition  topic id uuid, partition i32, option manifest version, option covered i64
+//! ```
+//! A node writes one in each interval, also when nothing has changed, because the covered times grow.
+
+use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_types::{PartitionId, Timestamp};
+
+use crate::object::{Object, Place, Version, read_place, read_time, write_place, write_time};
+
+/// A partition that the node leads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct IndexedPartition {
+    /// Its topic and number.
+    pub place: Place,
+    /// Its newest manifest; `None` if it has never had a record.
+    pub manifest: Option<Version>,
+    /// The manifest has every record that was committed before this time. `None` is [`NodeIndex::sampled`].
+    pub covered: Option<Timestamp>,
+}
+
+/// See the module's documentation.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct NodeIndex {
+    /// When the node last read the high watermarks of all its partitions.
+    pub sampled: Timestamp,
+    /// An earlier index of the node whose `groups` and `partitions` still hold. This one then has none.
+    pub base: Option<Version>,
+    /// The newest catalog, if the node is the controller.
+    pub catalog: Option<Version>,
+    /// The newest snapshot of each partition of `__consumer_offsets` that the node leads.
+    pub groups: Vec<(PartitionId, Version)>,
+    /// Without those whose manifests the node has not read yet.
+    pub partitions: Vec<IndexedPartition>,
+}
+
+impl Object for NodeIndex {
+    const KIND: u8 = 6;
+
+    fn write(&self, w: &mut Writer) {
+        write_time(w, self.sampled);
+        w.option(self.base, Version::write);
+        w.option(self.catalog, Version::write);
+        w.list(self.groups.iter(), |w, (shard, version)| {
+            w.i32(shard.get());
+            Version::write(w, *version);
+        });
+        w.list(self.partitions.iter(), |w, partition| {
+            write_place(w, partition.place);
+            w.option(partition.manifest, Version::write);
+            w.option(partition.covered, write_time);
+        });
+    }
+
+    fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            sampled: read_time(r)?,
+            base: r.option(Version::read)?,
+            catalog: r.option(Version::read)?,
+            groups: r.list(|r| Ok((PartitionId::new(r.i32()?), Version::read(r)?)))?,
+            partitions: r.list(|r| {
+                Ok(IndexedPartition {
+                    place: read_place(r)?,
+                    manifest: r.option(Version::read)?,
+                    covered: r.option(read_time)?,
+                })
+            })?,
+        })
+    }
+}

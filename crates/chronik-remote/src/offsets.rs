@@ -1,0 +1,82 @@
+//! The committed offsets of the groups in one partition of `__consumer_offsets`.
+//!
+//! ```text
+//! snapshot  option previous version, list of group
+//! group     name string, type string, list of position
+//! position  topic id uuid, partition i32, offset i64, metadata string
+//! ```
+//! The time in a snapshot's version is taken after the offsets were read.
+
+use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_types::Offset;
+
+use crate::object::{Object, Place, Version, read_place, write_place};
+
+/// A committed offset, or the start offset of a share group.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Position {
+    /// The partition that is read.
+    pub place: Place,
+    /// The next offset to read.
+    pub offset: Offset,
+    /// The consumer's own text.
+    pub metadata: String,
+}
+
+/// The offsets of one group.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct GroupOffsets {
+    /// The group's id.
+    pub name: String,
+    /// As in ListGroups: `classic`, `consumer`, `share` or `streams`.
+    pub group_type: String,
+    /// At least one.
+    pub positions: Vec<Position>,
+}
+
+/// Written whenever the offsets have changed in an interval.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Snapshot {
+    /// Lets a restore notice that the snapshot that it needs is missing.
+    pub previous: Option<Version>,
+    /// By name.
+    pub groups: Vec<GroupOffsets>,
+}
+
+impl Object for Snapshot {
+    const KIND: u8 = 5;
+
+    fn write(&self, w: &mut Writer) {
+        w.option(self.previous, Version::write);
+        w.list(self.groups.iter(), |w, group| {
+            w.str(&group.name);
+            w.str(&group.group_type);
+            w.list(group.positions.iter(), |w, position| {
+                write_place(w, position.place);
+                w.i64(position.offset.get());
+                w.str(&position.metadata);
+            });
+        });
+    }
+
+    fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let position = |r: &mut Reader<'_>| {
+            Ok(Position {
+                place: read_place(r)?,
+                offset: Offset::new(r.i64()?),
+                metadata: r.str()?,
+            })
+        };
+        let group = |r: &mut Reader<'_>| {
+            Ok(GroupOffsets {
+                name: r.str()?,
+                group_type: r.str()?,
+                positions: r.list(position)?,
+            })
+        };
+        Ok(Self {
+            previous: r.option(Version::read)?,
+            groups: r.list(group)?,
+        })
+    }
+}

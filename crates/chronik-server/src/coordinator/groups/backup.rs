@@ -1,0 +1,48 @@
+//! All committed offsets of a shard, for the backup.
+
+use std::sync::Arc;
+
+use chronik_controller::MetadataImage;
+use chronik_coordinator::GroupShard;
+use chronik_remote::{GroupOffsets, Position};
+use chronik_types::{ErrorCode, PartitionId};
+
+use super::GroupCoordinator;
+
+impl GroupCoordinator {
+    /// The groups that have offsets of topics that are backed up, by name. Fails while the shard loads.
+    pub(crate) async fn offsets_to_back_up(
+        &self,
+        shard: PartitionId,
+        image: Arc<MetadataImage>,
+    ) -> Result<Vec<GroupOffsets>, ErrorCode> {
+        let look = move |shard: &GroupShard| {
+            let groups = shard.group_ids().filter_map(|id| group(shard, id, &image));
+            groups.collect()
+        };
+        self.runtime.look(shard, look).await
+    }
+}
+
+fn group(shard: &GroupShard, id: &str, image: &MetadataImage) -> Option<GroupOffsets> {
+    let view = shard.group(id, usize::MAX)?;
+    let positions = view
+        .offsets
+        .into_iter()
+        .filter_map(|(topic, id, committed)| {
+            let topic = image
+                .topic(&topic)
+                .filter(|it| image.is_backed_up(&it.name))?;
+            Some(Position {
+                place: (committed.topic_id.unwrap_or(topic.id), id),
+                offset: committed.offset,
+                metadata: committed.metadata.unwrap_or_default().into(),
+            })
+        });
+    let positions: Vec<_> = positions.collect();
+    (!positions.is_empty()).then(|| GroupOffsets {
+        name: id.to_owned(),
+        group_type: view.group_type.to_owned(),
+        positions,
+    })
+}

@@ -1,0 +1,130 @@
+//! Writes the catalog while this node is the controller: in each round in which the metadata has changed, and
+//! sooner for new and deleted topics.
+
+use std::collections::BTreeMap;
+
+use chronik_controller::topic_config::TOPIC_CONFIGS;
+use chronik_controller::{MetadataImage, TopicImage, topic_import};
+use chronik_io::task;
+use chronik_remote::{ArchiveError, Catalog, CatalogTopic, Cause, Folder, Setting, Version};
+use chronik_settings::NodeConfig;
+use chronik_settings::broker::Origin;
+use chronik_settings::topic::effective;
+use chronik_types::{CollectBTree, Instant, LeaderEpoch, LogIndex, Timestamp, TopicId};
+
+use super::{Attempt, Context};
+
+#[derive(Default)]
+pub(super) struct CatalogWriter {
+    pub(super) attempt: Attempt,
+    /// The last catalog of this term as the controller, its image, and when it was written.
+    written: Option<(Version, Option<LogIndex>, Instant)>,
+    is_round_due: bool,
+}
+
+fn partition_counts(image: &MetadataImage) -> BTreeMap<TopicId, usize> {
+    let topics = image.topics().filter(|it| image.is_backed_up(&it.name));
+    topics
+        .map(|it| (it.id, it.partition_count()))
+        .collect_btree()
+}
+
+impl CatalogWriter {
+    pub(super) fn newest(&self) -> Option<Version> {
+        self.written.map(|(version, ..)| version)
+    }
+
+    /// Returns whether it has written one.
+    pub(super) async fn write_if_due(&mut self, context: &Context, is_round: bool) -> bool {
+        let (node, image) = (&context.node, context.node.image());
+        if node.controller.current_leader() != Some(node.config.node_id) {
+            *self = Self::default();
+            return false;
+        }
+        self.is_round_due |= is_round;
+        if let Some((_, applied, at)) = self.written {
+            let may_hurry = node.env.clock.now() >= at + node.config.upload_interval / 10;
+            self.is_round_due &= applied != image.applied();
+            let has_other_topics =
+                || partition_counts(&image) != node.backup.facts.lock().cataloged;
+            if !self.is_round_due
+                && (applied == image.applied() || !may_hurry || !has_other_topics())
+            {
+                return false;
+            }
+        }
+        // A deposed controller would record the newest topics as deleted.
+        if self.attempt.is_paused(context) || !node.confirm_metadata().await {
+            return false;
+        }
+        let written = self.write(context).await;
+        self.attempt.note(context, written).is_some()
+    }
+
+    async fn write(&mut self, context: &Context) -> Result<(), ArchiveError> {
+        let (archive, node, now) = (&context.archive, context.node.clone(), context.now());
+        let versions = archive.versions(Folder::Catalog).await?;
+        let mut before = Vec::new();
+        for version in versions.iter().rev() {
+            match archive.get::<Catalog>(Folder::Catalog, *version).await {
+                Err(error) if matches!(error.cause, Cause::Corrupt(_)) => {}
+                read => {
+                    before = read?.topics;
+                    break;
+                }
+            }
+        }
+        let image = node.image();
+        let (applied, counts) = (image.applied(), partition_counts(&image));
+        let catalog = task::blocking(move || catalog(&image, &node.config, before, now)).await;
+        let version = context.next_version(versions.last().copied(), LeaderEpoch::new(0));
+        archive.put(Folder::Catalog, version, &catalog).await?;
+        self.written = Some((version, applied, context.node.env.clock.now()));
+        self.is_round_due = false;
+        context.node.backup.facts.lock().cataloged = counts;
+        Ok(())
+    }
+}
+
+/// `before` are the topics of the previous catalog.
+fn catalog(
+    image: &MetadataImage,
+    config: &NodeConfig,
+    mut before: Vec<CatalogTopic>,
+    now: Timestamp,
+) -> Catalog {
+    before.retain(|topic| image.topic_by_id(topic.id).is_none());
+    for topic in &mut before {
+        topic.deleted.get_or_insert(now);
+    }
+    let topics = image.topics().filter(|topic| !topic.name.is_internal());
+    let topics = topics.map(|topic| describe(image, config, topic));
+    Catalog {
+        nodes: image.brokers().map(|broker| broker.node).collect(),
+        topics: topics.chain(before).collect(),
+        image: image.encode(),
+    }
+}
+
+fn describe(image: &MetadataImage, config: &NodeConfig, topic: &TopicImage) -> CatalogTopic {
+    let settings = TOPIC_CONFIGS.iter().filter_map(|row| {
+        let found = effective(image, config, &topic.name, row.name)?;
+        let is_own = found.origin == Origin::Topic;
+        let is_of_import = [topic_import::SOURCE, topic_import::PROMOTED].contains(&row.name);
+        (row.applies_to_all_topics() || (is_own && !is_of_import)).then(|| Setting {
+            name: row.name.to_owned(),
+            value: found.value.to_owned(),
+            is_own,
+        })
+    });
+    // A partition that is being moved has more.
+    let replicas = topic.partitions().map(|(_, it)| it.replicas.len()).min();
+    CatalogTopic {
+        id: topic.id,
+        name: topic.name.to_string(),
+        partitions: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
+        replication_factor: replicas.and_then(|it| it.try_into().ok()).unwrap_or(1),
+        deleted: None,
+        settings: settings.collect(),
+    }
+}

@@ -1,0 +1,473 @@
+//! The backup of one partition that this node leads: reads its log into chunks, and publishes manifests.
+//!
+//! Keeps: a chunk has only records below the last stable offset, and a compacted topic's manifest reaches
+//! the cleaner's offset, because a shorter one would lack keys. Absent: what a manifest lists (`chronik-remote`).
+
+use std::sync::Arc;
+
+use chronik_log::ReadError;
+use chronik_remote::{
+    Aborted, ArchiveError, CHUNK_BYTES, Cause, ChunkBuilder, Draft, Folder, IndexedPartition,
+    LogView, Manifest, Place, Resumed, Version,
+};
+use chronik_types::{LeaderEpoch, Offset, Timestamp};
+
+use super::{Attempt, Context};
+use crate::replica::partition::{Partition, Positions};
+use crate::telemetry::backup::Coverage;
+
+const READ_BYTES: usize = 1 << 20;
+/// How long a loss of records is reported after the partition has gone on.
+const LOSS_SHOWN_MS: i64 = 24 * 3_600_000;
+
+/// The high watermark at a time.
+#[derive(Clone, Copy)]
+struct Sample {
+    time: Timestamp,
+    offset: Offset,
+}
+
+enum State {
+    /// The store has not been read yet.
+    Unread,
+    /// The log is a part of this manifest, and ended at this offset.
+    Shorter(Version, Box<Manifest>, Offset),
+    Drafting(Box<Draft>),
+}
+
+pub(super) struct Upload {
+    pub(super) attempt: Attempt,
+    partition: Arc<Partition>,
+    /// The leader epoch since which this node leads.
+    since: LeaderEpoch,
+    state: State,
+    /// The greatest version in the store.
+    newest: Option<Version>,
+    /// The store has the log's committed records below this offset.
+    end: Offset,
+    /// It has all that were committed before this time.
+    covered: Option<Timestamp>,
+    /// As `covered`, but it also advances between rounds.
+    whole_at: Timestamp,
+    /// The oldest and the newest sample that are not covered.
+    goals: Vec<Sample>,
+    needs_sample: bool,
+    /// Whether this round's manifest is outstanding.
+    wants_manifest: bool,
+    /// Whether a long upload may still publish its progress in this round.
+    may_publish_part: bool,
+    /// The log's size at the last look, and its growth that is not uploaded.
+    size: u64,
+    grown: u64,
+    /// Reads below it are throttled. Later records are not, or the backup could never catch up.
+    backlog_end: Offset,
+    /// When the newest generation began.
+    lost_at: Option<Timestamp>,
+}
+
+#[derive(Default)]
+pub(super) struct Step {
+    pub(super) has_more: bool,
+    pub(super) changes_index: bool,
+}
+
+/// Why a step ended early.
+enum Stop {
+    /// The log or its leader has changed; the next step finds out how.
+    Overtaken,
+    Failed(String),
+}
+
+impl From<ArchiveError> for Stop {
+    fn from(error: ArchiveError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl Upload {
+    pub(super) fn new(partition: Arc<Partition>, since: LeaderEpoch, now: Timestamp) -> Self {
+        Self {
+            attempt: Attempt::default(),
+            since,
+            state: State::Unread,
+            newest: None,
+            end: Offset::ZERO,
+            covered: None,
+            whole_at: now,
+            goals: Vec::new(),
+            needs_sample: true,
+            wants_manifest: true,
+            may_publish_part: false,
+            size: partition.size_bytes(),
+            grown: 0,
+            backlog_end: partition.high_watermark(),
+            lost_at: None,
+            partition,
+        }
+    }
+
+    pub(super) fn place(&self) -> Place {
+        self.partition.key()
+    }
+
+    pub(super) const fn has_manifest(&self) -> bool {
+        self.newest.is_some()
+    }
+
+    pub(super) fn is_of(&self, partition: &Arc<Partition>, since: LeaderEpoch) -> bool {
+        Arc::ptr_eq(&self.partition, partition) && self.since == since
+    }
+
+    /// `None` if another node has led since.
+    fn positions(&self) -> Option<Positions> {
+        let positions = self.partition.positions(None).ok()?;
+        (self.partition.led_since() == Some(self.since)).then_some(positions)
+    }
+
+    /// Called in every pass; makes no request.
+    pub(super) fn observe(&mut self, now: Timestamp, is_round: bool) {
+        let size = self.partition.size_bytes();
+        self.grown += size.saturating_sub(std::mem::replace(&mut self.size, size));
+        self.needs_sample |= is_round;
+        self.wants_manifest |= is_round;
+        self.may_publish_part |= is_round && self.newest_is_read();
+        let Some(positions) = self.positions().filter(|it| it.has_caught_up) else {
+            return;
+        };
+        if self.covered.is_some() && positions.high_watermark <= self.end {
+            self.whole_at = now;
+        }
+        if std::mem::take(&mut self.needs_sample) {
+            self.goals.truncate(1);
+            self.goals.push(Sample {
+                time: now,
+                offset: positions.high_watermark,
+            });
+        }
+    }
+
+    const fn newest_is_read(&self) -> bool {
+        !matches!(self.state, State::Unread)
+    }
+
+    /// Whether a transaction was open at this sample, and still is.
+    fn is_held(&self, goal: &Sample) -> bool {
+        (self.positions()).is_none_or(|it| it.stable.last_stable_offset < goal.offset)
+    }
+
+    pub(super) fn waits_for_transaction(&self) -> bool {
+        self.goals.last().is_some_and(|goal| self.is_held(goal))
+    }
+
+    pub(super) fn is_due(&self, context: &Context) -> bool {
+        let is_reachable = || self.goals.first().is_some_and(|goal| !self.is_held(goal));
+        (self.wants_manifest || self.grown >= CHUNK_BYTES || is_reachable())
+            && !self.attempt.is_paused(context)
+    }
+
+    pub(super) fn coverage(&self, now: Timestamp) -> Coverage {
+        let is_recent =
+            |at: Timestamp| now.as_millis().saturating_sub(at.as_millis()) < LOSS_SHOWN_MS;
+        Coverage {
+            end: self.end,
+            whole_at: self.whole_at,
+            is_complete: self.covered.is_some(),
+            is_shortened: matches!(self.state, State::Shorter(..))
+                || self.lost_at.is_some_and(is_recent),
+        }
+    }
+
+    /// `None` while a restore could not tell whether the partition has records.
+    pub(super) fn indexed(&self, sampled: Timestamp) -> Option<IndexedPartition> {
+        let covered = self.covered.unwrap_or_default();
+        (self.newest.is_some() || self.covered.is_some()).then(|| IndexedPartition {
+            place: self.place(),
+            manifest: self.newest,
+            covered: (covered < sampled).then_some(covered),
+        })
+    }
+
+    /// Uploads at most one chunk, and publishes a manifest if one is due.
+    pub(super) async fn step(&mut self, context: &Context) -> Step {
+        let before = (self.newest, self.covered);
+        let outcome = match Box::pin(self.try_step(context)).await {
+            Ok(()) => Ok(true),
+            Err(Stop::Overtaken) => Ok(false),
+            Err(Stop::Failed(error)) => Err(format!("{}: {error}", self.partition.name())),
+        };
+        let has_progressed = self.attempt.note(context, outcome) == Some(true);
+        let coverage = self.coverage(context.now());
+        (context.node.backup.facts.lock().partitions).insert(self.place(), coverage);
+        Step {
+            has_more: has_progressed && self.is_due(context),
+            changes_index: before != (self.newest, self.covered),
+        }
+    }
+
+    async fn try_step(&mut self, context: &Context) -> Result<(), Stop> {
+        let offline = |_| Stop::Failed("its log is offline".to_owned());
+        self.partition.check_online().map_err(offline)?;
+        self.resume(context).await?;
+        let (time, positions) = (context.now(), self.positions().ok_or(Stop::Overtaken)?);
+        let present = positions.has_caught_up.then_some(Sample {
+            time,
+            offset: positions.high_watermark,
+        });
+        let State::Drafting(draft) = &mut self.state else {
+            (self.wants_manifest, self.grown) = (false, 0);
+            self.goals.clear();
+            self.cover(time);
+            return Ok(());
+        };
+        let (partition, upto) = (&self.partition, positions.stable.last_stable_offset);
+        draft.follow(&view(partition));
+        partition.lower_removal_hold(draft.position());
+        if draft.position() < upto {
+            let is_backlog = draft.position() < self.backlog_end;
+            upload_chunk(context, partition, draft, positions, is_backlog).await?;
+            if partition.led_since() != Some(self.since) {
+                return Err(Stop::Overtaken);
+            }
+            partition.hold_removal(draft.position().min(self.end));
+        }
+        if let Some(page) = draft.full_page() {
+            let suffix = context.node.env.rng.next_u64();
+            draft.on_page_stored((context.archive.put_page(partition.key(), &page, suffix)).await?);
+        }
+        let (position, log) = (draft.position(), view(partition));
+        let is_at_end = position >= upto;
+        self.grown = if is_at_end {
+            0
+        } else {
+            self.grown.saturating_sub(CHUNK_BYTES)
+        };
+        let reached = (self.goals.iter().copied().chain(present)).rfind(|it| it.offset <= position);
+        let has_goal = self
+            .goals
+            .first()
+            .is_some_and(|goal| goal.offset <= position);
+        let has_all_goals = self
+            .goals
+            .last()
+            .is_some_and(|goal| goal.offset <= position);
+        // A running compaction may have removed values for any record below the last stable offset.
+        let is_valid = position >= self.end.max(log.cleaned) && (is_at_end || !log.is_compacted);
+        let is_done = is_at_end || has_all_goals;
+        self.wants_manifest |= position < self.end || has_goal;
+        if self.wants_manifest && is_valid && (is_done || has_goal || self.may_publish_part) {
+            self.publish(context, positions.leader_epoch, reached.map(|it| it.time))
+                .await?;
+            self.goals.retain(|goal| goal.offset > position);
+            (self.wants_manifest, self.may_publish_part) = (!is_done, false);
+        } else if is_at_end && !is_valid {
+            return Err(Stop::Overtaken);
+        }
+        Ok(())
+    }
+
+    /// Reads the newest manifest once, and compares it with the log until that has records of its own.
+    async fn resume(&mut self, context: &Context) -> Result<(), Stop> {
+        let (version, manifest) = match &self.state {
+            State::Drafting(_) => return Ok(()),
+            State::Shorter(_, _, end) if *end == self.partition.log_offsets().log_end => {
+                return Ok(());
+            }
+            State::Shorter(version, manifest, _) => (*version, Manifest::clone(manifest)),
+            State::Unread => match self.read_newest(context).await? {
+                Some(stored) => stored,
+                None => {
+                    self.state = State::Drafting(Box::new(Draft::new(&view(&self.partition))));
+                    return Ok(());
+                }
+            },
+        };
+        let (log, now) = (view(&self.partition), context.now());
+        let epoch_at = |offset| self.partition.epoch_at(offset);
+        let resumed = Draft::resume((version, &manifest), &log, epoch_at, now);
+        if !matches!(resumed, Resumed::Continued(_)) && !self.newest_is_read() {
+            tracing::warn!(event = "remote_backup_longer", partition = %self.partition.name(), log_end = %log.end, backup_end = %manifest.end(), "the log has lost records that the backup has; they stay there, and `chronik remote restore --as` returns them");
+        }
+        if self.covered.is_none() && manifest.covered > Timestamp::default() {
+            (self.covered, self.whole_at) = (Some(manifest.covered), manifest.covered);
+        }
+        self.state = match resumed {
+            Resumed::Shorter => {
+                self.end = log.end;
+                State::Shorter(version, Box::new(manifest), log.end)
+            }
+            Resumed::Continued(draft) | Resumed::Diverged(draft) => {
+                self.end = draft.position();
+                self.lost_at = draft.manifest().earlier.last().map(|it| it.ended);
+                State::Drafting(Box::new(draft))
+            }
+        };
+        Ok(())
+    }
+
+    /// A corrupt manifest is superseded by the newest intact one, so that its chunks and generations stay.
+    async fn read_newest(
+        &mut self,
+        context: &Context,
+    ) -> Result<Option<(Version, Manifest)>, Stop> {
+        let (archive, folder) = (&context.archive, Folder::Manifests(self.place()));
+        let versions = archive.versions(folder).await?;
+        let Some(&newest) = versions.last() else {
+            return Ok(None);
+        };
+        let epoch = self.positions().ok_or(Stop::Overtaken)?.leader_epoch;
+        if i64::from(newest.epoch) > epoch.get().into() {
+            return Err(self.later_epoch(context).await);
+        }
+        let (mut manifest, mut version) = (Manifest::default(), newest);
+        for stored in versions.into_iter().rev() {
+            match archive.get(folder, stored).await {
+                Err(error) if matches!(error.cause, Cause::Corrupt(_)) => {
+                    tracing::warn!(event = "remote_manifest_corrupt", partition = %self.partition.name(), %error, "continuing from the manifest before it");
+                    version = context.next_version(Some(newest), epoch);
+                }
+                read => {
+                    manifest = read?;
+                    break;
+                }
+            }
+        }
+        if version != newest {
+            archive.put(folder, version, &manifest).await?;
+        }
+        self.newest = Some(version);
+        Ok(Some((version, manifest)))
+    }
+
+    /// Either this node has not heard of the new leader yet, or the metadata is older than the backup.
+    async fn later_epoch(&self, context: &Context) -> Stop {
+        let epoch = self.positions().map(|it| it.leader_epoch);
+        match context.node.confirm_metadata().await && self.positions().map(|it| it.leader_epoch) == epoch {
+            true => Stop::Failed(
+                "the backup is from a later leader epoch, as after a rollback of the nodes' disks; \
+                 restore what is needed from it, and then set another chronik.remote.url"
+                    .to_owned(),
+            ),
+            false => Stop::Overtaken,
+        }
+    }
+
+    async fn publish(
+        &mut self,
+        context: &Context,
+        epoch: LeaderEpoch,
+        covered: Option<Timestamp>,
+    ) -> Result<(), Stop> {
+        let (archive, folder) = (&context.archive, Folder::Manifests(self.place()));
+        let State::Drafting(draft) = &mut self.state else {
+            unreachable!("only a draft is published");
+        };
+        if let Some(manifest) = draft.to_publish(covered.or(self.covered).unwrap_or_default()) {
+            if let Some(newest) = self.newest
+                && !archive.has(folder, newest).await?
+            {
+                // The partition's objects were removed, so the draft names chunks that are gone.
+                *self = Self::new(Arc::clone(&self.partition), self.since, self.whole_at);
+                return Err(Stop::Overtaken);
+            }
+            let version = context.next_version(self.newest, epoch);
+            archive.put(folder, version, manifest).await?;
+            draft.on_published();
+            self.newest = Some(version);
+        }
+        self.end = draft.position();
+        self.partition.hold_removal(self.end);
+        covered.into_iter().for_each(|time| self.cover(time));
+        Ok(())
+    }
+
+    fn cover(&mut self, time: Timestamp) {
+        (self.covered, self.whole_at) = (Some(time), self.whole_at.max(time));
+    }
+}
+
+fn view(partition: &Partition) -> LogView {
+    let (offsets, compacted) = (partition.log_offsets(), partition.compacted());
+    LogView {
+        start: offsets.log_start,
+        end: offsets.log_end,
+        bytes: partition.size_bytes(),
+        is_compacted: partition.is_compacted(),
+        cleaned: compacted.cleaned,
+        removal: compacted.removal,
+    }
+}
+
+/// Reads from the draft's position until the chunk is full or the last stable offset is reached.
+async fn upload_chunk(
+    context: &Context,
+    partition: &Partition,
+    draft: &mut Draft,
+    positions: Positions,
+    is_backlog: bool,
+) -> Result<(), Stop> {
+    let (node, upto) = (&context.node, positions.stable.last_stable_offset);
+    let (clock, throttle) = (&node.env.clock, &node.cold_reads);
+    let mut chunk = ChunkBuilder::new(draft.manifest().end(), node.env.rng.next_u64());
+    let (mut from, mut _large) = (draft.position(), None);
+    while from < upto && chunk.bytes() < CHUNK_BYTES {
+        if chunk.bytes() > 0 && _large.is_none() {
+            _large = context.large_chunk.acquire().await.ok();
+        }
+        let turn = if is_backlog {
+            throttle.turn(clock).await
+        } else {
+            None
+        };
+        let read = match partition
+            .read_for_follower(from..upto, READ_BYTES, false)
+            .await
+        {
+            Ok(read) => read,
+            Err(ReadError::OutOfRange { .. } | ReadError::Closed) => return Err(Stop::Overtaken),
+            Err(
+                error @ (ReadError::Corrupt { .. }
+                | ReadError::File(_)
+                | ReadError::UnknownOutcomes { .. }),
+            ) => {
+                return Err(Stop::Failed(error.to_string()));
+            }
+        };
+        if turn.is_some() {
+            throttle.spend(clock.now(), read.batches.len());
+        }
+        drop(turn);
+        if read.batches.is_empty() {
+            // Compaction has removed the rest.
+            from = upto;
+            break;
+        }
+        let outcomes = partition
+            .copy_with_aborted(read.batches, from, positions)
+            .await;
+        let failed = |code| {
+            Stop::Failed(format!(
+                "cannot read the outcomes of its transactions ({code})"
+            ))
+        };
+        let (batches, aborted) = outcomes.map_err(failed)?;
+        if batches.is_empty() {
+            return Err(Stop::Overtaken);
+        }
+        let aborted = aborted.into_iter().map(|it| Aborted {
+            first_offset: it.first_offset,
+            last_offset: it.last_offset,
+            producer_id: it.producer_id,
+        });
+        chunk.push(batches, aborted);
+        from = read.next_offset;
+    }
+    if draft.is_stale(&view(partition)) {
+        return Err(Stop::Overtaken);
+    }
+    let entry = match chunk.bytes() {
+        0 => None,
+        _ => Some(context.archive.put_chunk(partition.key(), chunk).await?),
+    };
+    draft.advance(entry, from);
+    Ok(())
+}

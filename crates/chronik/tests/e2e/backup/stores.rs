@@ -1,0 +1,120 @@
+//! Stores that are full, hang, are emptied or are wrong.
+
+use std::os::unix::fs::PermissionsExt;
+
+use super::{Site, files, start_backed_up, until};
+use crate::filesystem::{Filesystem, MIB};
+use crate::migrate::read;
+use crate::node::{Node, data_dir};
+
+#[track_caller]
+fn until_problem(node: &Node, text: &str) {
+    until(text, || {
+        let (code, said) = node.command(&["cluster", "status"]);
+        code == Some(1) && said.contains(text)
+    });
+    let (code, said) = node.command(&["remote", "status"]);
+    assert!(
+        code == Some(1) && said.contains("problem: the backup of node 1"),
+        "{said}"
+    );
+}
+
+#[test]
+fn a_full_store_is_a_problem_until_it_has_room() {
+    let Some(disk) = Filesystem::tmpfs("a full store", 16 * MIB) else {
+        return;
+    };
+    let site = Site::with_store(disk.data(), data_dir());
+    site.fill("orders", "a\n");
+    site.backed_up();
+    disk.fill_completely();
+    site.source.run("produce orders", "b\n");
+    until_problem(&site.source, "No space left on device");
+    assert_eq!(site.source.metric("chronik_remote_failing"), 1.0);
+    disk.free();
+    site.backed_up();
+    site.restore("orders");
+    assert_eq!(read(&site.target, "orders"), "0=a 1=b");
+}
+
+#[test]
+fn a_store_that_hangs_delays_no_client_and_no_start() {
+    let Some(disk) = Filesystem::ext4("a hanging store", 32 * MIB) else {
+        return;
+    };
+    let site = Site::with_store(disk.data(), data_dir());
+    site.fill("orders", "a\n");
+    site.backed_up();
+    let second;
+    {
+        // Thaws before the nodes are dropped: a process that waits for the volume cannot end.
+        let _frozen = disk.freeze();
+        site.source.run("produce orders", "b\n");
+        second = start_backed_up(&site.dir.path().join("second"), &site.store);
+        second.run("topic create other", "");
+        until_problem(&site.source, "s behind");
+        assert_eq!(site.source.metric("chronik_remote_behind"), 1.0);
+        assert_eq!(site.source.metric("chronik_remote_lag_offsets"), 1.0);
+        assert_eq!(read(&site.source, "orders"), "0=a 1=b");
+    }
+    assert_eq!(site.backed_up()["lag_offsets"], 0);
+    drop(second);
+}
+
+#[test]
+fn what_an_operator_removes_from_the_store_is_uploaded_again() {
+    let site = Site::new();
+    site.fill("orders", "a\n");
+    site.backed_up();
+    let remove = |path: &std::path::Path| {
+        std::fs::rename(path, tempfile::tempdir_in(site.dir.path()).unwrap().path()).unwrap();
+    };
+    let chunk = files(&site.store, "/chunks/").remove(0);
+    assert_eq!(chunk.metadata().unwrap().permissions().mode() & 0o077, 0);
+    remove(chunk.ancestors().nth(2).unwrap());
+    site.source.run("produce orders", "b\n");
+    site.backed_up();
+    site.restore("orders");
+    assert_eq!(read(&site.target, "orders"), "0=a 1=b");
+
+    remove(chunk.ancestors().nth(4).unwrap());
+    site.backed_up();
+    site.restore("orders --as idle");
+    assert_eq!(read(&site.target, "idle"), "0=a 1=b");
+
+    remove(&site.store);
+    until_problem(&site.source, "directory is gone");
+    std::fs::create_dir(&site.store).unwrap();
+    site.source.wait_for_line("remote_store_changed");
+    site.backed_up();
+    site.restore("orders --as again");
+    assert_eq!(read(&site.target, "again"), "0=a 1=b");
+}
+
+#[test]
+fn a_new_leader_supersedes_a_corrupt_manifest() {
+    let mut site = Site::new();
+    site.fill("orders", "a\n");
+    site.backed_up();
+    site.source.run("produce orders", "b\n");
+    site.backed_up();
+    assert_eq!(site.source.terminate(), Some(0));
+    std::fs::write(files(&site.store, "/manifests/").pop().unwrap(), "damaged").unwrap();
+    site.source = start_backed_up(&site.dir.path().join("source"), &site.store);
+    site.backed_up();
+    site.restore("orders");
+    assert_eq!(read(&site.target, "orders"), "0=a 1=b");
+}
+
+#[test]
+fn a_node_without_a_store_says_so_and_has_no_metrics_of_one() {
+    let dir = data_dir();
+    let node = Node::start(dir.path());
+    let (code, said) = node.command(&["remote", "status"]);
+    assert!(
+        code == Some(1) && said.contains("set chronik.remote.url"),
+        "{said}"
+    );
+    assert!(!node.get("/metrics").contains("chronik_remote_"));
+}

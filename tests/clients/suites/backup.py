@@ -1,0 +1,194 @@
+"""Three nodes are backed up under load while leaders are killed, lost, and restored by the commands of docs/backup.md."""
+
+import json
+import os
+import re
+import shutil
+import threading
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import NewTopic
+from harness import RECORDS, Context, eventually, test
+
+from suites import confluent
+from suites.migration import WAIT_SECONDS, Nodes, bounds, read
+from suites.registry import chronik
+
+GUIDE = Path(__file__).parents[3] / "docs" / "backup.md"
+PARTITIONS, KEYS = 3, 40
+COMPACTED = {
+    "cleanup.policy": "compact",
+    "segment.ms": "200",
+    "min.cleanable.dirty.ratio": "0.01",
+    "delete.retention.ms": "100",
+}
+CLIENT = {"reconnect.backoff.max.ms": 200, "log_level": 0}
+
+
+class Load:
+    """Two transactional producers on `orders`, updates and tombstones on `state`, and a group that reads `orders`."""
+
+    def __init__(self, context: Context):
+        self.config = {"bootstrap.servers": context.bootstrap, **CLIENT}
+        self.stops, self.failures = threading.Event(), []
+        self.updates: dict[int, tuple[bytes, bytes | None]] = {}
+        self.commits = 0
+        work = [lambda: self.transact("a"), lambda: self.transact("b"), self.update, self.consume]
+        self.threads = [threading.Thread(target=self.guarded, args=[it], daemon=True) for it in work]
+        for thread in self.threads:
+            thread.start()
+
+    def guarded(self, work: Callable[[], None]) -> None:
+        try:
+            work()
+        except Exception as error:
+            self.failures.append(error)
+
+    def stop(self) -> None:
+        self.stops.set()
+        for thread in self.threads:
+            thread.join()
+        assert not self.failures, self.failures
+
+    def transact(self, id: str) -> None:
+        producer, number = Producer(self.config | {"transactional.id": id}), 0
+        producer.init_transactions(WAIT_SECONDS)
+        while not self.stops.wait(0.02):
+            number += 1
+            commits = number % 3 > 0
+            producer.begin_transaction()
+            try:
+                for partition in range(PARTITIONS):
+                    producer.produce("orders", f"{'kept' if commits else 'aborted'} {id} {number}", partition=partition)
+                producer.flush(WAIT_SECONDS)
+                (producer.commit_transaction if commits else producer.abort_transaction)(WAIT_SECONDS)
+            except KafkaException as error:
+                if not error.args[0].txn_requires_abort():
+                    raise
+                producer.abort_transaction(WAIT_SECONDS)
+
+    def update(self) -> None:
+        def delivered(error: object, message: object) -> None:
+            assert error is None, error
+            self.updates[message.offset()] = (message.key(), message.value())
+
+        producer, number = Producer(self.config | {"enable.idempotence": True}), 0
+        while not self.stops.wait(0.01):
+            # The keys move on, so that a deleted key is not written again.
+            key, is_last = number // 10 + number % KEYS, number % KEYS < 4
+            value = None if is_last else b"%d" % number
+            producer.produce("state", value, b"%d" % key, on_delivery=delivered)
+            producer.poll(0)
+            number += 1
+        assert producer.flush(WAIT_SECONDS) == 0
+
+    def consume(self) -> None:
+        consumer = Consumer(self.config | {"group.id": "billing", "auto.commit.interval.ms": 100})
+        consumer.assign([TopicPartition("orders", partition, 0) for partition in range(PARTITIONS)])
+        while not self.stops.is_set():
+            self.commits += len(consumer.consume(100, 0.1))
+        consumer.close()
+
+    def goes_on(self) -> None:
+        goals = (self.commits + 30, len(self.updates) + 50)
+        has_reached = lambda: self.commits > goals[0] and len(self.updates) > goals[1]  # noqa: E731
+        eventually("the load goes on", lambda: self.failures or has_reached(), WAIT_SECONDS)
+
+
+def last_values(records: list[tuple[bytes, bytes | None]]) -> dict[bytes, bytes]:
+    return {key: value for key, value in dict(records).items() if value is not None}
+
+
+def committed(context: Context) -> dict[int, int]:
+    client = confluent.admin(context)
+    listed = client.list_consumer_group_offsets([ConsumerGroupTopicPartitions("billing")])["billing"]
+    return {it.partition: it.offset for it in listed.result(WAIT_SECONDS).topic_partitions}
+
+
+@test("backup.restores", RECORDS, [], 300, alone=True, registry=True)
+def restores(context: Context) -> None:
+    page, store = GUIDE.read_text(), context.path("store")
+    wait, restore, drill = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
+    name, url = re.search(r'```toml\n"(.*)" = "(.*)"', page).groups()
+    settings = {
+        name: url.replace("/mnt/backup", store),
+        "chronik.remote.upload.interval.ms": 1000,
+        "log.cleaner.backoff.ms": 100,
+        "offsets.topic.num.partitions": 3,
+        "transaction.state.log.num.partitions": 3,
+        "group.initial.rebalance.delay.ms": 0,
+    }
+
+    def follow(script: str, nodes: Nodes) -> str:
+        script = re.sub(r"(chronik1|new1):9092", nodes.context.bootstrap, script).replace("/mnt/backup", store)
+        script = re.sub(r"^chronik ", f"{context.chronik} ", script, flags=re.MULTILINE)
+        return context.run(["bash", "-ec", script], seconds_max=WAIT_SECONDS).decode()
+
+    with ExitStack() as ports:
+        old = Nodes(context, ports, 3, settings)
+        source, admin = old.context, confluent.admin(old.context)
+        topics = [NewTopic("orders", PARTITIONS, 3), NewTopic("state", 1, 3, config=COMPACTED)]
+        for created in admin.create_topics(topics).values():
+            created.result(WAIT_SECONDS)
+        load = Load(source)
+        for topic in ["orders", "state"]:
+            load.goes_on()
+            leader = confluent.leader(source, topic, 0)
+            old.kill(leader)
+            load.goes_on()
+            old.start(leader)
+        load.goes_on()
+        saved = [bounds(source, "orders", partition)[1] for partition in range(PARTITIONS)], len(load.updates)
+        assert "the same store on all nodes" in follow(wait, old)
+        assert "restored 1 topic" in follow(drill, old)
+        load.goes_on()
+
+        # The store stays as the loss leaves it. The old nodes start once more, only to say what they had.
+        for id in old.commands:
+            old.kill(id)
+        shutil.copytree(store, f"{store}-lost")
+        old.start(*old.commands)
+        load.stop()
+        original = [read(source, "orders", partition) for partition in range(PARTITIONS)]
+        positions = committed(source)
+        for id, command in old.commands.items():
+            old.kill(id)
+            shutil.rmtree(command[-1])
+        shutil.rmtree(store)
+        os.rename(f"{store}-lost", store)
+
+        new = Nodes(context, ports, 3, settings)
+        assert "restored" in follow(restore, new)
+        check(new.context, load, original, positions, saved)
+
+
+def check(target: Context, load: Load, original: list, positions: dict[int, int], saved: tuple[list[int], int]) -> None:
+    restored, starts = [read(target, "orders", partition) for partition in range(PARTITIONS)], committed(target)
+    for partition, records in enumerate(restored):
+        assert records == original[partition][: len(records)], partition
+        assert all(offset >= saved[0][partition] for offset, _ in original[partition][len(records) :]), partition
+        assert records and all(record.value.startswith(b"kept") for _, record in records)
+        assert 0 < starts[partition] <= min(positions[partition], bounds(target, "orders", partition)[1])
+
+    end = bounds(target, "state", 0)[1]
+    expected = last_values([update for offset, update in sorted(load.updates.items()) if offset < end])
+    found = last_values([(record.key, record.value) for _, record in read(target, "state", 0)])
+    assert found == expected and end >= saved[1]
+
+    producer = Producer({"bootstrap.servers": target.bootstrap, "transactional.id": "a"})
+    producer.init_transactions(WAIT_SECONDS)
+    producer.begin_transaction()
+    producer.produce("orders", "new", partition=0)
+    producer.commit_transaction(WAIT_SECONDS)
+    consumer = Consumer({"bootstrap.servers": target.bootstrap, "group.id": "billing", "auto.offset.reset": "error"})
+    consumer.assign([TopicPartition("orders", 0)])
+    values, deadline = [], time.monotonic() + WAIT_SECONDS
+    while b"new" not in values and time.monotonic() < deadline:
+        values += [message.value() for message in consumer.consume(100, 0.1)]
+    consumer.close()
+    assert values == [record.value for offset, record in restored[0] if offset >= starts[0]] + [b"new"]
+    assert json.loads(chronik(target, "remote", "status", "--wait", "60s", "--json"))["healthy"]
