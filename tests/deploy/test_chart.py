@@ -46,6 +46,22 @@ class Values(Case):
         settings = self.settings(*flags, values="config: {num.partitions: 3}")
         self.assertEqual({pair: settings[pair.partition("=")[0]] for pair in expected}, expected)
 
+    def test_a_backup_gets_its_url_its_secret_and_its_identity(self) -> None:
+        values = """
+            backup:
+              url: s3://backups/chronik
+              existingSecret: keys
+              serviceAccountAnnotations: {eks.amazonaws.com/role-arn: role}
+              podLabels: {azure.workload.identity/use: true}
+        """
+        self.assertEqual(self.settings(values=values)["chronik.remote.url"], "s3://backups/chronik")
+        items = {item["kind"]: item for item in self.helm.render(values=values)}
+        account, pod = items["ServiceAccount"]["metadata"], items["StatefulSet"]["spec"]["template"]
+        self.assertEqual(account["annotations"], {"eks.amazonaws.com/role-arn": "role"})
+        self.assertEqual(pod["spec"]["serviceAccountName"], account["name"])
+        self.assertEqual(pod["spec"]["containers"][0]["envFrom"], [{"secretRef": {"name": "keys"}}])
+        self.assertEqual(pod["metadata"]["labels"]["azure.workload.identity/use"], "true")
+
     def test_settings_from_a_file_arrive_as_typed(self) -> None:
         values = """
             topics: [2024, orders: 6, "audit:1:3"]

@@ -39,6 +39,8 @@ def timed(words: list[str]) -> tuple[float, float, dict]:
 def fill(topic: str, partitions: int, records: int) -> None:
     create(KAFKA, topic, partitions)
     producer = Producer({"bootstrap.servers": KAFKA, "enable.idempotence": True, "batch.size": 65_536})
+    while len(producer.list_topics(topic, 60).topics[topic].partitions) < partitions:
+        time.sleep(1)
     for number in range(records):
         producer.produce(topic, VALUE, partition=number % partitions)
         if number % 50_000 == 0:
@@ -54,13 +56,17 @@ def delete(topic: str) -> None:
 def plain_copy(topic: str) -> float:
     """The seconds that kcat needs to consume the topic and produce it again, with idempotence."""
     create(CHRONIK, "plain", PARTITIONS)
-    consume = f"kcat -C -b {KAFKA} -t {topic} -o beginning -c {RECORDS} -q -X fetch.queue.backoff.ms=5"
+    # With a full queue, librdkafka would pause for a second.
+    queue = f"-X queued.min.messages={2 * RECORDS} -X queued.max.messages.kbytes={2 * RECORDS}"
+    consume = f"kcat -C -b {KAFKA} -t {topic} -o beginning -c {RECORDS} -q {queue}"
     produce = f"kcat -P -b {CHRONIK} -t plain -X enable.idempotence=true"
     began = time.monotonic()
     subprocess.run(f"{consume} | {produce}", shell=True, check=True)
     seconds = time.monotonic() - began
     reader = Consumer({"bootstrap.servers": CHRONIK, "group.id": "unused"})
-    assert sum(reader.get_watermark_offsets(TopicPartition("plain", it))[1] for it in range(PARTITIONS)) == RECORDS
+    ends = [reader.get_watermark_offsets(TopicPartition("plain", it))[1] for it in range(PARTITIONS)]
+    reader.close()
+    assert sum(ends) == RECORDS, ends
     delete("plain")
     return seconds
 

@@ -5,6 +5,7 @@ mod selection;
 
 use chronik_client::{AclBinding, Client};
 use chronik_controller::acl::{Acl, AclOperation, PatternType, Permission, ResourceType};
+use chronik_import::acl_binding;
 use chronik_types::Principal;
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
@@ -76,7 +77,7 @@ pub(crate) fn parse_principal(text: &str) -> Result<Principal, String> {
 async fn add(args: &ArgMatches, selection: &Selection) -> Outcome {
     let acls = selection.acls();
     let client = cluster::connect(args).await?;
-    let bindings: Vec<_> = acls.iter().map(to_binding).collect();
+    let bindings: Vec<_> = acls.iter().map(acl_binding).collect();
     client.create_acls(&bindings).await.map_err(explain)?;
     print(args, Some("added"), &acls)
 }
@@ -95,7 +96,7 @@ async fn remove(args: &ArgMatches, selection: &Selection) -> Outcome {
         return print(args, Some("dry run: would remove"), &acls);
     }
     if !acls.is_empty() {
-        let bindings: Vec<_> = acls.iter().map(to_binding).collect();
+        let bindings: Vec<_> = acls.iter().map(acl_binding).collect();
         client.delete_acls(&bindings).await.map_err(explain)?;
     }
     print(args, Some("removed"), &acls)
@@ -165,18 +166,6 @@ fn to_json(acl: &Acl) -> Value {
         "operation": acl.operation.name(),
         "permission": acl.permission.name(),
     })
-}
-
-fn to_binding(acl: &Acl) -> AclBinding {
-    AclBinding {
-        resource_type: acl.resource_type.code(),
-        pattern_type: acl.pattern_type.code(),
-        name: acl.name.clone(),
-        principal: acl.principal.clone(),
-        host: acl.host.clone(),
-        operation: acl.operation.code(),
-        permission: acl.permission.code(),
-    }
 }
 
 fn from_binding(binding: AclBinding) -> Option<Acl> {

@@ -51,6 +51,7 @@ use chronik_records::{json_line as record_json, time};
 use chronik_settings::NodeConfig;
 use clap::{ArgMatches, Command};
 
+pub use remote::open_store;
 pub use start::{Start, Summary};
 pub use time::rfc3339;
 

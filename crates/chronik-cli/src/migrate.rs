@@ -106,6 +106,10 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         let target = cluster::connect_to(&target, ClientOptions::default()).await?;
         let console = Console::new(args);
         let migration = Migration::new(connect_source(&source).await?, target, &console);
+        (migration
+            .warn_of_hidden(&selection(args), name != "promote")
+            .await)
+            .map_err(explain)?;
         match name {
             "copy" => Box::pin(copy(args, &migration, &console)).await,
             "verify" => Box::pin(verify(args, &migration, &console)).await,

@@ -1,10 +1,13 @@
 //! `chronik remote`: the state of the backup, and restoring from it.
 
+mod check;
 mod restore;
 mod status;
+mod store;
 
 use clap::{ArgMatches, Command};
 
+pub use self::store::open_store;
 use crate::Outcome;
 
 pub(crate) fn command() -> Command {
@@ -12,12 +15,13 @@ pub(crate) fn command() -> Command {
         .about("Check the backup in chronik.remote.url, and restore topics from it")
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommands([status::command(), restore::command()])
+        .subcommands([status::command(), check::command(), restore::command()])
 }
 
 pub(crate) fn run(args: &ArgMatches) -> Outcome {
     match args.subcommand().expect("clap requires a subcommand") {
         ("status", args) => status::run(args),
+        ("check", args) => check::run(args),
         (_, args) => restore::run(args),
     }
 }

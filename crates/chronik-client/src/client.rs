@@ -67,7 +67,7 @@ pub use status::{
     ReplicatedTopic,
 };
 pub use transactions::{DescribedTransaction, ListedTransaction, TransactionFilter};
-pub use users::{DelegationToken, ScramCredentials};
+pub use users::{DelegationToken, ScramCredentials, StoredCredential};
 
 /// How a client behaves.
 #[derive(Clone, Debug)]

@@ -25,7 +25,9 @@ mod share;
 mod transactional;
 
 pub use backoff::Retry;
-pub use client::{AclBinding, DelegationToken, QuotaEntity, QuotaLimits, ScramCredentials};
+pub use client::{
+    AclBinding, DelegationToken, QuotaEntity, QuotaLimits, ScramCredentials, StoredCredential,
+};
 pub use client::{
     ActiveProducer, DescribedTransaction, HangingReason, ListedTransaction, OpenTransaction,
     OpenTransactions, TransactionFilter,

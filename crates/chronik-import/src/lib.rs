@@ -24,7 +24,9 @@ use chronik_client::{Client, ClientError};
 pub use copy::{Copier, CopyProgress, CopyReport, Until};
 use endpoint::{Endpoint, Side};
 pub use promote::{PromoteOptions, Promoted};
-pub use restore::{PlannedTopic, Restore, RestoreOptions, Restored, TargetState};
+pub use restore::{
+    PlannedTopic, Restore, RestoreOptions, Restored, SecurityPlan, TargetState, acl_binding,
+};
 pub use topics::{IfAbsent, Selection, TopicCopy};
 pub use verify::{Difference, TopicVerdict};
 

@@ -1,30 +1,34 @@
 //! Fills a cluster from a backup: `chronik remote restore`.
 //!
 //! ```text
-//! plan ─► create the topics ─► records ─► end open transactions ─► group offsets ─► promote
+//! plan ─► ACLs ─► topics ─► records ─► end open transactions ─► group offsets ─► users, quotas ─► promote
 //! ```
 //! Keeps: the store is only read, and a topic takes writes only once it has all its records and offsets. All
-//! state is the target's, so every step can be interrupted and run again. Absent: users, ACLs and quotas.
+//! state is the target's, so every step can be interrupted and run again.
 
+mod checks;
 mod offsets;
 mod plan;
 mod records;
+mod registry;
 mod retention;
+mod security;
 mod select;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_client::{Client, ConfigChange, NewTopic};
-use chronik_controller::topic_import;
-use chronik_io::store::StoreUrl;
+use chronik_controller::{registry_topic, topic_import};
+use chronik_io::store::Store;
 use chronik_remote::{ArchiveError, Backup};
-use chronik_types::CollectBTree;
+use chronik_types::{CollectBTree, Timestamp};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 pub use self::plan::{PlannedTopic, RestoreOptions, TargetState};
+pub use self::security::{SecurityPlan, acl_binding};
 use crate::endpoint::{Endpoint, Partition, Side};
-use crate::topics::{PARTITIONS_PER_REQUEST, in_requests};
+use crate::topics::{PARTITIONS_PER_REQUEST, TOPICS_PER_REQUEST, in_requests};
 use crate::{Error, Observer, TopicCopy, settings, some_of};
 
 /// Partitions that are read at a time.
@@ -59,18 +63,18 @@ pub struct Restored {
 }
 
 impl<'a> Restore<'a> {
-    /// Opens the backup of the named cluster, or else of the only one that is meant.
+    /// Opens the backup of the named cluster, or else of the only one that is meant, as it was at a time or is now.
     pub async fn open(
-        url: &StoreUrl,
-        cluster: Option<&str>,
+        store: &Store,
+        (cluster, at): (Option<&str>, Option<Timestamp>),
         target: Client,
         observer: &'a dyn Observer,
     ) -> Result<Self, Error> {
         let own = target.cluster().id.clone();
-        let backup = select::backup(url, cluster, own.as_deref()).await?;
+        let backup = select::backup(store, (cluster, own.as_deref()), at).await?;
         let unnamed = own.as_deref().filter(|_| cluster.is_none());
         Ok(Self {
-            own_topics: select::own_topics(url, unnamed, backup.archive.cluster())
+            own_topics: select::own_topics(store, unnamed, backup.archive.cluster())
                 .await
                 .unwrap_or_default(),
             backup,
@@ -97,31 +101,45 @@ impl<'a> Restore<'a> {
     pub async fn run(
         &self,
         plan: &[PlannedTopic],
+        security: &SecurityPlan,
         options: &RestoreOptions,
     ) -> Result<Restored, Error> {
+        let has_schemas = plan.iter().any(PlannedTopic::is_registry_topic);
         let plan: Vec<_> = (plan.iter().filter(|it| it.state != TargetState::Restored)).collect();
         let mut restored = Restored::default();
-        if plan.is_empty() {
-            return Ok(restored);
-        }
         // Before anything is created, because a damaged snapshot needs the operator's decision.
         let offsets = self.read_offsets(&plan, options).await?;
+        self.create_acls(security).await?;
         self.create(&plan, options).await?;
         let mut topics = self.await_topics(&plan).await?;
+        self.replace_settings(&plan, options).await?;
         (restored.bytes, restored.failed) = self.import_records(&topics).await;
         topics.retain(|(planned, _)| !restored.failed.contains_key(&planned.name));
         self.end_transactions(&topics).await?;
+        self.reserve_schema_ids(&topics).await?;
         restored.groups = self.set_offsets(&topics, offsets, options).await?;
+        self.create_users_and_quotas(security).await?;
+        restored.topics = topics.iter().map(|(it, _)| it.name.clone()).collect();
+        // Validation needs the registry, and must be on before a topic takes writes.
+        let (schemas, others): (Vec<_>, _) =
+            topics.into_iter().partition(|it| it.0.is_registry_topic());
+        self.promote(&schemas).await?;
+        if has_schemas && !restored.failed.contains_key(registry_topic::TOPIC) {
+            self.hand_over_schemas().await?;
+        }
+        self.promote(&others).await?;
+        Ok(restored)
+    }
+
+    async fn promote(&self, topics: &records::Topics<'_>) -> Result<(), Error> {
+        for (planned, _) in topics {
+            self.set_validation(planned).await;
+        }
         let copies: Vec<_> = topics.iter().map(|(_, copy)| Arc::clone(copy)).collect();
         let partitions = Partition::all_of(&copies);
         let bounds = self.target.bounds(&partitions).await?;
         self.target.promote(&copies, &bounds).await?;
-        self.target.await_promotion(&partitions).await?;
-        for (planned, _) in topics {
-            self.set_registry_settings(planned).await;
-            restored.topics.push(planned.name.clone());
-        }
-        Ok(restored)
+        self.target.await_promotion(&partitions).await
     }
 
     async fn create(&self, plan: &[&PlannedTopic], options: &RestoreOptions) -> Result<(), Error> {
@@ -171,6 +189,26 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
+    /// A run that resumes may have other settings than the first, as after its warning of retention.
+    async fn replace_settings(
+        &self,
+        plan: &[&PlannedTopic],
+        options: &RestoreOptions,
+    ) -> Result<(), Error> {
+        let changes = options.configs.clone().into_iter();
+        let changes: Vec<_> = changes
+            .map(|(name, value)| ConfigChange::Set(name, value))
+            .collect();
+        let begun = plan
+            .iter()
+            .filter(|it| it.state == TargetState::Begun && !changes.is_empty());
+        let changes: Vec<_> = begun.map(|it| (it.name.clone(), changes.clone())).collect();
+        for changes in changes.chunks(TOPICS_PER_REQUEST) {
+            (self.target.client.alter_topics(changes).await).map_err(Error::Target)?;
+        }
+        Ok(())
+    }
+
     /// A client may have created one of the names meanwhile, and a node may not know the new topics yet.
     async fn await_topics<'p>(
         &self,
@@ -203,8 +241,8 @@ impl<'a> Restore<'a> {
         Ok(topics)
     }
 
-    /// The registry checks its topic's records when it takes it over, so these settings come last.
-    async fn set_registry_settings(&self, planned: &PlannedTopic) {
+    /// A target that refuses schema validation still gets the records.
+    async fn set_validation(&self, planned: &PlannedTopic) {
         let (entries, _) = planned.settings();
         let settings = entries
             .into_iter()

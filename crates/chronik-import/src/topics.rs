@@ -11,7 +11,7 @@ use chronik_client::{ClientError, ConfigEntry, NewTopic, Topic};
 use chronik_controller::registry_topic;
 use chronik_controller::topic_import::{self, Promotion};
 use chronik_protocol::ApiKey;
-use chronik_types::{CollectBTree, TopicId, Uuid};
+use chronik_types::{CollectBTree, ErrorCode, TopicId, Uuid};
 
 use crate::{Error, Migration, settings, some_of};
 
@@ -67,7 +67,7 @@ pub struct TopicCopy {
     pub(crate) tombstone_retention: Option<i64>,
     pub(crate) promotion: Option<Promotion>,
     /// Those of [`settings::RETENTION`] at the target.
-    retention: Vec<ConfigEntry>,
+    pub(crate) retention: Vec<ConfigEntry>,
     /// Set if the settings have come apart since the creation, so that the copy would lose records.
     pub(crate) keeps_less: Option<String>,
 }
@@ -167,6 +167,31 @@ impl Migration<'_> {
         }
         self.compare_retention(&mut survey.copies).await?;
         Ok(survey.copies.into_iter().map(Arc::new).collect())
+    }
+
+    /// Warns if the source's user may not describe everything, because the source then leaves things out silently.
+    pub async fn warn_of_hidden(
+        &self,
+        selection: &Selection,
+        of_groups: bool,
+    ) -> Result<(), Error> {
+        let client = &self.source.client;
+        let (_, failed) = (client.metadata(&["__no_such_topic"]).await).map_err(Error::Source)?;
+        let hides_topics = failed
+            .iter()
+            .any(|it| it.1 == ErrorCode::TopicAuthorizationFailed);
+        if hides_topics && selection.names.is_none() {
+            (self.observer).warning("the source hides the topics that its user may not describe, so --all may miss some");
+        }
+        if of_groups
+            && !client
+                .may_describe_any_group()
+                .await
+                .map_err(Error::Source)?
+        {
+            (self.observer).warning("the source hides the groups that its user may not describe; allow it Describe on all groups before the promotion");
+        }
+        Ok(())
     }
 
     /// Warns when the source adds partitions to these topics. Never returns.

@@ -1,6 +1,6 @@
 //! Object stores: immutable objects under keys whose parts are separated by `/`.
 //!
-//! Absent: timeouts and retries. A request to a store that hangs never ends, and holds only its own thread.
+//! Absent: the clients of buckets (`chronik-buckets`), so that neither the server nor the simulator compiles them.
 
 mod directory;
 
@@ -15,33 +15,88 @@ use percent_encoding::percent_decode_str;
 
 use crate::fs::IoFuture;
 
-/// Every listing has all objects whose [`ObjectStore::put`] has ended.
+/// Every listing has all objects whose [`ObjectStore::put`] has ended. No error contains a secret.
 pub trait ObjectStore: fmt::Debug + Send + Sync {
-    /// Stores the concatenated parts durably. A reader sees all of them, or no object.
+    /// Stores the concatenated parts durably. A reader sees all of them, or no object. After an error the
+    /// object may still appear.
     fn put(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()>;
     /// The bytes of `range` that the object has. A missing object is `NotFound`.
     fn get(&self, key: &str, range: Range<u64>) -> IoFuture<Bytes>;
     /// The next part of each key that begins with `prefix` and a `/`, in any order.
     fn list(&self, prefix: &str) -> IoFuture<Vec<String>>;
+    /// A missing object is no error.
+    fn delete(&self, key: &str) -> IoFuture<()>;
 }
 
-/// Where a store is.
+/// A store that has made no request yet.
+#[derive(Clone, Debug)]
+pub struct Store {
+    /// Where it is.
+    pub url: StoreUrl,
+    /// Its objects.
+    pub objects: Arc<dyn ObjectStore>,
+}
+
+impl Store {
+    /// The store in a directory, which its first object creates.
+    #[must_use]
+    pub fn directory(path: PathBuf) -> Self {
+        Self {
+            objects: Arc::new(directory::Directory::new(path.clone())),
+            url: StoreUrl::Directory(path),
+        }
+    }
+}
+
+/// The API of a bucket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Cloud {
+    /// Amazon S3, and stores that are compatible with it.
+    S3,
+    /// Google Cloud Storage.
+    Google,
+    /// Azure Blob Storage.
+    Azure,
+}
+
+impl Cloud {
+    const fn scheme(self) -> &'static str {
+        match self {
+            Self::S3 => "s3",
+            Self::Google => "gs",
+            Self::Azure => "az",
+        }
+    }
+}
+
+/// A bucket or container, or a part of it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct StoreUrl {
-    directory: PathBuf,
+pub struct Bucket {
+    /// Its API.
+    pub cloud: Cloud,
+    /// Its name.
+    pub name: String,
+    /// What all keys begin with, without a `/` at either end; possibly empty.
+    pub prefix: String,
+}
+
+/// Where a store is. It never holds a secret.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum StoreUrl {
+    /// `file://`, with an absolute path.
+    Directory(PathBuf),
+    /// `s3://`, `gs://` or `az://`.
+    Bucket(Bucket),
 }
 
 impl StoreUrl {
-    /// Makes no request yet.
-    #[must_use]
-    pub fn open(&self) -> Arc<dyn ObjectStore> {
-        Arc::new(directory::Directory::new(self.directory.clone()))
-    }
-
     /// Whether the store lies in this directory, judged by the paths alone.
     #[must_use]
     pub fn is_within(&self, directory: &Path) -> bool {
-        std::path::absolute(directory).is_ok_and(|it| self.directory.starts_with(it))
+        let Self::Directory(path) = self else {
+            return false;
+        };
+        std::path::absolute(directory).is_ok_and(|it| path.starts_with(it))
     }
 }
 
@@ -49,28 +104,58 @@ impl FromStr for StoreUrl {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        const EXAMPLE: &str = "such as file:///mnt/backup";
         let (scheme, rest) = text.trim().split_once("://").unwrap_or_default();
-        if !scheme.eq_ignore_ascii_case("file") {
-            return Err(format!("must be the URL of a directory, {EXAMPLE}"));
+        if scheme.eq_ignore_ascii_case("file") {
+            return directory(rest.strip_prefix("localhost").unwrap_or(rest)).map(Self::Directory);
         }
-        let path = rest.strip_prefix("localhost").unwrap_or(rest);
-        let path = percent_decode_str(path).decode_utf8();
-        let path = path.map_err(|_| "has a percent-encoded path that is not UTF-8".to_owned())?;
-        if !path.starts_with('/') {
-            return Err(format!(
-                "needs an absolute path, with three slashes, {EXAMPLE}"
-            ));
+        let mut clouds = [Cloud::S3, Cloud::Google, Cloud::Azure].into_iter();
+        let Some(cloud) = clouds.find(|it| scheme.eq_ignore_ascii_case(it.scheme())) else {
+            let forms =
+                "s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///PATH";
+            return Err(format!("must be {forms}"));
+        };
+        let parts: Vec<_> = rest.split('/').filter(|part| !part.is_empty()).collect();
+        let is_plain = |part: &&str| {
+            let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.=".contains(c);
+            part.chars().all(is_allowed) && !part.chars().all(|c| c == '.')
+        };
+        match parts.split_first().filter(|_| parts.iter().all(is_plain)) {
+            Some((name, prefix)) => Ok(Self::Bucket(Bucket {
+                cloud,
+                name: (*name).to_owned(),
+                prefix: prefix.join("/"),
+            })),
+            None => Err("needs a bucket, and perhaps a prefix, of letters, digits and - _ . =; the endpoint and the credentials come from environment variables".to_owned()),
         }
-        let directory = Path::new(&*path).components().collect();
-        Ok(Self { directory })
+    }
+}
+
+fn directory(path: &str) -> Result<PathBuf, String> {
+    let path = percent_decode_str(path).decode_utf8();
+    let path = path.map_err(|_| "has a percent-encoded path that is not UTF-8".to_owned())?;
+    match path.starts_with('/') {
+        true => Ok(Path::new(&*path).components().collect()),
+        false => {
+            Err("needs an absolute path, with three slashes, such as file:///mnt/backup".to_owned())
+        }
     }
 }
 
 impl fmt::Display for StoreUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let path = self.directory.to_string_lossy();
-        write!(f, "file://{}", path.replace('%', "%25"))
+        match self {
+            Self::Directory(path) => {
+                write!(f, "file://{}", path.to_string_lossy().replace('%', "%25"))
+            }
+            Self::Bucket(Bucket {
+                cloud,
+                name,
+                prefix,
+            }) => {
+                let slash = if prefix.is_empty() { "" } else { "/" };
+                write!(f, "{}://{name}{slash}{prefix}", cloud.scheme())
+            }
+        }
     }
 }
 
@@ -79,15 +164,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_names_an_absolute_directory() {
+    fn a_url_names_an_absolute_directory_or_a_bucket_and_no_secret() {
         let shown = |text: &str| text.parse::<StoreUrl>().map(|url| url.to_string());
         for text in [" FILE:///a b/c/\r", "file://localhost/a%20b//c"] {
             assert_eq!(shown(text).unwrap(), "file:///a b/c");
         }
+        assert_eq!(shown("S3://logs/a//b/").unwrap(), "s3://logs/a/b");
+        assert_eq!(shown("az://logs/").unwrap(), "az://logs");
         assert!(shown("file://mnt/x").unwrap_err().contains("three slashes"));
-        for text in ["/mnt/x", "s3://key:secret@bucket"] {
-            let refusal = shown(text).unwrap_err();
-            assert!(refusal.contains("file:///") && !refusal.contains("secret"));
+        for text in [
+            "/secret",
+            "s3://key:secret@logs",
+            "az://logs?sig=secret",
+            "gs://",
+            "s3://logs/../x",
+        ] {
+            assert!(!shown(text).unwrap_err().contains("secret"), "{text}");
         }
     }
 }

@@ -9,7 +9,7 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use chronik_controller::codec::DecodeError;
-use chronik_io::store::{ObjectStore, StoreUrl};
+use chronik_io::store::{ObjectStore, Store};
 use chronik_types::{ClusterId, CollectBTree, Offset, Uuid};
 
 use crate::chunk::{Aborted, ChunkBuilder, Footer};
@@ -69,14 +69,14 @@ pub struct Counters {
 }
 
 /// The clusters that have a catalog in a store.
-pub async fn clusters(url: &StoreUrl) -> Result<Vec<ClusterId>, ArchiveError> {
-    let names = url.open().list("").await.map_err(|error| ArchiveError {
-        url: url.to_string(),
+pub async fn clusters(store: &Store) -> Result<Vec<ClusterId>, ArchiveError> {
+    let names = store.objects.list("").await.map_err(|error| ArchiveError {
+        url: store.url.to_string(),
         cause: Cause::Store(error.to_string()),
     })?;
     let mut found = Vec::new();
     for id in names.iter().filter_map(|name| name.parse().ok()) {
-        let archive = Archive::new(url, ClusterId::new(id), Arc::default());
+        let archive = Archive::new(store, ClusterId::new(id), Arc::default());
         if !archive.versions(Folder::Catalog).await?.is_empty() {
             found.push(archive.cluster);
         }
@@ -97,10 +97,10 @@ pub struct Archive {
 impl Archive {
     /// Makes no request yet.
     #[must_use]
-    pub fn new(url: &StoreUrl, cluster: ClusterId, counters: Arc<Counters>) -> Self {
+    pub fn new(store: &Store, cluster: ClusterId, counters: Arc<Counters>) -> Self {
         Self {
-            store: url.open(),
-            url: url.to_string().into(),
+            store: Arc::clone(&store.objects),
+            url: store.url.to_string().into(),
             cluster,
             counters,
         }

@@ -9,11 +9,12 @@
 //!                                            pages/<offset>-<suffix>
 //!                                            chunks/<offset>-<suffix>
 //! ```
-//! Keeps: no key is used twice, and of several versions the greatest counts. Only `archive` and `point` make
+//! Keeps: no key is used twice, and of several versions the greatest counts. Only `archive`, `check` and `point` make
 //! requests. Absent: deleting.
 
 mod archive;
 mod catalog;
+mod check;
 mod chunk;
 mod draft;
 mod manifest;
@@ -26,6 +27,7 @@ mod tests;
 
 pub use archive::{Archive, ArchiveError, Cause, ChunkReader, Counters, clusters};
 pub use catalog::{Catalog, CatalogTopic, Setting};
+pub use check::check;
 pub use chunk::{Aborted, CHUNK_BYTES, ChunkBuilder};
 pub use draft::{Draft, LogView, Resumed};
 pub use manifest::{Entry, Generation, Manifest, Page};

@@ -39,15 +39,17 @@ pub struct PartitionPoint {
     pub is_known: bool,
 }
 
-/// A cluster's backup, as of its newest catalog.
+/// A cluster's backup, as of its newest catalog or of a time.
 #[derive(Debug)]
 pub struct Backup {
     /// Its objects.
     pub archive: Archive,
-    /// Without the metadata image.
+    /// Its topics, and the metadata image.
     pub catalog: Catalog,
     /// When the newest index or catalog was written.
     pub written: Timestamp,
+    /// Objects that were written later do not count.
+    pub at: Option<Timestamp>,
     indexes: BTreeMap<NodeId, BTreeSet<Version>>,
     /// The manifests that nodes name, each with its covered time.
     manifests: BTreeMap<Place, Vec<(Option<Version>, Timestamp)>>,
@@ -56,9 +58,13 @@ pub struct Backup {
 
 impl Backup {
     /// Reads each node's newest index, and the newest catalog. `None` if there is no catalog.
-    pub async fn open(archive: Archive) -> Result<Option<Self>, ArchiveError> {
+    pub async fn open(
+        archive: Archive,
+        at: Option<Timestamp>,
+    ) -> Result<Option<Self>, ArchiveError> {
         let mut backup = Self {
             archive,
+            at,
             catalog: Catalog::default(),
             written: Timestamp::default(),
             indexes: BTreeMap::new(),
@@ -73,21 +79,26 @@ impl Backup {
             .into_iter()
             .map(NodeId::new)
         {
-            let versions = backup.archive.versions(Folder::Node(node)).await?;
+            let versions = backup.versions(Folder::Node(node)).await?;
             if let Some(&newest) = versions.last() {
                 named = named.max(backup.read_index(node, newest, |_| true).await?);
                 backup.written = backup.written.max(newest.time);
                 backup.indexes.insert(node, versions);
             }
         }
-        let listed = backup.archive.versions(Folder::Catalog).await?.pop_last();
+        let listed = backup.versions(Folder::Catalog).await?.pop_last();
         let Some(version) = named.max(listed) else {
             return Ok(None);
         };
         backup.catalog = backup.archive.get(Folder::Catalog, version).await?;
-        backup.catalog.image = bytes::Bytes::new();
         backup.written = backup.written.max(version.time);
         Ok(Some(backup))
+    }
+
+    async fn versions(&self, folder: Folder) -> Result<BTreeSet<Version>, ArchiveError> {
+        let mut versions = self.archive.versions(folder).await?;
+        versions.retain(|version| self.at.is_none_or(|at| version.time <= at));
+        Ok(versions)
     }
 
     /// Notes the objects that an index names, and returns its catalog.
@@ -143,7 +154,7 @@ impl Backup {
     ) -> Result<PartitionPoint, ArchiveError> {
         let (folder, named) = (Folder::Manifests(place), self.manifests.get(&place));
         let named = named.map_or(&[][..], Vec::as_slice);
-        let listed = self.archive.versions(folder).await?;
+        let listed = self.versions(folder).await?;
         let versions = listed.into_iter().chain(named.iter().filter_map(|it| it.0));
         let newest =
             (versions.filter(|it| choice.until.is_none_or(|until| it.time <= until))).max();
@@ -179,7 +190,7 @@ impl Backup {
         let mut groups = Vec::new();
         for shard in shards {
             let folder = Folder::Groups(shard);
-            let mut versions = self.archive.versions(folder).await?;
+            let mut versions = self.versions(folder).await?;
             versions.extend(self.snapshots.get(&shard));
             let Some(&newest) = versions.last() else {
                 continue;

@@ -154,9 +154,9 @@ fn a_later_format_and_a_gap_between_chunks_are_refused() {
 
 async fn archive() -> (tempfile::TempDir, Archive) {
     let dir = tempfile::tempdir().unwrap();
-    let url = format!("file://{}", dir.path().display()).parse().unwrap();
+    let store = chronik_io::store::Store::directory(dir.path().to_owned());
     let cluster = ClusterId::new(Uuid::from_bytes([1; 16]));
-    let archive = Archive::new(&url, cluster, Arc::default());
+    let archive = Archive::new(&store, cluster, Arc::default());
     let catalog = Catalog::default();
     let stored = archive.put(Folder::Catalog, version(0, 1), &catalog).await;
     stored.unwrap();
@@ -164,7 +164,7 @@ async fn archive() -> (tempfile::TempDir, Archive) {
 }
 
 async fn open(archive: &Archive) -> Backup {
-    Backup::open(archive.clone()).await.unwrap().unwrap()
+    Backup::open(archive.clone(), None).await.unwrap().unwrap()
 }
 
 #[tokio::test]

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_io::Env;
+use chronik_io::store::Store;
 use chronik_io::task::{BoxFuture, Owners};
 use chronik_raft::RaftNode;
 use chronik_settings::{NodeConfig, REGISTRY_LISTENER};
@@ -58,7 +59,7 @@ pub struct Node {
 impl Node {
     /// Starts a node without a console or a schema registry, whose log levels cannot be changed.
     pub async fn start(env: Env, config: NodeConfig) -> Result<Self, StartError> {
-        Self::start_with(env, config, Arc::new(NoLogLevels), None, None).await
+        Self::start_with(env, config, Arc::new(NoLogLevels), None, None, None).await
     }
 
     /// As [`Self::start`], with a schema registry.
@@ -67,18 +68,29 @@ impl Node {
         config: NodeConfig,
         registry: Arc<dyn SchemaRegistry>,
     ) -> Result<Self, StartError> {
-        Self::start_with(env, config, Arc::new(NoLogLevels), None, Some(registry)).await
+        Self::start_with(
+            env,
+            config,
+            Arc::new(NoLogLevels),
+            None,
+            Some(registry),
+            None,
+        )
+        .await
     }
 
-    /// Starts a node; it serves once [`Node::until_ready`] returns.
+    /// Starts a node; it serves once [`Node::until_ready`] returns. `store` is that of `chronik.remote.url`.
     pub fn start_with(
         env: Env,
         config: NodeConfig,
         log_levels: Arc<dyn LogLevels>,
         console: Option<Console>,
         registry: Option<Arc<dyn SchemaRegistry>>,
+        store: Option<Store>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(construct::node(env, config, log_levels, console, registry))
+        Box::pin(construct::node(
+            env, config, log_levels, console, registry, store,
+        ))
     }
 
     /// Returns once the broker is registered and serves.

@@ -828,7 +828,13 @@ const GENERAL: &[Setting] = &[
         "chronik.remote.url",
         "",
         Kind::Text,
-        "Store to which all topics and group offsets are backed up, as file:///PATH of a directory that all nodes share. Default: no backup.",
+        "Store to which all topics and group offsets are backed up, as s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or file:///PATH of a directory that all nodes share. Default: no backup.",
+    ),
+    plain(
+        "chronik.remote.instance.credentials",
+        "false",
+        Kind::Bool,
+        "Whether a node without other credentials for its bucket asks the cloud's instance-metadata service for the machine's identity.",
     ),
     plain(
         "chronik.remote.upload.interval.ms",

@@ -124,6 +124,8 @@ pub struct NodeConfig {
     pub old_reads_bytes_per_second: Option<u64>,
     /// `chronik.remote.url`
     pub remote_url: Option<StoreUrl>,
+    /// `chronik.remote.instance.credentials`
+    pub remote_instance_credentials: bool,
     /// `chronik.remote.upload.interval.ms`
     pub upload_interval: Duration,
     /// `chronik.scrub.bytes.per.second`; 0 turns the scrub off.
@@ -334,6 +336,7 @@ impl NodeConfig {
             produce_pipeline_max: read.parsed("chronik.produce.pipeline.max")?,
             old_reads_bytes_per_second: read.optional("chronik.old.reads.bytes.per.second")?,
             remote_url: read.remote_url()?,
+            remote_instance_credentials: read.parsed("chronik.remote.instance.credentials")?,
             upload_interval: read.millis("chronik.remote.upload.interval.ms")?,
             scrub_bytes_per_second: read.parsed("chronik.scrub.bytes.per.second")?,
             scrub_interval: read.millis("chronik.scrub.interval.ms")?,

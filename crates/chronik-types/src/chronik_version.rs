@@ -34,7 +34,8 @@ pub enum ChronikVersion {
     ShareState = 9,
     /// Importing topics: `chronik.import.source`, `chronik.import.promoted` and ImportBatches.
     Import = 10,
-    /// The backup: its objects of format 1, `chronik.remote.backup`, and version 1 of the node report.
+    /// The backup: its objects of format 1, `chronik.remote.backup`, version 1 of the node report, and stored keys
+    /// in AlterUserScramCredentials.
     Backup = 11,
 }
 

@@ -42,6 +42,17 @@ auth:
 schemaRegistry:
   enabled: false
 
+backup:
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX turns the backup on.
+  url: ""
+  # A Secret whose keys become variables, such as AWS_ACCESS_KEY_ID, and files in /etc/chronik-backup.
+  existingSecret: ""
+  # For a workload identity. With annotations, the pods get a ServiceAccount with the release's full name.
+  serviceAccountAnnotations: {}
+  podLabels: {}
+  # Whether the nodes may ask instance metadata for an identity, as on GKE.
+  instanceCredentials: false
+
 # Access from outside Kubernetes, through one Service per pod.
 external:
   enabled: false

@@ -1,7 +1,6 @@
-"""Three nodes are backed up under load while leaders are killed, lost, and restored by the commands of docs/backup.md."""
+"""Three nodes are backed up under load while leaders are killed, and then lost; docs/backup.md restores them."""
 
 import json
-import os
 import re
 import shutil
 import threading
@@ -14,8 +13,9 @@ from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaExcepti
 from confluent_kafka.admin import NewTopic
 from harness import RECORDS, Context, eventually, test
 
-from suites import confluent
+from suites import confluent, stores
 from suites.migration import WAIT_SECONDS, Nodes, bounds, read
+from suites.mirror_maker import write_properties
 from suites.registry import chronik
 
 GUIDE = Path(__file__).parents[3] / "docs" / "backup.md"
@@ -26,6 +26,7 @@ COMPACTED = {
     "min.cleanable.dirty.ratio": "0.01",
     "delete.retention.ms": "100",
 }
+STORES = {"directory": stores.directory, "minio": stores.minio, "azurite": stores.azurite}
 CLIENT = {"reconnect.backoff.max.ms": 200, "log_level": 0}
 
 
@@ -109,27 +110,29 @@ def committed(context: Context) -> dict[int, int]:
     return {it.partition: it.offset for it in listed.result(WAIT_SECONDS).topic_partitions}
 
 
-@test("backup.restores", RECORDS, [], 300, alone=True, registry=True)
-def restores(context: Context) -> None:
-    page, store = GUIDE.read_text(), context.path("store")
-    wait, restore, drill = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
-    name, url = re.search(r'```toml\n"(.*)" = "(.*)"', page).groups()
+@test("backup.restores", RECORDS, [], 600, list(STORES), alone=True, registry=True, long=["minio", "azurite"])
+def restores(context: Context, kind: str) -> None:
+    page = GUIDE.read_text()
+    try_store, wait, restore, drill = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
+    name, example = re.search(r'```toml\n"(.*)" = "(.*)"', page).groups()
     settings = {
-        name: url.replace("/mnt/backup", store),
-        "chronik.remote.upload.interval.ms": 1000,
         "log.cleaner.backoff.ms": 100,
         "offsets.topic.num.partitions": 3,
         "transaction.state.log.num.partitions": 3,
         "group.initial.rebalance.delay.ms": 0,
     }
 
-    def follow(script: str, nodes: Nodes) -> str:
-        script = re.sub(r"(chronik1|new1):9092", nodes.context.bootstrap, script).replace("/mnt/backup", store)
+    def follow(script: str, bootstrap: str = "") -> str:
+        script = re.sub(r"(chronik1|new1):9092", bootstrap, script).replace(example, url)
         script = re.sub(r"^chronik ", f"{context.chronik} ", script, flags=re.MULTILINE)
-        return context.run(["bash", "-ec", script], seconds_max=WAIT_SECONDS).decode()
+        return context.run([*env, "bash", "-ec", script], seconds_max=WAIT_SECONDS).decode()
 
     with ExitStack() as ports:
-        old = Nodes(context, ports, 3, settings)
+        url, variables = STORES[kind](context, ports)
+        env = ["env", *(f"{variable}={value}" for variable, value in variables.items())]
+        assert follow(try_store).count(" ok") == 4
+        backed_up = settings | {name: url, "chronik.remote.upload.interval.ms": 1000}
+        old = Nodes(context, ports, 3, backed_up, *env)
         source, admin = old.context, confluent.admin(old.context)
         topics = [NewTopic("orders", PARTITIONS, 3), NewTopic("state", 1, 3, config=COMPACTED)]
         for created in admin.create_topics(topics).values():
@@ -143,14 +146,14 @@ def restores(context: Context) -> None:
             old.start(leader)
         load.goes_on()
         saved = [bounds(source, "orders", partition)[1] for partition in range(PARTITIONS)], len(load.updates)
-        assert "the same store on all nodes" in follow(wait, old)
-        assert "restored 1 topic" in follow(drill, old)
+        assert "the same store on all nodes" in follow(wait, source.bootstrap)
+        assert "restored 1 topic" in follow(drill, source.bootstrap)
         load.goes_on()
 
-        # The store stays as the loss leaves it. The old nodes start once more, only to say what they had.
-        for id in old.commands:
+        # The old nodes start once more without the store, only to say what they had.
+        for id, command in old.commands.items():
             old.kill(id)
-        shutil.copytree(store, f"{store}-lost")
+            command[command.index("--config") + 1] = write_properties(context, settings)
         old.start(*old.commands)
         load.stop()
         original = [read(source, "orders", partition) for partition in range(PARTITIONS)]
@@ -158,11 +161,9 @@ def restores(context: Context) -> None:
         for id, command in old.commands.items():
             old.kill(id)
             shutil.rmtree(command[-1])
-        shutil.rmtree(store)
-        os.rename(f"{store}-lost", store)
 
-        new = Nodes(context, ports, 3, settings)
-        assert "restored" in follow(restore, new)
+        new = Nodes(context, ports, 3, backed_up, *env)
+        assert "restored" in follow(restore, new.context.bootstrap)
         check(new.context, load, original, positions, saved)
 
 

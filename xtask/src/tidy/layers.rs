@@ -50,6 +50,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("chronik-tls", &["chronik-io"]),
     ("chronik-http", &["chronik-io"]),
     (
+        "chronik-buckets",
+        &["chronik-types", "chronik-io", "chronik-http"],
+    ),
+    (
         "chronik-settings",
         &[
             "chronik-types",
@@ -133,6 +137,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "chronik-import",
         &[
             "chronik-records",
+            "chronik-registry",
             "chronik-remote",
             "chronik-types",
             "chronik-protocol",
@@ -160,6 +165,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-verify",
             "chronik-bench",
             "chronik-import",
+            "chronik-remote",
+            "chronik-buckets",
         ],
     ),
     (
@@ -214,6 +221,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 const CONFINED: &[(&str, &[&str])] = &[
     ("openraft", &["chronik-raft"]),
     ("turmoil", &["chronik-io", "chronik-sim"]),
+    ("object_store", &["chronik-buckets"]),
     ("axum", &["chronik-server", "chronik-console"]),
     ("prost", &["chronik-console", "chronik-schema"]),
 ];

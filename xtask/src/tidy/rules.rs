@@ -18,6 +18,7 @@ const SIMULATED: &[&str] = &[
     "chronik-coordinator",
     "chronik-log",
     "chronik-raft",
+    "chronik-remote",
     "chronik-tls",
     "chronik-http",
     "chronik-settings",

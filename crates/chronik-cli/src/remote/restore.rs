@@ -2,33 +2,40 @@
 
 use chronik_client::ClientOptions;
 use chronik_client::health::counted;
-use chronik_import::{PlannedTopic, Restore, RestoreOptions, Restored, TargetState, some_of};
+use chronik_import::{
+    Observer, PlannedTopic, Restore, RestoreOptions, Restored, SecurityPlan, TargetState, some_of,
+};
 use chronik_io::store::StoreUrl;
+use chronik_io::{Clock, ExitCode};
 use chronik_records::time::rfc3339;
-use chronik_types::CollectBTree;
+use chronik_types::{CollectBTree, Timestamp};
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
-use crate::load_test::{failure, flag, option, value};
+use super::store::{cluster_url, instance_flag, open_store, url_option};
+use crate::epoch::parse_time_option;
+use crate::load_test::{Signals, failure, flag, option};
 use crate::migrate::{Console, explain, selection};
 use crate::output::{self, size, table};
 use crate::topic::parse_config;
-use crate::{Outcome, cluster};
+use crate::{Failure, Outcome, cluster};
 
 pub(super) fn command() -> Command {
     let command = Command::new("restore")
         .about("Restore topics with their offsets, settings and groups' offsets into a running cluster")
         .after_help(
             "It reads the store from this machine, and never overwrites a topic. After an interruption, run it again. Examples:\n  \
-             chronik remote restore --from file:///mnt/backup --all\n  \
-             chronik remote restore --from file:///mnt/backup orders --as orders-restored\n\
+             chronik remote restore --from s3://backups/chronik --all\n  \
+             chronik remote restore orders --at -1h --as orders-before\n\
              Exit codes: 0 the topics take writes; 1 an error.",
         )
         .args([
             Arg::new("TOPIC").num_args(1..).help("Topic names, also of deleted topics; or topic ids"),
-            flag("all", "All topics that the cluster had and backed up"),
+            flag("all", "All topics that the cluster had and backed up, with its users, ACLs and quotas"),
             option("exclude", "TOPIC", "Leave out this topic; repeatable").action(ArgAction::Append),
-            option("from", "URL", "The store, as in chronik.remote.url").required(true).value_parser(store_url),
+            url_option("from"),
+            instance_flag(),
+            option("at", "TIME", "Restore the last upload before this time, such as 2026-03-01T12:00:00Z or -2h").allow_hyphen_values(true),
             option("cluster", "ID", "The cluster whose backup to read, if the store has several").allow_hyphen_values(true),
             option("as", "NAME", "Restore one topic under this name").conflicts_with("all"),
             flag("dry-run", "List what would be restored, and check that its objects are there"),
@@ -40,20 +47,13 @@ pub(super) fn command() -> Command {
             option("generation", "N", "Restore partitions that have lost records as they were before their Nth loss")
                 .value_parser(value_parser!(u16).range(1..)),
             flag("no-groups", "Do not set the groups' offsets"),
+            flag("no-security", "With --all, do not restore users, ACLs and quotas"),
+            flag("security", "Restore them also without --all, or after an earlier restore").conflicts_with("no-security"),
             flag("allow-empty", "Restore a partition empty if it was never backed up"),
             flag("quiet", "Do not show progress"),
         ])
         .group(ArgGroup::new("topics").args(["TOPIC", "all"]).required(true));
     cluster::with_json_and_bootstrap(command)
-}
-
-/// A plain path is taken too.
-fn store_url(text: &str) -> Result<StoreUrl, String> {
-    if text.contains("://") {
-        return text.parse();
-    }
-    let path = std::path::absolute(text).map_err(|error| error.to_string())?;
-    format!("file://{}", path.to_string_lossy().replace('%', "%25")).parse()
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
@@ -70,33 +70,74 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         brings_groups: !args.get_flag("no-groups"),
         allows_empty: args.get_flag("allow-empty"),
     };
-    let (target, url) = (cluster::target(args)?, value::<StoreUrl>(args, "from"));
-    let named = args.get_one::<String>("cluster").map(String::as_str);
+    let now = Clock::real().wall().as_millis();
+    let at = args
+        .get_one::<String>("at")
+        .map(|text| parse_time_option("at", text, now));
+    let at = at
+        .transpose()
+        .map_err(|text| Failure::new(ExitCode::Usage, text))?;
     cluster::run(Box::pin(async {
-        let client = cluster::connect_to(&target, ClientOptions::default()).await?;
-        let console = Console::new(args);
-        let mut restore = (Restore::open(&url, named, client, &console).await).map_err(explain)?;
-        let plan = restore.plan(&options).await.map_err(explain)?;
-        let restored = match args.get_flag("dry-run") {
-            true => restore.find_chunks(&plan).await.map(|()| None),
-            false => restore.run(&plan, &options).await.map(Some),
-        };
-        let warnings = console.finish();
-        report(
-            args,
-            &restore.cluster(),
-            &plan,
-            restored.map_err(explain)?.as_ref(),
-            &warnings,
-        )
+        let (signals, console) = (Signals::install()?, Console::new(args));
+        tokio::select! {
+            outcome = restore(args, &options, at.map(Timestamp::from_millis), &console) => outcome,
+            () = signals.wait_for(1) => {
+                console.finish();
+                Err(failure("interrupted; unfinished topics are read-only until the command is run again"))
+            }
+        }
     }))
+}
+
+async fn restore(
+    args: &ArgMatches,
+    options: &RestoreOptions,
+    at: Option<Timestamp>,
+    console: &Console,
+) -> Outcome {
+    let client = cluster::connect_to(&cluster::target(args)?, ClientOptions::default()).await?;
+    let mut named = args.get_one::<String>("cluster").cloned();
+    let url = match args.get_one::<StoreUrl>("from") {
+        Some(url) => url.clone(),
+        None => {
+            named = named.or_else(|| client.cluster().id.clone());
+            cluster_url(&client, "--from").await?
+        }
+    };
+    let store = open_store(&url, args.get_flag("instance-credentials"));
+    let opened = Restore::open(&store, (named.as_deref(), at), client, console).await;
+    let mut restore = opened.map_err(explain)?;
+    let plan = restore.plan(options).await.map_err(explain)?;
+    // Once a restore has finished, what the target lacks may have been revoked.
+    let is_first = plan.iter().all(|it| it.state != TargetState::Restored);
+    let is_implied = args.get_flag("all") && !args.get_flag("no-security");
+    if is_implied && !is_first && !args.get_flag("security") {
+        console.notice("topics were restored before, so users, ACLs and quotas stay as they are; --security restores the missing ones");
+    }
+    let security = match args.get_flag("security") || (is_implied && is_first) {
+        true => restore.plan_security().await.map_err(explain)?,
+        false => SecurityPlan::default(),
+    };
+    let restored = match args.get_flag("dry-run") {
+        true => restore.find_chunks(&plan).await.map(|()| None),
+        false => restore.run(&plan, &security, options).await.map(Some),
+    };
+    let warnings = console.finish();
+    let restored = restored.map_err(explain)?;
+    report(
+        args,
+        &restore.cluster(),
+        (&plan, &security),
+        restored.as_ref(),
+        &warnings,
+    )
 }
 
 /// `restored` is `None` for a dry run.
 fn report(
     args: &ArgMatches,
     cluster: &str,
-    plan: &[PlannedTopic],
+    (plan, security): (&[PlannedTopic], &SecurityPlan),
     restored: Option<&Restored>,
     warnings: &[String],
 ) -> Outcome {
@@ -128,6 +169,9 @@ fn report(
         "topics": topics.collect::<Vec<_>>(),
         "bytes": restored.map(|it| it.bytes),
         "groups": restored.map(|it| &it.groups),
+        "users": security.users,
+        "acls": security.acls.len(),
+        "quotas": security.quotas.len(),
         "warnings": warnings,
     });
     let rows = plan.iter().map(|topic| {
@@ -141,7 +185,7 @@ fn report(
         ]
     });
     let header = ["TOPIC", "PARTITIONS", "OFFSETS", "SIZE", "AS OF", "STATE"];
-    let summary = match restored {
+    let mut summary = match restored {
         None => format!("dry run of the backup of cluster {cluster}; nothing was changed"),
         Some(restored) => format!(
             "restored {} and the offsets of {} from the backup of cluster {cluster}",
@@ -149,6 +193,22 @@ fn report(
             counted(restored.groups.len(), "group"),
         ),
     };
+    let counts = [
+        (security.users.len(), "user"),
+        (security.acls.len(), "ACL"),
+        (security.quotas.len(), "quota"),
+    ];
+    if counts.iter().any(|(count, _)| *count > 0) {
+        let verb = if restored.is_some() {
+            "restored"
+        } else {
+            "to restore"
+        };
+        summary += &format!(
+            "\n{verb}: {}",
+            counts.map(|(count, noun)| counted(count, noun)).join(", ")
+        );
+    }
     output::result(
         args,
         &json,

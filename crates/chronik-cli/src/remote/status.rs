@@ -55,7 +55,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         output::result(args, &status.json(), &status.text())?;
         match (status.problems.first(), wait) {
             _ if status.backups.is_empty() => Err(failure(
-                "nothing is backed up: set chronik.remote.url on every node, such as file:///mnt/backup",
+                "nothing is backed up: set chronik.remote.url on every node, such as s3://backups/chronik or file:///mnt/backup",
             )),
             (Some(problem), _) => Err(failure(problem)),
             (None, Some(wait)) if !has_all => Err(failure(format!(

@@ -15,7 +15,7 @@ use crate::ClientError;
 const ANY: i8 = 1;
 
 /// One ACL, with the codes of Kafka's protocol.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AclBinding {
     /// The type of the resource.
     pub resource_type: i8,

@@ -25,6 +25,23 @@ use crate::{ClientError, ScramMechanism, Secret};
 /// The iteration count of each SCRAM credential of a user.
 pub type ScramCredentials = BTreeMap<ScramMechanism, i32>;
 
+/// What a server keeps of a user's password.
+#[derive(Clone, Copy)]
+pub struct StoredCredential<'a> {
+    /// The user's name.
+    pub user: &'a str,
+    /// Kafka's number of the mechanism.
+    pub mechanism: i8,
+    /// Of the key derivation.
+    pub iterations: i32,
+    /// Of the key derivation.
+    pub salt: &'a [u8],
+    /// Verifies a client's proof.
+    pub stored_key: &'a [u8],
+    /// Signs the server's final message.
+    pub server_key: &'a [u8],
+}
+
 /// A delegation token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DelegationToken {
@@ -87,12 +104,46 @@ impl Client {
                 iterations: i32::try_from(iterations.get()).unwrap_or(i32::MAX),
                 salted_password: mechanism.salt(password, salt.as_bytes(), iterations).into(),
                 salt: salt.into(),
+                ..ScramCredentialUpsertion::default()
             };
             let request = m::AlterUserScramCredentialsRequest {
                 deletions: Vec::new(),
                 upsertions: vec![upsertion],
             };
             self.alter_credential(user, &request).await
+        })
+    }
+
+    /// Creates or replaces one credential of each of these users. It needs level 11 of `chronik.version`: any
+    /// other server would give the users random passwords.
+    pub fn set_stored_credentials<'a>(
+        &'a self,
+        credentials: &'a [StoredCredential<'a>],
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let upsertions = credentials.iter().map(|it| ScramCredentialUpsertion {
+                name: it.user.into(),
+                mechanism: it.mechanism,
+                iterations: it.iterations,
+                salt: it.salt.to_vec().into(),
+                salted_password: scram::random_text().into(),
+                stored_key: it.stored_key.to_vec().into(),
+                server_key: it.server_key.to_vec().into(),
+            });
+            let request = m::AlterUserScramCredentialsRequest {
+                deletions: Vec::new(),
+                upsertions: upsertions.collect(),
+            };
+            self.try_any(&request, |response| {
+                response.results.iter().try_for_each(|result| {
+                    let (api, message) = (
+                        ApiKey::AlterUserScramCredentials,
+                        result.error_message.as_deref(),
+                    );
+                    ClientError::check(api, &result.user, result.error_code, message)
+                })
+            })
+            .await
         })
     }
 

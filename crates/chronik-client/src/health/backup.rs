@@ -39,7 +39,7 @@ pub fn backup_problems(operations: &Operations) -> Vec<String> {
             .collect();
         groups.sort();
         problems.push(format!(
-            "the nodes back up to different stores ({}): chronik.remote.url must name a directory that all share",
+            "the nodes back up to different stores ({}): chronik.remote.url must name one bucket, or a directory that all share",
             groups.join("; ")
         ));
     }

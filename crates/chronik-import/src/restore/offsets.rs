@@ -23,7 +23,7 @@ impl Restore<'_> {
         plan: &[&PlannedTopic],
         options: &RestoreOptions,
     ) -> Result<Vec<GroupOffsets>, Error> {
-        if !options.brings_groups {
+        if !options.brings_groups || plan.is_empty() {
             return Ok(Vec::new());
         }
         // A topic that was never whole would set every group back to its first snapshot.

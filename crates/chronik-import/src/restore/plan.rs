@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use chronik_client::{ConfigEntry, ConfigSource};
 use chronik_controller::{registry_topic, schema_validation, topic_import};
-use chronik_records::time::rfc3339;
 use chronik_remote::{CatalogTopic, Choice, PartitionPoint, Place};
 use chronik_types::{CollectBTree, PartitionId, Timestamp, TopicName};
 use crc_fast::CrcAlgorithm;
@@ -15,7 +14,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{PARTITIONS_AT_ONCE, Restore, select};
 use crate::topics::TOPICS_PER_REQUEST;
-use crate::{Error, Selection, TopicCopy, some_of};
+use crate::{Error, Selection, TopicCopy, settings, some_of};
 
 /// What to restore, and how.
 #[derive(Clone, Debug, Default)]
@@ -59,6 +58,8 @@ pub struct PlannedTopic {
     /// The backup has every record that was committed before this time; 0 if that was never so.
     pub covered: Timestamp,
     pub(super) points: Vec<PartitionPoint>,
+    /// The settings of retention that an unfinished restore has at the target.
+    pub(super) retention: Vec<ConfigEntry>,
     /// The value of `chronik.import.source`.
     pub(super) identity: String,
 }
@@ -82,7 +83,7 @@ impl PlannedTopic {
         places.zip(&self.points)
     }
 
-    /// The settings that belong to the schema registry, and the others.
+    /// The settings of schema validation, and the others.
     pub(super) fn settings(&self) -> (Vec<ConfigEntry>, Vec<ConfigEntry>) {
         let entries = self.original.settings.iter().map(|setting| ConfigEntry {
             name: setting.name.clone(),
@@ -95,11 +96,14 @@ impl PlannedTopic {
             read_only: false,
             sensitive: false,
         });
-        let entries = entries
-            .filter(|it| it.name != registry_topic::OWNED || self.name == registry_topic::TOPIC);
-        entries.partition(|it| {
-            it.name == registry_topic::OWNED || schema_validation::NAMES.contains(&&*it.name)
-        })
+        let entries = entries.filter(|it| it.name != registry_topic::OWNED);
+        entries.partition(|it| schema_validation::NAMES.contains(&&*it.name))
+    }
+
+    /// Whether the built-in registry had the topic, and gets it again.
+    pub(super) fn is_registry_topic(&self) -> bool {
+        let owned = self.original.setting(registry_topic::OWNED);
+        self.name == registry_topic::TOPIC && owned.is_some_and(registry_topic::is_true)
     }
 }
 
@@ -109,14 +113,14 @@ struct Pin {
     /// The time of the newest manifest.
     until: i64,
     covered: i64,
-    /// 0 for the newest.
-    generation: usize,
+    /// The generation and the time that were asked for; each 0 for the newest.
+    asked: (usize, i64),
     /// Of the names of all manifests.
     digest: u64,
 }
 
 impl Pin {
-    fn of(points: &[PartitionPoint], generation: Option<usize>) -> Self {
+    fn of(points: &[PartitionPoint], generation: Option<usize>, at: Option<Timestamp>) -> Self {
         let names = points
             .iter()
             .map(|it| it.newest.map(|it| it.to_string()).unwrap_or_default());
@@ -129,15 +133,15 @@ impl Pin {
         Self {
             until: times.max().unwrap_or_default().as_millis(),
             covered: covered.min().unwrap_or_default().as_millis(),
-            generation: generation.unwrap_or(0),
+            asked: (generation.unwrap_or(0), at.unwrap_or_default().as_millis()),
             digest: crc_fast::checksum(CrcAlgorithm::Crc64Nvme, names.as_bytes()),
         }
     }
 
     fn encode(self) -> String {
         format!(
-            "1/{}/{}/{}/{}",
-            self.until, self.covered, self.generation, self.digest
+            "1/{}/{}/{}/{}/{}",
+            self.until, self.covered, self.asked.0, self.asked.1, self.digest
         )
     }
 
@@ -146,7 +150,7 @@ impl Pin {
         Some(Self {
             until: parts.next()?.parse().ok()?,
             covered: parts.next()?.parse().ok()?,
-            generation: parts.next()?.parse().ok()?,
+            asked: (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?),
             digest: parts.next()?.parse().ok()?,
         })
     }
@@ -155,6 +159,7 @@ impl Pin {
 impl Restore<'_> {
     /// Fails unless every selected topic can be restored. Warns of what the operator may not expect.
     pub async fn plan(&mut self, options: &RestoreOptions) -> Result<Vec<PlannedTopic>, Error> {
+        self.check_options(options)?;
         // A deleted topic that is restored into its own cluster appears in the backup under the same name.
         let named = options
             .selection
@@ -199,12 +204,23 @@ impl Restore<'_> {
                 continue;
             }
             self.backup.recall(&original).await?;
-            let planned = self.plan_topic((original, name), prefix, begun.flatten(), options);
-            plan.push(planned.await?);
+            let copy = existing.get(&name).and_then(Option::as_ref);
+            let mut planned =
+                (self.plan_topic((original, name), prefix, begun.flatten(), options)).await?;
+            planned
+                .retention
+                .extend(copy.iter().flat_map(|it| it.retention.clone()));
+            plan.push(planned);
         }
         if !foreign.is_empty() {
+            let registry = match foreign.iter().any(|name| name == registry_topic::TOPIC) {
+                true => {
+                    ". To delete _schemas with its schemas, first set chronik.registry.owned=false on it"
+                }
+                false => "",
+            };
             return Err(Error::Failed(format!(
-                "already at the target, and never overwritten: {}. Restore a topic beside it with --as, leave it out with --exclude, or delete it",
+                "already at the target, and never overwritten: {}. Restore a topic beside it with --as, leave it out with --exclude, or stop its clients and delete it{registry}",
                 some_of(foreign)
             )));
         }
@@ -226,7 +242,12 @@ impl Restore<'_> {
         let topics = client.all_topics().await.map_err(Error::Target)?;
         let present: Vec<_> =
             (names.iter().filter(|it| topics.contains_key(*it)).cloned()).collect();
-        let (keys, mut found) = ([topic_import::SOURCE, topic_import::PROMOTED], Vec::new());
+        let keys = [
+            &[topic_import::SOURCE, topic_import::PROMOTED][..],
+            &settings::RETENTION,
+        ]
+        .concat();
+        let mut found = Vec::new();
         for names in present.chunks(TOPICS_PER_REQUEST) {
             let configs = client.configs_of_topics(names, Some(&keys)).await;
             for (name, configs) in names.iter().zip(configs.map_err(Error::Target)?) {
@@ -260,16 +281,16 @@ impl Restore<'_> {
                 "{topic}: {error}. Repair the store, or leave the topic out with --exclude"
             ))
         })?;
-        let now = Pin::of(&points, options.generation);
+        let now = Pin::of(&points, options.generation, self.backup.at);
         let (pin, state) = match begun {
             None => (now, TargetState::Absent),
-            Some((pin, true)) if pin.generation == now.generation => (pin, TargetState::Restored),
-            Some((pin, false)) if (pin.generation, pin.digest) == (now.generation, now.digest) => {
+            Some((pin, true)) if pin.asked == now.asked => (pin, TargetState::Restored),
+            Some((pin, false)) if (pin.asked, pin.digest) == (now.asked, now.digest) => {
                 (pin, TargetState::Begun)
             }
             Some(_) => {
                 return Err(Error::Failed(format!(
-                    "{name} at the target is from another generation or state of this backup; delete it, or restore under another name with --as"
+                    "{name} at the target is from another time or generation of this backup, as with a relative --at. Repeat the first command with an absolute time, delete the topic, or restore under another name with --as"
                 )));
             }
         };
@@ -280,76 +301,7 @@ impl Restore<'_> {
             original,
             state,
             points,
+            retention: Vec::new(),
         })
-    }
-
-    fn check_plan(&self, plan: &[PlannedTopic], options: &RestoreOptions) -> Result<(), Error> {
-        let plan: Vec<_> = plan
-            .iter()
-            .filter(|it| it.state != TargetState::Restored)
-            .collect();
-        let partitions_where = |test: fn(&PartitionPoint) -> bool| {
-            let of_topic = |topic: &&PlannedTopic| {
-                let found = topic.partitions().filter(|(_, point)| test(point));
-                found
-                    .map(|((_, id), _)| format!("{}-{id}", topic.original.name))
-                    .collect::<Vec<_>>()
-            };
-            let names: Vec<_> = plan.iter().flat_map(of_topic).collect();
-            (!names.is_empty()).then(|| some_of(names))
-        };
-        let warn = |text: String| self.observer.warning(&text);
-        if self.backup.absent_nodes().next().is_some() {
-            let nodes = some_of(self.backup.absent_nodes());
-            warn(format!(
-                "the store has nothing of node {nodes}; if that node had a directory of its own, copy its files into this one"
-            ));
-        }
-        if let Some(names) = partitions_where(|it| !it.is_known) {
-            if !options.allows_empty {
-                return Err(Error::Failed(format!(
-                    "the store has no backup of {names}. Leave the topic out with --exclude, or restore these partitions empty with --allow-empty"
-                )));
-            }
-            warn(format!("restored empty, for lack of a backup: {names}"));
-        }
-        if let Some(names) =
-            partitions_where(|it| it.is_known && it.manifest.covered == Timestamp::default())
-        {
-            warn(format!(
-                "the first backup had not finished, so only older records return: {names}"
-            ));
-        }
-        if let Some(names) =
-            partitions_where(|it| !it.earlier.is_empty()).filter(|_| options.generation.is_none())
-        {
-            let points = plan.iter().flat_map(|topic| &topic.points);
-            let last = points
-                .filter_map(|it| Some((it.earlier.last()?.ended, it.earlier.len())))
-                .max();
-            let (ended, generation) = last.unwrap_or_default();
-            warn(format!(
-                "{names} lost records before {} and went on without them; --generation {generation} restores the records from before that",
-                rfc3339(ended.as_millis())
-            ));
-        }
-        let absent = plan.iter().filter(|it| it.state == TargetState::Absent);
-        let shared: Vec<_> = absent
-            .map(|it| &it.original.name)
-            .filter(|it| self.own_topics.contains(it))
-            .collect();
-        if !shared.is_empty() {
-            warn(format!(
-                "this reads the backup of another cluster, but the target's own backup also has {}; --cluster {} reads that",
-                some_of(shared),
-                self.target
-                    .client
-                    .cluster()
-                    .id
-                    .as_deref()
-                    .unwrap_or_default()
-            ));
-        }
-        Ok(())
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use chronik_client::{ActiveProducer, Connection};
 use chronik_protocol::{BatchIter, empty_batch, marker_batch, rewrite_base_offset_and_epoch};
-use chronik_remote::{Aborted, ArchiveError, Manifest, Place};
+use chronik_remote::{Aborted, ArchiveError, Cause, Manifest, Place};
 use chronik_types::{
     CollectBTree, Offset, ProducerId, TransactionMarker, TransactionResult, TransactionVersion,
 };
@@ -28,7 +28,7 @@ const REQUESTS_IN_FLIGHT: usize = 3;
 const RETRY_WAIT: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-type Topics<'a> = [(&'a PlannedTopic, Arc<TopicCopy>)];
+pub(super) type Topics<'a> = [(&'a PlannedTopic, Arc<TopicCopy>)];
 
 /// A partition of the target, and what it gets.
 struct Job<'a> {
@@ -71,7 +71,12 @@ fn jobs<'a>(topics: &Topics<'a>) -> Vec<Job<'a>> {
 
 impl From<ArchiveError> for Fault {
     fn from(error: ArchiveError) -> Self {
-        Self::Permanent(error.to_string())
+        match error.cause {
+            Cause::Store(_) => Self::Transient(error.to_string()),
+            Cause::Missing | Cause::Corrupt(_) | Cause::Newer(_) => {
+                Self::Permanent(error.to_string())
+            }
+        }
     }
 }
 
@@ -285,22 +290,7 @@ impl Restore<'_> {
             });
         }
         let partitions: Vec<_> = open.iter().map(|(job, _)| job.partition.clone()).collect();
-        let attempt = || async {
-            let routes = with_nothing(&target.routes(&partitions).await);
-            let probed = target.ask_leaders(routes, requests::probe).await;
-            let mut results = Vec::new();
-            for ((partition, import), probed) in partitions.iter().zip(&imports).zip(probed) {
-                match probed {
-                    Ok((found, connection)) if found.end == import.expected_end => {
-                        let import = std::iter::once((partition.clone(), import.clone()));
-                        results.extend(requests::import(&connection, import).await);
-                    }
-                    other => results.push(other.map(|(found, _)| found)),
-                }
-            }
-            results
-        };
-        target.until_all_succeed(&partitions, attempt).await?;
+        self.append_once(&partitions, &imports).await?;
         let bounds = target.bounds(&partitions).await?;
         match partitions
             .iter()
@@ -312,6 +302,34 @@ impl Restore<'_> {
             ))),
             None => Ok(()),
         }
+    }
+
+    /// Imports into each partition, unless its log no longer ends where the import expects.
+    pub(super) async fn append_once(
+        &self,
+        partitions: &[Partition],
+        imports: &[Import],
+    ) -> Result<(), Error> {
+        let target = &self.target;
+        let attempt = || async {
+            let routes = with_nothing(&target.routes(partitions).await);
+            let probed = target.ask_leaders(routes, requests::probe).await;
+            let mut results = Vec::new();
+            for ((partition, import), probed) in partitions.iter().zip(imports).zip(probed) {
+                match probed {
+                    Ok((found, connection)) if found.end == import.expected_end => {
+                        let import = std::iter::once((partition.clone(), import.clone()));
+                        results.extend(requests::import(&connection, import).await);
+                    }
+                    other => results.push(other.map(|(found, _)| found)),
+                }
+            }
+            results
+        };
+        target
+            .until_all_succeed(partitions, attempt)
+            .await
+            .map(drop)
     }
 
     fn markers(

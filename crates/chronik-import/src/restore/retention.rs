@@ -9,9 +9,21 @@ use super::{PlannedTopic, Restore, RestoreOptions, TargetState};
 impl Restore<'_> {
     pub(super) async fn warn_of_retention(&self, plan: &[PlannedTopic], options: &RestoreOptions) {
         let now = self.target.clock.wall().as_millis();
-        for topic in plan.iter().filter(|it| it.state == TargetState::Absent) {
+        for topic in plan.iter().filter(|it| it.state != TargetState::Restored) {
             let replaced = |name| options.configs.get(name).map(|it| it.trim());
-            let setting = |name| replaced(name).or_else(|| topic.original.setting(name));
+            let begun = |name| {
+                topic
+                    .retention
+                    .iter()
+                    .find(|it| it.name == name)?
+                    .value
+                    .as_deref()
+            };
+            let setting = |name| {
+                replaced(name)
+                    .or_else(|| begun(name))
+                    .or_else(|| topic.original.setting(name))
+            };
             if !setting("cleanup.policy").is_some_and(|it| list(it).any(|it| it == "delete")) {
                 continue;
             }

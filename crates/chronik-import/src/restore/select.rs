@@ -4,42 +4,58 @@ use std::sync::Arc;
 
 use chronik_controller::backup;
 use chronik_controller::registry_topic::is_true;
-use chronik_io::store::StoreUrl;
+use chronik_io::store::Store;
+use chronik_records::time::rfc3339;
 use chronik_remote::{Archive, ArchiveError, Backup, Catalog, CatalogTopic, clusters};
-use chronik_types::ClusterId;
+use chronik_types::{ClusterId, Timestamp, Uuid};
 
 use crate::{Error, Observer, Selection, some_of};
 
 /// `own` is the target's cluster id. Its backup counts only if it is named, or is the only one.
 pub(super) async fn backup(
-    url: &StoreUrl,
-    named: Option<&str>,
-    own: Option<&str>,
+    store: &Store,
+    (named, own): (Option<&str>, Option<&str>),
+    at: Option<Timestamp>,
 ) -> Result<Backup, Error> {
-    let all = clusters(url).await?;
+    let open = |id: ClusterId, at| Backup::open(Archive::new(store, id, Arc::default()), at);
+    // Without a listing of the root, which another program's keys can make fail.
+    if let Some(id) = named.and_then(|id| id.trim().parse().ok())
+        && let Some(backup) = open(ClusterId::new(id), at).await.map_err(unreadable)?
+    {
+        return Ok(backup);
+    }
+    let (url, all) = (&store.url, clusters(store).await?);
     let is =
         |id: &ClusterId, text: Option<&str>| Some(id.to_string().as_str()) == text.map(str::trim);
     let meant = all.iter().filter(|id| match named {
         Some(_) => is(id, named),
         None => all.len() == 1 || !is(id, own),
     });
-    let open = |id: ClusterId| Backup::open(Archive::new(url, id, Arc::default()));
-    if let [id] = meant.collect::<Vec<_>>()[..]
-        && let Some(backup) = open(*id).await.map_err(unreadable)?
-    {
-        return Ok(backup);
+    if let [id] = meant.collect::<Vec<_>>()[..] {
+        let time = rfc3339(at.unwrap_or_default().as_millis());
+        let text = format!("the backup of cluster {id} begins after {time}");
+        return (open(*id, at).await.map_err(unreadable)?).ok_or(Error::Failed(text));
     }
     if all.is_empty() {
-        return Err(Error::Failed(format!(
-            "{url} has no backup: --from takes the nodes' chronik.remote.url, and this machine must have that directory"
-        )));
+        let url = url.to_string();
+        let parent = url
+            .rsplit_once('/')
+            .filter(|(_, last)| last.parse::<Uuid>().is_ok());
+        return Err(Error::Failed(match parent {
+            Some((parent, id)) => {
+                format!("{url} has no backup; try --from {parent} --cluster {id}")
+            }
+            None => format!(
+                "{url} has no backup, as seen from this machine: --from takes the nodes' chronik.remote.url"
+            ),
+        }));
     }
     let mut text = match named {
         Some(named) => format!("{url} has no backup of cluster {named}; it has these:"),
         None => format!("{url} has the backups of several clusters; choose one with --cluster:"),
     };
     for id in all {
-        let facts = match open(id).await {
+        let facts = match open(id, None).await {
             Ok(Some(backup)) => {
                 let topics = backup
                     .catalog
@@ -47,7 +63,7 @@ pub(super) async fn backup(
                     .iter()
                     .filter(|it| it.deleted.is_none());
                 let names = some_of(topics.map(|it| &it.name));
-                let written = chronik_records::time::rfc3339(backup.written.as_millis());
+                let written = rfc3339(backup.written.as_millis());
                 format!("last written {written}; topics: {names}")
             }
             Ok(None) => continue,
@@ -70,12 +86,12 @@ fn unreadable(error: ArchiveError) -> Error {
 
 /// The names in the target's own backup, unless that is the one to be restored or cannot be read.
 pub(super) async fn own_topics(
-    url: &StoreUrl,
+    store: &Store,
     own: Option<&str>,
     chosen: ClusterId,
 ) -> Option<Vec<String>> {
     let own = Some(ClusterId::new(own?.parse().ok()?)).filter(|own| *own != chosen)?;
-    let backup = Backup::open(Archive::new(url, own, Arc::default()))
+    let backup = Backup::open(Archive::new(store, own, Arc::default()), None)
         .await
         .ok()??;
     Some(
@@ -94,7 +110,8 @@ fn has_opted_out(topic: &CatalogTopic) -> bool {
         .is_some_and(|value| !is_true(value))
 }
 
-/// A name means the topic that the target is restoring, or else the one that exists, or else the one that was deleted last. A topic id means that topic.
+/// A name means the topic that the target is restoring, or else the one that exists, or else the one that was
+/// deleted last. A topic id means that topic.
 pub(super) fn topics(
     catalog: &Catalog,
     selection: &Selection,
@@ -102,6 +119,14 @@ pub(super) fn topics(
     observer: &dyn Observer,
 ) -> Result<Vec<CatalogTopic>, Error> {
     let is_included = |topic: &&CatalogTopic| !selection.excluded.contains(&topic.name);
+    let unknown = (selection.excluded.iter())
+        .filter(|name| catalog.topics.iter().all(|it| it.name != **name));
+    let unknown = some_of(unknown);
+    if !unknown.is_empty() {
+        observer.warning(&format!(
+            "--exclude names no topic of the backup: {unknown}"
+        ));
+    }
     let mut chosen = Vec::new();
     if selection.names.is_none() {
         let existing = catalog.topics.iter().filter(|it| it.deleted.is_none());
@@ -150,7 +175,7 @@ pub(super) fn topics(
     }
     match chosen.is_empty() {
         true => Err(Error::Failed(
-            "no topic is selected: the backup has none, or all are excluded".to_owned(),
+            "no topic is selected: this backup has none, or all are excluded. --from and --cluster choose the backup of another cluster".to_owned(),
         )),
         false => Ok(chosen.into_iter().cloned().collect()),
     }

@@ -1,7 +1,7 @@
 //! A store in a directory, which only the process's user can read.
 //!
 //! Each request runs on a thread of its own, so a mount that hangs takes no thread of a pool. The callers
-//! bound the number of requests.
+//! bound the number of requests. Absent: timeouts and retries.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
@@ -99,6 +99,13 @@ impl ObjectStore for Directory {
             Ok(names)
         })
     }
+
+    fn delete(&self, key: &str) -> IoFuture<()> {
+        self.run(key, |path| match fs::remove_file(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        })
+    }
 }
 
 fn parent(path: &Path) -> io::Result<&Path> {
@@ -124,7 +131,11 @@ fn write(path: &Path, parts: &[Bytes]) -> io::Result<()> {
         .mode(0o600)
         .open(path)?;
     parts.iter().try_for_each(|part| file.write_all(part))?;
-    file.sync_data()
+    file.sync_data()?;
+    // Nothing reads it soon, and the logs need the page cache.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+    Ok(())
 }
 
 fn sync_dir(dir: &Path) -> io::Result<()> {

@@ -69,6 +69,10 @@ pub struct ScramCredentialUpsertion {
     pub iterations: i32,
     pub salt: Bytes,
     pub salted_password: Bytes,
+    /// v0+, tag 10000
+    pub stored_key: Bytes,
+    /// v0+, tag 10001
+    pub server_key: Bytes,
 }
 
 impl Wire for ScramCredentialUpsertion {
@@ -82,7 +86,11 @@ impl Wire for ScramCredentialUpsertion {
         m.iterations = d.read()?;
         m.salt = d.read()?;
         m.salted_password = d.read()?;
-        d.skip_tags(true)?;
+        d.tags(true, |d, tag| match tag {
+            10000 => d.tagged(&mut m.stored_key),
+            10001 => d.tagged(&mut m.server_key),
+            _ => Ok(false),
+        })?;
         Ok(m)
     }
 
@@ -93,7 +101,13 @@ impl Wire for ScramCredentialUpsertion {
         e.write(&self.iterations)?;
         e.write(&self.salt)?;
         e.write(&self.salted_password)?;
-        e.no_tags(true);
+        let tags = e.begin_tags(true);
+        if !self.stored_key.is_empty() {
+            e.tagged(tags, 10000, &self.stored_key)?;
+        }
+        if !self.server_key.is_empty() {
+            e.tagged(tags, 10001, &self.server_key)?;
+        }
         Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use chronik_io::store::Store;
 use chronik_io::task::Owners;
 use chronik_raft::RaftNode;
 
@@ -57,7 +58,7 @@ pub(super) fn spawn_cluster_tasks(
 }
 
 /// The tasks that need only the broker.
-pub(super) fn spawn_local_tasks(broker: &Arc<Broker>, tasks: &mut Owners) {
+pub(super) fn spawn_local_tasks(broker: &Arc<Broker>, store: Option<Store>, tasks: &mut Owners) {
     let node = Arc::clone(broker);
     tasks.spawn("disk space", async move { node.disk_space.watch().await });
     let node = Arc::clone(broker);
@@ -81,8 +82,8 @@ pub(super) fn spawn_local_tasks(broker: &Arc<Broker>, tasks: &mut Owners) {
         "dead letters",
         share::write_dead_letters(Arc::clone(broker)),
     );
-    if let Some(url) = broker.config.remote_url.clone() {
-        tasks.spawn("backup", backup::run(Arc::clone(broker), url));
+    if let Some(store) = store {
+        tasks.spawn("backup", backup::run(Arc::clone(broker), store));
     }
     tasks.spawn("scrub", scrub::run(Arc::clone(broker)));
     tasks.spawn("cleanup", cleanup::run(Arc::clone(broker)));

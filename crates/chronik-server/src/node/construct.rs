@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use chronik_controller::{Controller, ControllerSettings, MetadataImage};
 use chronik_http::guard::Guard;
 use chronik_io::net::TcpListener;
+use chronik_io::store::Store;
 use chronik_io::task::{self, Owners};
 use chronik_io::{Env, WallReference};
 use chronik_log::LogManager;
@@ -69,6 +70,7 @@ pub(super) async fn node(
     log_levels: Arc<dyn LogLevels>,
     console: Option<Console>,
     schemas: Option<Arc<dyn SchemaRegistry>>,
+    store: Option<Store>,
 ) -> Result<Node, StartError> {
     let mut tasks = Owners::new(&env.exit);
     let setup = Setup::new(env, config, log_levels)?;
@@ -106,7 +108,7 @@ pub(super) async fn node(
     tasks.spawn("formation", cluster.formation.run());
     let (raft, previous_run) = (cluster.raft, storage.previous_run);
     background::spawn_cluster_tasks(&broker, &raft, cluster.sessions, &previous_run, &mut tasks);
-    background::spawn_local_tasks(&broker, &mut tasks);
+    background::spawn_local_tasks(&broker, store, &mut tasks);
     for (endpoint, listener) in broker.config.listeners.iter().zip(cluster.kafka_listeners) {
         let name = endpoint.name.clone().into();
         let accept = listener::kafka::accept(Arc::clone(&broker), listener, name);

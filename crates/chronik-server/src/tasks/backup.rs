@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_io::store::StoreUrl;
+use chronik_io::store::{Store, StoreUrl};
 use chronik_remote::{Archive, ArchiveError, Place, Version};
 use chronik_types::{ChronikVersion, CollectBTree, LeaderEpoch, Timestamp, Uuid};
 use futures_util::StreamExt;
@@ -31,8 +31,11 @@ use self::offsets::OffsetsWriter;
 use self::upload::Upload;
 use crate::broker::Broker;
 
-/// Partitions that upload at a time. Only one of them holds more than a read of the log.
-const UPLOADS_MAX: usize = 4;
+/// Partitions that upload at a time for each one that holds more than a read of the log.
+const UPLOADS_PER_LARGE_CHUNK: usize = 4;
+/// One connection to a bucket is slower than a node, so a node with the memory for it uses several.
+const LARGE_CHUNKS_MAX: u64 = 4;
+const MEMORY_PER_LARGE_CHUNK: u64 = 256 << 20;
 const TICK_MAX: Duration = Duration::from_secs(1);
 const MARGIN_MAX: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(5);
@@ -41,8 +44,9 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 struct Context {
     node: Arc<Broker>,
     archive: Archive,
-    /// Held by the upload whose chunk is large.
+    /// Held by the uploads whose chunks are large.
     large_chunk: Semaphore,
+    uploads_max: usize,
 }
 
 impl Context {
@@ -61,7 +65,7 @@ impl Context {
 }
 
 /// Runs until it is aborted.
-pub(crate) async fn run(node: Arc<Broker>, url: StoreUrl) {
+pub(crate) async fn run(node: Arc<Broker>, store: Store) {
     let mut images = node.image.clone();
     let ready = images.wait_for(|image| {
         node.replicas.broker_epoch(image).is_some() && image.has_level(ChronikVersion::Backup)
@@ -69,13 +73,19 @@ pub(crate) async fn run(node: Arc<Broker>, url: StoreUrl) {
     let Some(cluster) = ready.await.ok().and_then(|image| image.cluster_id()) else {
         return;
     };
+    let large_chunks = match store.url {
+        StoreUrl::Directory(_) => 1,
+        StoreUrl::Bucket(_) => chronik_io::memory_bytes().unwrap_or(0) / MEMORY_PER_LARGE_CHUNK,
+    };
+    let large_chunks = usize::try_from(large_chunks.clamp(1, LARGE_CHUNKS_MAX)).unwrap_or(1);
     let context = Context {
-        archive: Archive::new(&url, cluster, Arc::clone(&node.backup.requests)),
+        uploads_max: large_chunks * UPLOADS_PER_LARGE_CHUNK,
+        archive: Archive::new(&store, cluster, Arc::clone(&node.backup.requests)),
         node: Arc::clone(&node),
-        large_chunk: Semaphore::new(1),
+        large_chunk: Semaphore::new(large_chunks),
     };
     node.backup.facts.lock().started = Some(context.now());
-    tracing::info!(event = "remote_backup_started", %url, "backing up topics and group offsets");
+    tracing::info!(event = "remote_backup_started", url = %store.url, "backing up topics and group offsets");
     let (interval, mut uploader) = (node.config.upload_interval, Uploader::default());
     loop {
         let pass = uploader.pass(&context).await;
@@ -229,7 +239,7 @@ impl Uploader {
         let (mut running, mut is_busy) = (FuturesUnordered::new(), false);
         let mut uploads = self.uploads.values_mut();
         loop {
-            while running.len() < UPLOADS_MAX
+            while running.len() < context.uploads_max
                 && let Some(upload) = uploads.next()
             {
                 if upload.is_due(context) {

@@ -53,7 +53,9 @@ async fn serve(config: NodeConfig, levels: Arc<logging::Levels>, summary: &Summa
     let mut interrupt = signals(SignalKind::interrupt())?;
     let console = crate::console::of(&config);
     let registry = Arc::new(crate::registry::Registry);
-    let node = Node::start_with(env, config, levels.clone(), console, Some(registry)).await;
+    let open = |url| chronik_cli::open_store(url, config.remote_instance_credentials);
+    let store = config.remote_url.as_ref().map(open);
+    let node = Node::start_with(env, config, levels.clone(), console, Some(registry), store).await;
     let node = node.map_err(|error| {
         let code = match error {
             StartError::DataDir(_)

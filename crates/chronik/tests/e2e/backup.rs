@@ -2,6 +2,7 @@
 //!
 //! The client test `backup.restores` has the main path, with three nodes, real clients and killed leaders.
 
+mod secured;
 mod stores;
 
 use std::path::{Path, PathBuf};
@@ -335,8 +336,49 @@ fn a_missing_or_corrupt_object_is_named_and_a_resumed_restore_keeps_its_manifest
     std::fs::write(&chunk, intact).unwrap();
     site.source.run("produce orders", "later\n");
     site.backed_up();
-    site.restore("--all");
+    site.restore("--all --config retention.ms=-1");
     assert_eq!(read(&site.target, "orders"), "0=a 1=b");
+    assert!(
+        site.target
+            .run("topic describe orders", "")
+            .contains("retention.ms=-1")
+    );
+    site.fails(
+        "orders --as other --config retention.mss=1 --dry-run",
+        "--config: Unknown",
+    );
+}
+
+#[tokio::test]
+async fn the_cluster_restores_from_its_own_store_a_topic_as_it_was() {
+    let site = Site::new();
+    let client = connect(&site.source).await;
+    site.fill("orders", "a\nb\n");
+    commit(&client, "billing", 1).await;
+    site.backed_up();
+    let then = chronik_verify::content::now().as_millis();
+    site.source.run("produce orders", "c\n");
+    commit(&client, "billing", 3).await;
+    site.source.run("topic trim orders --all", "");
+    site.source.run("topic alter orders --partitions 2", "");
+    site.backed_up();
+    site.source.run("topic delete orders", "");
+    let restored = site
+        .source
+        .run(&format!("remote restore orders --at {then} --json"), "");
+    assert!(restored.contains(r#""partitions":1"#), "{restored}");
+    assert_eq!(read(&site.source, "orders"), "0=a 1=b");
+    assert_eq!(committed(&client, "billing").await, [1]);
+    site.fails("orders --at -1h", "begins after");
+
+    let checked = site.source.run("remote check", "");
+    assert_eq!(checked.matches(" ok").count(), 4, "{checked}");
+    assert_eq!(files(&site.store, "/check-"), [] as [PathBuf; 0]);
+    let (code, said) = site.target.command(&["remote", "restore", "orders"]);
+    assert!(
+        code == Some(1) && said.contains("name the store with --from"),
+        "{said}"
+    );
 }
 
 #[test]

@@ -62,6 +62,10 @@ fn the_changelog_the_chart_and_the_compose_files_name_this_version() {
             &format!("localhost/chronik:{version}"),
         ),
         (
+            "deploy/compose/backup.yaml",
+            &format!("localhost/chronik:{version}"),
+        ),
+        (
             "deploy/compose/one-node.yaml",
             &format!("localhost/chronik:{version}"),
         ),

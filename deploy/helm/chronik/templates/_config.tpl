@@ -37,6 +37,12 @@
 {{- if include "chronik.isTrue" (.Values.schemaRegistry).enabled }}
 {{- $_ := set $settings "chronik.registry.listener" ":8081" }}
 {{- end }}
+{{- with (.Values.backup).url }}
+{{- $_ := set $settings "chronik.remote.url" . }}
+{{- end }}
+{{- if include "chronik.isTrue" (.Values.backup).instanceCredentials }}
+{{- $_ := set $settings "chronik.remote.instance.credentials" true }}
+{{- end }}
 {{- if .Values.tls.existingSecret }}
 {{- $settings = merge $settings (dict
   "ssl.keystore.location" "/etc/chronik-tls/tls.crt"

@@ -1,13 +1,17 @@
 {{- $name := include "chronik.name" . }}
 {{- $external := include "chronik.external" . | fromJson }}
 {{- $rackLabel := include "chronik.rackLabel" . }}
-{{- if or $external $rackLabel }}
-# For the init container, which reads the pod's Service and its Kubernetes node.
+{{- $identity := (.Values.backup).serviceAccountAnnotations }}
+{{- if or $external $rackLabel $identity }}
+# For the init container, which reads the pod's Service and its Kubernetes node, and for the backup's identity.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $name }}
   labels: {{- include "chronik.labels" . | nindent 4 }}
+  {{- with $identity }}
+  annotations: {{ include "chronik.flat" . }}
+  {{- end }}
 automountServiceAccountToken: false
 {{- end }}
 {{- if and $external (int .Values.replicas) }}

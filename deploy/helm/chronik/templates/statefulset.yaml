@@ -6,6 +6,7 @@
 {{- $external := include "chronik.external" . | fromJson }}
 {{- $rackLabel := include "chronik.rackLabel" . }}
 {{- $isConfigured := or $external $rackLabel }}
+{{- $backupSecret := include "chronik.text" (.Values.backup).existingSecret }}
 {{- $scale := include "chronik.scale" . | fromJson }}
 {{- $advertised := printf "%s://$(POD_NAME).%s:9092" (include "chronik.protocol" .) (include "chronik.domain" .) }}
 apiVersion: apps/v1
@@ -28,6 +29,9 @@ spec:
   template:
     metadata:
       labels: {{- include "chronik.selector" . | nindent 8 }}
+        {{- range $key, $value := include "chronik.flat" ((.Values.backup).podLabels | default dict) | fromJson }}
+        {{ toJson $key }}: {{ toJson $value }}
+        {{- end }}
       annotations:
         checksum/config: {{ include "chronik.config" . | sha256sum | quote }}
         {{- range $key, $value := include "chronik.flat" .Values.podAnnotations | fromJson }}
@@ -36,7 +40,7 @@ spec:
     spec:
       {{- include "chronik.pod" . | nindent 6 }}
       automountServiceAccountToken: false
-      {{- if $isConfigured }}
+      {{- if or $isConfigured (.Values.backup).serviceAccountAnnotations }}
       serviceAccountName: {{ $name }}
       {{- end }}
       terminationGracePeriodSeconds: {{ add .Values.preStopWaitSeconds 60 }}
@@ -127,6 +131,10 @@ spec:
             - {{ toJson . }}
             {{- end }}
             {{- end }}
+          {{- with $backupSecret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: internal, containerPort: 9192}
@@ -170,7 +178,14 @@ spec:
             {{- if .Values.auth.existingSecret }}
             - {name: users, mountPath: /etc/chronik-users, readOnly: true}
             {{- end }}
+            {{- if $backupSecret }}
+            - {name: backup, mountPath: /etc/chronik-backup, readOnly: true}
+            {{- end }}
       volumes:
+        {{- with $backupSecret }}
+        - name: backup
+          secret: {secretName: {{ quote . }}, defaultMode: 288}
+        {{- end }}
         - name: config
           configMap: {name: {{ $name }}}
         {{- if $isConfigured }}

@@ -2,7 +2,8 @@
 //!
 //! Behaviour: this node derives the stored keys, so the salted password goes no further. As in Kafka,
 //! a request may name each user only once. Unlike in Kafka, a change also deletes the user's other
-//! credential if that one would keep a revoked password: see [`leftovers`].
+//! credential if that one would keep a revoked password: see [`leftovers`]. A restore sends the stored keys
+//! themselves, in Chronik's own tagged fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -59,6 +60,17 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
         let text = format!("A salt is longer than {SALT_BYTES_MAX} bytes.");
         return Err(ApiError::new(ErrorCode::UnacceptableCredential, text));
     }
+    let has_wrong_keys = request.upsertions.iter().any(|new| {
+        let digest_bytes = match ScramMechanism::from_code(new.mechanism) {
+            Some(ScramMechanism::Sha512) => 64,
+            Some(ScramMechanism::Sha256) | None => 32,
+        };
+        ![[0; 2], [digest_bytes; 2]].contains(&[new.stored_key.len(), new.server_key.len()])
+    });
+    if has_wrong_keys {
+        let text = "A stored key or a server key does not have the length of its mechanism's hash.";
+        return Err(ApiError::new(ErrorCode::UnacceptableCredential, text));
+    }
     context.node.wait_for_level(Capability::Credentials).await?;
     let deletions = request.deletions.iter().map(|deletion| ScramAlteration {
         user: deletion.name.to_string(),
@@ -67,7 +79,15 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
     });
     let upsertions = request.upsertions.iter().map(|new| {
         let mechanism = ScramMechanism::from_code(new.mechanism);
-        let derive = |of| keys::credential(of, &new.salted_password, &new.salt, new.iterations);
+        let derive = |of| {
+            let mut credential =
+                keys::credential(of, &new.salted_password, &new.salt, new.iterations);
+            if !new.stored_key.is_empty() {
+                credential.stored_key.0 = new.stored_key.to_vec();
+                credential.server_key.0 = new.server_key.to_vec();
+            }
+            credential
+        };
         ScramAlteration {
             user: new.name.to_string(),
             mechanism,

@@ -195,6 +195,7 @@ impl Client {
                 iterations: 4096,
                 salt: "0123456789abcdef".into(),
                 salted_password: salted(of, password, b"0123456789abcdef", 4096).into(),
+                ..Default::default()
             }),
         }
         let mut submit = || self.call(&request, 0).unwrap().results[0].error_code;

@@ -1,0 +1,81 @@
+//! What an operator sees of a failed request.
+//!
+//! S3 and Azure repeat the request's headers, with session tokens, in the body of an error, and a URL can have
+//! a signature. So only the body's code and message are kept, and no URL.
+
+use std::io;
+
+use crate::Access;
+
+const FIELD_CHARS_MAX: usize = 200;
+/// Parts of the names of variables whose values are secret.
+const SECRET_NAMES: [&str; 5] = ["SECRET", "TOKEN", "KEY", "SAS", "CONNECTION_STRING"];
+/// A shorter value would also match ordinary words.
+const SECRET_BYTES_MIN: usize = 8;
+
+/// The code and the message in the XML or JSON body of an error response.
+pub(crate) fn summary(body: &[u8]) -> String {
+    let body = String::from_utf8_lossy(body);
+    let field = |(start, end): (&str, char)| {
+        let text = body
+            .split_once(start)?
+            .1
+            .trim_start_matches([' ', ':', '"']);
+        let text = text.split([end, '\n']).next()?;
+        let text: String = (text
+            .chars()
+            .filter(|c| !c.is_control())
+            .take(FIELD_CHARS_MAX))
+        .collect();
+        (text.starts_with(char::is_alphanumeric)).then_some(text)
+    };
+    let fields = [("<Code>", '<'), ("<Message>", '<'), ("\"error\"", '"')];
+    fields
+        .into_iter()
+        .filter_map(field)
+        .collect::<Vec<_>>()
+        .join(": ")
+}
+
+/// Replaces the values of secret variables.
+pub(crate) fn hidden(mut text: String, access: &Access) -> String {
+    for (name, value) in &access.variables {
+        let is_secret =
+            SECRET_NAMES.iter().any(|part| name.contains(part)) && !name.ends_with("_FILE");
+        if is_secret && value.trim().len() >= SECRET_BYTES_MIN {
+            text = text.replace(value.trim(), "[hidden]");
+        }
+    }
+    text
+}
+
+/// The library has no variant for status 416.
+pub(crate) fn is_beyond_end(error: &object_store::Error) -> bool {
+    error.to_string().contains("status code: 416")
+}
+
+pub(crate) fn of_request(error: &object_store::Error, access: &Access) -> io::Error {
+    let whole = error.to_string();
+    // The library writes "Error performing <method> <URL> in <time> - <cause>".
+    let request = whole
+        .split_once("Error performing ")
+        .and_then(|(_, it)| it.split_once(" - "));
+    let cause = request.map_or(&*whole, |(_, cause)| cause);
+    let cause = (cause.trim_start_matches("HTTP error: "))
+        .trim_start_matches("Server returned non-2xx status code: ");
+    let lacks_bucket = ["NoSuchBucket", "ContainerNotFound"]
+        .iter()
+        .any(|code| cause.contains(code));
+    let (kind, advice) = match error {
+        _ if lacks_bucket => (io::ErrorKind::Other, "; create the bucket"),
+        object_store::Error::NotFound { .. } => (io::ErrorKind::NotFound, ""),
+        _ if cause.starts_with("401") || cause.starts_with("403") => (
+            io::ErrorKind::PermissionDenied,
+            "; check the credentials and their permissions",
+        ),
+        _ if cause.contains("region") => (io::ErrorKind::Other, "; check AWS_REGION"),
+        _ => (io::ErrorKind::Other, ""),
+    };
+    let cause = cause.trim_end_matches([' ', ':', '.']);
+    io::Error::new(kind, hidden(format!("{cause}{advice}"), access))
+}

@@ -1,0 +1,178 @@
+//! Stores in S3, Google Cloud Storage and Azure Blob Storage, through the `object_store` crate.
+//!
+//! Keeps: no error has a secret, and no request goes to instance metadata unless that is allowed. Hashing, TLS
+//! and the reading of credentials run on a thread of the store's own. Absent: proxies and multipart uploads.
+
+mod connector;
+mod credentials;
+mod errors;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+use std::{fmt, io};
+
+use bytes::Bytes;
+use chronik_io::fs::IoFuture;
+use chronik_io::store::{Bucket, ObjectStore, Store, StoreUrl};
+use chronik_io::sync::Mutex;
+use object_store::path::Path;
+use object_store::{GetOptions, ObjectStoreExt};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+/// Where the endpoint and the credentials of a bucket come from.
+#[derive(Clone, Default)]
+pub struct Access {
+    /// The process's environment.
+    pub variables: BTreeMap<String, String>,
+    /// Whether the machine's own identity may be used if the variables and files name no other.
+    pub allows_instance_credentials: bool,
+}
+
+/// Makes no request yet. Missing credentials fail each request, and not this call.
+#[must_use]
+pub fn open(url: &StoreUrl, access: Access) -> Store {
+    match url {
+        StoreUrl::Directory(path) => Store::directory(path.clone()),
+        StoreUrl::Bucket(bucket) => Store {
+            url: url.clone(),
+            objects: Arc::new(BucketStore {
+                shared: Arc::new(Shared {
+                    bucket: bucket.clone(),
+                    access,
+                    client: Mutex::default(),
+                }),
+                thread: OnceLock::new(),
+            }),
+        },
+    }
+}
+
+type Client = Arc<dyn object_store::ObjectStore>;
+
+struct BucketStore {
+    shared: Arc<Shared>,
+    /// The thread ends when the sender is dropped.
+    thread: OnceLock<Result<(Handle, oneshot::Sender<()>), String>>,
+}
+
+struct Shared {
+    bucket: Bucket,
+    access: Access,
+    /// Built again after a failure, so that rotated credential files are read.
+    client: Mutex<Option<Client>>,
+}
+
+impl fmt::Debug for BucketStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.shared.bucket.fmt(f)
+    }
+}
+
+fn start_thread() -> io::Result<(Handle, oneshot::Sender<()>)> {
+    let (running, dropped) = oneshot::channel();
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_all().build()?;
+    let handle = runtime.handle().clone();
+    // Not dropped in the caller's task if the thread cannot start: that would panic.
+    let runtime = std::mem::ManuallyDrop::new(runtime);
+    let thread = std::thread::Builder::new().name("remote-store".to_owned());
+    thread.spawn(move || {
+        let runtime = std::mem::ManuallyDrop::into_inner(runtime);
+        let _ = runtime.block_on(dropped);
+        runtime.shutdown_background();
+    })?;
+    Ok((handle, running))
+}
+
+impl Shared {
+    fn client(&self) -> io::Result<Client> {
+        if let Some(client) = self.client.lock().clone() {
+            return Ok(client);
+        }
+        let built = credentials::client(&self.bucket, &self.access);
+        let client = built.map_err(|text| io::Error::other(errors::hidden(text, &self.access)))?;
+        *self.client.lock() = Some(Arc::clone(&client));
+        Ok(client)
+    }
+}
+
+impl BucketStore {
+    fn run<T: Send + 'static, F: Future<Output = object_store::Result<T>> + Send>(
+        &self,
+        key: &str,
+        request: impl FnOnce(Client, Path) -> F + Send + 'static,
+    ) -> IoFuture<T> {
+        let shared = Arc::clone(&self.shared);
+        let path = Path::from(format!("{}/{key}", shared.bucket.prefix));
+        let work = async move {
+            let attempt = async {
+                let result = request(shared.client()?, path).await;
+                result.map_err(|error| errors::of_request(&error, &shared.access))
+            };
+            // The store's responses are input, so a panic of their parser fails only the request.
+            let result = chronik_io::task::isolated(attempt).await;
+            let result =
+                result.unwrap_or_else(|| Err(io::Error::other("the store's client has failed")));
+            if (result.as_ref()).is_err_and(|it| it.kind() != io::ErrorKind::NotFound) {
+                *shared.client.lock() = None;
+            }
+            result
+        };
+        let thread = (self.thread).get_or_init(|| start_thread().map_err(|it| it.to_string()));
+        let spawned =
+            (thread.as_ref().map(|(handle, _)| handle.spawn(work))).map_err(String::clone);
+        Box::pin(async move { spawned.map_err(io::Error::other)?.await? })
+    }
+}
+
+impl ObjectStore for BucketStore {
+    fn put(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
+        self.run(key, async move |client, path| {
+            client
+                .put(&path, parts.into_iter().collect())
+                .await
+                .map(drop)
+        })
+    }
+
+    fn get(&self, key: &str, range: Range<u64>) -> IoFuture<Bytes> {
+        let options = GetOptions {
+            range: (range != (0..u64::MAX)).then(|| range.into()),
+            ..GetOptions::default()
+        };
+        self.run(key, async move |client, path| {
+            match client.get_opts(&path, options).await {
+                Err(error) if errors::is_beyond_end(&error) => Ok(Bytes::new()),
+                found => found?.bytes().await,
+            }
+        })
+    }
+
+    fn list(&self, prefix: &str) -> IoFuture<Vec<String>> {
+        self.run(prefix, async |client, path| {
+            let listed = client.list_with_delimiter(Some(&path)).await?;
+            let objects = listed.objects.iter().map(|object| &object.location);
+            let names = objects
+                .chain(&listed.common_prefixes)
+                .filter(|it| **it != path);
+            Ok(names
+                .filter_map(Path::filename)
+                .map(str::to_owned)
+                .collect())
+        })
+    }
+
+    fn delete(&self, key: &str) -> IoFuture<()> {
+        let deleted = self.run(key, async |client, path| client.delete(&path).await);
+        Box::pin(async move {
+            match deleted.await {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                deleted => deleted,
+            }
+        })
+    }
+}

@@ -1,0 +1,64 @@
+//! `chronik remote check`: tries the store from this machine.
+
+use chronik_client::ClientOptions;
+use chronik_io::Rng;
+use chronik_io::store::StoreUrl;
+use clap::{ArgMatches, Command};
+use serde_json::json;
+
+use super::store::{cluster_url, instance_flag, open_store, url_option};
+use crate::load_test::failure;
+use crate::output::{self, table};
+use crate::{Outcome, cluster};
+
+pub(super) fn command() -> Command {
+    let command = Command::new("check")
+        .about("Try put, ranged get, list and delete on a store, with this shell's credentials")
+        .after_help(
+            "`chronik remote status` shows what the nodes' own requests meet. Example:\n  \
+             chronik remote check --url s3://backups/chronik\n\
+             Exit codes: 0 all work; 1 one fails, or another error.",
+        )
+        .args([url_option("url").alias("from"), instance_flag()]);
+    cluster::with_json_and_bootstrap(command)
+}
+
+pub(super) fn run(args: &ArgMatches) -> Outcome {
+    cluster::run(async {
+        let url = match args.get_one::<StoreUrl>("url") {
+            Some(url) => url.clone(),
+            None => {
+                let client =
+                    cluster::connect_to(&cluster::target(args)?, ClientOptions::default()).await?;
+                cluster_url(&client, "--url").await?
+            }
+        };
+        // The put would create it with this user as its owner, who need not be the nodes'.
+        if matches!(&url, StoreUrl::Directory(path) if !path.is_dir()) {
+            return Err(failure(format!("{url} is no directory on this machine")));
+        }
+        let store = open_store(&url, args.get_flag("instance-credentials"));
+        let results = chronik_remote::check(&store, Rng::from_entropy().uuid()).await;
+        let failed = results
+            .iter()
+            .find_map(|(name, result)| Some((name, result.as_ref().err()?)));
+        let checks = results
+            .iter()
+            .map(|(name, it)| json!({ "operation": name, "error": it.as_ref().err() }));
+        let json = json!({ "url": url.to_string(), "ok": failed.is_none(), "checks": checks.collect::<Vec<_>>() });
+        let rows = results.iter().map(|(name, result)| {
+            vec![
+                (*name).to_owned(),
+                result.clone().err().unwrap_or_else(|| "ok".to_owned()),
+            ]
+        });
+        output::result(
+            args,
+            &json,
+            &format!("{url}\n{}", table(&["OPERATION", "RESULT"], &[], rows)),
+        )?;
+        failed.map_or(Ok(()), |(name, error)| {
+            Err(failure(format!("{name} fails: {error}")))
+        })
+    })
+}

@@ -1,0 +1,52 @@
+//! Finds and opens the store of a node or a command.
+
+use chronik_buckets::Access;
+use chronik_client::Client;
+use chronik_io::store::{Store, StoreUrl};
+use chronik_types::CollectBTree;
+use clap::Arg;
+
+use crate::load_test::{failure, flag, option};
+use crate::{Failure, cluster};
+
+/// Opens a store with the credentials of this process's environment. Makes no request yet.
+#[must_use]
+pub fn open_store(url: &StoreUrl, allows_instance_credentials: bool) -> Store {
+    let variables = std::env::vars_os();
+    let variables =
+        variables.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    let access = Access {
+        variables: variables.collect_btree(),
+        allows_instance_credentials,
+    };
+    chronik_buckets::open(url, access)
+}
+
+pub(super) fn url_option(name: &'static str) -> Arg {
+    let help = "The store, as in chronik.remote.url [default: that of the cluster]";
+    option(name, "URL", help).value_parser(parse)
+}
+
+pub(super) fn instance_flag() -> Arg {
+    let help = "Without other credentials for a bucket, use this machine's identity from instance metadata";
+    flag("instance-credentials", help)
+}
+
+/// A plain path is taken too.
+fn parse(text: &str) -> Result<StoreUrl, String> {
+    if text.contains("://") {
+        return text.parse();
+    }
+    let path = std::path::absolute(text).map_err(|error| error.to_string())?;
+    Ok(StoreUrl::Directory(path.components().collect()))
+}
+
+/// The nodes' `chronik.remote.url`. `option` names another.
+pub(super) async fn cluster_url(client: &Client, option: &str) -> Result<StoreUrl, Failure> {
+    let operations = (client.describe_operations(false).await).map_err(cluster::explain)?;
+    let backup = operations.nodes.into_values().find_map(|node| node.backup);
+    let text = || format!("the cluster has no chronik.remote.url; name the store with {option}");
+    let url = backup.ok_or_else(|| failure(text()))?.url;
+    url.parse()
+        .map_err(|problem| failure(format!("the cluster's chronik.remote.url {problem}")))
+}

@@ -1,0 +1,139 @@
+//! What a restore refuses or warns of before it changes anything.
+
+use chronik_controller::topic_config::validate_topic;
+use chronik_controller::{registry_topic, schema_validation};
+use chronik_records::time::rfc3339;
+use chronik_remote::{CatalogTopic, PartitionPoint};
+use chronik_types::Timestamp;
+
+use super::{PlannedTopic, Restore, RestoreOptions, TargetState};
+use crate::{Error, some_of};
+
+impl Restore<'_> {
+    /// A dry run fails for the same options as the restore would.
+    pub(super) fn check_options(&self, options: &RestoreOptions) -> Result<(), Error> {
+        let configs = options
+            .configs
+            .iter()
+            .map(|(name, value)| (&**name, &**value));
+        validate_topic(configs).map_err(|error| {
+            Error::Failed(format!("--config: {}", error.message.unwrap_or_default()))
+        })?;
+        let brokers = self.target.client.cluster().brokers.len();
+        match options
+            .replication_factor
+            .filter(|it| usize::from(it.unsigned_abs()) > brokers)
+        {
+            Some(_) => Err(Error::Failed(format!(
+                "--replication-factor exceeds the target's brokers ({brokers})"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn check_plan(
+        &self,
+        plan: &[PlannedTopic],
+        options: &RestoreOptions,
+    ) -> Result<(), Error> {
+        self.check_schemas(plan, options);
+        let finished = plan.iter().filter(|it| it.state == TargetState::Restored);
+        let finished = some_of(finished.map(|it| &it.name));
+        if !finished.is_empty() && !options.configs.is_empty() {
+            (self.observer).warning(&format!(
+                "--config does not change topics that are already restored: {finished}"
+            ));
+        }
+        let plan: Vec<_> = plan
+            .iter()
+            .filter(|it| it.state != TargetState::Restored)
+            .collect();
+        let partitions_where = |test: fn(&PartitionPoint) -> bool| {
+            let of_topic = |topic: &&PlannedTopic| {
+                let found = topic.partitions().filter(|(_, point)| test(point));
+                found
+                    .map(|((_, id), _)| format!("{}-{id}", topic.original.name))
+                    .collect::<Vec<_>>()
+            };
+            let names: Vec<_> = plan.iter().flat_map(of_topic).collect();
+            (!names.is_empty()).then(|| some_of(names))
+        };
+        let warn = |text: String| self.observer.warning(&text);
+        if self.backup.absent_nodes().next().is_some() {
+            let nodes = some_of(self.backup.absent_nodes());
+            warn(format!(
+                "the store has nothing of node {nodes}; if that node had a directory of its own, copy its files into this one"
+            ));
+        }
+        if let Some(names) = partitions_where(|it| !it.is_known) {
+            if !options.allows_empty {
+                return Err(Error::Failed(format!(
+                    "the store has no backup of {names}. Leave the topic out with --exclude, or restore these partitions empty with --allow-empty"
+                )));
+            }
+            warn(format!("restored empty, for lack of a backup: {names}"));
+        }
+        if let Some(names) =
+            partitions_where(|it| it.is_known && it.manifest.covered == Timestamp::default())
+        {
+            warn(format!(
+                "the first backup had not finished, so only older records return: {names}"
+            ));
+        }
+        if let Some(names) =
+            partitions_where(|it| !it.earlier.is_empty()).filter(|_| options.generation.is_none())
+        {
+            let points = plan.iter().flat_map(|topic| &topic.points);
+            let last = points
+                .filter_map(|it| Some((it.earlier.last()?.ended, it.earlier.len())))
+                .max();
+            let (ended, generation) = last.unwrap_or_default();
+            warn(format!(
+                "{names} lost records before {} and went on without them; --generation {generation} restores the records from before that",
+                rfc3339(ended.as_millis())
+            ));
+        }
+        let absent = plan.iter().filter(|it| it.state == TargetState::Absent);
+        let shared: Vec<_> = absent
+            .map(|it| &it.original.name)
+            .filter(|it| self.own_topics.contains(it))
+            .collect();
+        if !shared.is_empty() {
+            warn(format!(
+                "this reads the backup of another cluster, but the target's own backup also has {}; --cluster {} reads that",
+                some_of(shared),
+                self.target
+                    .client
+                    .cluster()
+                    .id
+                    .as_deref()
+                    .unwrap_or_default()
+            ));
+        }
+        Ok(())
+    }
+
+    /// Another cluster's registry gives the ids in the restored records to other schemas.
+    fn check_schemas(&self, plan: &[PlannedTopic], options: &RestoreOptions) {
+        let is_on =
+            |topic: &CatalogTopic, name| topic.setting(name).is_some_and(registry_topic::is_true);
+        let has_registry =
+            (self.backup.catalog.topics.iter()).any(|it| is_on(it, registry_topic::OWNED));
+        let is_elsewhere = self.target.client.cluster().id != Some(self.cluster());
+        let validates = |it: &PlannedTopic| {
+            schema_validation::NAMES
+                .iter()
+                .any(|name| is_on(&it.original, name))
+        };
+        let needs_schemas = options.selection.names.is_none() || plan.iter().any(validates);
+        if has_registry
+            && is_elsewhere
+            && needs_schemas
+            && plan.iter().all(|it| it.name != registry_topic::TOPIC)
+        {
+            self.observer.warning(
+                "_schemas is not part of this restore: unless it was restored before, the schema ids in the records are unknown at the target, or mean other schemas",
+            );
+        }
+    }
+}

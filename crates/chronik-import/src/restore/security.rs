@@ -1,0 +1,161 @@
+//! Brings back the users, ACLs and quotas of the catalog's metadata image.
+//!
+//! Keeps: nothing that the target has is changed, and the ACLs exist before any record does.
+
+use std::collections::BTreeSet;
+
+use chronik_client::{AclBinding, QuotaEntity, StoredCredential};
+use chronik_controller::acl::Acl;
+use chronik_controller::{MetadataImage, ScramMechanism};
+use chronik_types::{ChronikVersion, CollectBTree, ErrorCode};
+
+use super::Restore;
+use crate::{Error, some_of};
+
+const ITEMS_PER_REQUEST: usize = 500;
+
+type Limits = Vec<(String, Option<f64>)>;
+
+/// What the backup has and the target lacks.
+#[derive(Debug, Default)]
+pub struct SecurityPlan {
+    /// The names of the users.
+    pub users: Vec<String>,
+    /// The ACLs.
+    pub acls: Vec<AclBinding>,
+    /// The entities, each with its limits.
+    pub quotas: Vec<(QuotaEntity, Limits)>,
+    image: MetadataImage,
+}
+
+/// An ACL with the codes of the protocol.
+pub fn acl_binding(acl: &Acl) -> AclBinding {
+    AclBinding {
+        resource_type: acl.resource_type.code(),
+        pattern_type: acl.pattern_type.code(),
+        name: acl.name.clone(),
+        principal: acl.principal.clone(),
+        host: acl.host.clone(),
+        operation: acl.operation.code(),
+        permission: acl.permission.code(),
+    }
+}
+
+impl Restore<'_> {
+    /// Changes nothing. Fails if the backup has ACLs that the target would not enforce.
+    pub async fn plan_security(&self) -> Result<SecurityPlan, Error> {
+        let image = MetadataImage::decode(&self.backup.catalog.image).map_err(|error| {
+            Error::Failed(format!("cannot read the backup's users and ACLs: {error}. --no-security restores without them"))
+        })?;
+        let (client, mut plan) = (&self.target.client, SecurityPlan::default());
+        plan.acls = image.acls().iter().map(acl_binding).collect();
+        if !plan.acls.is_empty() {
+            let existing = client.acls().await.map_err(|error| match error.code() {
+                Some(ErrorCode::SecurityDisabled) => Error::Failed(
+                    "the backup has ACLs, but the target has no authorizer, so every client could read the records. Secure it first, or pass --no-security".to_owned(),
+                ),
+                _ => Error::Target(error),
+            })?;
+            let existing: BTreeSet<_> = existing.into_iter().collect_btree();
+            plan.acls.retain(|acl| !existing.contains(acl));
+        }
+        let users = ScramMechanism::ALL
+            .into_iter()
+            .flat_map(|of| image.credentials().users(of));
+        let users: BTreeSet<_> = users.map(|(name, _)| name.to_owned()).collect_btree();
+        if !users.is_empty() {
+            let existing = client.users().await.map_err(Error::Target)?;
+            let (kept, absent): (Vec<_>, _) =
+                users.into_iter().partition(|it| existing.contains_key(it));
+            if !kept.is_empty() {
+                (self.observer).notice(&format!(
+                    "these users exist, and keep their passwords: {}",
+                    some_of(&kept)
+                ));
+            }
+            let lacks_mechanism = |user: &&String| {
+                let stored = ScramMechanism::ALL
+                    .into_iter()
+                    .filter(|of| image.credentials().scram(user, *of).is_some());
+                existing[*user].len() < stored.count()
+            };
+            let partial = some_of(kept.iter().filter(lacks_mechanism));
+            if !partial.is_empty() {
+                (self.observer).warning(&format!("these users lack a SCRAM mechanism that they had; set their passwords, or delete them and restore again: {partial}"));
+            }
+            plan.users = absent;
+        }
+        if !image.client_quotas().is_empty() {
+            let existing = client.quotas().await.map_err(Error::Target)?;
+            for (entity, limits) in image.client_quotas().iter() {
+                let parts = entity.parts().into_iter();
+                let entity: QuotaEntity = parts
+                    .map(|(kind, name)| (kind.to_owned(), name))
+                    .collect_btree();
+                let limits = limits
+                    .iter()
+                    .map(|(key, limit)| (key.name().to_owned(), Some(limit)));
+                if !existing.contains_key(&entity) {
+                    plan.quotas.push((entity, limits.collect()));
+                }
+            }
+        }
+        // An older node would ignore the stored keys.
+        if !plan.users.is_empty() {
+            let described = client
+                .describe_operations(false)
+                .await
+                .map_err(Error::Target)?;
+            if described.feature_level < ChronikVersion::Backup as i16 {
+                let text = "restoring users needs a newer target: upgrade its nodes, then run `chronik cluster upgrade`";
+                return Err(Error::Failed(text.to_owned()));
+            }
+        }
+        plan.image = image;
+        Ok(plan)
+    }
+
+    pub(super) async fn create_acls(&self, plan: &SecurityPlan) -> Result<(), Error> {
+        for acls in plan.acls.chunks(ITEMS_PER_REQUEST) {
+            (self.target.client.create_acls(acls).await).map_err(Error::Target)?;
+        }
+        Ok(())
+    }
+
+    /// After the records, so that no client logs in early and no quota slows the restore.
+    pub(super) async fn create_users_and_quotas(&self, plan: &SecurityPlan) -> Result<(), Error> {
+        let client = &self.target.client;
+        for (entity, limits) in &plan.quotas {
+            (client.alter_quota(entity, limits).await).map_err(Error::Target)?;
+        }
+        if plan.users.is_empty() {
+            return Ok(());
+        }
+        // The records may have taken hours.
+        let existing = client.users().await.map_err(Error::Target)?;
+        let users: Vec<_> = plan
+            .users
+            .iter()
+            .filter(|it| !existing.contains_key(*it))
+            .collect();
+        for users in users.chunks(ITEMS_PER_REQUEST) {
+            // A request takes one credential of a user.
+            for mechanism in ScramMechanism::ALL {
+                let credentials = users.iter().filter_map(|user| {
+                    let stored = plan.image.credentials().scram(user, mechanism)?;
+                    Some(StoredCredential {
+                        user,
+                        mechanism: mechanism as i8,
+                        iterations: stored.iterations,
+                        salt: &stored.salt.0,
+                        stored_key: &stored.stored_key.0,
+                        server_key: &stored.server_key.0,
+                    })
+                });
+                let credentials: Vec<_> = credentials.collect();
+                (client.set_stored_credentials(&credentials).await).map_err(Error::Target)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,75 @@
+"""MinIO and Azurite on loopback, with static keys. Each is installed below target/ when it is first needed."""
+
+import base64
+import hashlib
+import hmac
+import os
+import subprocess
+import urllib.request
+from contextlib import ExitStack
+from email.utils import formatdate
+from pathlib import Path
+
+from harness import Context, Started, eventually
+
+from suites.mirror_maker import reserve_port
+
+TOOLS = Path(__file__).parents[3] / "target" / "tools"
+MINIO, AZURITE = "minio-server=2025.01.20.14.49.07", "azurite@3.35.0"
+ACCOUNT, SECRET, BUCKET = "chronik", "chronik-secret", "backups"
+
+
+def installed(program: Path, command: list[str]) -> str:
+    if not program.exists():
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    return str(program)
+
+
+def directory(context: Context, _: ExitStack) -> tuple[str, dict[str, str]]:
+    """The URL of a new store, and the variables with which it is reached."""
+    path = context.path("store")
+    os.mkdir(path)
+    return f"file://{path}", {}
+
+
+def minio(context: Context, ports: ExitStack) -> tuple[str, dict[str, str]]:
+    prefix = TOOLS / "minio"
+    install = ["micromamba", "create", "-y", "-q", "-p", str(prefix), "-c", "conda-forge", MINIO]
+    address, data = f"127.0.0.1:{free_port(ports)}", context.path("minio")
+    os.makedirs(f"{data}/{BUCKET}")
+    options = [f"MINIO_ROOT_USER={ACCOUNT}", f"MINIO_ROOT_PASSWORD={SECRET}", "MINIO_UPDATE=off", "MINIO_BROWSER=off"]
+    server = [installed(prefix / "bin/minio", install), "server", data, "--address", address]
+    Started(context, ["env", *options, *server])
+    eventually("MinIO is ready", lambda: succeeds(urllib.request.Request(f"http://{address}/minio/health/cluster")), 60)
+    keys = {"AWS_ACCESS_KEY_ID": ACCOUNT, "AWS_SECRET_ACCESS_KEY": SECRET}
+    return f"s3://{BUCKET}/chronik", {"AWS_ENDPOINT_URL": f"http://{address}", **keys}
+
+
+def azurite(context: Context, ports: ExitStack) -> tuple[str, dict[str, str]]:
+    prefix, port, key = TOOLS / "azurite", free_port(ports), base64.b64encode(SECRET.encode()).decode()
+    program = installed(prefix / "node_modules/.bin/azurite-blob", ["npm", "install", "--prefix", str(prefix), AZURITE])
+    options = ["--inMemoryPersistence", "--disableTelemetry", "--skipApiVersionCheck", "--silent"]
+    address = ["--blobHost", "127.0.0.1", "--blobPort", str(port)]
+    Started(context, ["env", f"AZURITE_ACCOUNTS={ACCOUNT}:{key}", program, *address, *options])
+    endpoint, headers = f"http://127.0.0.1:{port}/{ACCOUNT}", {"x-ms-date": formatdate(usegmt=True)}
+    headers["x-ms-version"] = "2023-11-03"
+    fields = [f"{name}:{value}" for name, value in headers.items()]
+    signed = "\n".join(["PUT", *[""] * 11, *fields, f"/{ACCOUNT}/{ACCOUNT}/{BUCKET}", "restype:container"])
+    signature = base64.b64encode(hmac.digest(SECRET.encode(), signed.encode(), hashlib.sha256)).decode()
+    headers["Authorization"] = f"SharedKey {ACCOUNT}:{signature}"
+    create = urllib.request.Request(f"{endpoint}/{BUCKET}?restype=container", headers=headers, method="PUT")
+    eventually("Azurite has the container", lambda: succeeds(create), 60)
+    connection = f"AccountName={ACCOUNT};AccountKey={key};BlobEndpoint={endpoint}"
+    return f"az://{BUCKET}/chronik", {"AZURE_STORAGE_CONNECTION_STRING": connection}
+
+
+def free_port(ports: ExitStack) -> int:
+    return ports.enter_context(reserve_port()).getsockname()[1]
+
+
+def succeeds(request: urllib.request.Request) -> bool:
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=5):
+            return True
+    except OSError:
+        return False
