@@ -3,7 +3,8 @@
 //!
 //! A problem makes a cluster unhealthy: no leader of the metadata log, a node that is fenced, silent,
 //! behind, stalled, without room or in another cluster, a partition that refuses writes or has fewer replicas in
-//! sync than it has, a hanging transaction, a share group that drops dead letters, a backup that fails or is behind. A remark does not: a long transaction, topics that were made with one replica, clocks that differ, a
+//! sync than it has, a hanging transaction, a share group that drops dead letters, a backup that fails or is
+//! behind. A remark does not: a long transaction, topics that were made with one replica, clocks that differ, a
 //! node that only this machine cannot reach, or that follows the metadata and is no broker, an unfinished
 //! upgrade. Nor does a warning: too few voters, a budget near its end, a clock so far off that its node deletes
 //! nothing by time.

@@ -1,7 +1,8 @@
 //! Topic configurations: Kafka's names, types, defaults and bounds, and those of the schema registry.
 //!
 //! One table, used to judge values here and to answer DescribeConfigs in the server. Documented
-//! exceptions from Kafka are `chronik.durability`, the registry's, an import's, the backup's and, where it is not set, `min.insync.replicas`
+//! exceptions from Kafka are `chronik.durability`, the registry's, an import's, the backup's and,
+//! where it is not set, `min.insync.replicas`
 //! ([`crate::effective_min_isr`]).
 //! Absent: what the values do, which is the log's business.
 

@@ -21,12 +21,17 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use self::rate_limit::RateLimit;
 
+/// The client of buckets logs each retry, without an event name. The backup reports a failure once.
+fn without_store_client(filter: EnvFilter) -> EnvFilter {
+    filter.add_directive("object_store=off".parse().expect("the directive is valid"))
+}
+
 /// Starts logging. `level` is a level or a filter; `format` is `text` or `json`.
 pub(crate) fn init(level: &str, format: &str) -> Result<Levels, String> {
     let directives = directives(level)?;
     let filter = EnvFilter::new(with_logger_aliases(&directives));
     let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+        .with_env_filter(without_store_client(filter))
         .with_timer(UtcMillis)
         // Reporting a failed write to standard error would itself panic, and stop the node.
         .log_internal_errors(false)
@@ -35,7 +40,11 @@ pub(crate) fn init(level: &str, format: &str) -> Result<Levels, String> {
         let builder = builder.json().flatten_event(true).with_filter_reloading();
         let handle = builder.reload_handle();
         builder.finish().with(RateLimit::default()).init();
-        Box::new(move |filter| handle.reload(filter).map_err(|error| error.to_string()))
+        Box::new(move |filter| {
+            handle
+                .reload(without_store_client(filter))
+                .map_err(|error| error.to_string())
+        })
     } else {
         let builder = builder
             .with_target(false)
@@ -43,7 +52,11 @@ pub(crate) fn init(level: &str, format: &str) -> Result<Levels, String> {
             .with_filter_reloading();
         let handle = builder.reload_handle();
         builder.finish().with(RateLimit::default()).init();
-        Box::new(move |filter| handle.reload(filter).map_err(|error| error.to_string()))
+        Box::new(move |filter| {
+            handle
+                .reload(without_store_client(filter))
+                .map_err(|error| error.to_string())
+        })
     };
     Ok(Levels {
         directives,

@@ -77,11 +77,8 @@ async fn observe(
         let waited = client.clock().now().since(began);
         let operations = client.describe_operations(false).await?;
         let status = Status::of(&operations);
-        // A round reads the groups' offsets a twenty-fifth of an interval before the records.
-        let is_current = |it: &&NodeBackup| {
-            it.round_age
-                .is_some_and(|age| age.max(it.lag) + it.interval / 20 < waited)
-        };
+        let is_current =
+            |it: &&NodeBackup| it.round_age.is_some_and(|age| age.max(it.lag) < waited);
         let is_settled = operations
             .nodes
             .values()

@@ -1,6 +1,7 @@
 //! Gives the groups their offsets of the restored topics.
 //!
-//! Keeps: no offset lies outside the restored records, where a consumer would reset it, and none is set after a topic's promotion.
+//! Keeps: no offset lies outside the restored records, where a consumer would reset it, and none is set
+//! after a topic's promotion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -60,9 +60,10 @@ impl Directory {
 
 impl ObjectStore for Directory {
     fn put(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
+        let (root, has_existed) = (self.root.clone(), Arc::clone(&self.has_existed));
         self.run(key, move |path| {
             let (parent, partial) = (parent(path)?, path.with_extension(PARTIAL));
-            create_dirs(parent)?;
+            create_dirs(parent, has_existed.load(Relaxed).then_some(&*root))?;
             let written = write(&partial, &parts).and_then(|()| fs::rename(&partial, path));
             if written.is_err() {
                 // On a full volume each attempt would otherwise leave a file.
@@ -112,11 +113,12 @@ fn parent(path: &Path) -> io::Result<&Path> {
     path.parent().ok_or_else(|| ErrorKind::InvalidInput.into())
 }
 
-fn create_dirs(dir: &Path) -> io::Result<()> {
-    if dir.try_exists()? {
+/// Never creates `kept`, which may have been removed since it was checked.
+fn create_dirs(dir: &Path, kept: Option<&Path>) -> io::Result<()> {
+    if Some(dir) == kept || dir.try_exists()? {
         return Ok(());
     }
-    create_dirs(parent(dir)?)?;
+    create_dirs(parent(dir)?, kept)?;
     match DirBuilder::new().mode(0o700).create(dir) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
         Ok(()) | Err(_) => sync_dir(parent(dir)?),

@@ -131,7 +131,8 @@ fn round_at(now: Timestamp, interval: Duration) -> (u64, Duration) {
 struct Uploader {
     store_id: Option<Uuid>,
     round: Option<u64>,
-    /// When the round sampled the high watermarks.
+    /// When the round began, and when it sampled the high watermarks.
+    began: Timestamp,
     sampled: Timestamp,
     uploads: BTreeMap<Place, Upload>,
     offsets: OffsetsWriter,
@@ -150,7 +151,8 @@ impl Uploader {
     async fn pass(&mut self, context: &Context) -> Result<bool, ArchiveError> {
         let (node, clock) = (&context.node, &context.node.env.clock);
         let (began, interval) = (clock.now(), node.config.upload_interval);
-        let round = round_at(context.now(), interval).0;
+        let now = context.now();
+        let round = round_at(now, interval).0;
         let is_round = self.round != Some(round);
         if is_round {
             self.check_store(context).await?;
@@ -158,7 +160,7 @@ impl Uploader {
             let topics = context.archive.topics().await?;
             (self.uploads)
                 .retain(|(topic, _), it| !it.has_manifest() || topics.contains(&topic.get()));
-            self.round = Some(round);
+            (self.round, self.began) = (Some(round), now);
         }
         self.index.is_due |= self.offsets.write_due(context, is_round).await;
         self.index.is_due |= self.catalog.write_if_due(context, is_round).await;
@@ -185,7 +187,9 @@ impl Uploader {
                 (groups, partitions.collect()),
             ))
             .await?;
-            node.backup.facts.lock().round = Some(self.sampled);
+        }
+        if self.offsets.is_settled() && self.catalog.is_settled() {
+            node.backup.facts.lock().round = Some(self.began);
         }
         Ok(is_busy)
     }

@@ -21,7 +21,7 @@ pub(crate) struct BackupFacts {
     pub(crate) started: Option<Timestamp>,
     /// When it last looked for new partitions.
     pub(crate) scanned: Option<Timestamp>,
-    /// The beginning of the last round whose index is stored.
+    /// The beginning of the last round whose group offsets, catalog and index are stored.
     pub(crate) round: Option<Timestamp>,
     pub(crate) store_id: Option<Uuid>,
     /// Why the last attempt at any object has failed.

@@ -251,8 +251,10 @@ async fn a_backup_that_ends_inside_transactions_is_restored_with_their_outcomes(
         let planned = site.restore_into(&site.target, "orders --dry-run");
         planned.code == Some(0) && planned.json(0)["topics"][0]["offsets"] == 2
     });
-    let status = site.source.command(&["remote", "status"]).1;
-    assert!(status.contains("would be lost now: 3 offsets"), "{status}");
+    until("the status counts the records behind it", || {
+        let status = site.source.command(&["remote", "status"]).1;
+        status.contains("would be lost now: 3 offsets")
+    });
     site.restore("orders");
     site.target.run("produce orders", "new\n");
     assert_eq!(read(&site.target, "orders"), "0=committed 4=new");

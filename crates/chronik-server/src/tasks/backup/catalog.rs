@@ -34,6 +34,11 @@ impl CatalogWriter {
         self.written.map(|(version, ..)| version)
     }
 
+    /// Whether this round's catalog is stored, or none is needed.
+    pub(super) const fn is_settled(&self) -> bool {
+        !self.is_round_due
+    }
+
     /// Returns whether it has written one.
     pub(super) async fn write_if_due(&mut self, context: &Context, is_round: bool) -> bool {
         let (node, image) = (&context.node, context.node.image());

@@ -37,6 +37,11 @@ impl OffsetsWriter {
         (shards.filter_map(|(id, shard)| Some((*id, shard.stored?.0?)))).collect()
     }
 
+    /// Whether the store has every shard as of this round.
+    pub(super) fn is_settled(&self) -> bool {
+        self.shards.values().all(|shard| !shard.is_due)
+    }
+
     /// Returns whether it has written a snapshot.
     pub(super) async fn write_due(&mut self, context: &Context, is_round: bool) -> bool {
         let (node, image) = (&context.node, context.node.image());
