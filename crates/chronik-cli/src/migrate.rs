@@ -7,10 +7,10 @@ mod console;
 
 use std::collections::BTreeSet;
 
-use chronik_client::health::counted;
+use chronik_client::health::{counted, some_of};
 use chronik_client::{Client, ClientError, ClientOptions};
 use chronik_import::{
-    Copier, CopyReport, Error, IfAbsent, Migration, PromoteOptions, Selection, Until, some_of,
+    Copier, CopyReport, Error, IfAbsent, Migration, PromoteOptions, Selection, Until,
 };
 use chronik_types::CollectBTree;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, ValueHint, value_parser};

@@ -441,7 +441,7 @@ fn unreplicated_topics(overview: &Overview) -> Option<String> {
     });
     let topics: Vec<_> = topics.map(|(name, _)| name.as_str()).collect();
     (!topics.is_empty()).then(|| {
-        let them = names(&topics);
+        let them = some_of(&topics);
         let tool = match overview.operations {
             Some(_) => "`chronik topic alter TOPIC --replication-factor 3`",
             None => "kafka-reassign-partitions",
@@ -587,9 +587,14 @@ impl Overview {
 }
 
 /// The first of some names, and how many more there are.
-fn names(all: &[&str]) -> String {
-    let (first, rest) = all.split_at(all.len().min(NAMED));
-    match rest.len() {
+pub fn some_of(names: impl IntoIterator<Item = impl fmt::Display>) -> String {
+    let mut names = names.into_iter();
+    let first: Vec<_> = names
+        .by_ref()
+        .take(NAMED)
+        .map(|it| it.to_string())
+        .collect();
+    match names.count() {
         0 => first.join(", "),
         more => format!("{} and {more} more", first.join(", ")),
     }

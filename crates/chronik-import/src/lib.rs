@@ -4,7 +4,7 @@
 //! source ─ Fetch ─► copy ─ ImportBatches ─► target: importing ─ promote ─► writable
 //! ```
 //! Keeps: the source is only read, and all state is in the target, so every step can be interrupted and
-//! run again. Absent: ACLs, quotas, and the positions of share groups.
+//! run again. Absent from a migration: ACLs, quotas, and the positions of share groups.
 
 mod copy;
 mod endpoint;
@@ -82,13 +82,3 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
-
-/// The first few names, and how many others there are.
-pub fn some_of(names: impl IntoIterator<Item = impl fmt::Display>) -> String {
-    let mut names = names.into_iter();
-    let shown: Vec<_> = names.by_ref().take(5).map(|it| it.to_string()).collect();
-    match names.count() {
-        0 => shown.join(", "),
-        more => format!("{} and {more} more", shown.join(", ")),
-    }
-}

@@ -12,11 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::ClientError;
+use chronik_client::health::some_of;
 use chronik_types::{CollectBTree, Instant};
 
 use crate::endpoint::{Bounds, Partition};
 use crate::groups::{self, Groups};
-use crate::{Copier, Error, IfAbsent, Migration, Selection, TopicCopy, Until, some_of};
+use crate::{Copier, Error, IfAbsent, Migration, Selection, TopicCopy, Until};
 
 /// The shortest time between two observations of a busy source.
 const BUSY_WAIT: Duration = Duration::from_millis(250);

@@ -18,8 +18,8 @@ mod select;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_client::{Client, ConfigChange, NewTopic};
-use chronik_controller::{registry_topic, topic_import};
+use chronik_client::{Client, ConfigChange};
+use chronik_controller::registry_topic;
 use chronik_io::store::Store;
 use chronik_remote::{ArchiveError, Backup};
 use chronik_types::{CollectBTree, Timestamp};
@@ -28,8 +28,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 pub use self::plan::{PlannedTopic, RestoreOptions, TargetState};
 pub use self::security::{SecurityPlan, acl_binding};
 use crate::endpoint::{Endpoint, Partition, Side};
-use crate::topics::{PARTITIONS_PER_REQUEST, TOPICS_PER_REQUEST, in_requests};
-use crate::{Error, Observer, TopicCopy, settings, some_of};
+use crate::target::NewCopy;
+use crate::topics::TOPICS_PER_REQUEST;
+use crate::{Error, Observer, TopicCopy, settings};
 
 /// Partitions that are read at a time.
 const PARTITIONS_AT_ONCE: usize = 16;
@@ -153,38 +154,26 @@ impl<'a> Restore<'a> {
         };
         let (_, defaults) = (client.topic_defaults(&first.name).await).map_err(Error::Target)?;
         let brokers = i16::try_from(client.cluster().brokers.len()).unwrap_or(i16::MAX);
-        let (mut topics, mut remarks) = (Vec::new(), BTreeMap::<String, Vec<&str>>::new());
+        let mut copies = Vec::new();
         for planned in absent {
             let had = planned.original.replication_factor;
             let replicas = options
                 .replication_factor
                 .unwrap_or_else(|| had.min(brokers));
             let (_, entries) = planned.settings();
-            let mut translated = settings::translate(&entries, &defaults, replicas);
-            if replicas != had {
-                (translated.remarks).push(format!(
-                    "the replication factor is {replicas} instead of {had}"
-                ));
-            }
-            for remark in translated.remarks {
-                remarks.entry(remark).or_default().push(&planned.name);
-            }
-            let mut configs = translated.configs;
-            configs.extend(options.configs.clone());
-            configs.insert(topic_import::SOURCE.to_owned(), planned.identity.clone());
-            topics.push(NewTopic {
+            let mut settings = settings::translate(&entries, &defaults, replicas);
+            settings.configs.extend(options.configs.clone());
+            copies.push(NewCopy {
                 name: planned.name.clone(),
-                partitions: Some(planned.original.partitions.min(PARTITIONS_PER_REQUEST)),
-                replication_factor: Some(replicas),
-                configs: configs.into_iter().collect(),
+                identity: planned.identity.clone(),
+                partitions: planned.original.partitions,
+                replicas,
+                original_replicas: had,
+                settings,
             });
         }
-        for topics in in_requests(&topics) {
-            (client.create_missing_topics(topics).await).map_err(Error::Target)?;
-        }
-        for (remark, names) in remarks {
-            self.observer
-                .warning(&format!("{remark}: {}", some_of(names)));
+        for remark in self.target.create(copies).await? {
+            self.observer.warning(&remark);
         }
         Ok(())
     }

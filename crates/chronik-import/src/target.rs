@@ -1,16 +1,65 @@
 //! The steps at the target that a migration and a restore share.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_client::ConfigChange;
+use chronik_client::health::some_of;
+use chronik_client::{ConfigChange, NewTopic};
 use chronik_controller::topic_import::{self, Promotion};
 use chronik_types::ErrorCode;
 
 use crate::endpoint::{Bounds, Endpoint, Fault, Partition, with_nothing};
-use crate::topics::{PARTITIONS_PER_REQUEST, TOPICS_PER_REQUEST};
+use crate::settings::Translated;
+use crate::topics::TOPICS_PER_REQUEST;
 use crate::{Error, TopicCopy, requests};
 
+/// A controller takes 10,000 records in a request: one for each topic, partition and setting.
+const PARTITIONS_PER_REQUEST: i32 = 4_000;
+
+/// A topic to create for an import.
+pub(crate) struct NewCopy {
+    pub(crate) name: String,
+    /// The value of `chronik.import.source`.
+    pub(crate) identity: String,
+    pub(crate) partitions: i32,
+    pub(crate) replicas: i16,
+    /// The original's replication factor.
+    pub(crate) original_replicas: i16,
+    pub(crate) settings: Translated,
+}
+
 impl Endpoint {
+    /// Returns how the copies differ from their originals, as sentences. A large topic gets its other partitions
+    /// from [`Self::add_partitions`].
+    pub(crate) async fn create(&self, copies: Vec<NewCopy>) -> Result<Vec<String>, Error> {
+        let (mut topics, mut remarks) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
+        for copy in copies {
+            let (replicas, had, mut settings) =
+                (copy.replicas, copy.original_replicas, copy.settings);
+            if replicas != had {
+                let remark = format!("the replication factor is {replicas} instead of {had}");
+                settings.remarks.push(remark);
+            }
+            for remark in settings.remarks {
+                remarks.entry(remark).or_default().push(copy.name.clone());
+            }
+            let source = topic_import::SOURCE.to_owned();
+            settings.configs.insert(source, copy.identity);
+            topics.push(NewTopic {
+                name: copy.name,
+                partitions: Some(copy.partitions.min(PARTITIONS_PER_REQUEST)),
+                replication_factor: Some(replicas),
+                configs: settings.configs.into_iter().collect(),
+            });
+        }
+        for topics in in_requests(&topics) {
+            let created = self.client.create_missing_topics(topics).await;
+            created.map_err(Error::Target)?;
+        }
+        let sentence = |(remark, names)| format!("{remark}: {}", some_of(names));
+        Ok(remarks.into_iter().map(sentence).collect())
+    }
+
     pub(crate) async fn add_partitions(&self, copy: &mut TopicCopy) -> Result<(), Error> {
         while copy.target_partitions < copy.partitions {
             let step = (copy.target_partitions).saturating_add(PARTITIONS_PER_REQUEST);
@@ -72,4 +121,24 @@ impl Endpoint {
         };
         (self.until_all_succeed(&partitions, attempt).await).map(drop)
     }
+}
+
+/// Splits topics into runs that one CreateTopics request can hold.
+fn in_requests(topics: &[NewTopic]) -> impl Iterator<Item = &[NewTopic]> {
+    let records = |topic: &NewTopic| {
+        let configs = i32::try_from(topic.configs.len()).unwrap_or(0);
+        1 + topic.partitions.unwrap_or(1) + configs
+    };
+    let mut rest = topics;
+    std::iter::from_fn(move || {
+        let mut total = 0;
+        let fitting = rest.iter().take_while(|topic| {
+            let is_open = total < PARTITIONS_PER_REQUEST;
+            total += records(topic);
+            is_open
+        });
+        let (run, later) = rest.split_at(fitting.count());
+        rest = later;
+        (!run.is_empty()).then_some(run)
+    })
 }

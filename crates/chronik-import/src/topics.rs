@@ -7,13 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_client::{ClientError, ConfigEntry, NewTopic, Topic};
+use chronik_client::health::some_of;
+use chronik_client::{ClientError, ConfigEntry, Topic};
 use chronik_controller::registry_topic;
 use chronik_controller::topic_import::{self, Promotion};
 use chronik_protocol::ApiKey;
 use chronik_types::{CollectBTree, ErrorCode, TopicId, Uuid};
 
-use crate::{Error, Migration, settings, some_of};
+use crate::target::NewCopy;
+use crate::{Error, Migration, settings};
 
 /// Topics that belong to a cluster's own coordinators and storage.
 const NEVER_COPIED: [&str; 4] = [
@@ -27,8 +29,6 @@ const OFFSET_FETCH_MIN: i16 = 8;
 const WATCH_INTERVAL: Duration = Duration::from_secs(30);
 /// Topics in one request for settings.
 pub(crate) const TOPICS_PER_REQUEST: usize = 100;
-/// A controller takes 10,000 records in a request: one for each topic, partition and setting.
-pub(crate) const PARTITIONS_PER_REQUEST: i32 = 4_000;
 
 /// The topics that a command is about.
 #[derive(Clone, Debug, Default)]
@@ -305,9 +305,8 @@ impl Migration<'_> {
         let target = &self.target.client;
         let defaults = target.topic_defaults(&names[0]).await;
         let (default_replicas, defaults) = defaults.map_err(Error::Target)?;
-        let brokers = target.cluster().brokers.len();
-        let mut remarks = BTreeMap::<String, Vec<&String>>::new();
-        let mut topics = Vec::with_capacity(names.len());
+        let brokers = i16::try_from(target.cluster().brokers.len()).unwrap_or(i16::MAX);
+        let mut copies = Vec::with_capacity(names.len());
         for names in names.chunks(TOPICS_PER_REQUEST) {
             let configs = self.source.client.configs_of_topics(names, None).await;
             for (name, configs) in names.iter().zip(configs.map_err(Error::Source)?) {
@@ -315,33 +314,22 @@ impl Migration<'_> {
                 let partitions = original.partitions.values();
                 // A partition that is being moved has more.
                 let had = partitions.map(|it| it.replicas.len()).min().unwrap_or(1);
-                let kept = i16::try_from(had.min(brokers)).unwrap_or(1);
-                let replicas = replicas.unwrap_or_else(|| default_replicas.max(kept));
-                let mut translated = settings::translate(&configs, &defaults, replicas);
-                if usize::try_from(replicas) != Ok(had) {
-                    let remark = format!("the replication factor is {replicas} instead of {had}");
-                    translated.remarks.push(remark);
-                }
-                for remark in translated.remarks {
-                    remarks.entry(remark).or_default().push(name);
-                }
-                let source = (topic_import::SOURCE.to_owned(), identity(cluster, original));
-                topics.push(NewTopic {
+                let had = i16::try_from(had).unwrap_or(i16::MAX);
+                let replicas = replicas.unwrap_or_else(|| default_replicas.max(had.min(brokers)));
+                copies.push(NewCopy {
                     name: name.clone(),
-                    partitions: Some(count(original).min(PARTITIONS_PER_REQUEST)),
-                    replication_factor: Some(replicas),
-                    configs: translated.configs.into_iter().chain([source]).collect(),
+                    identity: identity(cluster, original),
+                    partitions: count(original),
+                    replicas,
+                    original_replicas: had,
+                    settings: settings::translate(&configs, &defaults, replicas),
                 });
             }
         }
-        for topics in in_requests(&topics) {
-            let created = target.create_missing_topics(topics).await;
-            created.map_err(Error::Target)?;
-        }
+        let remarks = self.target.create(copies).await?;
         self.observer.notice(&format!("created {}", some_of(names)));
-        for (remark, names) in remarks {
-            let text = format!("{remark}: {}", some_of(names));
-            self.observer.notice(&text);
+        for remark in remarks {
+            self.observer.notice(&remark);
         }
         Ok(())
     }
@@ -424,24 +412,4 @@ fn refuse_unusable(
         return Ok(());
     };
     Err(Error::Failed(text))
-}
-
-/// Splits topics into runs that one CreateTopics request can hold.
-pub(crate) fn in_requests(topics: &[NewTopic]) -> impl Iterator<Item = &[NewTopic]> {
-    let records = |topic: &NewTopic| {
-        let configs = i32::try_from(topic.configs.len()).unwrap_or(0);
-        1 + topic.partitions.unwrap_or(1) + configs
-    };
-    let mut rest = topics;
-    std::iter::from_fn(move || {
-        let mut total = 0;
-        let fitting = rest.iter().take_while(|topic| {
-            let is_open = total < PARTITIONS_PER_REQUEST;
-            total += records(topic);
-            is_open
-        });
-        let (run, later) = rest.split_at(fitting.count());
-        rest = later;
-        (!run.is_empty()).then_some(run)
-    })
 }

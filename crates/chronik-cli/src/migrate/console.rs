@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use chronik_client::health::counted;
+use chronik_client::health::{counted, span};
 use chronik_import::{CopyProgress, Observer};
 use clap::ArgMatches;
 
@@ -84,15 +84,10 @@ fn describe(progress: &CopyProgress) -> String {
             format!("{line}; retrying {count} partitions, such as {cause}")
         }
         (None, _) if progress.lag == 0 => format!("{line}, caught up"),
-        (None, Some(left)) => format!("{line}, {behind}, about {} left", rounded(left)),
+        (None, Some(left)) => format!(
+            "{line}, {behind}, about {} left",
+            span(left.max(Duration::from_secs(1)))
+        ),
         (None, None) => format!("{line}, {behind}"),
-    }
-}
-
-fn rounded(time: Duration) -> String {
-    match time.as_secs().max(1) {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7_200 => format!("{} min", seconds / 60),
-        seconds => format!("{} h", seconds / 3_600),
     }
 }

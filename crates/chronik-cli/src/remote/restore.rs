@@ -1,9 +1,9 @@
 //! `chronik remote restore`. The work is in `chronik-import`.
 
 use chronik_client::ClientOptions;
-use chronik_client::health::counted;
+use chronik_client::health::{counted, some_of};
 use chronik_import::{
-    Observer, PlannedTopic, Restore, RestoreOptions, Restored, SecurityPlan, TargetState, some_of,
+    Observer, PlannedTopic, Restore, RestoreOptions, Restored, SecurityPlan, TargetState,
 };
 use chronik_io::store::StoreUrl;
 use chronik_io::{Clock, ExitCode};
@@ -48,7 +48,7 @@ pub(super) fn command() -> Command {
                 .value_parser(value_parser!(u16).range(1..)),
             flag("no-groups", "Do not set the groups' offsets"),
             flag("no-security", "With --all, do not restore users, ACLs and quotas"),
-            flag("security", "Restore them also without --all, or after an earlier restore").conflicts_with("no-security"),
+            flag("security", "Restore users, ACLs and quotas also without --all, or after an earlier restore").conflicts_with("no-security"),
             flag("allow-empty", "Restore a partition empty if it was never backed up"),
             flag("quiet", "Do not show progress"),
         ])

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use chronik_client::health::{backup_problems, span};
+use chronik_client::health::{backup_problems, some_of, span};
 use chronik_client::{Client, ClientError, ClientOptions, NodeBackup, Operations};
-use chronik_import::some_of;
 use chronik_types::CollectBTree;
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};

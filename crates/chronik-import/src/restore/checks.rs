@@ -1,5 +1,6 @@
 //! What a restore refuses or warns of before it changes anything.
 
+use chronik_client::health::some_of;
 use chronik_controller::topic_config::validate_topic;
 use chronik_controller::{registry_topic, schema_validation};
 use chronik_records::time::rfc3339;
@@ -7,7 +8,7 @@ use chronik_remote::{CatalogTopic, PartitionPoint};
 use chronik_types::Timestamp;
 
 use super::{PlannedTopic, Restore, RestoreOptions, TargetState};
-use crate::{Error, some_of};
+use crate::Error;
 
 impl Restore<'_> {
     /// A dry run fails for the same options as the restore would.

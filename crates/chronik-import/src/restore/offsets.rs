@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use chronik_client::health::some_of;
 use chronik_client::{Commit, Commits};
 use chronik_records::time::rfc3339;
 use chronik_remote::GroupOffsets;
@@ -13,7 +14,7 @@ use chronik_types::{CollectBTree, GroupProtocol, Timestamp};
 
 use super::{PlannedTopic, Restore, RestoreOptions};
 use crate::groups::{self, Groups};
-use crate::{Error, TopicCopy, some_of};
+use crate::{Error, TopicCopy};
 
 /// Offsets that one topic makes older by more than this are worth a warning.
 const HELD_BACK_MS: i64 = 600_000;

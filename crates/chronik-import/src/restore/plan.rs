@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_client::health::some_of;
 use chronik_client::{ConfigEntry, ConfigSource};
 use chronik_controller::{registry_topic, schema_validation, topic_import};
 use chronik_remote::{CatalogTopic, Choice, PartitionPoint, Place};
@@ -14,7 +15,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{PARTITIONS_AT_ONCE, Restore, select};
 use crate::topics::TOPICS_PER_REQUEST;
-use crate::{Error, Selection, TopicCopy, settings, some_of};
+use crate::{Error, Selection, TopicCopy, settings};
 
 /// What to restore, and how.
 #[derive(Clone, Debug, Default)]

@@ -4,13 +4,14 @@
 
 use std::collections::BTreeSet;
 
+use chronik_client::health::some_of;
 use chronik_client::{AclBinding, QuotaEntity, StoredCredential};
 use chronik_controller::acl::Acl;
 use chronik_controller::{MetadataImage, ScramMechanism};
 use chronik_types::{ChronikVersion, CollectBTree, ErrorCode};
 
 use super::Restore;
-use crate::{Error, some_of};
+use crate::Error;
 
 const ITEMS_PER_REQUEST: usize = 500;
 

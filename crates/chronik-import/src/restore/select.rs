@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use chronik_client::health::some_of;
 use chronik_controller::backup;
 use chronik_controller::registry_topic::is_true;
 use chronik_io::store::Store;
@@ -9,7 +10,7 @@ use chronik_records::time::rfc3339;
 use chronik_remote::{Archive, ArchiveError, Backup, Catalog, CatalogTopic, clusters};
 use chronik_types::{ClusterId, Timestamp, Uuid};
 
-use crate::{Error, Observer, Selection, some_of};
+use crate::{Error, Observer, Selection};
 
 /// `own` is the target's cluster id. Its backup counts only if it is named, or is the only one.
 pub(super) async fn backup(
