@@ -14,6 +14,7 @@ mod registry;
 mod retention;
 mod security;
 mod select;
+mod window;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -115,6 +116,9 @@ impl<'a> Restore<'a> {
         let mut topics = self.await_topics(&plan).await?;
         self.replace_settings(&plan, options).await?;
         (restored.bytes, restored.failed) = self.import_records(&topics).await;
+        if !restored.failed.is_empty() {
+            self.warn_if_overtaken().await;
+        }
         topics.retain(|(planned, _)| !restored.failed.contains_key(&planned.name));
         self.end_transactions(&topics).await?;
         self.reserve_schema_ids(&topics).await?;

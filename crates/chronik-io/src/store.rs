@@ -26,6 +26,11 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
     fn list(&self, prefix: &str) -> IoFuture<Vec<String>>;
     /// A missing object is no error.
     fn delete(&self, key: &str) -> IoFuture<()>;
+    /// Removes what interrupted writes have left directly below `prefix`, which no listing shows. With
+    /// `is_final`, the prefix itself goes once it is empty. A bucket has nothing of the kind.
+    fn clean(&self, _prefix: &str, _is_final: bool) -> IoFuture<()> {
+        Box::pin(async { Ok(()) })
+    }
 }
 
 /// A store that has made no request yet.

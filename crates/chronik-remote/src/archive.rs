@@ -10,14 +10,23 @@ use std::{fmt, io};
 use bytes::Bytes;
 use chronik_controller::codec::DecodeError;
 use chronik_io::store::{ObjectStore, Store};
-use chronik_types::{ClusterId, CollectBTree, Offset, Uuid};
+use chronik_protocol::BatchIter;
+use chronik_types::{ClusterId, CollectBTree, Offset, PartitionId, Timestamp, TopicId, Uuid};
+use chronik_variants::BrokenVariant;
 
 use crate::chunk::{Aborted, ChunkBuilder, Footer};
-use crate::manifest::{Entry, Manifest, Page};
+use crate::manifest::{Entry, Manifest, Name, Page};
 use crate::object::{Folder, Object, Place, Version, checksum, seal, unseal};
 
 /// What [`ChunkReader::next`] reads with one request, unless a block is larger.
 const READ_BYTES: u64 = 1 << 20;
+pub(crate) const CHUNKS: &str = "chunks";
+pub(crate) const PAGES: &str = "pages";
+
+/// Where the [`CHUNKS`] or [`PAGES`] of a partition are, within the cluster's part.
+pub(crate) fn prefix_of((topic, partition): Place, kind: &str) -> String {
+    format!("topics/{topic}/{partition}/{kind}")
+}
 
 /// Why a request or an object is of no use.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -64,6 +73,8 @@ pub struct Counters {
     pub gets: AtomicU64,
     /// Listings.
     pub lists: AtomicU64,
+    /// Objects deleted.
+    pub deletes: AtomicU64,
     /// Of all objects that were stored.
     pub put_bytes: AtomicU64,
 }
@@ -116,9 +127,13 @@ impl Archive {
         format!("{}/{folder}/{version}", self.cluster)
     }
 
-    fn entry_key(&self, (topic, partition): Place, kind: &str, entry: &Entry) -> String {
-        let (cluster, name) = (self.cluster, entry.name());
-        format!("{cluster}/topics/{topic}/{partition}/{kind}/{name}")
+    fn entry_key(&self, place: Place, kind: &str, entry: &Entry) -> String {
+        format!(
+            "{}/{}/{}",
+            self.cluster,
+            prefix_of(place, kind),
+            entry.name()
+        )
     }
 
     fn error(&self, key: &str, cause: Cause) -> ArchiveError {
@@ -181,6 +196,33 @@ impl Archive {
         self.list("topics").await
     }
 
+    /// The partitions of a topic that have objects.
+    pub async fn partitions(&self, topic: TopicId) -> Result<Vec<PartitionId>, ArchiveError> {
+        let numbers = self.list(&format!("topics/{topic}")).await?;
+        Ok(numbers.into_iter().map(PartitionId::new).collect())
+    }
+
+    /// The earliest time that can be restored, as far as a sweep has limited it.
+    pub async fn horizon(&self) -> Result<Timestamp, ArchiveError> {
+        let marks = self.versions(Folder::Horizon).await?;
+        Ok(marks.iter().map(|it| it.time).max().unwrap_or_default())
+    }
+
+    /// `key` lies within the cluster's part.
+    pub(crate) async fn delete(&self, key: &str) -> Result<(), ArchiveError> {
+        let key = format!("{}/{key}", self.cluster);
+        self.counters.deletes.fetch_add(1, Relaxed);
+        let deleted = self.store.delete(&key).await;
+        deleted.map_err(|error| self.error(&key, Cause::Store(error.to_string())))
+    }
+
+    /// See [`ObjectStore::clean`].
+    pub(crate) async fn clean(&self, prefix: &str, is_final: bool) -> Result<(), ArchiveError> {
+        let prefix = format!("{}/{prefix}", self.cluster);
+        let cleaned = self.store.clean(&prefix, is_final).await;
+        cleaned.map_err(|error| self.error(&prefix, Cause::Store(error.to_string())))
+    }
+
     /// All versions in a folder.
     pub async fn versions(&self, folder: Folder) -> Result<BTreeSet<Version>, ArchiveError> {
         self.list(&folder.to_string()).await
@@ -208,7 +250,19 @@ impl Archive {
 
     /// Whether a version is still there.
     pub async fn has(&self, folder: Folder, version: Version) -> Result<bool, ArchiveError> {
-        match self.get_range(&self.key(folder, version), 0..1).await {
+        self.exists(&self.key(folder, version)).await
+    }
+
+    pub(crate) async fn has_chunk(
+        &self,
+        place: Place,
+        chunk: &Entry,
+    ) -> Result<bool, ArchiveError> {
+        self.exists(&self.entry_key(place, CHUNKS, chunk)).await
+    }
+
+    async fn exists(&self, key: &str) -> Result<bool, ArchiveError> {
+        match self.get_range(key, 0..1).await {
             Err(error) if error.cause == Cause::Missing => Ok(false),
             read => read.map(|_| true),
         }
@@ -233,7 +287,7 @@ impl Archive {
         let (mut entry, mut parts, mut footer) = (chunk.entry, chunk.parts, chunk.footer);
         footer.aborted.sort();
         footer.aborted.dedup();
-        let key = self.entry_key(place, "chunks", &entry);
+        let key = self.entry_key(place, CHUNKS, &entry);
         let footer = seal(&key, &footer);
         entry.footer_bytes = u32::try_from(footer.len()).expect("a footer is below 4 GiB");
         parts.push(footer);
@@ -248,8 +302,38 @@ impl Archive {
         suffix: u64,
     ) -> Result<Entry, ArchiveError> {
         let entry = page.entry(suffix).expect("a page has chunks");
-        let key = self.entry_key(place, "pages", &entry);
+        let key = self.entry_key(place, PAGES, &entry);
         (self.put_parts(&key, vec![seal(&key, page)]).await).map(|()| entry)
+    }
+
+    pub(crate) async fn page(&self, place: Place, entry: &Entry) -> Result<Page, ArchiveError> {
+        let key = self.entry_key(place, PAGES, entry);
+        let page: Page = self.get_object(&key).await?;
+        match page.entry(entry.suffix) == Some(*entry) {
+            true => Ok(page),
+            false => Err(self.undecodable(&key, DecodeError::Invalid { what: "totals" })),
+        }
+    }
+
+    /// Copies the batches of a stored chunk that end after `from` into a new one.
+    pub async fn copy_chunk(
+        &self,
+        place: Place,
+        (entry, from): (&Entry, Offset),
+        into: &mut ChunkBuilder,
+    ) -> Result<(), ArchiveError> {
+        let mut reader = self.open_chunk(place, entry, from).await?;
+        let mut aborted = reader.aborted().to_vec();
+        if BrokenVariant::MergeDropsAborts.is_active() {
+            aborted.clear();
+        }
+        while let Some(batches) = reader.next().await? {
+            let mut headers = BatchIter::new(&batches).map_while(Result::ok);
+            if let Some((at, _)) = headers.find(|(_, it)| it.next_offset() > from.get()) {
+                into.push(batches.slice(at..), std::mem::take(&mut aborted));
+            }
+        }
+        Ok(())
     }
 
     /// The chunks of a manifest that end after `from` and its log start, with those of its pages.
@@ -261,12 +345,7 @@ impl Archive {
     ) -> Result<Vec<Entry>, ArchiveError> {
         let (from, mut chunks) = (from.max(manifest.log_start), Vec::new());
         for entry in manifest.pages.iter().filter(|page| page.end > from) {
-            let key = self.entry_key(place, "pages", entry);
-            let page: Page = self.get_object(&key).await?;
-            if page.entry(entry.suffix) != Some(*entry) {
-                return Err(self.undecodable(&key, DecodeError::Invalid { what: "totals" }));
-            }
-            chunks.extend(page.0);
+            chunks.extend(self.page(place, entry).await?.0);
         }
         chunks.extend(&manifest.chunks);
         chunks.retain(|chunk| chunk.end > from);
@@ -276,10 +355,9 @@ impl Archive {
     /// Fails for the first chunk of a manifest that the store does not list.
     pub async fn find_chunks(&self, place: Place, manifest: &Manifest) -> Result<(), ArchiveError> {
         let chunks = self.chunks(place, manifest, Offset::ZERO).await?;
-        let prefix = format!("topics/{}/{}/chunks", place.0, place.1);
-        let listed: BTreeSet<String> = self.list(&prefix).await?;
+        let listed: BTreeSet<Name> = self.list(&prefix_of(place, CHUNKS)).await?;
         match chunks.iter().find(|chunk| !listed.contains(&chunk.name())) {
-            Some(lost) => Err(self.error(&self.entry_key(place, "chunks", lost), Cause::Missing)),
+            Some(lost) => Err(self.error(&self.entry_key(place, CHUNKS, lost), Cause::Missing)),
             None => Ok(()),
         }
     }
@@ -291,7 +369,7 @@ impl Archive {
         entry: &Entry,
         from: Offset,
     ) -> Result<ChunkReader<'_>, ArchiveError> {
-        let key = self.entry_key(place, "chunks", entry);
+        let key = self.entry_key(place, CHUNKS, entry);
         let end = entry.bytes.saturating_add(entry.footer_bytes.into());
         let start = if end <= READ_BYTES { 0 } else { entry.bytes };
         let mut whole = self.get_exact(&key, start..end).await?;

@@ -6,9 +6,12 @@
 //! setting  name string, value string, is the topic's own bool
 //! ```
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
+use chronik_controller::MetadataImage;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
-use chronik_types::{NodeId, Timestamp, TopicId};
+use chronik_types::{NodeId, Timestamp, TopicId, Uuid};
 
 use crate::object::{Object, read_time, write_time};
 
@@ -34,13 +37,35 @@ pub struct CatalogTopic {
     pub partitions: i32,
     /// The least of its partitions.
     pub replication_factor: i16,
-    /// When the controller noticed that it was deleted.
+    /// When the controller noticed that it was deleted, or [`Self::LOST`].
     pub deleted: Option<Timestamp>,
     /// All that apply to it, by name.
     pub settings: Vec<Setting>,
 }
 
 impl CatalogTopic {
+    /// The time of deletion of a topic that the metadata has lost. No horizon reaches it.
+    pub const LOST: Timestamp = Timestamp::from_millis(i64::MAX);
+
+    /// A topic that has objects and that no catalog has, because it did not exist for long. Its id is its name.
+    #[must_use]
+    pub fn unnamed(id: TopicId, partitions: i32) -> Self {
+        Self {
+            id,
+            name: id.to_string(),
+            partitions,
+            replication_factor: 1,
+            deleted: None,
+            settings: Vec::new(),
+        }
+    }
+
+    /// Whether it was deleted before the restore window began.
+    #[must_use]
+    pub fn is_expired(&self, horizon: Timestamp) -> bool {
+        self.deleted.is_some_and(|deleted| deleted < horizon)
+    }
+
     /// The value of a setting, without the white space around it.
     #[must_use]
     pub fn setting(&self, name: &str) -> Option<&str> {
@@ -58,6 +83,36 @@ pub struct Catalog {
     pub topics: Vec<CatalogTopic>,
     /// From `MetadataImage::encode`. It has the users' SCRAM verifiers, the ACLs and the quotas.
     pub image: Bytes,
+}
+
+impl Catalog {
+    /// This catalog's topics that a later image lacks, as the next catalog records them.
+    ///
+    /// `stored` are the topics that have objects. An expired or lost topic is forgotten with the last of them.
+    #[must_use]
+    pub fn departed(
+        mut self,
+        image: &MetadataImage,
+        stored: &BTreeSet<Uuid>,
+        (now, horizon): (Timestamp, Timestamp),
+    ) -> Vec<CatalogTopic> {
+        self.topics.retain(|topic| {
+            let has_ended = topic.is_expired(horizon) || topic.deleted == Some(CatalogTopic::LOST);
+            image.topic_by_id(topic.id).is_none()
+                && (!has_ended || stored.contains(&topic.id.get()))
+        });
+        if self.topics.iter().any(|topic| topic.deleted.is_none()) {
+            let earlier = MetadataImage::decode(&self.image);
+            let deleted = match earlier.is_ok_and(|earlier| image.continues(&earlier)) {
+                true => now,
+                false => CatalogTopic::LOST,
+            };
+            for topic in &mut self.topics {
+                topic.deleted.get_or_insert(deleted);
+            }
+        }
+        self.topics
+    }
 }
 
 impl Object for Catalog {

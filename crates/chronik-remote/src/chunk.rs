@@ -15,9 +15,25 @@ use chronik_types::{LeaderEpoch, Offset, ProducerId, Timestamp};
 use crate::manifest::Entry;
 use crate::object::{Object, checksum, read_time, write_time};
 
-/// A chunk is full once it has this many bytes.
-pub const CHUNK_BYTES: u64 = 16 << 20;
 const BLOCK_BYTES: usize = 256 << 10;
+
+/// How large chunks and their lists become.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Sizes {
+    /// A chunk is full once it has this many bytes.
+    pub chunk_bytes: u64,
+    /// The chunks of a page, and the most that are merged at once. At least 4.
+    pub page_chunks: usize,
+}
+
+impl Default for Sizes {
+    fn default() -> Self {
+        Self {
+            chunk_bytes: 16 << 20,
+            page_chunks: 64,
+        }
+    }
+}
 
 /// An aborted transaction that overlaps a chunk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

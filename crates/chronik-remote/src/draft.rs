@@ -4,13 +4,16 @@
 //! whose tombstone they lack. Records that the log has lost stay in an earlier generation.
 
 use chronik_types::{LeaderEpoch, Offset, Timestamp};
+use chronik_variants::BrokenVariant;
 
+use crate::chunk::Sizes;
 use crate::manifest::{Entry, Generation, Manifest, Page};
 use crate::object::Version;
 
-/// The oldest chunks move to a page once a manifest has [`CHUNKS_MAX`].
-const PAGE_CHUNKS: usize = 64;
-const CHUNKS_MAX: usize = 96;
+/// A chunk is small below this part of a full one.
+const SMALL_PART: u64 = 8;
+/// Fewer small chunks before a large one are not worth a request.
+const RUN_MIN: usize = 4;
 /// A compacted topic is uploaded anew when its chunks exceed twice its log by this much.
 const SLACK_BYTES: u64 = 64 << 10;
 
@@ -99,21 +102,39 @@ impl Draft {
         if log.end < last.end && !has_new_records {
             return Resumed::Shorter;
         }
-        draft.manifest.earlier.push(Generation {
-            manifest: version,
-            end: manifest.end(),
-            ended: now,
-        });
-        let shared = (manifest.entries().rev()).find(|it| it.end > log.start && agrees(it));
-        match shared.filter(|_| !log.is_compacted) {
-            Some(shared) => {
-                draft.manifest.pages.retain(|it| it.end <= shared.end);
-                draft.manifest.chunks.retain(|it| it.end <= shared.end);
-                (draft.position, draft.is_changed) = (shared.end, true);
-            }
-            None => draft.restart(log),
+        if !BrokenVariant::LostRecordsOverwritten.is_active() {
+            draft.manifest.earlier.push(Generation {
+                manifest: version,
+                end: manifest.end(),
+                ended: now,
+            });
         }
+        let shared = (manifest.entries().rev()).find(|it| it.end > log.start && agrees(it));
+        draft.discard_from(shared.map_or(Offset::ZERO, |it| it.end), log);
         Resumed::Diverged(draft)
+    }
+
+    /// The records from `offset` on, and those that share a chunk or a page with them, are uploaded again.
+    pub fn discard_from(&mut self, offset: Offset, log: &LogView) {
+        self.manifest.pages.retain(|it| it.end <= offset);
+        self.manifest.chunks.retain(|it| it.end <= offset);
+        match self.manifest.entries().next().is_some() && !log.is_compacted {
+            true => (self.position, self.is_changed) = (self.manifest.end(), true),
+            false => self.restart(log),
+        }
+    }
+
+    /// Drops the generations whose records retention would have deleted: those below the log's start, and
+    /// those that ended before `expired`.
+    pub fn expire_generations(&mut self, log: &LogView, expired: Timestamp) {
+        let (before, earlier) = (self.manifest.earlier.len(), &mut self.manifest.earlier);
+        earlier.retain(|it| it.end > log.start && it.ended >= expired);
+        self.is_changed |= earlier.len() != before;
+    }
+
+    /// The manifest is stored again although it has the same records.
+    pub const fn touch(&mut self) {
+        self.is_changed = true;
     }
 
     fn restart(&mut self, log: &LogView) {
@@ -163,11 +184,42 @@ impl Draft {
         self.position = position;
     }
 
+    /// Consecutive small chunks that one chunk should replace now.
+    #[must_use]
+    pub fn small_run(&self, sizes: Sizes) -> Option<Vec<Entry>> {
+        let is_large = |chunk: &Entry| chunk.bytes >= sizes.chunk_bytes / SMALL_PART;
+        let (chunks, half) = (&self.manifest.chunks, sizes.page_chunks / 2);
+        chunks.split(is_large).find_map(|run| {
+            // Partitions that began together do not all merge in one round.
+            let spread = usize::try_from(run.first()?.suffix % half as u64).unwrap_or(0);
+            let mut bytes = 0;
+            let full = run.iter().position(|chunk| {
+                bytes += chunk.bytes;
+                bytes >= sizes.chunk_bytes / 2
+            });
+            let is_closed = run.len() >= RUN_MIN && run.last() != chunks.last();
+            let count = full.map_or(run.len(), |last| last + 1);
+            (full.is_some() || is_closed || count > half + spread)
+                .then(|| run[..count.min(sizes.page_chunks)].to_vec())
+        })
+    }
+
+    /// Replaces the chunks of [`Self::small_run`] by the stored one that has their batches.
+    pub fn on_merged(&mut self, merged: Entry) {
+        let chunks = &mut self.manifest.chunks;
+        let first = chunks.partition_point(|it| it.base < merged.base);
+        let end = chunks.partition_point(|it| it.end <= merged.end);
+        let replaced = (chunks[first].base, chunks[end - 1].end);
+        assert_eq!(replaced, (merged.base, merged.end), "chunks are contiguous");
+        chunks.splice(first..end, [merged]);
+        self.is_changed = true;
+    }
+
     /// The chunks that should move to a page now.
     #[must_use]
-    pub fn full_page(&self) -> Option<Page> {
-        let chunks = &self.manifest.chunks;
-        (chunks.len() >= CHUNKS_MAX).then(|| Page(chunks[..PAGE_CHUNKS].to_vec()))
+    pub fn full_page(&self, sizes: Sizes) -> Option<Page> {
+        let (chunks, count) = (&self.manifest.chunks, sizes.page_chunks);
+        (chunks.len() >= count + count / 2).then(|| Page(chunks[..count].to_vec()))
     }
 
     /// Replaces the chunks of a stored page by its entry.

@@ -9,6 +9,9 @@
 //! ```
 //! Keeps: each entry begins where the one before it ends, and the first at or below the log start.
 
+use std::fmt;
+use std::str::FromStr;
+
 use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_types::{LeaderEpoch, Offset, Timestamp};
 
@@ -33,9 +36,38 @@ pub struct Entry {
     pub suffix: u64,
 }
 
+/// The last part of the key of a chunk or a page.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Name {
+    pub(crate) base: Offset,
+    pub(crate) suffix: u64,
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:020}-{:016x}", self.base.get(), self.suffix)
+    }
+}
+
+impl FromStr for Name {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (base, suffix) = text.split_once('-').ok_or(())?;
+        let name = Self {
+            base: Offset::new(base.parse().map_err(drop)?),
+            suffix: u64::from_str_radix(suffix, 16).map_err(drop)?,
+        };
+        (name.to_string() == text).then_some(name).ok_or(())
+    }
+}
+
 impl Entry {
-    pub(crate) fn name(&self) -> String {
-        format!("{:020}-{:016x}", self.base.get(), self.suffix)
+    pub(crate) const fn name(&self) -> Name {
+        Name {
+            base: self.base,
+            suffix: self.suffix,
+        }
     }
 
     fn write(w: &mut Writer, entry: &Self) {

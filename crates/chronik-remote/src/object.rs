@@ -69,6 +69,8 @@ pub(crate) fn unseal<T: Object>(key: &str, bytes: &[u8]) -> Result<T, DecodeErro
 /// Where the versions of one thing are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Folder {
+    /// Of the marks of a [`crate::Horizon`].
+    Horizon,
     /// Of [`crate::Catalog`].
     Catalog,
     /// Of a node's [`crate::NodeIndex`].
@@ -82,6 +84,7 @@ pub enum Folder {
 impl fmt::Display for Folder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Horizon => f.write_str("horizon"),
             Self::Catalog => f.write_str("catalog"),
             Self::Node(node) => write!(f, "nodes/{node}"),
             Self::Groups(shard) => write!(f, "groups/{shard}"),
@@ -93,7 +96,7 @@ impl fmt::Display for Folder {
 /// The name of an object in a [`Folder`], as `<epoch>-<sequence>-<time>-<suffix>`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Version {
-    /// The writer's leader epoch; 0 for a catalog and a node's index.
+    /// The writer's leader epoch; 0 for a catalog, a node's index and a mark.
     pub epoch: u32,
     /// One more than that of the greatest version that the writer knew.
     pub sequence: u64,

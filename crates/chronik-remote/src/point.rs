@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::{CollectBTree, NodeId, PartitionId, Timestamp};
 
-use crate::archive::{Archive, ArchiveError};
+use crate::archive::{Archive, ArchiveError, Cause};
 use crate::catalog::{Catalog, CatalogTopic};
 use crate::manifest::{Generation, Manifest};
 use crate::node_index::NodeIndex;
@@ -39,6 +39,15 @@ pub struct PartitionPoint {
     pub is_known: bool,
 }
 
+/// What a restore brings back of the groups.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Offsets {
+    /// In no order.
+    pub groups: Vec<GroupOffsets>,
+    /// Whether some are newer than was asked for, because the older ones have left the restore window.
+    pub are_too_new: bool,
+}
+
 /// A cluster's backup, as of its newest catalog or of a time.
 #[derive(Debug)]
 pub struct Backup {
@@ -50,6 +59,8 @@ pub struct Backup {
     pub written: Timestamp,
     /// Objects that were written later do not count.
     pub at: Option<Timestamp>,
+    /// Earlier times, and the topics that were deleted earlier, cannot be restored.
+    pub horizon: Timestamp,
     indexes: BTreeMap<NodeId, BTreeSet<Version>>,
     /// The manifests that nodes name, each with its covered time.
     manifests: BTreeMap<Place, Vec<(Option<Version>, Timestamp)>>,
@@ -57,13 +68,19 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Reads each node's newest index, and the newest catalog. `None` if there is no catalog.
+    /// Reads each node's newest index, and the newest catalog. `None` if there is no catalog, or `at` is
+    /// before the horizon.
     pub async fn open(
         archive: Archive,
         at: Option<Timestamp>,
     ) -> Result<Option<Self>, ArchiveError> {
+        let horizon = archive.horizon().await?;
+        if at.is_some_and(|at| at < horizon) {
+            return Ok(None);
+        }
         let mut backup = Self {
             archive,
+            horizon,
             at,
             catalog: Catalog::default(),
             written: Timestamp::default(),
@@ -141,6 +158,9 @@ impl Backup {
             let before = versions.into_iter().rev().filter(|it| it.time <= deleted);
             for version in before.take(INDEXES_BEFORE_DELETION) {
                 (self.read_index(node, version, |place| place.0 == topic.id)).await?;
+                if version.time <= self.horizon {
+                    break;
+                }
             }
         }
         Ok(())
@@ -183,11 +203,11 @@ impl Backup {
     /// groups produced from the records before them.
     ///
     /// A later snapshot gives the offsets that a group did not have yet, and those that were set back since.
-    pub async fn offsets(&self, covered: Timestamp) -> Result<Vec<GroupOffsets>, ArchiveError> {
+    pub async fn offsets(&self, covered: Timestamp) -> Result<Offsets, ArchiveError> {
         let listed = self.archive.list("groups").await?;
         let shards = listed.into_iter().map(PartitionId::new);
         let shards: BTreeSet<_> = shards.chain(self.snapshots.keys().copied()).collect_btree();
-        let mut groups = Vec::new();
+        let mut offsets = Offsets::default();
         for shard in shards {
             let folder = Folder::Groups(shard);
             let mut versions = self.versions(folder).await?;
@@ -202,12 +222,17 @@ impl Backup {
                     snapshot = merged(self.archive.get(folder, first_later).await?, snapshot);
                 }
                 if let Some(previous) = snapshot.previous {
-                    snapshot = merged(self.archive.get(folder, previous).await?, snapshot);
+                    match self.archive.get(folder, previous).await {
+                        Err(error) if error.cause == Cause::Missing && covered < self.horizon => {
+                            offsets.are_too_new = true;
+                        }
+                        read => snapshot = merged(read?, snapshot),
+                    }
                 }
             }
-            groups.extend(snapshot.groups);
+            offsets.groups.extend(snapshot.groups);
         }
-        Ok(groups)
+        Ok(offsets)
     }
 }
 

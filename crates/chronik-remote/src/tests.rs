@@ -12,15 +12,16 @@ use chronik_types::{
 
 use super::*;
 use crate::chunk::{Block, Footer};
+use crate::horizon::Mark;
 use crate::object::{checksum, seal, unseal};
 
-const PLACE: Place = (TopicId::new(Uuid::from_bytes([7; 16])), PartitionId::new(2));
+pub(crate) const PLACE: Place = (TopicId::new(Uuid::from_bytes([7; 16])), PartitionId::new(2));
 
-const fn time(millis: i64) -> Timestamp {
+pub(crate) const fn time(millis: i64) -> Timestamp {
     Timestamp::from_millis(millis)
 }
 
-fn version(sequence: u64, millis: i64) -> Version {
+pub(crate) fn version(sequence: u64, millis: i64) -> Version {
     Version {
         epoch: 3,
         sequence,
@@ -41,7 +42,7 @@ fn entry(base: i64, end: i64) -> Entry {
     }
 }
 
-fn group(name: &str, offset: i64) -> GroupOffsets {
+pub(crate) fn group(name: &str, offset: i64) -> GroupOffsets {
     GroupOffsets {
         name: name.to_owned(),
         group_type: "consumer".to_owned(),
@@ -135,6 +136,7 @@ fn stored_objects_of_format_1_are_read_and_damage_is_noticed() {
         }],
     };
     assert_stored("index", &index);
+    assert_stored("mark", &Mark);
     let name = "0000000003-0000000004-80-00000000000000ab";
     assert_eq!(name.parse(), Ok(version(4, 80)));
     assert_eq!(format!("{name} (copy)").parse::<Version>(), Err(()));
@@ -152,7 +154,7 @@ fn a_later_format_and_a_gap_between_chunks_are_refused() {
     assert!(unseal::<Page>("k", &gap).is_err());
 }
 
-async fn archive() -> (tempfile::TempDir, Archive) {
+pub(crate) async fn archive() -> (tempfile::TempDir, Archive) {
     let dir = tempfile::tempdir().unwrap();
     let store = chronik_io::store::Store::directory(dir.path().to_owned());
     let cluster = ClusterId::new(Uuid::from_bytes([1; 16]));
@@ -163,7 +165,7 @@ async fn archive() -> (tempfile::TempDir, Archive) {
     (dir, archive)
 }
 
-async fn open(archive: &Archive) -> Backup {
+pub(crate) async fn open(archive: &Archive) -> Backup {
     Backup::open(archive.clone(), None).await.unwrap().unwrap()
 }
 
@@ -261,8 +263,11 @@ async fn groups_get_the_offsets_from_before_the_covered_time_or_lower_ones() {
     }
     let backup = open(&archive).await;
     let expected = [group("a", 2), group("new", 7), group("reset", 0)];
-    assert_eq!(backup.offsets(time(15)).await.unwrap(), expected);
-    assert_eq!(backup.offsets(time(30)).await.unwrap()[0], group("a", 4));
+    assert_eq!(backup.offsets(time(15)).await.unwrap().groups, expected);
+    assert_eq!(
+        backup.offsets(time(30)).await.unwrap().groups[0],
+        group("a", 4)
+    );
     let error = backup.offsets(time(5)).await.unwrap_err();
     assert!(error.cause == Cause::Missing && error.url.ends_with(&version(0, 0).to_string()));
 }

@@ -62,21 +62,14 @@ impl Node {
         Self::start_with(env, config, Arc::new(NoLogLevels), None, None, None).await
     }
 
-    /// As [`Self::start`], with a schema registry.
-    pub async fn start_with_registry(
+    /// As [`Self::start`], with a schema registry or the backup's store.
+    pub async fn start_with_services(
         env: Env,
         config: NodeConfig,
-        registry: Arc<dyn SchemaRegistry>,
+        registry: Option<Arc<dyn SchemaRegistry>>,
+        store: Option<Store>,
     ) -> Result<Self, StartError> {
-        Self::start_with(
-            env,
-            config,
-            Arc::new(NoLogLevels),
-            None,
-            Some(registry),
-            None,
-        )
-        .await
+        Self::start_with(env, config, Arc::new(NoLogLevels), None, registry, store).await
     }
 
     /// Starts a node; it serves once [`Node::until_ready`] returns. `store` is that of `chronik.remote.url`.

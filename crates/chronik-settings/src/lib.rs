@@ -843,6 +843,12 @@ const GENERAL: &[Setting] = &[
         "Interval at which the backup is brought up to date, in milliseconds; about as much is lost with the cluster.",
     ),
     plain(
+        "chronik.remote.restore.window.ms",
+        "86400000",
+        Kind::Int(-1, i64::MAX),
+        "How far back a restore can go, in milliseconds. Deleted records and topics leave the backup after this time; -1 deletes nothing. At least twice chronik.remote.upload.interval.ms is used.",
+    ),
+    plain(
         "chronik.old.reads.bytes.per.second",
         "",
         Kind::Optional(0, i64::MAX),

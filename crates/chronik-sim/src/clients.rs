@@ -5,6 +5,7 @@
 //! may write twice, as in Kafka. Absent: what is right and wrong; the checker knows that.
 
 mod auto_create;
+mod backup;
 mod fencing;
 mod group_wire;
 mod groups;
@@ -35,6 +36,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::auto_create::Made;
+pub(crate) use self::backup::{BackupClients, LOSSY};
 pub(crate) use self::groups::GroupClients;
 pub(crate) use self::keyed::{KEYED, KeyedRecord, Keys, LastRecords};
 pub(crate) use self::members::Groups;

@@ -14,6 +14,7 @@
 //! Absent: a process that stands still while its own clock goes on; here its timers end in time.
 
 pub mod absences;
+pub mod backup;
 mod blows;
 mod compacted;
 pub(crate) mod completion;

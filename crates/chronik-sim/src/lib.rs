@@ -5,7 +5,8 @@
 //! [`cluster_scenario`] a cluster and theirs, both with faults from the seed, and
 //! [`cluster_scenario::transactions`] a cluster with transactional clients, which in
 //! [`cluster_scenario::absences`] go on while a node stays away. [`cluster_scenario::groups`] has consumer,
-//! Streams and share groups, and [`cluster_scenario::registry`] registers schemas. [`steered`] nodes do what a test says.
+//! Streams and share groups, and [`cluster_scenario::registry`] registers schemas. [`cluster_scenario::backup`] adds an object store.
+//! [`steered`] nodes do what a test says.
 //! Absent: threads, sendfile, HTTP and TLS.
 
 #[allow(unexpected_cfgs, reason = "tokio's, which Cargo has not heard of")]
@@ -18,6 +19,7 @@ mod guards {
     );
 }
 
+mod backup;
 mod clients;
 pub mod cluster_scenario;
 pub mod event_log;

@@ -14,11 +14,12 @@ use chronik_io::fs::sim::Fault;
 use chronik_io::fs::{Disk, SimDisk};
 use chronik_io::{Clock, Env, Exit, ExitCode, Rng};
 use chronik_raft::SnapshotLimits;
-use chronik_server::{Inspector, Node};
+use chronik_server::{Inspector, Node, SchemaRegistry};
 use chronik_settings::{NodeConfig, Source, Voter};
 use chronik_types::{ChronikVersion, NodeId, ProducerEpoch, Timestamp};
 use tokio::sync::Notify;
 
+use crate::backup::SimStore;
 use crate::lying_disk::LyingDisk;
 use crate::registry::{RegistryClients, StandIn};
 use crate::settings::Settings;
@@ -289,6 +290,8 @@ struct State {
     first_epoch: Option<ProducerEpoch>,
     /// With them, the node has a schema registry.
     registry: Option<RegistryClients>,
+    /// With it, the node backs up.
+    store: Option<SimStore>,
     /// That of the present node.
     clock: Option<Clock>,
     inspector: Option<Inspector>,
@@ -317,6 +320,7 @@ impl Host {
             settings: Vec::new(),
             first_epoch: None,
             registry: None,
+            store: None,
             clock: None,
             inspector: None,
         };
@@ -385,6 +389,11 @@ impl Host {
         self.state().registry = Some(clients);
     }
 
+    /// The next nodes back up to this store.
+    pub(crate) fn set_store(&self, store: SimStore) {
+        self.state().store = Some(store);
+    }
+
     /// Its wall clock jumps, and is wrong by this much from now on.
     pub(crate) fn set_skew(&self, skew_ms: i64) {
         let mut state = self.state();
@@ -412,12 +421,11 @@ impl Host {
             return std::future::pending().await;
         };
         let registry = self.state().registry.clone();
-        let (env, config) = (self.env(incarnation), self.config());
-        let started = match registry.is_some() {
-            true => Box::pin(Node::start_with_registry(env, config, Arc::new(StandIn))).await,
-            false => Box::pin(Node::start(env, config)).await,
-        };
-        match started {
+        let (env, mut config) = (self.env(incarnation), self.config());
+        let stand_in = (registry.as_ref()).map(|_| Arc::new(StandIn) as Arc<dyn SchemaRegistry>);
+        let store = self.state().store.clone();
+        let store = store.map(|store| store.attach(self.0.at, &env.clock, &mut config));
+        match Box::pin(Node::start_with_services(env, config, stand_in, store)).await {
             Ok(node) => {
                 self.state().inspector = Some(node.inspector());
                 tokio::select! {

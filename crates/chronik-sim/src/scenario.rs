@@ -20,6 +20,8 @@ pub enum Scenario {
     Groups,
     /// [`cluster_scenario::registry`]
     Registry,
+    /// [`cluster_scenario::backup`]
+    Backup,
 }
 
 impl Scenario {
@@ -33,6 +35,7 @@ impl Scenario {
             Self::Absences => "absences",
             Self::Groups => "groups",
             Self::Registry => "registry",
+            Self::Backup => "backup",
         }
     }
 
@@ -46,6 +49,7 @@ impl Scenario {
             Self::Absences => cluster_scenario::absences::run(seed, only, level),
             Self::Groups => cluster_scenario::groups::run(seed, only, level),
             Self::Registry => cluster_scenario::registry::run(seed, only, level),
+            Self::Backup => cluster_scenario::backup::run(seed, only, level),
         }
     }
 }

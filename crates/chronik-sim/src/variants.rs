@@ -11,7 +11,7 @@ use chronik_variants::BrokenVariant;
 use chronik_verify::Anomaly;
 use tracing::Level;
 
-use crate::Scenario::{Absences, Cluster, Groups, Node, Registry, Transactions};
+use crate::Scenario::{Absences, Backup, Cluster, Groups, Node, Registry, Transactions};
 use crate::{Report, Scenario};
 
 /// A variant, and where the simulation must find it.
@@ -73,6 +73,15 @@ pub const CASES: &[Case] = &[
     case("acquired-stored-as-accepted", BrokenVariant::AcquiredStoredAsAccepted, Groups, 40),
     case("share-locks-never-expire", BrokenVariant::ShareLocksNeverExpire, Groups, 20),
     case("schema-id-before-commit", BrokenVariant::SchemaIdBeforeCommit, Registry, 20),
+    case("upload-past-last-stable-offset", BrokenVariant::UploadPastLastStableOffset, Backup, 20),
+    case("lost-records-overwritten", BrokenVariant::LostRecordsOverwritten, Backup, 20),
+    case("merge-drops-aborts", BrokenVariant::MergeDropsAborts, Backup, 20),
+    case("sweep-ignores-uploads", BrokenVariant::SweepIgnoresUploads, Backup, 20),
+    case("sweep-by-deposed-leader", BrokenVariant::SweepByDeposedLeader, Backup, 60),
+    case("sweep-inside-window", BrokenVariant::SweepInsideWindow, Backup, 20),
+    case("sweep-ignores-generations", BrokenVariant::SweepIgnoresGenerations, Backup, 20),
+    case("sweep-ignores-index-base", BrokenVariant::SweepIgnoresIndexBase, Backup, 20),
+    case("deleted-topic-swept-early", BrokenVariant::DeletedTopicSweptEarly, Backup, 20),
 ];
 
 const fn case(name: &'static str, variant: BrokenVariant, scenario: Scenario, seeds: u64) -> Case {

@@ -13,6 +13,7 @@ use chronik_io::net::{Bandwidth, set_bandwidth};
 use chronik_io::{ExitCode, Rng};
 use chronik_types::NodeId;
 
+use crate::backup::Checker;
 use crate::clients::{Clients, Groups};
 use crate::machine::{DATA_DIR, Entry, INTERNAL_PORT, Life, Machine, Plan, node_at, place};
 use crate::recorder::Recorder;
@@ -61,6 +62,8 @@ pub(crate) struct World<'a> {
     /// The power of a machine goes then, whatever else happens.
     power_cuts: BTreeSet<(Duration, usize)>,
     pub(crate) watch: Watch,
+    /// With it, the nodes have a store.
+    pub(crate) backup: Option<Checker>,
 }
 
 impl World<'_> {
@@ -97,6 +100,7 @@ impl World<'_> {
             holds: BTreeSet::new(),
             power_cuts: BTreeSet::new(),
             watch: Watch::default(),
+            backup: None,
         }
     }
 
@@ -178,6 +182,16 @@ impl World<'_> {
         client: impl Future<Output = turmoil::Result> + 'static,
     ) {
         self.sim.client(host, client);
+        self.clients.push(host);
+    }
+
+    /// As [`Self::start`], for a client that [`Self::until_clients_end`] does not wait for.
+    pub(crate) fn start_in_background<F: Future<Output = turmoil::Result> + 'static>(
+        &mut self,
+        host: &'static str,
+        client: impl Fn() -> F + 'static,
+    ) {
+        self.sim.host(host, client);
         self.clients.push(host);
     }
 
@@ -565,6 +579,9 @@ impl World<'_> {
         }
         let nodes = &self.machines[..self.plan.machines];
         self.watch.look(nodes, &self.recorder);
+        if let Some(backup) = &mut self.backup {
+            backup.look(nodes, self.sim.elapsed());
+        }
         Ok(ended)
     }
 

@@ -37,11 +37,13 @@ pub enum ChronikVersion {
     /// The backup: its objects of format 1, `chronik.remote.backup`, version 1 of the node report, and stored keys
     /// in AlterUserScramCredentials.
     Backup = 11,
+    /// Deleting from the backup, and the objects that mark its horizon.
+    BackupSweep = 12,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::Backup;
+    pub const NEWEST: Self = Self::BackupSweep;
 }

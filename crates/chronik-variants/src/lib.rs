@@ -92,6 +92,24 @@ pub enum BrokenVariant {
     ShareLocksNeverExpire,
     /// The schema registry returns an id before its record is committed.
     SchemaIdBeforeCommit,
+    /// The backup takes records beyond the last stable offset.
+    UploadPastLastStableOffset,
+    /// A leader whose log has lost records begins no generation in the backup.
+    LostRecordsOverwritten,
+    /// A merged chunk lists no aborted transactions.
+    MergeDropsAborts,
+    /// The sweep deletes the chunks that are not in a manifest yet.
+    SweepIgnoresUploads,
+    /// The sweep does not confirm that its node still leads.
+    SweepByDeposedLeader,
+    /// The sweep deletes the version that was in force at the horizon.
+    SweepInsideWindow,
+    /// The sweep deletes earlier generations.
+    SweepIgnoresGenerations,
+    /// The sweep deletes an index that later ones name.
+    SweepIgnoresIndexBase,
+    /// The sweep deletes the objects of a deleted topic at once.
+    DeletedTopicSweptEarly,
 }
 
 #[cfg(not(feature = "sim"))]

@@ -131,6 +131,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-protocol",
             "chronik-io",
             "chronik-controller",
+            VARIANTS,
         ],
     ),
     (
@@ -212,6 +213,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-settings",
             "chronik-server",
             "chronik-verify",
+            "chronik-remote",
+            "chronik-import",
             VARIANTS,
         ],
     ),

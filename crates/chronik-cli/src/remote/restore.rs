@@ -35,7 +35,7 @@ pub(super) fn command() -> Command {
             option("exclude", "TOPIC", "Leave out this topic; repeatable").action(ArgAction::Append),
             url_option("from"),
             instance_flag(),
-            option("at", "TIME", "Restore the last upload before this time, such as 2026-03-01T12:00:00Z or -2h").allow_hyphen_values(true),
+            option("at", "TIME", "Restore the last upload before this time within the restore window, such as 2026-03-01T12:00:00Z or -2h").allow_hyphen_values(true),
             option("cluster", "ID", "The cluster whose backup to read, if the store has several").allow_hyphen_values(true),
             option("as", "NAME", "Restore one topic under this name").conflicts_with("all"),
             flag("dry-run", "List what would be restored, and check that its objects are there"),

@@ -40,11 +40,18 @@ impl Restore<'_> {
                 oldest.name
             ));
         }
-        self.backup.offsets(covered).await.map_err(|error| {
+        let offsets = self.backup.offsets(covered).await.map_err(|error| {
             Error::Failed(format!(
                 "the groups' offsets: {error}. Repair the store, or restore without them with --no-groups"
             ))
-        })
+        })?;
+        if offsets.are_too_new {
+            self.observer.warning(&format!(
+                "the groups' offsets of {} have left the restore window, so some groups get the oldest that remain; what they produced in between may be missing",
+                rfc3339(covered.as_millis())
+            ));
+        }
+        Ok(offsets.groups)
     }
 
     /// Returns the groups whose offsets were set.

@@ -189,9 +189,10 @@ impl Restore<'_> {
             }
             None => originals.iter().map(|it| it.name.clone()).collect(),
         };
+        self.check_window(&originals).await?;
         let existing = self.existing(&names).await?;
         let (mut plan, mut foreign) = (Vec::new(), Vec::new());
-        for (original, name) in originals.into_iter().zip(names) {
+        for (original, name) in originals.iter().cloned().zip(names) {
             let prefix = self.prefix(&original);
             let begun = existing.get(&name).map(|copy| {
                 let copy = copy.as_ref()?;
@@ -225,6 +226,7 @@ impl Restore<'_> {
                 some_of(foreign)
             )));
         }
+        self.check_window(&originals).await?;
         self.check_plan(&plan, options)?;
         self.warn_of_retention(&plan, options).await;
         Ok(plan)
@@ -291,7 +293,7 @@ impl Restore<'_> {
             }
             Some(_) => {
                 return Err(Error::Failed(format!(
-                    "{name} at the target is from another time or generation of this backup, as with a relative --at. Repeat the first command with an absolute time, delete the topic, or restore under another name with --as"
+                    "{name} at the target is from another time or generation of this backup, as with a relative --at, or its time has left the restore window. Repeat the first command with an absolute time, delete the topic, or restore under another name with --as"
                 )));
             }
         };

@@ -10,6 +10,7 @@ use chronik_records::time::rfc3339;
 use chronik_remote::{Archive, ArchiveError, Backup, Catalog, CatalogTopic, clusters};
 use chronik_types::{ClusterId, Timestamp, Uuid};
 
+use super::window::check_time;
 use crate::{Error, Observer, Selection};
 
 /// `own` is the target's cluster id. Its backup counts only if it is named, or is the only one.
@@ -33,9 +34,17 @@ pub(super) async fn backup(
         None => all.len() == 1 || !is(id, own),
     });
     if let [id] = meant.collect::<Vec<_>>()[..] {
+        if let Some(backup) = open(*id, at).await.map_err(unreadable)? {
+            return Ok(backup);
+        }
+        check_time(
+            at,
+            Archive::new(store, *id, Arc::default()).horizon().await?,
+        )?;
         let time = rfc3339(at.unwrap_or_default().as_millis());
-        let text = format!("the backup of cluster {id} begins after {time}");
-        return (open(*id, at).await.map_err(unreadable)?).ok_or(Error::Failed(text));
+        return Err(Error::Failed(format!(
+            "the backup of cluster {id} begins after {time}"
+        )));
     }
     if all.is_empty() {
         let url = url.to_string();

@@ -10,6 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -19,6 +20,8 @@ use crate::fs::IoFuture;
 
 /// The extension of an object while it is being written.
 const PARTIAL: &str = "partial";
+/// A partial file that has not changed for this long has no writer.
+const ABANDONED: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug)]
 pub(super) struct Directory {
@@ -102,10 +105,35 @@ impl ObjectStore for Directory {
     }
 
     fn delete(&self, key: &str) -> IoFuture<()> {
-        self.run(key, |path| match fs::remove_file(path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            removed => removed,
-        })
+        self.run(key, |path| unless_missing(fs::remove_file(path)))
+    }
+
+    fn clean(&self, prefix: &str, is_final: bool) -> IoFuture<()> {
+        self.run(prefix, move |path| unless_missing(clean(path, is_final)))
+    }
+}
+
+fn unless_missing(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
+
+fn clean(dir: &Path, is_final: bool) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        let is_abandoned = || {
+            let modified = path.metadata().and_then(|it| it.modified());
+            modified.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ABANDONED))
+        };
+        if path.extension().is_some_and(|it| it == PARTIAL) && (is_final || is_abandoned()) {
+            unless_missing(fs::remove_file(path))?;
+        }
+    }
+    match is_final.then(|| fs::remove_dir(dir)) {
+        Some(Err(error)) if error.kind() != ErrorKind::DirectoryNotEmpty => Err(error),
+        Some(_) | None => Ok(()),
     }
 }
 
@@ -170,5 +198,14 @@ mod tests {
         let mode = |name| fs::metadata(dir.path().join(name)).unwrap().permissions();
         let modes = ["new", "new/a", "new/a/b"].map(|name| mode(name).mode() & 0o777);
         assert_eq!(modes, [0o700, 0o700, 0o600]);
+
+        let old = File::create(dir.path().join("new/a/d.partial")).unwrap();
+        old.set_modified(std::time::UNIX_EPOCH).unwrap();
+        store.clean("a", false).await.unwrap();
+        let exists = |name| dir.path().join("new/a").join(name).exists();
+        assert_eq!(
+            ["b", "c.partial", "d.partial"].map(exists),
+            [true, true, false]
+        );
     }
 }

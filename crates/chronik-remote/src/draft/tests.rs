@@ -128,7 +128,7 @@ fn a_manifest_stays_small_with_many_chunks() {
     let mut draft = Draft::new(&log(0, 0));
     for base in 0..1_000 {
         draft.advance(Some(chunk(base, base + 1, 1)), Offset::new(base + 1));
-        if let Some(page) = draft.full_page() {
+        if let Some(page) = draft.full_page(Sizes::default()) {
             draft.on_page_stored(page.entry(0).unwrap());
         }
     }
@@ -138,4 +138,47 @@ fn a_manifest_stays_small_with_many_chunks() {
         (manifest.end().get(), manifest.bytes()),
         (1_000, 100_000_000)
     );
+}
+
+/// The number of chunks to merge, in a draft of chunks with these sizes in KiB.
+fn merged(sizes: &[u64]) -> Option<usize> {
+    let mut draft = Draft::new(&log(0, 0));
+    for (base, kib) in (0..).zip(sizes) {
+        let bytes = kib << 10;
+        let chunk = Entry {
+            bytes,
+            ..chunk(base, base + 1, 1)
+        };
+        draft.advance(Some(chunk), chunk.end);
+    }
+    let run = draft.small_run(Sizes::default())?;
+    let merged = Page(run.clone()).entry(9).unwrap();
+    let before = draft.manifest().clone();
+    draft.on_merged(merged);
+    let after = draft.manifest();
+    assert_eq!((after.bytes(), after.end()), (before.bytes(), before.end()));
+    assert_eq!(after.chunks.len() + run.len(), before.chunks.len() + 1);
+    Some(run.len())
+}
+
+#[test]
+fn small_chunks_are_merged_once_they_are_many_or_large_together_or_followed_by_a_large_one() {
+    assert_eq!((merged(&[1; 32]), merged(&[1; 33])), (None, Some(33)));
+    assert_eq!(merged(&[1; 90]), Some(64));
+    assert_eq!((merged(&[1024; 7]), merged(&[1024; 20])), (None, Some(8)));
+    assert_eq!(merged(&[4096, 1, 1, 1, 1, 4096, 1]), Some(4));
+    assert_eq!(merged(&[4096, 1, 1, 1, 4096, 1, 4096]), None);
+}
+
+#[test]
+fn a_generation_stays_until_retention_would_have_deleted_its_records() {
+    let Resumed::Diverged(draft) = resume(&log(0, 18), &[(1, 0), (2, 10), (3, 15)]) else {
+        panic!();
+    };
+    let left = |start, expired| {
+        let mut draft = draft.clone();
+        draft.expire_generations(&log(start, 30), Timestamp::from_millis(expired));
+        draft.manifest().earlier.len()
+    };
+    assert_eq!([left(19, 9), left(20, 0), left(0, 10)], [1, 0, 0]);
 }

@@ -43,6 +43,9 @@ impl Broker {
         let refusal = refusal
             .filter(|_| image.broker(me).is_some())
             .and_then(|it| it.message);
+        let sweep_error = (facts.sweep_error.as_ref()).map(|error| {
+            format!("uploads succeed, but expired objects cannot be deleted: {error}")
+        });
         let mut status = NodeBackup {
             node_id: me.get(),
             url: url.to_string().into(),
@@ -50,7 +53,10 @@ impl Broker {
             interval_ms,
             partitions: i32::try_from(led.len()).unwrap_or(i32::MAX),
             round_age_ms: facts.round.map_or(-1, age),
-            error: refusal.or_else(|| facts.error.clone()).map(Str::from),
+            error: refusal
+                .or_else(|| facts.error.clone())
+                .or(sweep_error)
+                .map(Str::from),
             ..NodeBackup::default()
         };
         let mut incomplete = BTreeSet::new();
@@ -106,7 +112,7 @@ impl Broker {
         scrape.gauge("remote_lag_offsets", help, status.lag_offsets);
         let help = "1 if the backup is more than two intervals behind.";
         scrape.gauge("remote_behind", help, u64::from(status.behind));
-        let help = "1 if the last attempt at an upload has failed.";
+        let help = "1 if the last attempt at an upload, or the last two sweeps, have failed.";
         scrape.gauge("remote_failing", help, u64::from(status.error.is_some()));
         let help = "Partitions that have lately lost records which the backup still has.";
         scrape.gauge(
@@ -124,6 +130,7 @@ impl Broker {
             ("put", &requests.puts),
             ("get", &requests.gets),
             ("list", &requests.lists),
+            ("delete", &requests.deletes),
         ] {
             family.add(&[("operation", name)], count.load(Relaxed));
         }

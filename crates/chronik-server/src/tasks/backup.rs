@@ -7,11 +7,16 @@
 //! are older than the records of every node, unless the clocks differ by more than the margin. Between
 //! rounds, a pass uploads full chunks while they are in the page cache, and the partitions of a new leader.
 //!
+//! The sweep runs beside the uploads, and learns from their claims what it must not delete.
+//!
 //! Keeps: nothing else waits for this task, except the removal of tombstones, for a limited time.
 
 mod catalog;
+mod chunks;
+mod claims;
 mod index;
 mod offsets;
+mod sweep;
 mod upload;
 
 use std::collections::BTreeMap;
@@ -19,13 +24,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_io::store::{Store, StoreUrl};
-use chronik_remote::{Archive, ArchiveError, Place, Version};
+use chronik_remote::{Archive, ArchiveError, Horizon, Place, Sizes, Version};
 use chronik_types::{ChronikVersion, CollectBTree, LeaderEpoch, Timestamp, Uuid};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 
 use self::catalog::CatalogWriter;
+use self::claims::Claims;
 use self::index::IndexWriter;
 use self::offsets::OffsetsWriter;
 use self::upload::Upload;
@@ -47,11 +53,21 @@ struct Context {
     /// Held by the uploads whose chunks are large.
     large_chunk: Semaphore,
     uploads_max: usize,
+    sizes: Sizes,
+    claims: Claims,
 }
 
 impl Context {
     fn now(&self) -> Timestamp {
         self.node.env.clock.wall()
+    }
+
+    /// `None` while nothing may be deleted.
+    fn horizon(&self) -> Option<Horizon> {
+        let (config, image) = (&self.node.config, self.node.image());
+        let window = config.restore_window?.max(2 * config.upload_interval);
+        let now = self.node.env.clock.trusted_wall()?;
+        (image.has_level(ChronikVersion::BackupSweep)).then(|| Horizon::new(now, window))
     }
 
     fn retry_pause(&self) -> Duration {
@@ -83,14 +99,27 @@ pub(crate) async fn run(node: Arc<Broker>, store: Store) {
         archive: Archive::new(&store, cluster, Arc::clone(&node.backup.requests)),
         node: Arc::clone(&node),
         large_chunk: Semaphore::new(large_chunks),
+        sizes: (node.config.backup_sizes).map_or_else(
+            Sizes::default,
+            |(chunk_bytes, page_chunks)| Sizes {
+                chunk_bytes,
+                page_chunks,
+            },
+        ),
+        claims: Claims::default(),
     };
     node.backup.facts.lock().started = Some(context.now());
     tracing::info!(event = "remote_backup_started", url = %store.url, "backing up topics and group offsets");
+    tokio::join!(Box::pin(upload(&context)), Box::pin(sweep::run(&context)));
+}
+
+async fn upload(context: &Context) {
+    let node = &context.node;
     let (interval, mut uploader) = (node.config.upload_interval, Uploader::default());
     loop {
-        let pass = uploader.pass(&context).await;
+        let pass = uploader.pass(context).await;
         let error = pass.as_ref().err().map(ToString::to_string);
-        report(&node, error.or_else(|| uploader.error()));
+        report(node, error.or_else(|| uploader.error()));
         let pause = match pass {
             Ok(true) => continue,
             Ok(false) => (interval / 4).min(TICK_MAX),
@@ -226,10 +255,13 @@ impl Uploader {
             };
             let known = before.remove(&partition.key());
             let known = known.filter(|upload| upload.is_of(&partition, since));
-            let mut upload = known.unwrap_or_else(|| Upload::new(partition, since, now));
+            let mut upload = known.unwrap_or_else(|| Upload::new(context, partition, since, now));
             upload.observe(now, is_round);
             self.uploads.insert(upload.place(), upload);
         }
+        context
+            .claims
+            .retain(|place| self.uploads.contains_key(&place));
         let coverage = self
             .uploads
             .iter()

@@ -26,6 +26,8 @@ pub(crate) struct BackupFacts {
     pub(crate) store_id: Option<Uuid>,
     /// Why the last attempt at any object has failed.
     pub(crate) error: Option<String>,
+    /// Why the last two sweeps have failed.
+    pub(crate) sweep_error: Option<String>,
     /// The partition counts in the newest catalog that this node has written.
     pub(crate) cataloged: BTreeMap<TopicId, usize>,
     pub(crate) partitions: BTreeMap<Place, Coverage>,

@@ -55,29 +55,38 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
         pause_max: 300,
     };
     run_scenario(plan, level, &load, |world, clients| {
-        configure(world);
-        let schedule = shape.has_operations.then(|| Schedule::new(world, clients));
-        let transactional = start(world, clients)?;
-        if let Some(schedule) = &schedule {
-            schedule.run(world, clients)?;
-        }
-        if only.is_none() {
-            faults::delay_coordinators(world, &transactional)?;
-        }
-        let further_faults = match schedule {
-            Some(_) => 1,
-            None => 3 + world.rng.below(3),
-        };
-        for _ in 0..further_faults {
-            world.run_for(millis(&world.rng, 10, 500))?;
-            if schedule.is_some() || (only.is_none() && coin(&world.rng)) {
-                faults::strike(world, &transactional)?;
-            } else if let Some(fault) = Fault::draw(world, only) {
-                fault.strike(world)?;
-            }
-        }
-        finish(world, clients, &transactional)
+        all(world, clients, only, shape)
     })
+}
+
+pub(super) fn all(
+    world: &mut World<'_>,
+    clients: &Clients,
+    only: Option<Kind>,
+    shape: Shape,
+) -> Result<(), Stuck> {
+    configure(world);
+    let schedule = shape.has_operations.then(|| Schedule::new(world, clients));
+    let transactional = start(world, clients)?;
+    if let Some(schedule) = &schedule {
+        schedule.run(world, clients)?;
+    }
+    if only.is_none() {
+        faults::delay_coordinators(world, &transactional)?;
+    }
+    let further_faults = match schedule {
+        Some(_) => 1,
+        None => 3 + world.rng.below(3),
+    };
+    for _ in 0..further_faults {
+        world.run_for(millis(&world.rng, 10, 500))?;
+        if schedule.is_some() || (only.is_none() && coin(&world.rng)) {
+            faults::strike(world, &transactional)?;
+        } else if let Some(fault) = Fault::draw(world, only) {
+            fault.strike(world)?;
+        }
+    }
+    finish(world, clients, &transactional)
 }
 
 /// Draws the coordinator's settings; before any node starts.

@@ -1,6 +1,7 @@
 //! The simulation: that it repeats itself, that nodes keep their promises, and that it can fail.
 
 mod absences;
+mod backup;
 mod bandwidth;
 mod groups;
 mod registry;

@@ -38,8 +38,12 @@ fn a_recovery_skips_epochs_and_names_the_partitions_without_a_surviving_in_sync_
         lost_voters: [member(&world, 2), member(&world, 3)].into(),
     };
     let plan = RecoveryPlan::new(&world.image, mark.clone(), &[member(&world, 1)].into());
-    let last = world.image.last_decision().expect("has entries");
+    let (last, before) = (
+        world.image.last_decision().expect("has entries"),
+        world.image.clone(),
+    );
     world.write(MetadataEntry::decided(last, plan.records));
+    assert!(!world.image.continues(&before));
 
     let mut text = String::new();
     for name in ["behind", "followed", "gone", "led", "observer"] {
@@ -102,4 +106,16 @@ fn the_stored_mark_of_a_recovery_is_read_from_a_record_and_from_a_snapshot() {
     assert!(image.is_lost_voter(lost.0, lost.1));
     assert!(!image.is_lost_voter(lost.0, DirectoryId::new(uuid(8))));
     assert_eq!(image.encode(), snapshot);
+}
+
+#[test]
+fn an_image_continues_an_earlier_one_unless_the_log_was_rolled_back() {
+    let mut world = World::with_brokers(&[1, 2]);
+    let mut rolled_back = World::with_brokers(&[1, 2, 3]);
+    let early = world.image.clone();
+    world.manual("a", &[1, 2]);
+    assert!(world.image.continues(&early) && rolled_back.image.continues(&early));
+    assert!(!early.continues(&world.image));
+    rolled_back.manual("b", &[1, 2]);
+    assert!(!rolled_back.image.continues(&world.image));
 }

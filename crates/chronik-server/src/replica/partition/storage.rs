@@ -43,6 +43,16 @@ impl Partition {
         self.log.config().cleanup_compact
     }
 
+    /// Retention deletes the records from before this time.
+    pub(crate) fn expired_before(&self, now: Timestamp) -> Timestamp {
+        let config = self.log.config();
+        let retention = config.retention_ms.filter(|_| config.cleanup_delete);
+        let retention = retention.and_then(|ms| i64::try_from(ms).ok());
+        retention.map_or_else(Timestamp::default, |ms| {
+            Timestamp::from_millis(now.as_millis().saturating_sub(ms))
+        })
+    }
+
     /// Bytes of this replica's segments.
     pub(crate) fn size_bytes(&self) -> u64 {
         self.log.size_bytes()

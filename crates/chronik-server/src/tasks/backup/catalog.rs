@@ -1,7 +1,7 @@
 //! Writes the catalog while this node is the controller: in each round in which the metadata has changed, and
 //! sooner for new and deleted topics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_controller::topic_config::TOPIC_CONFIGS;
 use chronik_controller::{MetadataImage, TopicImage, topic_import};
@@ -10,7 +10,7 @@ use chronik_remote::{ArchiveError, Catalog, CatalogTopic, Cause, Folder, Setting
 use chronik_settings::NodeConfig;
 use chronik_settings::broker::Origin;
 use chronik_settings::topic::effective;
-use chronik_types::{CollectBTree, Instant, LeaderEpoch, LogIndex, Timestamp, TopicId};
+use chronik_types::{CollectBTree, Instant, LeaderEpoch, LogIndex, TopicId, Uuid};
 
 use super::{Attempt, Context};
 
@@ -19,8 +19,13 @@ pub(super) struct CatalogWriter {
     pub(super) attempt: Attempt,
     /// The last catalog of this term as the controller, its image, and when it was written.
     written: Option<(Version, Option<LogIndex>, Instant)>,
+    /// The ids of its topics.
+    known: BTreeSet<Uuid>,
     is_round_due: bool,
 }
+
+/// Of a topic that no catalog has, whatever names its directory holds.
+const PARTITIONS_MAX: i32 = 100_000;
 
 fn partition_counts(image: &MetadataImage) -> BTreeMap<TopicId, usize> {
     let topics = image.topics().filter(|it| image.is_backed_up(&it.name));
@@ -47,6 +52,9 @@ impl CatalogWriter {
             return false;
         }
         self.is_round_due |= is_round;
+        if is_round && self.is_superseded(context).await == Ok(true) {
+            self.written = None;
+        }
         if let Some((_, applied, at)) = self.written {
             let may_hurry = node.env.clock.now() >= at + node.config.upload_interval / 10;
             self.is_round_due &= applied != image.applied();
@@ -58,55 +66,75 @@ impl CatalogWriter {
                 return false;
             }
         }
-        // A deposed controller would record the newest topics as deleted.
-        if self.attempt.is_paused(context) || !node.confirm_metadata().await {
+        if self.attempt.is_paused(context) {
             return false;
         }
         let written = self.write(context).await;
-        self.attempt.note(context, written).is_some()
+        self.attempt.note(context, written) == Some(true)
     }
 
-    async fn write(&mut self, context: &Context) -> Result<(), ArchiveError> {
-        let (archive, node, now) = (&context.archive, context.node.clone(), context.now());
+    /// Whether a late write has left a greater catalog, or objects of a topic that this one lacks.
+    async fn is_superseded(&self, context: &Context) -> Result<bool, ArchiveError> {
+        let archive = &context.archive;
+        Ok(self.written.is_some()
+            && (archive.versions(Folder::Catalog).await?.pop_last() != self.newest()
+                || !archive.topics().await?.is_subset(&self.known)))
+    }
+
+    /// Returns false if this node is no longer the controller.
+    async fn write(&mut self, context: &Context) -> Result<bool, ArchiveError> {
+        let (archive, node) = (&context.archive, context.node.clone());
         let versions = archive.versions(Folder::Catalog).await?;
-        let mut before = Vec::new();
+        let mut before = Catalog::default();
         for version in versions.iter().rev() {
-            match archive.get::<Catalog>(Folder::Catalog, *version).await {
+            match archive.get(Folder::Catalog, *version).await {
                 Err(error) if matches!(error.cause, Cause::Corrupt(_)) => {}
                 read => {
-                    before = read?.topics;
+                    before = read?;
                     break;
                 }
             }
         }
+        let stored = archive.topics().await?;
+        // After the reads, so that the image has every topic that they have shown, unless it is gone.
+        if !node.confirm_metadata().await
+            || node.controller.current_leader() != Some(node.config.node_id)
+        {
+            return Ok(false);
+        }
         let image = node.image();
+        let known: BTreeSet<_> = before.topics.iter().map(|it| it.id.get()).collect_btree();
+        let unknown = stored.difference(&known).copied().map(TopicId::new);
+        for id in unknown.filter(|id| image.topic_by_id(*id).is_none()) {
+            let last = archive.partitions(id).await?.pop();
+            let partitions = last.map_or(0, |it| it.get().clamp(0, PARTITIONS_MAX) + 1);
+            before.topics.push(CatalogTopic::unnamed(id, partitions));
+        }
+        let mut version = context.next_version(versions.last().copied(), LeaderEpoch::new(0));
+        // A clock that is far behind must not make a deletion look old.
+        version.time = version.time.max(node.env.clock.latest_wall());
+        let horizon = context.horizon().map(|it| it.time).unwrap_or_default();
         let (applied, counts) = (image.applied(), partition_counts(&image));
-        let catalog = task::blocking(move || catalog(&image, &node.config, before, now)).await;
-        let version = context.next_version(versions.last().copied(), LeaderEpoch::new(0));
+        let catalog = task::blocking(move || {
+            let departed = before.departed(&image, &stored, (version.time, horizon));
+            catalog(&image, &node.config, departed)
+        })
+        .await;
         archive.put(Folder::Catalog, version, &catalog).await?;
         self.written = Some((version, applied, context.node.env.clock.now()));
+        self.known = catalog.topics.iter().map(|it| it.id.get()).collect_btree();
         self.is_round_due = false;
         context.node.backup.facts.lock().cataloged = counts;
-        Ok(())
+        Ok(true)
     }
 }
 
-/// `before` are the topics of the previous catalog.
-fn catalog(
-    image: &MetadataImage,
-    config: &NodeConfig,
-    mut before: Vec<CatalogTopic>,
-    now: Timestamp,
-) -> Catalog {
-    before.retain(|topic| image.topic_by_id(topic.id).is_none());
-    for topic in &mut before {
-        topic.deleted.get_or_insert(now);
-    }
+fn catalog(image: &MetadataImage, config: &NodeConfig, departed: Vec<CatalogTopic>) -> Catalog {
     let topics = image.topics().filter(|topic| !topic.name.is_internal());
     let topics = topics.map(|topic| describe(image, config, topic));
     Catalog {
         nodes: image.brokers().map(|broker| broker.node).collect(),
-        topics: topics.chain(before).collect(),
+        topics: topics.chain(departed).collect(),
         image: image.encode(),
     }
 }

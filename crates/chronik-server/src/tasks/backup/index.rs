@@ -37,7 +37,8 @@ impl IndexWriter {
             Some((base, same)) if *same == lists && archive.has(folder, *base).await? => {
                 index.base = Some(*base);
             }
-            _ => (index.groups, index.partitions) = lists,
+            // The sweep relies on this: no index names a base from before another one with lists.
+            _ => (self.base, (index.groups, index.partitions)) = (None, lists),
         }
         let version = context.next_version(self.newest, LeaderEpoch::new(0));
         // A write that fails may have stored the object.

@@ -1,22 +1,20 @@
-//! The backup of one partition that this node leads: reads its log into chunks, and publishes manifests.
+//! The backup of one partition that this node leads: decides when to store chunks, and publishes manifests.
 //!
 //! Keeps: a chunk has only records below the last stable offset, and a compacted topic's manifest reaches
 //! the cleaner's offset, because a shorter one would lack keys. Absent: what a manifest lists (`chronik-remote`).
 
 use std::sync::Arc;
 
-use chronik_log::ReadError;
-use chronik_remote::{
-    Aborted, ArchiveError, CHUNK_BYTES, Cause, ChunkBuilder, Draft, Folder, IndexedPartition,
-    LogView, Manifest, Place, Resumed, Version,
-};
+use chronik_remote::{Cause, Draft, Folder, IndexedPartition, Manifest, Place, Resumed, Version};
 use chronik_types::{LeaderEpoch, Offset, Timestamp};
+use chronik_variants::BrokenVariant;
 
+use super::chunks::{self, Stop, view};
+use super::claims::Request;
 use super::{Attempt, Context};
 use crate::replica::partition::{Partition, Positions};
 use crate::telemetry::backup::Coverage;
 
-const READ_BYTES: usize = 1 << 20;
 /// How long a loss of records is reported after the partition has gone on.
 const LOSS_SHOWN_MS: i64 = 24 * 3_600_000;
 
@@ -43,6 +41,8 @@ pub(super) struct Upload {
     state: State,
     /// The greatest version in the store.
     newest: Option<Version>,
+    /// The greatest that this node has tried to store. A write that fails may land later.
+    attempted: Option<Version>,
     /// The store has the log's committed records below this offset.
     end: Offset,
     /// It has all that were committed before this time.
@@ -71,26 +71,22 @@ pub(super) struct Step {
     pub(super) changes_index: bool,
 }
 
-/// Why a step ended early.
-enum Stop {
-    /// The log or its leader has changed; the next step finds out how.
-    Overtaken,
-    Failed(String),
-}
-
-impl From<ArchiveError> for Stop {
-    fn from(error: ArchiveError) -> Self {
-        Self::Failed(error.to_string())
-    }
-}
-
 impl Upload {
-    pub(super) fn new(partition: Arc<Partition>, since: LeaderEpoch, now: Timestamp) -> Self {
+    pub(super) fn new(
+        context: &Context,
+        partition: Arc<Partition>,
+        since: LeaderEpoch,
+        now: Timestamp,
+    ) -> Self {
+        context
+            .claims
+            .begin(&partition, (since, context.node.env.clock.now()));
         Self {
             attempt: Attempt::default(),
             since,
             state: State::Unread,
             newest: None,
+            attempted: None,
             end: Offset::ZERO,
             covered: None,
             whole_at: now,
@@ -161,7 +157,7 @@ impl Upload {
 
     pub(super) fn is_due(&self, context: &Context) -> bool {
         let is_reachable = || self.goals.first().is_some_and(|goal| !self.is_held(goal));
-        (self.wants_manifest || self.grown >= CHUNK_BYTES || is_reachable())
+        (self.wants_manifest || self.grown >= context.sizes.chunk_bytes || is_reachable())
             && !self.attempt.is_paused(context)
     }
 
@@ -208,7 +204,11 @@ impl Upload {
         let offline = |_| Stop::Failed("its log is offline".to_owned());
         self.partition.check_online().map_err(offline)?;
         self.resume(context).await?;
-        let (time, positions) = (context.now(), self.positions().ok_or(Stop::Overtaken)?);
+        self.follow_log(context);
+        let (time, mut positions) = (context.now(), self.positions().ok_or(Stop::Overtaken)?);
+        if BrokenVariant::UploadPastLastStableOffset.is_active() {
+            positions.stable.last_stable_offset = positions.high_watermark;
+        }
         let present = positions.has_caught_up.then_some(Sample {
             time,
             offset: positions.high_watermark,
@@ -220,26 +220,25 @@ impl Upload {
             return Ok(());
         };
         let (partition, upto) = (&self.partition, positions.stable.last_stable_offset);
-        draft.follow(&view(partition));
-        partition.lower_removal_hold(draft.position());
         if draft.position() < upto {
             let is_backlog = draft.position() < self.backlog_end;
-            upload_chunk(context, partition, draft, positions, is_backlog).await?;
+            chunks::upload(context, partition, draft, positions, is_backlog).await?;
             if partition.led_since() != Some(self.since) {
                 return Err(Stop::Overtaken);
             }
             partition.hold_removal(draft.position().min(self.end));
         }
-        if let Some(page) = draft.full_page() {
-            let suffix = context.node.env.rng.next_u64();
-            draft.on_page_stored((context.archive.put_page(partition.key(), &page, suffix)).await?);
+        if let Some(page) = draft.full_page(context.sizes) {
+            let (place, suffix) = (partition.key(), context.node.env.rng.next_u64());
+            let put = context.archive.put_page(place, &page, suffix);
+            draft.on_page_stored(context.claims.protect((place, suffix), put).await?);
         }
         let (position, log) = (draft.position(), view(partition));
         let is_at_end = position >= upto;
         self.grown = if is_at_end {
             0
         } else {
-            self.grown.saturating_sub(CHUNK_BYTES)
+            self.grown.saturating_sub(context.sizes.chunk_bytes)
         };
         let reached = (self.goals.iter().copied().chain(present)).rfind(|it| it.offset <= position);
         let has_goal = self
@@ -259,10 +258,42 @@ impl Upload {
                 .await?;
             self.goals.retain(|goal| goal.offset > position);
             (self.wants_manifest, self.may_publish_part) = (!is_done, false);
+            // Without a sweep the merged chunk would only be a second copy.
+            if let (State::Drafting(draft), Some(_)) = (&mut self.state, context.horizon()) {
+                chunks::merge(context, &self.partition, draft).await;
+            }
         } else if is_at_end && !is_valid {
             return Err(Stop::Overtaken);
         }
         Ok(())
+    }
+
+    /// Applies retention and the sweep's request to the draft.
+    fn follow_log(&mut self, context: &Context) {
+        let (State::Drafting(draft), partition) = (&mut self.state, &self.partition) else {
+            return;
+        };
+        match context
+            .claims
+            .with(partition.key(), |claim| claim.request)
+            .flatten()
+        {
+            Some(Request::Manifest) => draft.touch(),
+            Some(Request::Repair(offset)) => {
+                chunks::repair(partition, draft, offset);
+                // The sweep waits until the repair is published.
+                (context.claims).with(partition.key(), |claim| {
+                    claim.request = Some(Request::Manifest)
+                });
+            }
+            None => {}
+        }
+        let log = view(partition);
+        draft.follow(&log);
+        if let Some(horizon) = context.horizon() {
+            draft.expire_generations(&log, partition.expired_before(horizon.now));
+        }
+        partition.lower_removal_hold(draft.position());
     }
 
     /// Reads the newest manifest once, and compares it with the log until that has records of its own.
@@ -323,7 +354,7 @@ impl Upload {
             match archive.get(folder, stored).await {
                 Err(error) if matches!(error.cause, Cause::Corrupt(_)) => {
                     tracing::warn!(event = "remote_manifest_corrupt", partition = %self.partition.name(), %error, "continuing from the manifest before it");
-                    version = context.next_version(Some(newest), epoch);
+                    version = context.next_version(self.attempted.max(Some(newest)), epoch);
                 }
                 read => {
                     manifest = read?;
@@ -332,6 +363,7 @@ impl Upload {
             }
         }
         if version != newest {
+            self.attempted = Some(version);
             archive.put(folder, version, &manifest).await?;
         }
         self.newest = Some(version);
@@ -366,13 +398,24 @@ impl Upload {
                 && !archive.has(folder, newest).await?
             {
                 // The partition's objects were removed, so the draft names chunks that are gone.
-                *self = Self::new(Arc::clone(&self.partition), self.since, self.whole_at);
+                *self = Self::new(
+                    context,
+                    Arc::clone(&self.partition),
+                    self.since,
+                    self.whole_at,
+                );
                 return Err(Stop::Overtaken);
             }
-            let version = context.next_version(self.newest, epoch);
+            let version = context.next_version(self.newest.max(self.attempted), epoch);
+            self.attempted = Some(version);
             archive.put(folder, version, manifest).await?;
             draft.on_published();
             self.newest = Some(version);
+            context.claims.with(self.partition.key(), |claim| {
+                claim.own = Some(version);
+                claim.unpublished.clear();
+                claim.request.take_if(|it| *it == Request::Manifest);
+            });
         }
         self.end = draft.position();
         self.partition.hold_removal(self.end);
@@ -383,91 +426,4 @@ impl Upload {
     fn cover(&mut self, time: Timestamp) {
         (self.covered, self.whole_at) = (Some(time), self.whole_at.max(time));
     }
-}
-
-fn view(partition: &Partition) -> LogView {
-    let (offsets, compacted) = (partition.log_offsets(), partition.compacted());
-    LogView {
-        start: offsets.log_start,
-        end: offsets.log_end,
-        bytes: partition.size_bytes(),
-        is_compacted: partition.is_compacted(),
-        cleaned: compacted.cleaned,
-        removal: compacted.removal,
-    }
-}
-
-/// Reads from the draft's position until the chunk is full or the last stable offset is reached.
-async fn upload_chunk(
-    context: &Context,
-    partition: &Partition,
-    draft: &mut Draft,
-    positions: Positions,
-    is_backlog: bool,
-) -> Result<(), Stop> {
-    let (node, upto) = (&context.node, positions.stable.last_stable_offset);
-    let (clock, throttle) = (&node.env.clock, &node.cold_reads);
-    let mut chunk = ChunkBuilder::new(draft.manifest().end(), node.env.rng.next_u64());
-    let (mut from, mut _large) = (draft.position(), None);
-    while from < upto && chunk.bytes() < CHUNK_BYTES {
-        if chunk.bytes() > 0 && _large.is_none() {
-            _large = context.large_chunk.acquire().await.ok();
-        }
-        let turn = if is_backlog {
-            throttle.turn(clock).await
-        } else {
-            None
-        };
-        let read = match partition
-            .read_for_follower(from..upto, READ_BYTES, false)
-            .await
-        {
-            Ok(read) => read,
-            Err(ReadError::OutOfRange { .. } | ReadError::Closed) => return Err(Stop::Overtaken),
-            Err(
-                error @ (ReadError::Corrupt { .. }
-                | ReadError::File(_)
-                | ReadError::UnknownOutcomes { .. }),
-            ) => {
-                return Err(Stop::Failed(error.to_string()));
-            }
-        };
-        if turn.is_some() {
-            throttle.spend(clock.now(), read.batches.len());
-        }
-        drop(turn);
-        if read.batches.is_empty() {
-            // Compaction has removed the rest.
-            from = upto;
-            break;
-        }
-        let outcomes = partition
-            .copy_with_aborted(read.batches, from, positions)
-            .await;
-        let failed = |code| {
-            Stop::Failed(format!(
-                "cannot read the outcomes of its transactions ({code})"
-            ))
-        };
-        let (batches, aborted) = outcomes.map_err(failed)?;
-        if batches.is_empty() {
-            return Err(Stop::Overtaken);
-        }
-        let aborted = aborted.into_iter().map(|it| Aborted {
-            first_offset: it.first_offset,
-            last_offset: it.last_offset,
-            producer_id: it.producer_id,
-        });
-        chunk.push(batches, aborted);
-        from = read.next_offset;
-    }
-    if draft.is_stale(&view(partition)) {
-        return Err(Stop::Overtaken);
-    }
-    let entry = match chunk.bytes() {
-        0 => None,
-        _ => Some(context.archive.put_chunk(partition.key(), chunk).await?),
-    };
-    draft.advance(entry, from);
-    Ok(())
 }

@@ -1,0 +1,112 @@
+//! The beginning of the restore window, and the versions that it keeps. No I/O.
+//!
+//! A restore of a time reads the greatest version that was written until then. So the versions below the one
+//! that was in force at the horizon are never read again. A sweep stores a mark with its horizon before it
+//! deletes anything, and a restore refuses the times before the latest mark.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_types::Timestamp;
+use chronik_variants::BrokenVariant;
+
+use crate::object::{Object, Version};
+
+/// The horizon advances in this many steps per window, but at least daily.
+const STEPS: i64 = 4;
+const STEP_MAX_MS: i64 = 86_400_000;
+/// More than trusted clocks can differ.
+const FUTURE_MS: i64 = 15 * 60_000;
+
+/// See the module's documentation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Horizon {
+    /// What was in force at this time or later is kept.
+    pub time: Timestamp,
+    /// By a trusted clock.
+    pub now: Timestamp,
+}
+
+impl Horizon {
+    /// At least `window` before `now`.
+    #[must_use]
+    pub fn new(now: Timestamp, window: Duration) -> Self {
+        let window = i64::try_from(window.as_millis()).unwrap_or(i64::MAX);
+        let step = (window / STEPS).clamp(1, STEP_MAX_MS);
+        let time = now.as_millis().saturating_sub(window).max(0) / step * step;
+        let time = Timestamp::from_millis(time);
+        Self { time, now }
+    }
+
+    /// Whether only a wrong clock can have given this time.
+    pub(crate) fn is_in_future(self, time: Timestamp) -> bool {
+        time.as_millis() > self.now.as_millis().saturating_add(FUTURE_MS)
+    }
+
+    /// The first version in the window. A later one with an older time has it from a wrong clock.
+    pub(crate) fn first_inside(self, versions: &BTreeSet<Version>) -> Option<Version> {
+        let mut versions = versions.iter().copied();
+        versions.find(|it| it.time > self.time && !self.is_in_future(it.time))
+    }
+
+    /// The least version to keep; `None` keeps all.
+    pub(crate) fn floor(self, versions: &BTreeSet<Version>) -> Option<Version> {
+        let first = self.first_inside(versions);
+        if BrokenVariant::SweepInsideWindow.is_active() && first.is_some() {
+            return first;
+        }
+        let before = versions.iter().take_while(|it| Some(**it) != first);
+        before.filter(|it| it.time <= self.time).last().copied()
+    }
+}
+
+/// Has no body: the time of its version is a horizon.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Mark;
+
+impl Object for Mark {
+    const KIND: u8 = 7;
+
+    fn write(&self, _: &mut Writer) {}
+
+    fn read(_: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: i64 = 3_600_000;
+
+    /// The hours of the versions that a window of a day keeps in hour 100.
+    fn kept(hours: &[i64]) -> Vec<i64> {
+        let at = |hour: i64| Timestamp::from_millis(hour * HOUR);
+        let horizon = Horizon::new(at(100), Duration::from_secs(24 * 3_600));
+        assert_eq!(horizon.time, at(72));
+        let mut versions = BTreeSet::new();
+        for hour in hours {
+            versions.insert(Version::after(versions.last().copied(), 0, at(*hour), 0));
+        }
+        let floor = horizon.floor(&versions);
+        let kept = versions.into_iter().filter(|it| Some(*it) >= floor);
+        kept.map(|it| it.time.as_millis() / HOUR).collect()
+    }
+
+    #[test]
+    fn the_version_in_force_at_the_horizon_and_all_later_ones_stay() {
+        assert_eq!(kept(&[1, 50, 72, 73, 99]), [72, 73, 99]);
+        assert_eq!(kept(&[1, 50, 73]), [50, 73]);
+        assert_eq!(kept(&[1, 2]), [2]);
+        assert_eq!(kept(&[80, 90]), [80, 90]);
+    }
+
+    #[test]
+    fn a_wrong_clock_neither_shortens_the_window_nor_stops_the_sweep() {
+        assert_eq!(kept(&[1, 50, 80, 3, 90]), [50, 80, 3, 90]);
+        assert_eq!(kept(&[1, 9_000, 50, 80]), [50, 80]);
+        assert_eq!(kept(&[1, 9_000]), [1, 9_000]);
+    }
+}

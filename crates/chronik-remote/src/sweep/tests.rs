@@ -1,0 +1,184 @@
+//! What a sweep keeps. The simulation has it race with uploads.
+
+use chronik_controller::MetadataImage;
+use chronik_protocol::empty_batch;
+
+use super::*;
+use crate::tests::{PLACE, archive, group, open, time, version};
+use crate::{Backup, CatalogTopic, ChunkBuilder, Generation, Page, Snapshot};
+
+async fn sweep(archive: &Archive, horizon: i64) -> Sweep {
+    let (time, now) = (time(horizon), time(horizon + 100));
+    let begun = Sweep::begin(archive, Horizon { time, now }, None, 1);
+    begun.await.unwrap()
+}
+
+/// Has one offset, which is also its suffix.
+async fn chunk(archive: &Archive, offset: u8) -> Entry {
+    let mut chunk = ChunkBuilder::new(Offset::new(offset.into()), offset.into());
+    chunk.push(empty_batch(offset.into()), []);
+    archive.put_chunk(PLACE, chunk).await.unwrap()
+}
+
+async fn examine(sweep: &Sweep, own: Option<Version>, unpublished: &[u64]) -> PartitionSweep {
+    let unpublished = unpublished.iter().copied().collect_btree();
+    let listing = sweep.list(PLACE).await.unwrap();
+    sweep.examine(listing, (own, &unpublished)).await.unwrap()
+}
+
+/// Each key as the first letter of its kind and the last digit of its sequence or offset.
+fn short(keys: &[String]) -> String {
+    let short = |key: &String| {
+        let (prefix, name) = key.rsplit_once('/').unwrap();
+        let kind = &prefix.rsplit_once('/').unwrap().1[..1];
+        let number = name.split('-').nth(usize::from(kind == "m")).unwrap();
+        format!("{kind}{}", &number[number.len() - 1..])
+    };
+    keys.iter().map(short).collect::<Vec<_>>().join(" ")
+}
+
+#[tokio::test]
+async fn only_what_no_manifest_of_the_window_names_is_garbage() {
+    let (dir, archive) = archive().await;
+    let mut chunks = Vec::new();
+    for offset in 0..7 {
+        chunks.push(chunk(&archive, offset).await);
+    }
+    let page = Page(chunks[1..4].to_vec());
+    let page = archive.put_page(PLACE, &page, 9).await.unwrap();
+    let lost = Manifest {
+        chunks: vec![chunks[0]],
+        ..Manifest::default()
+    };
+    let paged = |start, earlier: &[Generation]| Manifest {
+        log_start: Offset::new(start),
+        earlier: earlier.to_vec(),
+        pages: vec![page],
+        chunks: vec![chunks[4]],
+        ..Manifest::default()
+    };
+    let earlier = [Generation {
+        manifest: version(0, 10),
+        end: lost.end(),
+        ended: time(20),
+    }];
+    let manifests = [lost, paged(1, &earlier), paged(2, &earlier), paged(3, &[])];
+    for (sequence, manifest) in (0_u8..).zip(&manifests) {
+        let version = version(sequence.into(), i64::from(sequence + 1) * 10);
+        archive
+            .put(Folder::Manifests(PLACE), version, manifest)
+            .await
+            .unwrap();
+    }
+    let own = Some(version(3, 40));
+    let garbage = async |horizon, own| {
+        short(
+            &examine(&sweep(&archive, horizon).await, own, &[6])
+                .await
+                .garbage,
+        )
+    };
+    assert_eq!(garbage(29, own).await, "c5");
+    assert_eq!(garbage(30, own).await, "m1 c1 c5");
+    assert_eq!(garbage(40, Some(version(2, 30))).await, "m1 c1 c5");
+    assert_eq!(garbage(40, own).await, "m0 m1 m2 c0 c1 c2 c5");
+
+    let sweep = sweep(&archive, 40).await;
+    let partition = dir
+        .path()
+        .join(format!("{}/topics/{}/2", archive.cluster(), PLACE.0));
+    std::fs::remove_file(partition.join(format!("chunks/{}", chunks[3].name()))).unwrap();
+    let found = examine(&sweep, own, &[]).await;
+    assert_eq!(
+        (found.damage, found.garbage),
+        (Some(Offset::new(3)), Vec::new())
+    );
+
+    std::fs::write(partition.join("chunks/cut.partial"), "").unwrap();
+    sweep.delete_partition(PLACE).await.unwrap();
+    assert!(archive.topics().await.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn a_restore_of_the_horizon_finds_its_index_and_offsets_and_an_earlier_one_is_refused() {
+    let (_dir, archive) = archive().await;
+    let (node, shard) = (
+        Folder::Node(NodeId::new(1)),
+        Folder::Groups(PartitionId::new(0)),
+    );
+    let at = |sequence: u8| version(sequence.into(), i64::from(sequence) * 10);
+    for sequence in 1..=8 {
+        let index = NodeIndex {
+            base: (sequence > 2).then(|| at(2)),
+            ..NodeIndex::default()
+        };
+        archive.put(node, at(sequence), &index).await.unwrap();
+        let (previous, groups) = (Some(at(sequence - 1)), vec![group("g", sequence.into())]);
+        archive
+            .put(shard, at(sequence), &Snapshot { previous, groups })
+            .await
+            .unwrap();
+    }
+    sweep(&archive, 15).await;
+    sweep(&archive, 65).await.delete_versions(2).await.unwrap();
+    let left = async |folder| Vec::from_iter(archive.versions(folder).await.unwrap());
+    assert_eq!(left(node).await, [2, 6, 7, 8].map(at));
+    assert_eq!(left(shard).await, [4, 5, 6, 7, 8].map(at));
+    assert_eq!(left(Folder::Horizon).await.len(), 1);
+    let open_at = async |at| Backup::open(archive.clone(), Some(time(at))).await.unwrap();
+    assert!(open_at(64).await.is_none() && open_at(65).await.is_some());
+    let backup = open(&archive).await;
+    for (covered, offset, are_too_new) in [(45, 4, false), (25, 4, true)] {
+        let groups = vec![group("g", offset)];
+        let expected = crate::Offsets {
+            groups,
+            are_too_new,
+        };
+        assert_eq!(backup.offsets(time(covered)).await.unwrap(), expected);
+    }
+}
+
+#[tokio::test]
+async fn the_mark_of_a_clock_that_was_far_ahead_is_replaced_by_the_present() {
+    let (_dir, archive) = archive().await;
+    sweep(&archive, 9_000_000_000).await;
+    sweep(&archive, 50).await.delete_versions(2).await.unwrap();
+    assert_eq!(archive.horizon().await.unwrap(), time(150));
+}
+
+#[test]
+fn a_topic_that_may_be_merely_missing_never_expires() {
+    let (image, stored) = (MetadataImage::default(), BTreeSet::from([PLACE.0.get()]));
+    let catalog = |image, deleted| Catalog {
+        topics: vec![CatalogTopic {
+            deleted,
+            ..CatalogTopic::unnamed(PLACE.0, 1)
+        }],
+        image,
+        ..Catalog::default()
+    };
+    let next = |catalog: Catalog, stored: &BTreeSet<_>| {
+        let departed = catalog.departed(&image, stored, (time(90), time(50)));
+        departed
+            .iter()
+            .map(|it| it.deleted.unwrap())
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(next(catalog(image.encode(), None), &stored), [time(90)]);
+    assert_eq!(
+        next(catalog("".into(), None), &stored),
+        [CatalogTopic::LOST]
+    );
+    assert_eq!(
+        next(catalog(image.encode(), Some(time(40))), &stored),
+        [time(40)]
+    );
+    assert_eq!(
+        next(catalog(image.encode(), Some(time(40))), &BTreeSet::new()),
+        []
+    );
+    assert_eq!(
+        next(catalog(image.encode(), Some(time(60))), &BTreeSet::new()),
+        [time(60)]
+    );
+}

@@ -1,0 +1,400 @@
+//! I18, checked against the store as its writes land.
+//!
+//! A manifest is *in force* from its landing, unless a greater one is there, until a greater one lands. While
+//! the run lasts, nothing is missing that a manifest in force since the horizon names, and a restore of any
+//! time since then finds its objects. At the end, each manifest had the committed records, the newest has
+//! the log's, and nothing else is left.
+
+use std::collections::{BTreeMap, BTreeSet, btree_map};
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use chronik_controller::MetadataImage;
+use chronik_io::Rng;
+use chronik_remote::{
+    Archive, ArchiveError, Backup, Catalog, CatalogTopic, Choice, Entry, Folder, Manifest, Place,
+    Version,
+};
+use chronik_server::Replica;
+use chronik_types::{ClusterId, CollectBTree, Offset, PartitionId, Timestamp, TopicId};
+
+use super::contents::{self, Chunk, Committed, Row};
+use super::store::SimStore;
+use crate::machine::Machine;
+use crate::recorder::Recorder;
+use crate::watch::Watch;
+
+const RESTORE_INTERVAL: Duration = Duration::from_millis(300);
+/// The version in force at the horizon, and those that it or a restore needs besides.
+const BEFORE_HORIZON_MAX: usize = 3;
+
+/// The checker's view of the store never waits.
+fn at_once<T>(future: impl Future<Output = T>) -> T {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(value) => value,
+        Poll::Pending => unreachable!("the view responds at once"),
+    }
+}
+
+/// A manifest that has landed.
+struct Landed {
+    manifest: Manifest,
+    /// With those of its pages.
+    chunks: Vec<Entry>,
+    was_in_force: bool,
+    /// The suffixes of all objects that a restore of it reads.
+    reach: BTreeSet<u64>,
+}
+
+#[derive(Default)]
+struct Partition {
+    committed: Committed,
+    manifests: BTreeMap<Version, Landed>,
+    /// The suffixes of its objects in the store.
+    stored: BTreeSet<u64>,
+}
+
+pub(crate) struct Checker {
+    store: SimStore,
+    recorder: Recorder,
+    rng: Rng,
+    /// Without and with the deleted objects; `None` until the cluster's id is known.
+    archives: Option<(Archive, Archive)>,
+    horizon: Timestamp,
+    /// The earliest time of deletion that any catalog has.
+    deleted: BTreeMap<TopicId, Timestamp>,
+    partitions: BTreeMap<Place, Partition>,
+    next_restore: Duration,
+    /// One fault would otherwise be reported in every step.
+    has_failed: bool,
+}
+
+impl Checker {
+    pub(crate) fn new(store: &SimStore, recorder: &Recorder, seed: u64) -> Self {
+        Self {
+            store: store.clone(),
+            recorder: recorder.clone(),
+            rng: Rng::seeded(seed ^ 0xc4ec),
+            archives: None,
+            horizon: Timestamp::default(),
+            deleted: BTreeMap::new(),
+            partitions: BTreeMap::new(),
+            next_restore: Duration::ZERO,
+            has_failed: false,
+        }
+    }
+
+    fn report(&mut self, result: Result<(), String>) {
+        if let Err(text) = result
+            && !std::mem::replace(&mut self.has_failed, true)
+        {
+            self.recorder.violation(format_args!("I18: {text}"));
+        }
+    }
+
+    /// After each step.
+    pub(crate) fn look(&mut self, machines: &[Machine], now: Duration) {
+        let nodes = machines.iter().filter_map(Machine::inspector);
+        for replica in nodes.flat_map(|node| node.replicas()) {
+            let key = replica.log.key();
+            if !key.topic.is_internal() {
+                let partition = self.partitions.entry((key.topic_id, key.partition));
+                partition.or_default().committed.look(&replica);
+            }
+        }
+        for (key, object) in self.store.settle(now) {
+            let verb = if object.is_some() {
+                "stored"
+            } else {
+                "deleted"
+            };
+            (self.recorder).note(format_args!(
+                "{verb} {}",
+                key.split_once('/').unwrap_or_default().1
+            ));
+            let checked = self.on_landed(&key, object.is_some());
+            self.report(checked.map_err(|text| format!("{key} is {verb}, but {text}")));
+        }
+        if now >= self.next_restore {
+            self.next_restore = now + RESTORE_INTERVAL;
+            let window = u64::try_from(self.store.window.as_millis()).unwrap_or(0);
+            let later = self.horizon.as_millis() + self.rng.below(window).cast_signed();
+            for at in [
+                None,
+                Some(self.horizon),
+                Some(Timestamp::from_millis(later)),
+            ] {
+                let planned = at_once(self.plan_restore(at));
+                self.report(planned.map_err(|error| format!("a restore at {at:?} fails: {error}")));
+            }
+        }
+    }
+
+    fn on_landed(&mut self, key: &str, is_stored: bool) -> Result<(), String> {
+        let parts: Vec<_> = key.split('/').collect();
+        let cluster = ClusterId::new(parts[0].parse().map_err(|_| "it names no cluster")?);
+        let open =
+            |has_deleted| Archive::new(&self.store.view(has_deleted), cluster, Arc::default());
+        let all = self
+            .archives
+            .get_or_insert_with(|| (open(false), open(true)))
+            .1
+            .clone();
+        let version = parts[parts.len() - 1].parse::<Version>();
+        match (&parts[1..], version) {
+            (["horizon", _], Ok(mark)) if is_stored => self.horizon = mark.time.max(self.horizon),
+            (["catalog", _], Ok(version)) if is_stored => {
+                let catalog = at_once(all.get::<Catalog>(Folder::Catalog, version));
+                for topic in catalog.map_err(|error| error.to_string())?.topics {
+                    if let Some(deleted) = topic.deleted {
+                        let earliest = self.deleted.entry(topic.id).or_insert(deleted);
+                        *earliest = deleted.min(*earliest);
+                    }
+                }
+            }
+            (["topics", topic, number, _, name], _) => {
+                let topic = TopicId::new(topic.parse().map_err(|_| "it names no topic")?);
+                let place = (
+                    topic,
+                    PartitionId::new(number.parse().map_err(|_| "it names no partition")?),
+                );
+                let suffix = u64::from_str_radix(&name[name.len() - 16..], 16)
+                    .map_err(|it| it.to_string())?;
+                let is_expired = self
+                    .deleted
+                    .get(&topic)
+                    .is_some_and(|at| *at < self.horizon);
+                let partition = self.partitions.entry(place).or_default();
+                match is_stored {
+                    true => partition.stored.insert(suffix),
+                    false => partition.stored.remove(&suffix),
+                };
+                if let (true, Ok(version)) = (is_stored, version) {
+                    at_once(partition.add(&all, place, version)).map_err(|it| it.to_string())?;
+                }
+                if !is_expired && (version.is_ok() || !is_stored) {
+                    partition.check_reach(self.horizon, (!is_stored).then_some(suffix))?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    async fn plan_restore(&self, at: Option<Timestamp>) -> Result<(), ArchiveError> {
+        let Some((live, _)) = &self.archives else {
+            return Ok(());
+        };
+        let Some(mut backup) = Backup::open(live.clone(), at).await? else {
+            return Ok(());
+        };
+        let (mut topics, mut covered) = (backup.catalog.topics.clone(), backup.written);
+        topics.retain(|topic| !topic.is_expired(backup.horizon));
+        for topic in topics {
+            backup.recall(&topic).await?;
+            for place in (0..topic.partitions).map(|id| (topic.id, PartitionId::new(id))) {
+                let point = backup.partition(place, Choice::default()).await?;
+                if topic.deleted.is_none() && point.manifest.covered > Timestamp::default() {
+                    covered = covered.min(point.manifest.covered);
+                }
+            }
+        }
+        backup.offsets(covered).await.map(drop)
+    }
+
+    /// The greatest manifest of a partition.
+    pub(crate) fn newest(&self, place: Place) -> Option<&Manifest> {
+        let (_, newest) = self.partitions.get(&place)?.manifests.last_key_value()?;
+        Some(&newest.manifest)
+    }
+
+    /// The first thing that a quiet cluster has yet to upload or to delete.
+    pub(crate) fn unfinished(
+        &self,
+        image: &MetadataImage,
+        leaders: &BTreeMap<Place, Replica>,
+    ) -> Option<String> {
+        for (place, partition) in &self.partitions {
+            let newest = partition.manifests.last_key_value().map(|(_, it)| it);
+            let mut reach = &BTreeSet::new();
+            if image.topic_by_id(place.0).is_some() {
+                let Some(log) = leaders.get(place).map(|it| it.log.offsets()) else {
+                    return Some(format!("{place:?} has no leader"));
+                };
+                let stored = newest.map(|it| (it.manifest.log_start, it.manifest.end()));
+                let (start, end) = stored.unwrap_or_default();
+                if end > log.log_end {
+                    // The log has lost records, and nothing is deleted until it has new ones.
+                    continue;
+                }
+                if start < log.log_start || end < log.log_end {
+                    return Some(format!(
+                        "{place:?} has {log:?}, and its backup {start} to {end}"
+                    ));
+                }
+                reach = newest.map_or(reach, |it| &it.reach);
+            } else if self.deleted.get(&place.0) == Some(&CatalogTopic::LOST) {
+                continue;
+            }
+            if let Some(orphan) = partition.stored.difference(reach).next() {
+                return Some(format!("{place:?} has an orphan, {orphan:016x}"));
+            }
+        }
+        let mut expired = BTreeMap::<String, usize>::new();
+        for key in self.store.keys() {
+            if let Some((folder, name)) = key.rsplit_once('/').filter(|_| !key.contains("/topics/"))
+                && name.parse().is_ok_and(|it: Version| {
+                    it.time.as_millis() + 10_000 < self.horizon.as_millis()
+                })
+            {
+                *expired.entry(folder.to_owned()).or_default() += 1;
+            }
+        }
+        let (folder, count) = expired
+            .into_iter()
+            .find(|(_, count)| *count > BEFORE_HORIZON_MAX)?;
+        Some(format!("{folder} has {count} expired versions"))
+    }
+
+    /// Reads every manifest that was ever in force, once [`Self::unfinished`] has nothing.
+    pub(crate) fn finish(&mut self, watch: &Watch, leaders: &BTreeMap<Place, Replica>) {
+        let Some((_, all)) = self.archives.clone() else {
+            return self.report(Err("the store is empty".to_owned()));
+        };
+        for (place, partition) in std::mem::take(&mut self.partitions) {
+            let (is_clean, leader) = (!watch.was_led_uncleanly(place), leaders.get(&place));
+            if leader.is_some() && self.deleted.contains_key(&place.0) {
+                self.report(Err(format!("a catalog records {place:?} as deleted")));
+            }
+            let checked = at_once(partition.check_contents(&all, place, is_clean, leader));
+            self.report(checked.map_err(|text| format!("{place:?}: {text}")));
+        }
+    }
+
+    /// Whether the newest manifest or one of its generations reaches the end of this chunk in its epoch.
+    pub(crate) fn has_history_of(&self, place: Place, last: &Entry) -> bool {
+        let Some((partition, newest)) = self.partitions.get(&place).zip(self.newest(place)) else {
+            return false;
+        };
+        let earlier = newest
+            .earlier
+            .iter()
+            .filter_map(|it| partition.manifests.get(&it.manifest));
+        let mut entries = earlier
+            .map(|it| &it.manifest)
+            .chain([newest])
+            .flat_map(Manifest::entries);
+        entries.any(|it| it.end >= last.end && it.last_epoch == last.last_epoch)
+    }
+}
+
+impl Partition {
+    async fn add(
+        &mut self,
+        all: &Archive,
+        place: Place,
+        version: Version,
+    ) -> Result<(), ArchiveError> {
+        let manifest: Manifest = all.get(Folder::Manifests(place), version).await?;
+        let chunks = all.chunks(place, &manifest, Offset::ZERO).await?;
+        let entries = manifest.pages.iter().chain(&chunks).map(|it| it.suffix);
+        let mut reach: BTreeSet<_> = entries.chain([version.suffix]).collect_btree();
+        for generation in manifest.earlier.iter().map(|it| it.manifest) {
+            let earlier = &self.manifests[&generation];
+            let entries = earlier.manifest.pages.iter().chain(&earlier.chunks);
+            reach.extend(entries.map(|it| it.suffix).chain([generation.suffix]));
+        }
+        let was_in_force = self.manifests.keys().next_back() < Some(&version);
+        self.manifests.insert(
+            version,
+            Landed {
+                manifest,
+                chunks,
+                was_in_force,
+                reach,
+            },
+        );
+        Ok(())
+    }
+
+    /// After an object was deleted, or else a manifest has landed.
+    fn check_reach(&self, horizon: Timestamp, deleted: Option<u64>) -> Result<(), String> {
+        for (version, landed) in self.manifests.iter().rev() {
+            let missing = match deleted {
+                Some(suffix) => landed.reach.get(&suffix),
+                None => landed.reach.difference(&self.stored).next(),
+            };
+            if let Some(missing) = missing.filter(|_| landed.was_in_force) {
+                return Err(format!(
+                    "manifest {version} needs {missing:016x}, which is gone"
+                ));
+            }
+            if version.time <= horizon || deleted.is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_contents(
+        &self,
+        all: &Archive,
+        place: Place,
+        is_clean: bool,
+        leader: Option<&Replica>,
+    ) -> Result<(), String> {
+        let (committed, mut chunks) = (&self.committed, BTreeMap::<u64, Chunk>::new());
+        let visible = is_clean.then(|| committed.visible());
+        for entry in self.manifests.values().flat_map(|it| &it.chunks) {
+            if let btree_map::Entry::Vacant(vacant) = chunks.entry(entry.suffix) {
+                let chunk = read_chunk(all, place, entry)
+                    .await
+                    .map_err(|it| it.to_string())?;
+                let checked = committed.check(&chunk, visible.as_deref());
+                checked.map_err(|text| format!("chunk {:016x}: {text}", entry.suffix))?;
+                vacant.insert(chunk);
+            }
+        }
+        let compare = |version: &Version, landed: &Landed, log: &[&Row]| {
+            let (manifest, parts) = (
+                &landed.manifest,
+                landed.chunks.iter().map(|it| &chunks[&it.suffix]),
+            );
+            // As a restore ends the transactions that are open at the manifest's end.
+            let aborted = parts.clone().next_back().map_or(&[][..], |it| &it.aborted);
+            let is_aborted = |producer| {
+                (aborted.iter())
+                    .any(|it| it.producer_id.get() == producer && it.last_offset >= manifest.end())
+            };
+            let stored = contents::visible(parts.flat_map(|it| &it.rows), is_aborted);
+            let state = |rows| contents::state(rows, manifest, committed.was_compacted);
+            contents::difference(&state(&stored), &state(log))
+                .map_err(|text| format!("manifest {version}: {text}"))
+        };
+        if let Some(visible) = &visible {
+            (self.manifests.iter())
+                .try_for_each(|(version, landed)| compare(version, landed, visible))?;
+        }
+        if let Some((leader, (version, newest))) = leader.zip(self.manifests.last_key_value()) {
+            let (rows, end) = contents::read(leader, Offset::ZERO, leader.log.offsets().log_end);
+            if newest.manifest.end() <= end {
+                compare(version, newest, &contents::visible(rows.iter(), |_| true))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn read_chunk(all: &Archive, place: Place, entry: &Entry) -> Result<Chunk, ArchiveError> {
+    let mut reader = all.open_chunk(place, entry, Offset::ZERO).await?;
+    let mut chunk = Chunk {
+        rows: Vec::new(),
+        aborted: reader.aborted().to_vec(),
+    };
+    while let Some(batches) = reader.next().await? {
+        chunk.rows.extend(contents::rows(&batches).0);
+    }
+    Ok(chunk)
+}

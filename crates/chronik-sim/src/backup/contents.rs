@@ -1,0 +1,175 @@
+//! The records that leaders have committed, and what a manifest must have of them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use chronik_protocol::{BatchIter, RecordIter};
+use chronik_remote::{Aborted, Manifest};
+use chronik_server::Replica;
+use chronik_types::{LeaderEpoch, Offset};
+
+/// A record or a transaction marker.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Row {
+    pub(super) offset: i64,
+    pub(super) epoch: i32,
+    /// Of a transaction.
+    producer: Option<i64>,
+    is_marker: bool,
+    key: Option<Bytes>,
+    value: Option<Bytes>,
+}
+
+impl Row {
+    /// The last byte of a marker's key is its type.
+    fn aborts(&self) -> bool {
+        self.key.as_ref().and_then(|key| key.last()) == Some(&0)
+    }
+}
+
+/// Stops at the first damaged batch. Also returns the offset after the last whole one.
+pub(super) fn rows(batches: &Bytes) -> (Vec<Row>, Option<Offset>) {
+    let (mut rows, mut end) = (Vec::new(), None);
+    for (at, header) in BatchIter::new(batches).map_while(Result::ok) {
+        let batch = batches.slice(at..at + header.size());
+        let records =
+            RecordIter::new(&batch, usize::MAX).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let Some(records) = records.ok().filter(|_| header.checksum_fits(&batch)) else {
+            break;
+        };
+        rows.extend(records.into_iter().map(|record| Row {
+            offset: record.offset,
+            epoch: header.partition_leader_epoch,
+            producer: header.is_transactional().then_some(header.producer_id),
+            is_marker: header.is_control(),
+            key: record.key,
+            value: record.value,
+        }));
+        end = Some(Offset::new(header.next_offset()));
+    }
+    (rows, end)
+}
+
+/// The records of a replica from `from` up to `upto`, as far as it can be read, and where they end.
+pub(super) fn read(replica: &Replica, from: Offset, upto: Offset) -> (Vec<Row>, Offset) {
+    let (mut all, mut from) = (Vec::new(), from.max(replica.log.offsets().log_start));
+    while from < upto
+        && let Ok(read) = replica.log.read(from, 1 << 20, upto, true)
+        && let (rows, Some(end)) = rows(&read.batches)
+    {
+        all.extend(rows);
+        from = end;
+    }
+    (all, from)
+}
+
+/// What a `read_committed` consumer gets. `is_aborted` decides for a producer without a later marker.
+pub(super) fn visible<'a>(
+    rows: impl DoubleEndedIterator<Item = &'a Row>,
+    is_aborted: impl Fn(i64) -> bool,
+) -> Vec<&'a Row> {
+    let mut outcomes = BTreeMap::new();
+    let mut kept: Vec<_> = (rows.rev())
+        .filter(|row| match row.producer {
+            Some(producer) if row.is_marker => {
+                outcomes.insert(producer, row.aborts());
+                false
+            }
+            Some(producer) => !*outcomes
+                .entry(producer)
+                .or_insert_with(|| is_aborted(producer)),
+            None => true,
+        })
+        .collect();
+    kept.reverse();
+    kept
+}
+
+/// The offsets and epochs that count within a manifest's range: all, or those of each key's last value.
+pub(super) fn state(visible: &[&Row], manifest: &Manifest, is_compacted: bool) -> Vec<(i64, i32)> {
+    let range = manifest.log_start.get()..manifest.end().get();
+    let rows = visible
+        .iter()
+        .copied()
+        .filter(|row| range.contains(&row.offset));
+    if !is_compacted {
+        return rows.map(|row| (row.offset, row.epoch)).collect();
+    }
+    let last: BTreeMap<_, _> = rows.fold(BTreeMap::new(), |mut last, row| {
+        last.insert(&row.key, row);
+        last
+    });
+    let values = last.values().filter(|row| row.value.is_some());
+    let mut values: Vec<_> = values.map(|row| (row.offset, row.epoch)).collect();
+    values.sort_unstable();
+    values
+}
+
+/// The first difference between two results of [`state`].
+pub(super) fn difference(stored: &[(i64, i32)], log: &[(i64, i32)]) -> Result<(), String> {
+    let at = stored.iter().zip(log).take_while(|(a, b)| a == b).count();
+    match (stored.get(at), log.get(at)) {
+        (None, None) => Ok(()),
+        (stored, log) => Err(format!(
+            "it has {stored:?} where the log has {log:?} (offset, epoch)"
+        )),
+    }
+}
+
+/// A chunk as it was read.
+#[derive(Default)]
+pub(super) struct Chunk {
+    pub(super) rows: Vec<Row>,
+    pub(super) aborted: Vec<Aborted>,
+}
+
+/// Everything that any leader of a partition has committed.
+#[derive(Default)]
+pub(super) struct Committed {
+    /// By offset and epoch: after an unclean election an offset has several.
+    rows: BTreeMap<(i64, i32), Row>,
+    /// How far the leader of each epoch was read.
+    cursors: BTreeMap<LeaderEpoch, Offset>,
+    pub(super) was_compacted: bool,
+}
+
+impl Committed {
+    pub(super) fn look(&mut self, replica: &Replica) {
+        let Some(status) = replica.status.filter(|it| it.leads) else {
+            return;
+        };
+        let cursor = self.cursors.entry(status.leader_epoch).or_default();
+        if *cursor < status.high_watermark {
+            self.was_compacted |= replica.log.config().cleanup_compact;
+            let rows;
+            (rows, *cursor) = read(replica, *cursor, status.high_watermark);
+            self.rows
+                .extend(rows.into_iter().map(|row| ((row.offset, row.epoch), row)));
+        }
+    }
+
+    /// Of a partition that has lost no records.
+    pub(super) fn visible(&self) -> Vec<&Row> {
+        visible(self.rows.values(), |_| true)
+    }
+
+    /// Each record must be committed, and in the footer's aborted transactions if it is not in `visible`.
+    pub(super) fn check(&self, chunk: &Chunk, visible: Option<&[&Row]>) -> Result<(), String> {
+        for row in &chunk.rows {
+            let offset = row.offset;
+            if self.rows.get(&(offset, row.epoch)) != Some(row) {
+                return Err(format!("no leader has committed its record at {offset}"));
+            }
+            let is_aborted = chunk.aborted.iter().any(|it| {
+                Some(it.producer_id.get()) == row.producer
+                    && (it.first_offset.get()..it.last_offset.get()).contains(&offset)
+            });
+            let is_visible =
+                visible.map(|all| all.binary_search_by_key(&offset, |it| it.offset).is_ok());
+            if !row.is_marker && is_visible == Some(is_aborted) {
+                return Err(format!("its footer has the wrong outcome for {offset}"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,363 @@
+//! An object store whose requests are slow, fail, lose their response or land late.
+//!
+//! Each machine has periods of its own. A write is on its way once it is requested, so it also lands after its
+//! process has died. Reads and listings show what has landed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_io::fs::IoFuture;
+use chronik_io::store::{ObjectStore, Store, StoreUrl};
+use chronik_io::{Clock, Rng};
+use chronik_remote::Version;
+use chronik_settings::NodeConfig;
+use tokio::time::sleep;
+
+use crate::recorder::Recorder;
+use crate::trouble::{millis, pick};
+
+/// Stands for the machine of the clients.
+const CLIENTS: usize = usize::MAX;
+const LATE_MS_MAX: u64 = 6_000;
+
+/// How the store treats a machine's requests for a while.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Period {
+    Good,
+    Slow,
+    /// Some requests fail, lose their response or land late.
+    Flaky,
+    Down,
+}
+
+/// What becomes of one request.
+struct Fate {
+    /// When it takes effect, if ever.
+    lands: Option<Duration>,
+    responds: Duration,
+    succeeds: bool,
+}
+
+/// A key with its new object; `None` deletes it.
+pub(super) type Write = (String, Option<Bytes>);
+
+#[derive(Debug, Default)]
+struct State {
+    live: BTreeMap<String, Bytes>,
+    /// Also the deleted objects.
+    ever: BTreeMap<String, Bytes>,
+    requested: BTreeSet<String>,
+    /// By the time of their landing, and their number.
+    on_the_way: BTreeMap<(Duration, u64), Write>,
+    writes: u64,
+    /// Not yet given to the checker.
+    landed: Vec<Write>,
+    /// Each with its end.
+    periods: BTreeMap<usize, (Period, Duration)>,
+    is_healed: bool,
+}
+
+impl State {
+    fn land(&mut self, id: (Duration, u64)) {
+        let Some((key, object)) = self.on_the_way.remove(&id) else {
+            return;
+        };
+        match &object {
+            Some(bytes) => {
+                self.ever.insert(key.clone(), bytes.clone());
+                self.live.insert(key.clone(), bytes.clone());
+            }
+            None => drop(self.live.remove(&key)),
+        }
+        self.landed.push((key, object));
+    }
+}
+
+/// Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct SimStore {
+    state: Arc<Mutex<State>>,
+    rng: Rng,
+    recorder: Recorder,
+    interval: Duration,
+    pub(super) window: Duration,
+    sizes: (u64, usize),
+}
+
+impl SimStore {
+    /// The nodes' settings are so small that chunks fill, merge and move to pages within seconds.
+    pub(crate) fn draw(seed: u64, recorder: &Recorder) -> Self {
+        let rng = Rng::seeded(seed ^ 0x0057_04e5);
+        let choose = |values: &[u64]| pick(&rng, values).unwrap_or_default();
+        let (interval, window) = (choose(&[200, 500]), choose(&[1_500, 4_000, 8_000]));
+        let sizes = (
+            choose(&[4 << 10, 64 << 10]),
+            pick(&rng, &[4, 8]).unwrap_or(4),
+        );
+        recorder.note(format_args!(
+            "settings: backup every {interval} ms, window {window} ms, sizes {sizes:?}"
+        ));
+        Self {
+            state: Arc::default(),
+            recorder: recorder.clone(),
+            interval: Duration::from_millis(interval),
+            window: Duration::from_millis(window),
+            sizes,
+            rng,
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn open(objects: impl ObjectStore + 'static) -> Store {
+        Store {
+            url: StoreUrl::Directory("/store".into()),
+            objects: Arc::new(objects),
+        }
+    }
+
+    /// Turns a node's backup on.
+    pub(crate) fn attach(&self, machine: usize, clock: &Clock, config: &mut NodeConfig) -> Store {
+        let store = Self::open(Remote {
+            store: self.clone(),
+            machine,
+            clock: Some(clock.clone()),
+        });
+        (config.remote_url, config.backup_sizes) = (Some(store.url.clone()), Some(self.sizes));
+        (config.upload_interval, config.restore_window) = (self.interval, Some(self.window));
+        store
+    }
+
+    /// As a restore reaches it.
+    pub(crate) fn for_clients(&self) -> Store {
+        Self::open(Remote {
+            store: self.clone(),
+            machine: CLIENTS,
+            clock: None,
+        })
+    }
+
+    /// Responds at once.
+    pub(super) fn view(&self, has_deleted: bool) -> Store {
+        Self::open(View(self.clone(), has_deleted))
+    }
+
+    /// No further request fails.
+    pub(crate) fn heal(&self) {
+        self.lock().is_healed = true;
+    }
+
+    pub(super) fn keys(&self) -> Vec<String> {
+        self.lock().live.keys().cloned().collect()
+    }
+
+    /// Lands what is due. Returns all that has landed since the last call.
+    pub(super) fn settle(&self, now: Duration) -> Vec<Write> {
+        let mut state = self.lock();
+        while let Some(id) = state
+            .on_the_way
+            .keys()
+            .next()
+            .copied()
+            .filter(|id| id.0 <= now)
+        {
+            state.land(id);
+        }
+        std::mem::take(&mut state.landed)
+    }
+
+    pub(crate) fn has_late_writes(&self, now: Duration) -> bool {
+        let last = self.lock().on_the_way.keys().next_back().copied();
+        last.is_some_and(|(lands, _)| lands > now + Duration::from_millis(50))
+    }
+
+    fn period(&self, machine: usize, now: Duration) -> Period {
+        let mut state = self.lock();
+        if state.is_healed {
+            return Period::Good;
+        }
+        let (period, end) = state.periods.entry(machine).or_insert((Period::Good, now));
+        if *end <= now {
+            *period = match self.rng.below(12) {
+                0 => Period::Down,
+                1 => Period::Slow,
+                2..=4 => Period::Flaky,
+                _ => Period::Good,
+            };
+            *end = now + millis(&self.rng, 300, 3_000);
+            (self.recorder).note(format_args!(
+                "the store is {period:?} for machine {machine}"
+            ));
+        }
+        *period
+    }
+
+    fn read(&self, key: &str, range: Range<u64>, has_deleted: bool) -> io::Result<Bytes> {
+        let state = self.lock();
+        let objects = if has_deleted {
+            &state.ever
+        } else {
+            &state.live
+        };
+        let object = objects.get(key).ok_or(io::ErrorKind::NotFound)?;
+        let within = |at: u64| usize::try_from(at).unwrap_or(usize::MAX).min(object.len());
+        Ok(object.slice(within(range.start)..within(range.end)))
+    }
+
+    fn names(&self, prefix: &str) -> Vec<String> {
+        let (state, mut names) = (self.lock(), Vec::new());
+        let prefix = if prefix.is_empty() {
+            String::new()
+        } else {
+            format!("{prefix}/")
+        };
+        let mut from = prefix.clone();
+        while let Some((key, _)) = state.live.range(from..).next()
+            && let Some(rest) = key.strip_prefix(&prefix)
+        {
+            let name = rest.split('/').next().unwrap_or(rest);
+            // The first character after `/`.
+            from = if name == rest {
+                format!("{key}\0")
+            } else {
+                format!("{prefix}{name}0")
+            };
+            names.push(name.to_owned());
+        }
+        names
+    }
+}
+
+#[derive(Debug)]
+struct Remote {
+    store: SimStore,
+    machine: usize,
+    clock: Option<Clock>,
+}
+
+fn failure() -> io::Error {
+    io::Error::other("the simulated store fails")
+}
+
+impl Remote {
+    fn fate(&self, now: Duration) -> Fate {
+        let (period, rng) = (self.store.period(self.machine, now), &self.store.rng);
+        let leg = || millis(rng, 0, if period == Period::Slow { 400 } else { 3 });
+        let (there, back) = (leg(), leg());
+        let (lands, succeeds) = match (period, rng.below(20)) {
+            (Period::Down, _) | (Period::Flaky, 0) => (None, false),
+            (Period::Flaky, 1) => (Some(there), false),
+            (Period::Flaky, 2) => (Some(millis(rng, 10, LATE_MS_MAX)), false),
+            _ => (Some(there), true),
+        };
+        Fate {
+            lands,
+            responds: there + back,
+            succeeds,
+        }
+    }
+
+    fn write(&self, write: Write) -> IoFuture<()> {
+        let (store, now) = (
+            self.store.clone(),
+            turmoil::sim_elapsed().unwrap_or_default(),
+        );
+        let fate = self.fate(now);
+        let id = fate.lands.map(|lands| {
+            let mut state = store.lock();
+            state.writes += 1;
+            let id = (now + lands, state.writes);
+            state.on_the_way.insert(id, write);
+            id
+        });
+        Box::pin(async move {
+            sleep(fate.responds).await;
+            let id = id.filter(|_| fate.succeeds).ok_or_else(failure)?;
+            store.lock().land(id);
+            Ok(())
+        })
+    }
+
+    fn ask<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&SimStore) -> io::Result<T> + Send + 'static,
+    ) -> IoFuture<T> {
+        let store = self.store.clone();
+        let fate = self.fate(turmoil::sim_elapsed().unwrap_or_default());
+        Box::pin(async move {
+            let there = fate
+                .lands
+                .filter(|_| fate.succeeds)
+                .unwrap_or(fate.responds);
+            sleep(there).await;
+            let result = if fate.succeeds {
+                read(&store)
+            } else {
+                Err(failure())
+            };
+            sleep(fate.responds.saturating_sub(there)).await;
+            result
+        })
+    }
+}
+
+impl ObjectStore for Remote {
+    fn put(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
+        let recorder = &self.store.recorder;
+        if !self.store.lock().requested.insert(key.to_owned()) {
+            recorder.violation(format_args!("I18: {key} is written twice"));
+        }
+        let mark = key
+            .split_once("/horizon/")
+            .and_then(|(_, name)| name.parse::<Version>().ok());
+        if let (Some(mark), Some(clock)) = (mark, &self.clock) {
+            let age = u128::try_from(clock.wall().as_millis() - mark.time.as_millis());
+            if age.unwrap_or(0) < self.store.window.as_millis() {
+                recorder.violation(format_args!("I18: {key} lies inside the window"));
+            }
+        }
+        self.write((key.to_owned(), Some(parts.concat().into())))
+    }
+
+    fn get(&self, key: &str, range: Range<u64>) -> IoFuture<Bytes> {
+        let key = key.to_owned();
+        self.ask(move |store| store.read(&key, range, false))
+    }
+
+    fn list(&self, prefix: &str) -> IoFuture<Vec<String>> {
+        let prefix = prefix.to_owned();
+        self.ask(move |store| Ok(store.names(&prefix)))
+    }
+
+    fn delete(&self, key: &str) -> IoFuture<()> {
+        self.write((key.to_owned(), None))
+    }
+}
+
+/// For the checker. With the flag, it also reads deleted objects.
+#[derive(Debug)]
+struct View(SimStore, bool);
+
+impl ObjectStore for View {
+    fn put(&self, _: &str, _: Vec<Bytes>) -> IoFuture<()> {
+        unreachable!("the checker only reads")
+    }
+
+    fn get(&self, key: &str, range: Range<u64>) -> IoFuture<Bytes> {
+        Box::pin(std::future::ready(self.0.read(key, range, self.1)))
+    }
+
+    fn list(&self, prefix: &str) -> IoFuture<Vec<String>> {
+        Box::pin(std::future::ready(Ok(self.0.names(prefix))))
+    }
+
+    fn delete(&self, _: &str) -> IoFuture<()> {
+        unreachable!("the checker only reads")
+    }
+}

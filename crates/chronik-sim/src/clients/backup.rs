@@ -1,0 +1,224 @@
+//! The clients that the `backup` scenario adds: one restores the writers' topic under another name, again and
+//! again, and one writes to a topic that will lose records.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_client::{
+    Client, ClientError, Fetcher, FetcherOptions, PartitionRange, Producer, ProducerOptions,
+    ProducerRecord, Start, Stop,
+};
+use chronik_import::{CopyProgress, Observer, Restore, RestoreOptions, SecurityPlan, Selection};
+use chronik_types::{IsolationLevel, Offset, PartitionId, Timestamp};
+use tokio::time::sleep;
+
+use super::{Clients, TOPIC, partitions};
+use crate::backup::SimStore;
+use crate::machine::wall_millis;
+use crate::trouble::{coin, millis};
+
+/// Has one partition with two replicas.
+pub(crate) const LOSSY: &str = "lossy";
+const RESTORED: &str = "restored";
+/// How often an interrupted restore is run again.
+const ATTEMPTS: usize = 4;
+
+/// Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct BackupClients {
+    clients: Clients,
+    store: SimStore,
+    is_writing: Arc<AtomicBool>,
+}
+
+impl Observer for BackupClients {
+    fn notice(&self, _: &str) {}
+
+    fn warning(&self, text: &str) {
+        (self.clients.recorder).note(format_args!("the restore warns: {text}"));
+    }
+
+    fn copying(&self, _: &CopyProgress) {}
+
+    fn verifying(&self, _: usize, _: usize) {}
+}
+
+impl BackupClients {
+    pub(crate) fn new(clients: &Clients, store: &SimStore) -> Self {
+        Self {
+            clients: clients.clone(),
+            store: store.clone(),
+            is_writing: Arc::default(),
+        }
+    }
+
+    /// Until the other clients stop. Each restored partition must be a prefix of the original.
+    pub(crate) async fn restore_repeatedly(self) -> turmoil::Result {
+        let (rng, clients) = (self.clients.rng(91), &self.clients);
+        let stopping = || async {
+            while !clients.is_stopping() {
+                sleep(Duration::from_millis(100)).await;
+            }
+        };
+        while !clients.is_stopping() {
+            let restore = async {
+                sleep(millis(&rng, 1_000, 4_000)).await;
+                let back = rng.below(3_000).cast_signed();
+                let at = coin(&rng).then(|| Timestamp::from_millis(wall_millis() - back));
+                Box::pin(self.restore_and_compare(at, false)).await
+            };
+            tokio::select! {
+                biased;
+                () = stopping() => {}
+                _ = restore => {}
+            }
+            self.delete_restored().await;
+        }
+        Ok(())
+    }
+
+    /// After all faults, once the backup has caught up.
+    pub(crate) async fn restore_whole(self) -> turmoil::Result {
+        self.delete_restored().await;
+        if let Err(error) = Box::pin(self.restore_and_compare(None, true)).await {
+            (self.clients.recorder).violation(format_args!("I18: the last restore fails: {error}"));
+        }
+        Ok(())
+    }
+
+    async fn delete_restored(&self) {
+        loop {
+            let client = self.clients.connect().await;
+            if client
+                .all_topics()
+                .await
+                .is_ok_and(|all| !all.contains_key(RESTORED))
+            {
+                return;
+            }
+            let deleted = client.delete_topic(RESTORED).await;
+            (self.clients.recorder).note(format_args!("{RESTORED} is deleted: {deleted:?}"));
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    async fn restore_and_compare(
+        &self,
+        at: Option<Timestamp>,
+        is_whole: bool,
+    ) -> Result<(), String> {
+        let (recorder, mut outcome) = (&self.clients.recorder, Ok(()));
+        for _ in 0..ATTEMPTS {
+            outcome = Box::pin(self.restore(at)).await;
+            recorder.note(format_args!("the restore at {at:?} ends with {outcome:?}"));
+            if outcome.is_ok() {
+                break;
+            }
+            sleep(Duration::from_millis(200)).await;
+        }
+        outcome?;
+        let client = self.clients.connect().await;
+        for partition in partitions() {
+            let read = async |topic| {
+                read(&client, topic, partition)
+                    .await
+                    .map_err(|it| it.to_string())
+            };
+            let (restored, original) = (read(RESTORED).await?, read(TOPIC).await?);
+            // A new leader of the original may not have caught up with what was committed.
+            let is_prefix = restored.iter().zip(&original).all(|(a, b)| a == b);
+            if !is_prefix || (is_whole && restored.len() != original.len()) {
+                let (got, all) = (restored.len(), original.len());
+                recorder.violation(format_args!(
+                    "I18: the {got} restored records of partition {partition} differ from its {all} records"
+                ));
+            }
+        }
+        recorder.note("the restored records are compared");
+        Ok(())
+    }
+
+    async fn restore(&self, at: Option<Timestamp>) -> Result<(), String> {
+        let options = RestoreOptions {
+            selection: Selection {
+                names: Some(BTreeSet::from([TOPIC.to_owned()])),
+                excluded: BTreeSet::new(),
+            },
+            rename: Some(RESTORED.to_owned()),
+            // The schedule destroys disks only while all topics have several replicas.
+            replication_factor: Some(2),
+            ..RestoreOptions::default()
+        };
+        let (store, client) = (self.store.for_clients(), self.clients.connect().await);
+        let run = async {
+            let mut restore = Restore::open(&store, (None, at), client, self).await?;
+            let plan = restore.plan(&options).await?;
+            restore.run(&plan, &SecurityPlan::default(), &options).await
+        };
+        let restored = Box::pin(run).await.map_err(|error| error.to_string())?;
+        restored.failed.into_values().next().map_or(Ok(()), Err)
+    }
+
+    pub(crate) fn set_writing(&self, is_writing: bool) {
+        self.is_writing.store(is_writing, Ordering::Relaxed);
+    }
+
+    /// Creates [`LOSSY`], and writes to it whenever it is told to.
+    pub(crate) async fn write_lossy(mut self) -> turmoil::Result {
+        self.clients.replicas = 2;
+        let configs = [
+            ("unclean.leader.election.enable", "true"),
+            ("min.insync.replicas", "1"),
+        ];
+        self.clients.make_topic(LOSSY, 1, &configs).await;
+        loop {
+            let options = ProducerOptions {
+                idempotent: false,
+                delivery_timeout: Duration::ZERO,
+                ..ProducerOptions::default()
+            };
+            let producer = Producer::new(self.clients.connect().await, options).await?;
+            loop {
+                sleep(Duration::from_millis(40)).await;
+                let record = ProducerRecord {
+                    timestamp: Timestamp::from_millis(wall_millis()),
+                    value: Some(wall_millis().to_string().into()),
+                    ..ProducerRecord::default()
+                };
+                let sent = async { producer.send(LOSSY, None, record).await.ok()?.await.ok() };
+                if self.is_writing.load(Ordering::Relaxed) && sent.await.is_none() {
+                    break;
+                }
+            }
+        }
+    }
+}
+
+/// What a `read_committed` consumer gets.
+async fn read(
+    client: &Client,
+    topic: &str,
+    partition: PartitionId,
+) -> Result<Vec<(Offset, Option<Bytes>)>, ClientError> {
+    let range = PartitionRange {
+        topic: topic.to_owned(),
+        partition,
+        start: Start::Offset(Offset::ZERO),
+        stop: Stop::HighWatermark,
+    };
+    let options = FetcherOptions {
+        isolation: IsolationLevel::ReadCommitted,
+        ..FetcherOptions::default()
+    };
+    let (mut fetcher, mut records) = (
+        Fetcher::open(client.clone(), &[range], options).await?,
+        Vec::new(),
+    );
+    while let Some(record) = fetcher.next().await? {
+        records.push((record.offset, record.value));
+    }
+    Ok(records)
+}

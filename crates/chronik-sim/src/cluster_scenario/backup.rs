@@ -1,0 +1,171 @@
+//! The `cluster` scenario (odd seeds) or the `transactions` scenario (even seeds), with a backup to a store
+//! that has faults of its own, a restore window of seconds, and restores meanwhile.
+//!
+//! ```text
+//! the other scenario ─► an unclean election loses backed-up records ─► the store heals
+//!      ─► the clocks jump beyond all windows ─► uploads and sweeps end ─► a last restore ─► the checker
+//! ```
+//! Checked: I18 (`crate::backup`). Absent: quorum recoveries, and the restore of groups and users.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chronik_remote::Place;
+use chronik_server::Replica;
+use chronik_types::{CollectBTree, PartitionId};
+use tracing::Level;
+
+use super::schedule::{Schedule, Shape};
+use super::{FOUNDERS, Kind, is_whole, replicas, transactions};
+use crate::backup::{Checker, SimStore};
+use crate::clients::{BackupClients, LOSSY};
+use crate::machine::{Plan, Variant, place};
+use crate::run::{Load, Report, run as run_scenario};
+use crate::settings::Settings;
+use crate::trouble::{coin, millis};
+use crate::world::{PATIENCE, Stuck, World};
+
+/// Beyond the skew of every clock.
+const FINAL_SKEW_MS: i64 = 80_000;
+
+/// Runs a seed to its end. With `only`, all faults are of that kind and the limits are not drawn.
+#[must_use]
+pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
+    let shape = match only {
+        None if seed.is_multiple_of(3) => Shape::draw(seed),
+        _ => Shape::FIXED,
+    };
+    let plan = Plan {
+        seed,
+        variant: Variant::Honest,
+        machines: shape.machines,
+        founders: FOUNDERS,
+        initial_level: shape.initial_level,
+        settings: only.map_or_else(|| Settings::draw(seed), |_| Settings::FIXED),
+    };
+    let load = Load {
+        replicas: 3,
+        pause_max: 400,
+    };
+    run_scenario(plan, level, &load, |world, clients| {
+        let store = SimStore::draw(seed, &world.recorder);
+        world.backup = Some(Checker::new(&store, &world.recorder, seed));
+        // With the usual skews, which exceed the window, a node's sweep leaves only the newest objects.
+        let has_close_clocks = world.rng.below(4) > 0;
+        for machine in &world.machines {
+            machine.host.set_store(store.clone());
+            if has_close_clocks {
+                machine
+                    .host
+                    .set_skew(world.rng.below(600).cast_signed() - 300);
+            }
+        }
+        let own = BackupClients::new(clients, &store);
+        let restorer = own.clone();
+        world.start_in_background("restorer", move || restorer.clone().restore_repeatedly());
+        if seed.is_multiple_of(2) {
+            transactions::all(world, clients, only, shape)?;
+        } else {
+            let schedule = shape.has_operations.then(|| Schedule::new(world, clients));
+            super::all(world, clients, only, schedule.as_ref())?;
+        }
+        if !shape.has_operations {
+            lose_records(world, &own)?;
+        }
+        finish(world, &store, own)
+    })
+}
+
+/// The follower of a partition is down while the backup advances, and is then its only replica.
+fn lose_records(world: &mut World<'_>, clients: &BackupClients) -> Result<(), Stuck> {
+    let writer = clients.clone();
+    world.start_in_background("lossy-writer", move || writer.clone().write_lossy());
+    clients.set_writing(true);
+    let state = |world: &World<'_>| {
+        let (topic, id) = (world.watch.newest()?.topic(LOSSY)?, PartitionId::new(0));
+        Some(((topic.id, id), topic.partition(id)?.clone()))
+    };
+    let last_chunk = |world: &World<'_>| {
+        let newest = world.backup.as_ref()?.newest(state(world)?.0)?;
+        newest.entries().next_back().copied()
+    };
+    world.until("the lossy topic is not backed up", |world| {
+        last_chunk(world).is_some() && is_whole(world)
+    })?;
+    let (lossy, before) = state(world).expect("it is backed up");
+    let leader = before.leader.map(place).expect("the cluster is whole");
+    let follower = before
+        .replicas
+        .iter()
+        .map(|node| place(*node))
+        .find(|at| *at != leader);
+    let follower = follower.expect("it has two replicas");
+    let kept = leaders(world)
+        .get(&lossy)
+        .map(|it| it.log.offsets().log_end);
+    world.kill_for_good(follower);
+    world.until("the backup does not pass the follower", |world| {
+        last_chunk(world).map(|it| it.end) > kept
+    })?;
+    world.run_for(millis(&world.rng, 0, 1_000))?;
+    let lost = last_chunk(world).expect("it is backed up");
+    world.kill_for_good(leader);
+    clients.set_writing(coin(&world.rng));
+    world.start_node_after(follower, Duration::ZERO);
+    world.until("there is no unclean election", |world| {
+        state(world).is_some_and(|(_, now)| now.leader.map(place) == Some(follower))
+    })?;
+    world.start_node_after(leader, millis(&world.rng, 0, 1_000));
+    world.run_for(millis(&world.rng, 0, 1_500))?;
+    clients.set_writing(true);
+    world.until("the new records are not backed up", |world| {
+        last_chunk(world).is_some_and(|it| it.last_epoch > lost.last_epoch)
+    })?;
+    clients.set_writing(false);
+    if !world
+        .backup
+        .as_ref()
+        .is_some_and(|it| it.has_history_of(lossy, &lost))
+    {
+        let text = format!("I18: no generation has the lost records below {}", lost.end);
+        world.recorder.violation(text);
+    }
+    Ok(())
+}
+
+fn leaders(world: &World<'_>) -> BTreeMap<Place, Replica> {
+    let all = replicas(world).into_iter().flatten();
+    let led = all.filter(|it| it.status.is_some_and(|status| status.leads));
+    led.map(|it| ((it.log.key().topic_id, it.log.key().partition), it))
+        .collect_btree()
+}
+
+fn finish(world: &mut World<'_>, store: &SimStore, clients: BackupClients) -> Result<(), Stuck> {
+    store.heal();
+    world.until_ready()?;
+    world.until("late writes do not land", |world| {
+        !store.has_late_writes(world.sim.elapsed()) && is_whole(world)
+    })?;
+    for machine in world.nodes() {
+        machine.host.set_skew(FINAL_SKEW_MS);
+    }
+    let deadline = world.sim.elapsed() + PATIENCE;
+    let unfinished = |world: &World<'_>| {
+        world
+            .backup
+            .as_ref()?
+            .unfinished(world.watch.newest()?, &leaders(world))
+    };
+    while let Some(text) = unfinished(world) {
+        if world.sim.elapsed() > deadline {
+            return Err(Stuck(format!("I18: {text}")));
+        }
+        world.run_for(Duration::from_millis(200))?;
+    }
+    world.note("the store has all records and no orphan");
+    if let Some(mut checker) = world.backup.take() {
+        checker.finish(&world.watch, &leaders(world));
+    }
+    world.start("last-restorer", clients.restore_whole());
+    world.until_clients_end("the last restore does not end")
+}
