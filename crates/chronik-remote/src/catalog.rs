@@ -13,6 +13,7 @@ use chronik_controller::MetadataImage;
 use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_types::{NodeId, Timestamp, TopicId, Uuid};
 
+use crate::horizon::Horizon;
 use crate::object::{Object, read_time, write_time};
 
 /// A topic configuration as it takes effect, wherever it was set.
@@ -101,6 +102,12 @@ impl Catalog {
             image.topic_by_id(topic.id).is_none()
                 && (!has_ended || stored.contains(&topic.id.get()))
         });
+        let present = Horizon { time: horizon, now };
+        for deleted in self.topics.iter_mut().filter_map(|it| it.deleted.as_mut()) {
+            if present.is_in_future(*deleted) && *deleted != CatalogTopic::LOST {
+                *deleted = now;
+            }
+        }
         if self.topics.iter().any(|topic| topic.deleted.is_none()) {
             let earlier = MetadataImage::decode(&self.image);
             let deleted = match earlier.is_ok_and(|earlier| image.continues(&earlier)) {

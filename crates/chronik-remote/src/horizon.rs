@@ -13,9 +13,8 @@ use chronik_variants::BrokenVariant;
 
 use crate::object::{Object, Version};
 
-/// The horizon advances in this many steps per window, but at least daily.
+/// The horizon advances in this many steps per window. A sweep reads the whole window, so a longer one costs no more.
 const STEPS: i64 = 4;
-const STEP_MAX_MS: i64 = 86_400_000;
 /// More than trusted clocks can differ.
 const FUTURE_MS: i64 = 15 * 60_000;
 
@@ -33,7 +32,7 @@ impl Horizon {
     #[must_use]
     pub fn new(now: Timestamp, window: Duration) -> Self {
         let window = i64::try_from(window.as_millis()).unwrap_or(i64::MAX);
-        let step = (window / STEPS).clamp(1, STEP_MAX_MS);
+        let step = (window / STEPS).max(1);
         let time = now.as_millis().saturating_sub(window).max(0) / step * step;
         let time = Timestamp::from_millis(time);
         Self { time, now }

@@ -8,6 +8,7 @@ use std::fmt::Display;
 
 use chronik_types::{CollectBTree, NodeId, Offset, PartitionId, Timestamp, TopicId};
 use chronik_variants::BrokenVariant;
+use futures_util::{StreamExt, stream};
 
 use crate::archive::{Archive, ArchiveError, CHUNKS, Cause, PAGES, prefix_of};
 use crate::catalog::Catalog;
@@ -18,6 +19,8 @@ use crate::object::{Folder, Place, Version};
 
 /// A restore reads the offsets of a round or two before its time.
 const SNAPSHOTS_BEFORE_HORIZON: usize = 2;
+/// Of the manifests of one partition.
+const READS_AT_ONCE: usize = 4;
 
 /// The pages and chunks that a partition has in the store.
 #[derive(Debug)]
@@ -131,8 +134,10 @@ impl Sweep {
         let (mut reach, mut newest) = (Reach::default(), Manifest::default());
         let (mut expired, kept): (BTreeSet<_>, BTreeSet<_>) =
             versions.iter().partition(|it| Some(**it) < floor);
-        for version in kept {
-            newest = self.archive.get(folder, version).await?;
+        let kept = stream::iter(kept).map(|version| self.archive.get(folder, version));
+        let mut kept = kept.buffered(READS_AT_ONCE);
+        while let Some(manifest) = kept.next().await {
+            newest = manifest?;
             reach.add(&newest);
             for generation in &newest.earlier {
                 if !BrokenVariant::SweepIgnoresGenerations.is_active()

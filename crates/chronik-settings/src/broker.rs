@@ -9,7 +9,7 @@ use chronik_controller::broker_config::broker_config;
 use chronik_controller::topic_config::Effect;
 use chronik_controller::{ConfigResource, MetadataImage};
 use chronik_log::MaintenanceOptions;
-use chronik_types::NodeId;
+use chronik_types::{ChronikVersion, NodeId};
 
 use crate::in_force::MIN_ISR;
 use crate::sasl::ADMIN_USER;
@@ -173,6 +173,14 @@ impl<'a> BrokerSettings<'a> {
                 positive("chronik.auto.rebalance.dead.ms").min(DEAD_MS_MAX),
             ),
         }
+    }
+
+    /// `chronik.remote.restore.window.ms`; `None` deletes nothing from the backup, as below its feature level.
+    pub fn restore_window(self) -> Option<Duration> {
+        let found = self.value("chronik.remote.restore.window.ms")?;
+        let window = Duration::from_millis(found.value.trim().parse().ok()?);
+        (self.image.has_level(ChronikVersion::BackupSweep))
+            .then(|| window.max(2 * self.config.upload_interval))
     }
 
     /// `chronik.replica.absence.max.ms`. A value that an older release stored without checking it is skipped.

@@ -128,8 +128,6 @@ pub struct NodeConfig {
     pub remote_instance_credentials: bool,
     /// `chronik.remote.upload.interval.ms`
     pub upload_interval: Duration,
-    /// `chronik.remote.restore.window.ms`; `None` deletes nothing.
-    pub restore_window: Option<Duration>,
     /// The bytes of a full chunk of the backup, and the chunks of a page. Only the simulation sets them.
     pub backup_sizes: Option<(u64, usize)>,
     /// `chronik.scrub.bytes.per.second`; 0 turns the scrub off.
@@ -342,9 +340,6 @@ impl NodeConfig {
             remote_url: read.remote_url()?,
             remote_instance_credentials: read.parsed("chronik.remote.instance.credentials")?,
             upload_interval: read.millis("chronik.remote.upload.interval.ms")?,
-            restore_window: u64::try_from(read.parsed::<i64>("chronik.remote.restore.window.ms")?)
-                .ok()
-                .map(Duration::from_millis),
             backup_sizes: None,
             scrub_bytes_per_second: read.parsed("chronik.scrub.bytes.per.second")?,
             scrub_interval: read.millis("chronik.scrub.interval.ms")?,

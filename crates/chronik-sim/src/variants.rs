@@ -77,7 +77,6 @@ pub const CASES: &[Case] = &[
     case("lost-records-overwritten", BrokenVariant::LostRecordsOverwritten, Backup, 20),
     case("merge-drops-aborts", BrokenVariant::MergeDropsAborts, Backup, 20),
     case("sweep-ignores-uploads", BrokenVariant::SweepIgnoresUploads, Backup, 20),
-    case("sweep-by-deposed-leader", BrokenVariant::SweepByDeposedLeader, Backup, 60),
     case("sweep-inside-window", BrokenVariant::SweepInsideWindow, Backup, 20),
     case("sweep-ignores-generations", BrokenVariant::SweepIgnoresGenerations, Backup, 20),
     case("sweep-ignores-index-base", BrokenVariant::SweepIgnoresIndexBase, Backup, 20),

@@ -37,7 +37,7 @@ pub enum ChronikVersion {
     /// The backup: its objects of format 1, `chronik.remote.backup`, version 1 of the node report, and stored keys
     /// in AlterUserScramCredentials.
     Backup = 11,
-    /// Deleting from the backup, and the objects that mark its horizon.
+    /// Deleting from the backup, the objects that mark its horizon, and version 2 of the node report.
     BackupSweep = 12,
 }
 

@@ -100,8 +100,6 @@ pub enum BrokenVariant {
     MergeDropsAborts,
     /// The sweep deletes the chunks that are not in a manifest yet.
     SweepIgnoresUploads,
-    /// The sweep does not confirm that its node still leads.
-    SweepByDeposedLeader,
     /// The sweep deletes the version that was in force at the horizon.
     SweepInsideWindow,
     /// The sweep deletes earlier generations.

@@ -5,6 +5,7 @@ import re
 import shutil
 import threading
 import time
+from collections import defaultdict
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
@@ -19,7 +20,7 @@ from suites.mirror_maker import write_properties
 from suites.registry import chronik
 
 GUIDE = Path(__file__).parents[3] / "docs" / "backup.md"
-PARTITIONS, KEYS = 3, 40
+PARTITIONS, KEYS, KILLS = 3, 40, 100
 COMPACTED = {
     "cleanup.policy": "compact",
     "segment.ms": "200",
@@ -193,3 +194,59 @@ def check(target: Context, load: Load, original: list, positions: dict[int, int]
     consumer.close()
     assert values == [record.value for offset, record in restored[0] if offset >= starts[0]] + [b"new"]
     assert json.loads(chronik(target, "remote", "status", "--wait", "60s", "--json"))["healthy"]
+
+
+@test("backup.sweeps", RECORDS, [], 1800, ["minio"], alone=True, registry=True, long=["minio"])
+def sweeps(context: Context, _: str) -> None:
+    """After 100 leader kills and a sweep, the store has what the newest manifests name, and nothing else."""
+    with ExitStack() as ports:
+        url, variables = stores.minio(context, ports)
+        env = ["env", *(f"{variable}={value}" for variable, value in variables.items())]
+        settings = {
+            "log.cleaner.backoff.ms": 100,
+            "offsets.topic.num.partitions": 3,
+            "transaction.state.log.num.partitions": 3,
+            "chronik.remote.url": url,
+            "chronik.remote.upload.interval.ms": 200,
+            "chronik.remote.restore.window.ms": 5000,
+        }
+        nodes = Nodes(context, ports, 3, settings, *env)
+        source, admin = nodes.context, confluent.admin(nodes.context)
+        topics = [NewTopic("orders", PARTITIONS, 3), NewTopic("state", 1, 3, config=COMPACTED)]
+        for created in admin.create_topics(topics).values():
+            created.result(WAIT_SECONDS)
+        load = Load(source)
+        for kill in range(KILLS):
+            leader = confluent.leader(source, *(("state", 0) if kill % 4 == 3 else ("orders", kill % 4)))
+            nodes.kill(leader)
+            load.goes_on()
+            nodes.start(leader)
+            chronik(source, "cluster", "status", "--wait-healthy", "60s")
+        load.stop()
+        chronik(source, "remote", "status", "--wait", "60s")
+        bucket = stores.Bucket(context, variables)
+        eventually("no orphan is left", lambda: not orphans(bucket), WAIT_SECONDS)
+        for topic, partitions in [("orders", PARTITIONS), ("state", 1)]:
+            restore = ["remote", "restore", topic, "--as", "copy-" + topic, "--no-groups", "-b", source.bootstrap]
+            context.run([*env, context.chronik, *restore], seconds_max=WAIT_SECONDS)
+            for partition in range(partitions):
+                copy, original = (read(source, name, partition) for name in ["copy-" + topic, topic])
+                if topic == "state":
+                    copy, original = (last_values([(it.key, it.value) for _, it in one]) for one in [copy, original])
+                assert original and copy == original, (topic, partition)
+
+
+def orphans(bucket: stores.Bucket) -> list[str]:
+    """The keys of partitions whose random suffix neither the newest manifest nor one of its pages has."""
+    partitions, found = defaultdict(list), []
+    for key in bucket.keys():
+        if "/topics/" in key:
+            partitions[key.rsplit("/", 2)[0]].append(key)
+    assert len(partitions) == PARTITIONS + 1
+    for keys in partitions.values():
+        newest = max(key for key in keys if "/manifests/" in key)
+        names = manifest = bucket.get(newest)
+        for page in (key for key in keys if "/pages/" in key and bytes.fromhex(key[-16:]) in manifest):
+            names += bucket.get(page)
+        found += [key for key in keys if key != newest and bytes.fromhex(key[-16:]) not in names]
+    return found

@@ -4,6 +4,7 @@ import base64
 import hashlib
 import hmac
 import os
+import re
 import subprocess
 import urllib.request
 from contextlib import ExitStack
@@ -43,6 +44,28 @@ def minio(context: Context, ports: ExitStack) -> tuple[str, dict[str, str]]:
     eventually("MinIO is ready", lambda: succeeds(urllib.request.Request(f"http://{address}/minio/health/cluster")), 60)
     keys = {"AWS_ACCESS_KEY_ID": ACCOUNT, "AWS_SECRET_ACCESS_KEY": SECRET}
     return f"s3://{BUCKET}/chronik", {"AWS_ENDPOINT_URL": f"http://{address}", **keys}
+
+
+class Bucket:
+    """Reads the bucket of `minio` without Chronik."""
+
+    def __init__(self, context: Context, variables: dict[str, str]):
+        self.context, self.url = context, f"{variables['AWS_ENDPOINT_URL']}/{BUCKET}"
+
+    def get(self, key: str) -> bytes:
+        """An error response is returned like an object."""
+        signed = ["--aws-sigv4", "aws:amz:us-east-1:s3", "-u", f"{ACCOUNT}:{SECRET}"]
+        unhashed = ["-H", "x-amz-content-sha256:UNSIGNED-PAYLOAD"]
+        return self.context.run(["curl", "-s", "--noproxy", "*", *signed, *unhashed, f"{self.url}/{key}"])
+
+    def keys(self) -> list[str]:
+        keys: list[str] = []
+        while True:
+            after = keys[-1].replace("/", "%2F") if keys else "0"
+            page = self.get(f"?list-type=2&start-after={after}").decode()
+            keys += re.findall("<Key>(.*?)</Key>", page)
+            if "<IsTruncated>true" not in page:
+                return keys
 
 
 def azurite(context: Context, ports: ExitStack) -> tuple[str, dict[str, str]]:

@@ -48,7 +48,7 @@ pub(super) fn command() -> Command {
                 .value_parser(value_parser!(u16).range(1..)),
             flag("no-groups", "Do not set the groups' offsets"),
             flag("no-security", "With --all, do not restore users, ACLs and quotas"),
-            flag("security", "Restore users, ACLs and quotas also without --all, or after an earlier restore").conflicts_with("no-security"),
+            flag("security", "Restore users, ACLs and quotas also with named topics, or after an earlier restore").conflicts_with("no-security"),
             flag("allow-empty", "Restore a partition empty if it was never backed up"),
             flag("quiet", "Do not show progress"),
         ])
@@ -112,7 +112,7 @@ async fn restore(
     let is_first = plan.iter().all(|it| it.state != TargetState::Restored);
     let is_implied = args.get_flag("all") && !args.get_flag("no-security");
     if is_implied && !is_first && !args.get_flag("security") {
-        console.notice("topics were restored before, so users, ACLs and quotas stay as they are; --security restores the missing ones");
+        console.warning("topics were restored before, so users, ACLs and quotas stay as they are; add --security to restore the missing ones");
     }
     let security = match args.get_flag("security") || (is_implied && is_first) {
         true => restore.plan_security().await.map_err(explain)?,

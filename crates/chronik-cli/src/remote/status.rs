@@ -134,6 +134,11 @@ impl<'a> Status<'a> {
         )
     }
 
+    /// The shortest of the nodes; `None` if none deletes.
+    fn window(&self) -> Option<Duration> {
+        self.backups.iter().filter_map(|it| it.window).min()
+    }
+
     /// Whether all nodes that respond have reached a store, and the same one.
     fn is_shared(&self) -> bool {
         let responding = self
@@ -169,6 +174,7 @@ impl<'a> Status<'a> {
         json!({
             "enabled": enabled,
             "healthy": enabled && self.problems.is_empty(),
+            "restore_window_ms": self.window().map(|it| it.as_millis()),
             "same_store": self.is_shared(),
             "lag_offsets": enabled.then_some(offsets),
             "lag_ms": enabled.then_some(lag.as_millis()),
@@ -205,6 +211,10 @@ impl<'a> Status<'a> {
                 "would be lost now: {offsets} offsets of the last {}; {groups}",
                 span(lag)
             ),
+        });
+        lines.push(match self.window() {
+            Some(window) => format!("restore window: {}", span(window)),
+            None => "restore window: unlimited; nothing is deleted".to_owned(),
         });
         let opted_out = self.operations.opted_out_topics.iter().collect_btree();
         for (names, text) in [

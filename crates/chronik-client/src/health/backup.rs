@@ -1,6 +1,7 @@
 //! What is wrong with a cluster's backup. A cluster without one has no problem.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use chronik_types::Uuid;
 
@@ -41,6 +42,16 @@ pub fn backup_problems(operations: &Operations) -> Vec<String> {
         problems.push(format!(
             "the nodes back up to different stores ({}): chronik.remote.url must name one bucket, or a directory that all share",
             groups.join("; ")
+        ));
+    }
+    let windows =
+        (operations.nodes.iter()).filter_map(|(id, node)| Some((node.backup.as_ref()?.window, id)));
+    let length = |(window, _): &(Option<Duration>, _)| window.unwrap_or(Duration::MAX);
+    let longest = windows.clone().map(|it| length(&it)).max();
+    if let Some((Some(window), id)) = windows.min_by_key(length).filter(|it| it.0 < longest) {
+        problems.push(format!(
+            "node {id} deletes from the backup after {}, sooner than other nodes: set chronik.remote.restore.window.ms with `chronik config set --cluster`",
+            span(window)
         ));
     }
     problems

@@ -94,6 +94,20 @@ impl Restore<'_> {
                 rfc3339(ended.as_millis())
             ));
         }
+        if let Some(number) = options.generation.filter(|_| !plan.is_empty()) {
+            // Generations expire, and the later ones then have lower numbers.
+            let points = plan.iter().flat_map(|topic| &topic.points);
+            let chosen = points.filter_map(|it| it.earlier.get(number.checked_sub(1)?));
+            let Some(ended) = chosen.map(|it| it.ended).max() else {
+                return Err(Error::Failed(format!(
+                    "no selected partition has a generation {number} before its newest; retention may have removed it"
+                )));
+            };
+            (self.observer).notice(&format!(
+                "generation {number} ended at {}",
+                rfc3339(ended.as_millis())
+            ));
+        }
         let absent = plan.iter().filter(|it| it.state == TargetState::Absent);
         let shared: Vec<_> = absent
             .map(|it| &it.original.name)

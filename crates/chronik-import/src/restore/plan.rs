@@ -174,7 +174,7 @@ impl Restore<'_> {
             copy.is_some_and(|it| it.identity.starts_with(&self.prefix(topic)))
         };
         let originals = select::topics(
-            &self.backup.catalog,
+            (&self.backup.catalog, self.backup.horizon),
             &options.selection,
             is_begun,
             self.observer,

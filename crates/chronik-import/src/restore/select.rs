@@ -121,9 +121,9 @@ fn has_opted_out(topic: &CatalogTopic) -> bool {
 }
 
 /// A name means the topic that the target is restoring, or else the one that exists, or else the one that was
-/// deleted last. A topic id means that topic.
+/// deleted last, or else a lost one. A topic id means that topic.
 pub(super) fn topics(
-    catalog: &Catalog,
+    (catalog, horizon): (&Catalog, Timestamp),
     selection: &Selection,
     is_begun: impl Fn(&CatalogTopic) -> bool,
     observer: &dyn Observer,
@@ -155,16 +155,28 @@ pub(super) fn topics(
     for name in selection.names.iter().flatten() {
         let is_named = |topic: &&CatalogTopic| topic.name == *name || topic.id.to_string() == *name;
         let mut named: Vec<_> = catalog.topics.iter().filter(is_named).collect();
-        named.sort_by_key(|topic| (is_begun(topic), topic.deleted.is_none(), topic.deleted));
+        named.sort_by_key(|topic| {
+            let deleted = topic.deleted.filter(|at| *at != CatalogTopic::LOST);
+            (
+                is_begun(topic),
+                topic.deleted.is_none(),
+                !topic.is_expired(horizon),
+                deleted,
+            )
+        });
         let Some(topic) = named.pop() else {
-            let names = some_of(catalog.topics.iter().map(|it| &it.name));
+            let restorable = catalog.topics.iter().filter(|it| !it.is_expired(horizon));
+            let names = some_of(restorable.map(|it| &it.name));
             return Err(Error::Failed(format!(
                 "the backup has no topic {name}; it has: {names}"
             )));
         };
-        if let Some(deleted) = named.last().filter(|_| !is_begun(topic)) {
+        if let Some(deleted) = named
+            .last()
+            .filter(|it| !is_begun(topic) && !it.is_expired(horizon))
+        {
             observer.warning(&format!(
-                "the backup also has an earlier topic {name}, which was deleted; its id selects it: {}",
+                "the backup also has an earlier topic {name}, which was deleted or lost; its id selects it: {}",
                 deleted.id
             ));
         }

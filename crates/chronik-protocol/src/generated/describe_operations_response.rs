@@ -199,6 +199,8 @@ pub struct NodeBackup {
     pub error: Option<Str>,
     pub incomplete_topics: Vec<Str>,
     pub shortened_partitions: Vec<Str>,
+    /// v0+, tag 0
+    pub window_ms: i64,
 }
 
 impl Default for NodeBackup {
@@ -217,6 +219,7 @@ impl Default for NodeBackup {
             error: None,
             incomplete_topics: Vec::new(),
             shortened_partitions: Vec::new(),
+            window_ms: -1,
         }
     }
 }
@@ -240,7 +243,10 @@ impl Wire for NodeBackup {
         m.error = d.read()?;
         m.incomplete_topics = d.read()?;
         m.shortened_partitions = d.read()?;
-        d.skip_tags(true)?;
+        d.tags(true, |d, tag| match tag {
+            0 => d.tagged(&mut m.window_ms),
+            _ => Ok(false),
+        })?;
         Ok(m)
     }
 
@@ -259,7 +265,10 @@ impl Wire for NodeBackup {
         e.write(&self.error)?;
         e.write(&self.incomplete_topics)?;
         e.write(&self.shortened_partitions)?;
-        e.no_tags(true);
+        let tags = e.begin_tags(true);
+        if self.window_ms != -1 {
+            e.tagged(tags, 0, &self.window_ms)?;
+        }
         Ok(())
     }
 }

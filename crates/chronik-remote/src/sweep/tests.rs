@@ -166,6 +166,10 @@ fn a_topic_that_may_be_merely_missing_never_expires() {
     };
     assert_eq!(next(catalog(image.encode(), None), &stored), [time(90)]);
     assert_eq!(
+        next(catalog(image.encode(), Some(time(1 << 40))), &stored),
+        [time(90)]
+    );
+    assert_eq!(
         next(catalog("".into(), None), &stored),
         [CatalogTopic::LOST]
     );

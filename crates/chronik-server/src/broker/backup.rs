@@ -3,7 +3,7 @@
 //! ```text
 //! node i32, url string, store id uuid, interval i64, partitions i32, lag in offsets i64, lag in ms i64,
 //! option lagging partition, age of the round i64, is behind bool, option error,
-//! list of incomplete topic, list of shortened partition
+//! list of incomplete topic, list of shortened partition, from version 2 on: restore window i64
 //! ```
 
 use std::collections::BTreeSet;
@@ -13,6 +13,7 @@ use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_controller::{Capability, MetadataImage};
 use chronik_protocol::Str;
 use chronik_protocol::generated::describe_operations_response::NodeBackup;
+use chronik_settings::broker::BrokerSettings;
 use chronik_types::Timestamp;
 use prometheus_client::metrics::MetricType;
 
@@ -28,9 +29,11 @@ impl Broker {
     /// `None` without `chronik.remote.url`.
     pub(crate) fn backup_status(&self, image: &MetadataImage) -> Option<NodeBackup> {
         let url = self.config.remote_url.as_ref()?;
-        let (me, now) = (self.config.node_id, self.env.clock.wall());
+        let (me, now) = (self.config.node_id, self.env.clock.latest_wall());
         let age = |time: Timestamp| now.as_millis().saturating_sub(time.as_millis()).max(0);
         let interval_ms = i64::try_from(self.config.upload_interval.as_millis()).unwrap_or(0);
+        let config = &self.config;
+        let window = BrokerSettings { image, config }.restore_window();
         let mut led = self.replicas.all();
         led.retain(|it| it.is_backed_up() && it.led_since().is_some());
         let ends = led
@@ -51,6 +54,7 @@ impl Broker {
             url: url.to_string().into(),
             store_id: facts.store_id.unwrap_or_default(),
             interval_ms,
+            window_ms: window.map_or(-1, |it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX)),
             partitions: i32::try_from(led.len()).unwrap_or(i32::MAX),
             round_age_ms: facts.round.map_or(-1, age),
             error: refusal
@@ -137,7 +141,7 @@ impl Broker {
     }
 }
 
-pub(super) fn write(w: &mut Writer, status: &NodeBackup) {
+pub(super) fn write(w: &mut Writer, status: &NodeBackup, version: u8) {
     w.i32(status.node_id);
     w.str(&status.url);
     w.uuid(status.store_id);
@@ -152,9 +156,12 @@ pub(super) fn write(w: &mut Writer, status: &NodeBackup) {
     for names in [&status.incomplete_topics, &status.shortened_partitions] {
         w.list(names.iter(), |w, name| w.str(name));
     }
+    if version >= 2 {
+        w.i64(status.window_ms);
+    }
 }
 
-pub(super) fn read(r: &mut Reader<'_>) -> Result<NodeBackup, DecodeError> {
+pub(super) fn read(r: &mut Reader<'_>, version: u8) -> Result<NodeBackup, DecodeError> {
     let text = |r: &mut Reader<'_>| r.str().map(Str::from);
     Ok(NodeBackup {
         node_id: r.i32()?,
@@ -170,5 +177,6 @@ pub(super) fn read(r: &mut Reader<'_>) -> Result<NodeBackup, DecodeError> {
         error: r.option(text)?,
         incomplete_topics: r.list(text)?,
         shortened_partitions: r.list(text)?,
+        window_ms: if version >= 2 { r.i64()? } else { -1 },
     })
 }

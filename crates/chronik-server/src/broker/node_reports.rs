@@ -5,7 +5,7 @@
 //! response: version u8, software version string, usage, from version 1 on: option backup
 //! ```
 //! Only nodes that have registered with support for level 2 of `chronik.version` are asked, and with
-//! version 1 only those that support level 11. The response has the request's version.
+//! version 1 or 2 only those that support level 11 or 12. The response has the request's version.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use chronik_types::{ChronikVersion, CollectBTree, NodeId};
 use super::{Broker, backup};
 use crate::peer::{Channel, PeerApiKey};
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 
 /// The replicas whose sizes a report has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,7 +74,7 @@ impl NodeReport {
         w.str(&self.version);
         self.usage.write(&mut w);
         if version >= 1 {
-            w.option(self.backup.as_ref(), backup::write);
+            w.option(self.backup.as_ref(), |w, it| backup::write(w, it, version));
         }
         w.bytes.into()
     }
@@ -86,7 +86,7 @@ impl NodeReport {
             version: r.str()?,
             usage: Usage::read(&mut r)?,
             backup: if version >= 1 {
-                r.option(backup::read)?
+                r.option(|r| backup::read(r, version))?
             } else {
                 None
             },
@@ -148,7 +148,8 @@ impl Broker {
         let calls = others.filter_map(|broker| {
             let address = self.peers.address(broker.node)?;
             let (channel, key) = (Channel::Control, PeerApiKey::NodeReport);
-            let version = u8::from(level_max(broker) >= ChronikVersion::Backup as i16);
+            let supports = |level: ChronikVersion| u8::from(level_max(broker) >= level as i16);
+            let version = supports(ChronikVersion::Backup) + supports(ChronikVersion::BackupSweep);
             let body = Bytes::from(vec![version, scope as u8]);
             let call = self.peers.call(broker.node, &address, channel, key, body);
             Some((broker.node, call))
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_report_of_version_1_is_read() {
+    fn stored_reports_of_versions_1_and_2_are_read() {
         let stored: &[&[u8]] = &[
             b"\x01\0\0\0\x031.2\0\0\0\0\0\0\0\0",
             b"\x01\0\0\0\x04\0\0\0\x01uaaaaaaaaaaaaaaaa\0\0\0\0\0\0\0\x05\0\0\0\x06",
@@ -228,9 +229,15 @@ mod tests {
             error: Some("e".into()),
             incomplete_topics: vec!["t".into()],
             shortened_partitions: vec!["s".into()],
+            window_ms: -1,
         };
         let report = NodeReport::decode(&stored.concat()).unwrap();
         assert_eq!(report.backup, Some(backup));
         assert_eq!(report.encode(1), stored.concat());
+
+        let stored = [b"\x02", &stored.concat()[1..], b"\0\0\0\0\0\0\0\x0a"].concat();
+        let report = NodeReport::decode(&stored).unwrap();
+        assert_eq!(report.backup.as_ref().unwrap().window_ms, 10);
+        assert_eq!(report.encode(2), stored);
     }
 }

@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use chronik_io::store::{Store, StoreUrl};
 use chronik_remote::{Archive, ArchiveError, Horizon, Place, Sizes, Version};
+use chronik_settings::broker::BrokerSettings;
 use chronik_types::{ChronikVersion, CollectBTree, LeaderEpoch, Timestamp, Uuid};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -58,16 +59,16 @@ struct Context {
 }
 
 impl Context {
+    /// With a clock that is far behind, a new object would look as if it had left the restore window.
     fn now(&self) -> Timestamp {
-        self.node.env.clock.wall()
+        self.node.env.clock.latest_wall()
     }
 
     /// `None` while nothing may be deleted.
     fn horizon(&self) -> Option<Horizon> {
-        let (config, image) = (&self.node.config, self.node.image());
-        let window = config.restore_window?.max(2 * config.upload_interval);
-        let now = self.node.env.clock.trusted_wall()?;
-        (image.has_level(ChronikVersion::BackupSweep)).then(|| Horizon::new(now, window))
+        let (config, image) = (&self.node.config, &*self.node.image());
+        let window = BrokerSettings { image, config }.restore_window()?;
+        Some(Horizon::new(self.node.env.clock.trusted_wall()?, window))
     }
 
     fn retry_pause(&self) -> Duration {

@@ -138,9 +138,9 @@ impl Committed {
         let Some(status) = replica.status.filter(|it| it.leads) else {
             return;
         };
+        self.was_compacted |= replica.log.config().cleanup_compact;
         let cursor = self.cursors.entry(status.leader_epoch).or_default();
         if *cursor < status.high_watermark {
-            self.was_compacted |= replica.log.config().cleanup_compact;
             let rows;
             (rows, *cursor) = read(replica, *cursor, status.high_watermark);
             self.rows

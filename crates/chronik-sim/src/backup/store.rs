@@ -85,6 +85,8 @@ pub(crate) struct SimStore {
     recorder: Recorder,
     interval: Duration,
     pub(super) window: Duration,
+    /// As the value of its setting.
+    pub(crate) window_ms: &'static str,
     sizes: (u64, usize),
 }
 
@@ -93,7 +95,8 @@ impl SimStore {
     pub(crate) fn draw(seed: u64, recorder: &Recorder) -> Self {
         let rng = Rng::seeded(seed ^ 0x0057_04e5);
         let choose = |values: &[u64]| pick(&rng, values).unwrap_or_default();
-        let (interval, window) = (choose(&[200, 500]), choose(&[1_500, 4_000, 8_000]));
+        let window_ms = pick(&rng, &["1500", "4000", "8000"]).unwrap_or_default();
+        let (interval, window) = (choose(&[200, 500]), window_ms.parse().unwrap_or_default());
         let sizes = (
             choose(&[4 << 10, 64 << 10]),
             pick(&rng, &[4, 8]).unwrap_or(4),
@@ -106,6 +109,7 @@ impl SimStore {
             recorder: recorder.clone(),
             interval: Duration::from_millis(interval),
             window: Duration::from_millis(window),
+            window_ms,
             sizes,
             rng,
         }
@@ -130,7 +134,7 @@ impl SimStore {
             clock: Some(clock.clone()),
         });
         (config.remote_url, config.backup_sizes) = (Some(store.url.clone()), Some(self.sizes));
-        (config.upload_interval, config.restore_window) = (self.interval, Some(self.window));
+        config.upload_interval = self.interval;
         store
     }
 

@@ -54,6 +54,9 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
         let has_close_clocks = world.rng.below(4) > 0;
         for machine in &world.machines {
             machine.host.set_store(store.clone());
+            machine
+                .host
+                .set("chronik.remote.restore.window.ms", store.window_ms);
             if has_close_clocks {
                 machine
                     .host

@@ -4,6 +4,7 @@
 
 mod secured;
 mod stores;
+mod window;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -30,16 +31,27 @@ struct Site {
 }
 
 fn start_backed_up(data: &Path, store: &Path) -> Node {
+    start_with_window(data, store, 86_400_000)
+}
+
+fn start_with_window(data: &Path, store: &Path, window_ms: i64) -> Node {
+    let window = format!("chronik.remote.restore.window.ms={window_ms}");
     let url = format!("chronik.remote.url=file://{}", store.display());
     let interval = "chronik.remote.upload.interval.ms=200";
     let cleaner = "log.cleaner.backoff.ms=50";
-    Node::start_with(data, &["--set", &url, "--set", interval, "--set", cleaner])
+    Node::start_with(
+        data,
+        &[
+            "--set", &url, "--set", interval, "--set", cleaner, "--set", &window,
+        ],
+    )
 }
 
 /// The files below a directory whose paths contain `part`, sorted.
 fn files(dir: &Path, part: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(dir).unwrap() {
+    // A sweep may remove the directory meanwhile.
+    for entry in std::fs::read_dir(dir).into_iter().flatten() {
         let path = entry.unwrap().path();
         match path.is_dir() {
             true => found.extend(files(&path, part)),
@@ -212,7 +224,8 @@ fn idle_partitions_cause_no_request_also_after_a_restart() {
     let objects = files(&site.store, "/topics/");
     assert_eq!(objects.len(), 2);
     assert_eq!(site.source.terminate(), Some(0));
-    site.source = start_backed_up(&site.dir.path().join("source"), &site.store);
+    // A sweep lists each partition once per window.
+    site.source = start_with_window(&site.dir.path().join("source"), &site.store, -1);
     site.backed_up();
     let requests = || {
         let name =
@@ -225,9 +238,9 @@ fn idle_partitions_cause_no_request_also_after_a_restart() {
     let (rounds, before) = (files(&site.store, "/nodes/").len(), requests());
     site.backed_up();
     let (requests, indexes) = (requests() - before, files(&site.store, "/nodes/"));
-    // The store's id and topics, the previous index and the new one.
+    // The store's id, its topics twice, the catalogs, the previous index and the new one.
     assert!(
-        requests <= 4.0 * (indexes.len() - rounds + 2) as f64,
+        requests <= 6.0 * (indexes.len() - rounds + 2) as f64,
         "{requests}"
     );
     assert!(indexes[indexes.len() - 2].metadata().unwrap().len() < 100);

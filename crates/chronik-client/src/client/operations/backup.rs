@@ -17,6 +17,8 @@ pub struct NodeBackup {
     pub store_id: Option<Uuid>,
     /// Its `chronik.remote.upload.interval.ms`.
     pub interval: Duration,
+    /// Its `chronik.remote.restore.window.ms`; `None` if it deletes nothing.
+    pub window: Option<Duration>,
     /// Those that it leads and backs up.
     pub partitions: u64,
     /// The committed offsets that the store lacks.
@@ -45,6 +47,7 @@ impl NodeBackup {
             url: status.url.to_string(),
             store_id: Some(status.store_id).filter(|id| *id != Uuid::default()),
             interval: millis(status.interval_ms).unwrap_or_default(),
+            window: millis(status.window_ms),
             partitions: count(status.partitions),
             lag_offsets: count(status.lag_offsets),
             lag: millis(status.lag_ms).unwrap_or_default(),

@@ -110,9 +110,7 @@ impl CatalogWriter {
             let partitions = last.map_or(0, |it| it.get().clamp(0, PARTITIONS_MAX) + 1);
             before.topics.push(CatalogTopic::unnamed(id, partitions));
         }
-        let mut version = context.next_version(versions.last().copied(), LeaderEpoch::new(0));
-        // A clock that is far behind must not make a deletion look old.
-        version.time = version.time.max(node.env.clock.latest_wall());
+        let version = context.next_version(versions.last().copied(), LeaderEpoch::new(0));
         let horizon = context.horizon().map(|it| it.time).unwrap_or_default();
         let (applied, counts) = (image.applied(), partition_counts(&image));
         let catalog = task::blocking(move || {

@@ -114,11 +114,14 @@ pub(super) async fn upload(
 
 /// Replaces small chunks by one, if that is due. After a failed request the next round tries again.
 ///
-/// The batches come from the store, because compaction may have changed the log since.
-pub(super) async fn merge(context: &Context, partition: &Partition, draft: &mut Draft) {
-    let Some(run) = draft.small_run(context.sizes) else {
-        return;
-    };
+/// The batches come from the store, because compaction may have changed the log since. Returns the first
+/// offset of a chunk that is missing or corrupt.
+pub(super) async fn merge(
+    context: &Context,
+    partition: &Partition,
+    draft: &mut Draft,
+) -> Option<Offset> {
+    let run = draft.small_run(context.sizes)?;
     let bytes: u64 = run.iter().map(|chunk| chunk.bytes).sum();
     let _large = match bytes > context.sizes.chunk_bytes / READS_PER_CHUNK {
         true => context.large_chunk.acquire().await.ok(),
@@ -131,21 +134,13 @@ pub(super) async fn merge(context: &Context, partition: &Partition, draft: &mut 
             .archive
             .copy_chunk(partition.key(), (chunk, start), &mut merged);
         if let Err(error) = copied.await {
-            if matches!(error.cause, Cause::Missing | Cause::Corrupt(_)) {
-                repair(partition, draft, chunk.base);
-            }
-            return;
+            return matches!(error.cause, Cause::Missing | Cause::Corrupt(_)).then_some(chunk.base);
         }
     }
     if let Ok(entry) = put(context, partition, merged, suffix).await {
         draft.on_merged(entry);
     }
-}
-
-/// The store has lost the records from `offset` on.
-pub(super) fn repair(partition: &Partition, draft: &mut Draft, offset: Offset) {
-    tracing::warn!(event = "remote_backup_damaged", partition = %partition.name(), %offset, "an object of the backup is missing or corrupt; uploading its records again");
-    draft.discard_from(offset, &view(partition));
+    None
 }
 
 async fn put(

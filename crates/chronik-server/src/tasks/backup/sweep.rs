@@ -13,7 +13,6 @@ use std::future::ready;
 
 use chronik_remote::{ArchiveError, Horizon, Place, Sweep};
 use chronik_types::Timestamp;
-use chronik_variants::BrokenVariant;
 use futures_util::{StreamExt, stream};
 
 use super::Context;
@@ -21,6 +20,8 @@ use super::claims::{Claim, Request};
 use crate::metadata::quorum::UNHEARD_MAX;
 
 const PARTITIONS_AT_ONCE: usize = 8;
+/// A sweep that keeps failing is repeated after at most this many intervals, because it reads many manifests.
+const PAUSE_INTERVALS_MAX: u32 = 16;
 
 /// The horizons of the last mark, and of the last complete sweep as the controller.
 #[derive(Default)]
@@ -31,16 +32,19 @@ struct Progress {
 
 /// Runs until it is aborted.
 pub(super) async fn run(context: &Context) {
-    let (node, mut progress, mut has_failed) = (&context.node, Progress::default(), false);
+    let (node, mut progress, mut intervals) = (&context.node, Progress::default(), 1);
     loop {
-        tokio::time::sleep(node.config.upload_interval).await;
+        tokio::time::sleep(node.config.upload_interval * intervals).await;
         let Some(horizon) = context.horizon() else {
+            (node.backup.facts.lock().sweep_error, intervals) = (None, 1);
             continue;
         };
         let error = pass(context, horizon, &mut progress).await.err();
+        intervals = error
+            .as_ref()
+            .map_or(1, |_| PAUSE_INTERVALS_MAX.min(intervals * 2));
         // One failed request is no news.
-        let is_repeated = std::mem::replace(&mut has_failed, error.is_some());
-        let error = error.filter(|_| is_repeated).map(|it| it.to_string());
+        let error = error.filter(|_| intervals > 2).map(|it| it.to_string());
         let before = std::mem::replace(&mut node.backup.facts.lock().sweep_error, error.clone());
         if let (None, Some(error)) = (before, error) {
             tracing::warn!(event = "remote_sweep_failed", %error, "cannot delete expired objects from the backup; retrying");
@@ -111,6 +115,7 @@ async fn partition(context: &Context, sweep: &Sweep, place: Place) -> Result<(),
     let update = |change: &dyn Fn(&mut Claim)| {
         (context.claims).with(place, |now| (now.since == claim.since).then(|| change(now)));
     };
+    let finish = || update(&|claim| claim.swept = Some((sweep.horizon(), found.next)));
     let leads = || {
         let epoch = claim
             .partition
@@ -126,12 +131,13 @@ async fn partition(context: &Context, sweep: &Sweep, place: Place) -> Result<(),
         None => None,
     };
     if request.is_some() {
-        if leads() {
-            update(&|claim| claim.request = request);
+        match leads() {
+            true => update(&|claim| claim.request = request),
+            false => finish(),
         }
         return Ok(());
     }
-    if !found.garbage.is_empty() && !BrokenVariant::SweepByDeposedLeader.is_active() {
+    if !found.garbage.is_empty() {
         // A controller that is cut off still responds for this long.
         node.env.clock.sleep_until(claimed + UNHEARD_MAX).await;
         if !node.confirm_metadata().await || !leads() {
@@ -140,6 +146,6 @@ async fn partition(context: &Context, sweep: &Sweep, place: Place) -> Result<(),
     }
     sweep.delete(found.garbage).await?;
     sweep.clean(place, false).await?;
-    update(&|claim| claim.swept = Some((sweep.horizon(), found.next)));
+    finish();
     Ok(())
 }

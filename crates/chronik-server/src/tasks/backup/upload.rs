@@ -10,7 +10,7 @@ use chronik_types::{LeaderEpoch, Offset, Timestamp};
 use chronik_variants::BrokenVariant;
 
 use super::chunks::{self, Stop, view};
-use super::claims::Request;
+use super::claims::{Claim, Request};
 use super::{Attempt, Context};
 use crate::replica::partition::{Partition, Positions};
 use crate::telemetry::backup::Coverage;
@@ -259,8 +259,10 @@ impl Upload {
             self.goals.retain(|goal| goal.offset > position);
             (self.wants_manifest, self.may_publish_part) = (!is_done, false);
             // Without a sweep the merged chunk would only be a second copy.
-            if let (State::Drafting(draft), Some(_)) = (&mut self.state, context.horizon()) {
-                chunks::merge(context, &self.partition, draft).await;
+            if let (State::Drafting(draft), Some(_)) = (&mut self.state, context.horizon())
+                && let Some(offset) = chunks::merge(context, &self.partition, draft).await
+            {
+                self.repair(offset);
             }
         } else if is_at_end && !is_valid {
             return Err(Stop::Overtaken);
@@ -268,25 +270,36 @@ impl Upload {
         Ok(())
     }
 
-    /// Applies retention and the sweep's request to the draft.
-    fn follow_log(&mut self, context: &Context) {
+    /// The store has lost the records from `offset` on. They are uploaded as in a first backup, so the status
+    /// and a restore say that it is not finished, and a new leader continues it.
+    fn repair(&mut self, offset: Offset) {
         let (State::Drafting(draft), partition) = (&mut self.state, &self.partition) else {
             return;
         };
-        match context
-            .claims
-            .with(partition.key(), |claim| claim.request)
-            .flatten()
-        {
-            Some(Request::Manifest) => draft.touch(),
-            Some(Request::Repair(offset)) => {
-                chunks::repair(partition, draft, offset);
-                // The sweep waits until the repair is published.
-                (context.claims).with(partition.key(), |claim| {
-                    claim.request = Some(Request::Manifest)
-                });
-            }
-            None => {}
+        tracing::warn!(event = "remote_backup_damaged", partition = %partition.name(), %offset, "an object of the backup is missing or corrupt; uploading its records again");
+        draft.discard_from(offset, &view(partition));
+        (self.end, self.backlog_end) = (draft.position(), partition.high_watermark());
+        (self.covered, self.wants_manifest) = (None, true);
+    }
+
+    /// Applies the sweep's request and retention to the draft.
+    fn follow_log(&mut self, context: &Context) {
+        // The sweep waits until the request's manifest is published.
+        let take = |claim: &mut Claim| {
+            claim
+                .request
+                .as_mut()
+                .map(|it| std::mem::replace(it, Request::Manifest))
+        };
+        let request = context.claims.with(self.place(), take).flatten();
+        if let Some(Request::Repair(offset)) = request {
+            self.repair(offset);
+        }
+        let (State::Drafting(draft), partition) = (&mut self.state, &self.partition) else {
+            return;
+        };
+        if request.is_some() {
+            draft.touch();
         }
         let log = view(partition);
         draft.follow(&log);

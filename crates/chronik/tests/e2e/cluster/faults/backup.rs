@@ -92,7 +92,11 @@ async fn nodes_with_different_stores_or_none_are_a_problem() {
     for id in [1, 2] {
         assert_eq!(cluster.take(id).terminate(), Some(0));
         let url = format!("chronik.remote.url=file://{}/{id}", dir.path().display());
-        cluster.nodes.launcher_mut(id).args(["--set", &url]);
+        let window = format!("chronik.remote.restore.window.ms={id}200000");
+        cluster
+            .nodes
+            .launcher_mut(id)
+            .args(["--set", &url, "--set", &window]);
         cluster.restart(id);
     }
     let reported = async {
@@ -106,4 +110,8 @@ async fn nodes_with_different_stores_or_none_are_a_problem() {
     };
     let said = in_time("the problem", reported).await;
     assert!(said.contains("node 3 backs nothing up"), "{said}");
+    assert!(
+        said.contains("node 1 deletes from the backup after 20 min, sooner"),
+        "{said}"
+    );
 }
