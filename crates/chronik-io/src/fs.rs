@@ -130,6 +130,19 @@ pub trait File: Debug + Send + Sync + 'static {
     }
     /// Reads up to `buf.len()` bytes; less only at the end of the file.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
+    /// [`File::read_at`] into a new buffer.
+    fn read_new(&self, len: usize, offset: u64) -> io::Result<Vec<u8>> {
+        let mut buf = vec![0; len];
+        let mut filled = 0;
+        while filled < len {
+            match self.read_at(&mut buf[filled..], offset + filled as u64)? {
+                0 => break,
+                n => filled += n,
+            }
+        }
+        buf.truncate(filled);
+        Ok(buf)
+    }
     /// [`File::read_at`] if it need not wait for the device, else `None`, with `buf` in any state:
     /// the caller then reads where it may block.
     fn read_resident(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
@@ -194,14 +207,5 @@ pub trait File: Debug + Send + Sync + 'static {
 
 /// Reads exactly `len` bytes at `offset`, or fewer at the end of the file.
 pub fn read_up_to(file: &dyn File, offset: u64, len: usize) -> io::Result<Bytes> {
-    let mut buf = vec![0; len];
-    let mut filled = 0;
-    while filled < len {
-        match file.read_at(&mut buf[filled..], offset + filled as u64)? {
-            0 => break,
-            n => filled += n,
-        }
-    }
-    buf.truncate(filled);
-    Ok(buf.into())
+    file.read_new(len, offset).map(Bytes::from)
 }

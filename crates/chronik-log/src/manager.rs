@@ -22,6 +22,7 @@ mod checkpoint_files;
 mod cleaner;
 mod expiry;
 mod flush;
+mod gather;
 mod housekeeper;
 mod integrity;
 mod journal_writer;

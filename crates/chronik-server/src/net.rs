@@ -4,6 +4,7 @@
 
 pub(crate) mod bind;
 pub(crate) mod frame_reader;
+mod read_buffer;
 mod reply;
 pub(crate) mod reply_writer;
 mod sender_pace;

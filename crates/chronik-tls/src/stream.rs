@@ -217,6 +217,27 @@ impl<W: AsyncWrite + Unpin> AsyncWrite for WriteHalf<W> {
         }
     }
 
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        pieces: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Plain(socket) => Pin::new(socket).poll_write_vectored(cx, pieces),
+            Self::Tls(writer) => writer.poll_write_with(cx, CHUNK_BYTES, |chunk| {
+                // Writing to a slice copies what fits, and cannot fail.
+                io::Write::write_vectored(&mut &mut *chunk, pieces).unwrap_or(0)
+            }),
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        match self {
+            Self::Plain(socket) => socket.is_write_vectored(),
+            Self::Tls(_) => true,
+        }
+    }
+
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(_) => Poll::Ready(Ok(())),

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_types::Timestamp;
+use rustix::buffer::spare_capacity;
 use rustix::fs::{FallocateFlags, FlockOperation, Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
 
@@ -237,6 +238,19 @@ impl File for RealFile {
             // A hint that is not taken costs nothing.
             let _ = rustix::fs::fadvise(&self.fd, offset + done, len, rustix::fs::Advice::WillNeed);
         }
+    }
+
+    /// Without zeroing the buffer first.
+    fn read_new(&self, len: usize, offset: u64) -> io::Result<Vec<u8>> {
+        let mut buf = Vec::with_capacity(len);
+        while buf.len() < len {
+            let at = offset + buf.len() as u64;
+            if retry_on_intr(|| rustix::io::pread(&self.fd, spare_capacity(&mut buf), at))? == 0 {
+                break;
+            }
+        }
+        buf.truncate(len);
+        Ok(buf)
     }
 
     fn write_at(&self, bufs: &[Bytes], offset: u64) -> io::Result<()> {

@@ -48,7 +48,12 @@ struct Inner<L> {
     /// The writer has work that is not in the queue.
     is_woken: bool,
     closed: bool,
+    /// The writer is woken at this many entries, or once so many bytes are pending.
+    wanted: (usize, u64),
 }
+
+/// The value of [`Inner::wanted`] outside [`Queue::gather`].
+const ANY: (usize, u64) = (1, u64::MAX);
 
 /// The operations waiting for the next window.
 #[derive(Debug)]
@@ -72,6 +77,7 @@ impl<L> Queue<L> {
                 pressed: false,
                 is_woken: false,
                 closed: false,
+                wanted: ANY,
             }),
             work: Notify::new(),
             space_freed: Notify::new(),
@@ -86,7 +92,7 @@ impl<L> Queue<L> {
 
     /// Queues an entry. Returns false, dropping it, once the queue is closed.
     pub(crate) fn push(&self, mut entry: Entry<L>) -> bool {
-        let first = {
+        let is_wanted = {
             let mut inner = self.lock();
             if inner.closed {
                 return false;
@@ -95,9 +101,9 @@ impl<L> Queue<L> {
             inner.queued += 1;
             inner.bytes += entry.record.encoded_bytes_max() as u64;
             inner.entries.push(entry);
-            inner.entries.len() == 1
+            inner.entries.len() == inner.wanted.0 || inner.bytes >= inner.wanted.1
         };
-        if first {
+        if is_wanted {
             self.work.notify_one();
         }
         true
@@ -130,6 +136,27 @@ impl<L> Queue<L> {
                 }
             }
         }
+    }
+
+    /// Waits for `count` more entries, or until `bytes` are pending, but no longer than `patience`.
+    pub(crate) async fn gather(&self, (count, bytes): (usize, u64), patience: Duration) {
+        let has_all = || {
+            let mut inner = self.lock();
+            inner.wanted = (count, bytes);
+            inner.entries.len() >= count || inner.bytes >= bytes
+        };
+        let waited = async {
+            while !has_all() {
+                self.work.notified().await;
+            }
+        };
+        let _ = tokio::time::timeout(patience, waited).await;
+        self.lock().wanted = ANY;
+    }
+
+    /// The entries that the writer has not taken yet.
+    pub(crate) fn len(&self) -> usize {
+        self.lock().entries.len()
     }
 
     /// Makes [`Self::next`] return a window, even an empty one.

@@ -12,7 +12,7 @@
 //! The last part of the last free file is kept for checkpoint records, because only they can
 //! free another one. An append that fits no file is not journaled: it is durable once a checkpoint
 //! covers it, so a batch of any size needs no space but its own. Large appends take that path on
-//! purpose (`bypass`).
+//! purpose (`bypass`). A small window may first wait for more appends (`gather`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use chronik_types::{Offset, TopicName};
 
 use super::bypass::{Bypass, bytes_of};
 use super::callbacks::Callbacks;
+use super::gather::{ENOUGH_BYTES, Gather};
 use crate::error::FileError;
 use crate::journal::file::{FRAMES_AT, FileHeader};
 use crate::journal::frame::{FRAME_ALIGN, frame_bytes};
@@ -57,6 +58,7 @@ pub(super) struct Writer {
     /// One more than the greatest queue index that is done with; older entries may still be held.
     taken: u64,
     bypass: Bypass,
+    gather: Gather,
     /// Bytes of the state records of `logs`.
     catalog_bytes: usize,
 }
@@ -92,6 +94,7 @@ impl Writer {
             deleting,
             held: VecDeque::new(),
             bypass: Bypass::default(),
+            gather: Gather::default(),
         }
     }
 
@@ -107,13 +110,7 @@ impl Writer {
         loop {
             let idle = self.cover_owed.then_some(self.shared.options.idle_cover);
             match self.shared.journal.queue.next(idle).await {
-                Next::Window(entries) => {
-                    self.bypass.route(entries, &mut self.held);
-                    let logs = &self.logs;
-                    self.bypass
-                        .plan(&self.shared, &mut self.held, |log| is_known(logs, log));
-                    self.write_held().await?;
-                }
+                Next::Window(entries) => self.write_window(entries).await?,
                 Next::Switch(asked) => {
                     if self.position.at * 4 > self.shared.options.checkpoint_bytes {
                         self.rotate(Switch::ForRecord(0)).await?;
@@ -134,6 +131,37 @@ impl Writer {
                 }
             }
         }
+    }
+
+    async fn write_window(&mut self, mut entries: Vec<Entry>) -> Result<(), FileError> {
+        let (clock, queue) = (&self.shared.env.clock, &self.shared.journal.queue);
+        let is_append = |entry: &Entry| matches!(entry.record, Record::Append { .. });
+        let mut began = clock.now();
+        if let Some((count, patience)) = self.gather.wait(entries.len())
+            && !entries.is_empty()
+            && entries.iter().all(is_append)
+            && queue.pending_bytes() < ENOUGH_BYTES
+        {
+            queue.gather((count, ENOUGH_BYTES), patience).await;
+            let (mut added, since) = (queue.take(), std::mem::replace(&mut began, clock.now()));
+            self.gather
+                .on_waited(began.since(since), entries.len(), added.len());
+            entries.append(&mut added);
+        }
+        let (count, logs) = (entries.len(), &self.logs);
+        self.bypass.route(entries, &mut self.held);
+        self.bypass
+            .plan(&self.shared, &mut self.held, |log| is_known(logs, log));
+        if self.held.is_empty() {
+            return self.write_held().await;
+        }
+        self.write_held().await?;
+        let (time, queued) = (
+            self.shared.env.clock.now().since(began),
+            self.shared.journal.queue.len(),
+        );
+        self.gather.on_committed(time, count, queued);
+        Ok(())
     }
 
     /// Writes everything that is held, as many commits as files make necessary.

@@ -1,7 +1,10 @@
 //! The journal as a whole: one sync per window, recycling, holes.
 
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
+use chronik_io::fs::sim::Fault;
 use chronik_log::{DurableListener, LogConfig, Loss, PartitionLog};
 use chronik_types::{Durability, Offset};
 
@@ -188,4 +191,32 @@ async fn a_first_record_of_any_size_gets_the_journal_file_that_it_needs() {
             );
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn five_requests_in_flight_share_one_sync() {
+    let world = SimWorld::new();
+    let (manager, _) = world.open().await;
+    let log = manager.create(key("t", 0), Durability::QuorumFsync, LogConfig::default());
+    let (log, sync) = (log.unwrap(), Duration::from_millis(9));
+    world.disk.inject(
+        "*",
+        Fault::SlowSync {
+            min: sync,
+            max: sync,
+        },
+    );
+    let (mut in_flight, mut before) = (VecDeque::new(), 0);
+    for sent in 0..2_500 {
+        if sent == 2_000 {
+            before = manager.stats().windows;
+        }
+        if in_flight.len() == 5 {
+            log.durable(in_flight.pop_front().unwrap()).await;
+        }
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        in_flight.push_back(write(&log, 1, b"x").last_offset.next());
+    }
+    let windows = manager.stats().windows - before;
+    assert!(windows <= 125, "{windows} syncs for 500 appends");
 }

@@ -153,7 +153,10 @@ async fn serve(
         reader: FrameReader::new(
             read,
             node.env.clock.clone(),
-            node.budgets.requests.clone(),
+            (
+                node.budgets.requests.clone(),
+                node.budgets.connections.clone(),
+            ),
             node.budgets.connection_slots.pressure().clone(),
             node.config.request_bytes_max,
         ),

@@ -20,6 +20,7 @@ use chronik_io::{Rng, task};
 use chronik_raft::{Member, RaftNode};
 use chronik_tls::{ReadHalf, TlsContext, WriteHalf};
 use chronik_types::{BrokerEpoch, ClusterId};
+use tokio::io::BufReader;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use self::admission::Standing;
@@ -191,7 +192,7 @@ async fn serve(
     let (reader, writer) = socket.into_inner();
     let (answers, outbox) = mpsc::channel(IN_FLIGHT);
     let ended = tokio::select! {
-        ended = read(services, accepted, reader, answers) => ended,
+        ended = read(services, accepted, frame::buffered(reader), answers) => ended,
         ended = write(writer, outbox) => ended,
         // The node has newer ones: it is not gone.
         _ = replaced => return Ok(()),
@@ -222,7 +223,7 @@ async fn write(mut writer: WriteHalf, mut outbox: mpsc::Receiver<Reply>) -> io::
 async fn read(
     services: &Services,
     accepted: Accepted,
-    mut reader: ReadHalf,
+    mut reader: BufReader<ReadHalf>,
     answers: mpsc::Sender<Reply>,
 ) -> io::Result<()> {
     let Accepted { peer, channel, .. } = accepted;
@@ -294,7 +295,7 @@ async fn while_connected<T>(
 async fn copy(
     services: &Services,
     accepted: Accepted,
-    mut reader: ReadHalf,
+    mut reader: BufReader<ReadHalf>,
     answers: mpsc::Sender<Reply>,
 ) -> io::Result<()> {
     let (requests, inbox) = mpsc::channel(1);

@@ -1,7 +1,7 @@
 //! Reads frames: a size, then that many bytes, which are charged to the memory budget as they arrive.
 //!
 //! Keeps I14: a claimed size alone reserves nothing. The buffer grows in steps, each at most
-//! [`GROWTH`] times what has arrived. A frame without progress ends the connection, and so does a
+//! [`GROWTH`] times what has arrived, or twice the connection's previous frame. A frame without progress ends the connection, and so does a
 //! slow one while other clients wait for memory or for a connection.
 //! Cancel-safe: dropping [`FrameReader::next`] loses no byte.
 
@@ -13,10 +13,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use chronik_io::Clock;
 use chronik_protocol::ApiKey;
 use chronik_tls::{ReadHalf, looks_like_tls};
-use tokio::io::{AsyncReadExt, BufReader};
 
+use super::read_buffer::ReadBuffer;
 use super::sender_pace::SenderPace;
-use crate::resources::memory_budget::Pressure;
+use crate::resources::memory_budget::{Budget, Pressure};
 use crate::resources::request_budget::{
     RequestBudget, RequestReservation, SMALL_REQUEST_BYTES, decode_bytes_max,
 };
@@ -27,9 +27,6 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 const HEAD: usize = 8;
 /// A request header without a client id.
 const SMALLEST_FRAME: usize = 8;
-/// Bytes asked of the socket at once: several small requests come with one system call, and large
-/// bodies bypass the buffer. Room for a produce of one record of 1 KiB.
-const READ_BUFFER: usize = SMALL_REQUEST_BYTES;
 /// The factor by which a frame's buffer grows. Large, so that little is copied.
 const GROWTH: usize = 16;
 
@@ -125,7 +122,7 @@ impl fmt::Display for ReadEnd {
 /// The read half of a connection, between and within frames.
 #[derive(Debug)]
 pub(crate) struct FrameReader {
-    socket: BufReader<ReadHalf>,
+    socket: ReadBuffer,
     budget: RequestBudget,
     /// Whether new clients wait for a connection.
     connections: Pressure,
@@ -137,8 +134,8 @@ pub(crate) struct FrameReader {
     clock: Clock,
     pace: SenderPace,
     body: Option<Body>,
-    /// Whether a complete frame has arrived.
-    is_established: bool,
+    /// Of the last complete frame; 0 before the first.
+    last_size: usize,
 }
 
 #[derive(Debug)]
@@ -151,9 +148,9 @@ struct Body {
 }
 
 impl Body {
-    /// Waits for the memory of the next step, and moves the bytes there.
-    async fn grow(&mut self) {
-        let wanted = next_capacity(self.size, self.bytes.len());
+    /// Waits for the memory of the next step, and moves the bytes there. `arrived` counts those that wait in a buffer.
+    async fn grow(&mut self, arrived: usize) {
+        let wanted = next_capacity(self.size, arrived);
         self.reservation.grow_to(wanted).await;
         self.capacity = match self.reservation.is_whole() {
             true => self.size,
@@ -178,12 +175,12 @@ impl FrameReader {
     pub(crate) fn new(
         socket: ReadHalf,
         clock: Clock,
-        budget: RequestBudget,
+        (budget, spare): (RequestBudget, Budget),
         connections: Pressure,
         frame_bytes_max: usize,
     ) -> Self {
         Self {
-            socket: BufReader::with_capacity(READ_BUFFER, socket),
+            socket: ReadBuffer::new(socket, spare),
             frame_bytes_max: frame_bytes_max.min(budget.frame_bytes_max()),
             budget,
             connections,
@@ -193,7 +190,7 @@ impl FrameReader {
             pace: SenderPace::new(clock.now()),
             clock,
             body: None,
-            is_established: false,
+            last_size: 0,
         }
     }
 
@@ -216,7 +213,8 @@ impl FrameReader {
             unreachable!("the body was filled above")
         };
         self.head_filled = 0;
-        self.is_established = true;
+        self.last_size = body.size;
+        (self.socket).on_frame(body.size, carries_batches(self.api_key()));
         Ok(Frame {
             bytes: body.bytes.freeze(),
             api_key: self.api_key(),
@@ -234,7 +232,9 @@ impl FrameReader {
     pub(crate) async fn next_raw(
         &mut self,
     ) -> Result<(Bytes, Option<RequestReservation>), ReadEnd> {
-        let size = self.socket.read_u32().await.map_err(ReadEnd::Io)?;
+        let mut size = [0; 4];
+        self.read_exact(&mut size).await?;
+        let size = u32::from_be_bytes(size);
         if size as usize >= SMALLEST_FRAME {
             self.head[..4].copy_from_slice(&size.to_be_bytes());
             self.head_filled = 4;
@@ -243,15 +243,22 @@ impl FrameReader {
             return Ok((frame.bytes, Some(frame.reservation)));
         }
         let mut bytes = vec![0; size as usize];
-        self.socket
-            .read_exact(&mut bytes)
-            .await
-            .map_err(ReadEnd::Io)?;
+        self.read_exact(&mut bytes).await?;
         Ok((bytes.into(), None))
     }
 
+    async fn read_exact(&mut self, mut to: &mut [u8]) -> Result<(), ReadEnd> {
+        while !to.is_empty() {
+            if self.socket.read(&mut to).await.map_err(ReadEnd::Io)? == 0 {
+                return Err(ReadEnd::Io(io::ErrorKind::UnexpectedEof.into()));
+            }
+        }
+        Ok(())
+    }
+
     async fn fill_head(&mut self) -> Result<(), ReadEnd> {
-        let read = self.socket.read(&mut self.head[self.head_filled..]);
+        let mut room = &mut self.head[self.head_filled..];
+        let read = self.socket.read(&mut room);
         if self.head_filled > 0 {
             self.head_filled +=
                 in_time(read, &self.clock, self.pace, &self.connections, None).await?;
@@ -271,14 +278,15 @@ impl FrameReader {
         };
         while body.bytes.len() < body.size {
             if body.bytes.len() == body.capacity {
-                body.grow().await;
+                let arrived = body.bytes.len() + self.socket.len();
+                body.grow(arrived.max(self.last_size * 2 / GROWTH)).await;
                 self.pace = SenderPace::new(self.clock.now());
             }
             // Disconnecting a client that holds nothing would give nothing back.
             let memory = (body.reservation.held() > 0).then(|| self.budget.sender_pressure());
             let left = body.capacity - body.bytes.len();
             let mut room = (&mut body.bytes).limit(left);
-            let read = self.socket.read_buf(&mut room);
+            let read = self.socket.read(&mut room);
             let count = in_time(read, &self.clock, self.pace, &self.connections, memory).await?;
             if count < left {
                 self.pace.received(self.clock.now(), count, body.capacity);
@@ -311,17 +319,21 @@ impl FrameReader {
         let is_produce = carries_batches(api_key);
         let max = self.frame_bytes_max.min(self.login_bytes_max);
         if size > max {
-            if !self.is_established && looks_like_tls(&self.head) {
+            if self.last_size == 0 && looks_like_tls(&self.head) {
                 return Err(ReadEnd::Tls);
             }
             return Err(ReadEnd::TooLarge { size, max, api_key });
         }
-        let capacity = size.min(SMALL_REQUEST_BYTES);
+        // That step is skipped if its bytes have arrived already.
+        let capacity = match size.min(self.socket.len()) > SMALL_REQUEST_BYTES {
+            true => HEAD - 4,
+            false => size.min(SMALL_REQUEST_BYTES),
+        };
         let mut bytes = BytesMut::with_capacity(capacity);
         bytes.put_slice(&self.head[4..]);
         let decode_bytes = decode_bytes_max(is_produce, size);
         let mut reservation = self.budget.begin(size, decode_bytes, is_produce);
-        if self.is_established {
+        if self.last_size > 0 {
             reservation.set_established();
         }
         Ok(Body {

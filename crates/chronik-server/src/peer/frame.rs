@@ -10,7 +10,8 @@
 use std::io;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use chronik_protocol::Rope;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 
 /// A batch of records travels whole, and may be as long as a client's request.
 pub(crate) const BODY_BYTES_MAX: usize = 256 << 20;
@@ -45,6 +46,11 @@ pub(crate) struct Answer {
 pub(crate) struct Reply {
     pub(crate) correlation: u32,
     pub(crate) result: Result<Vec<Bytes>, String>,
+}
+
+/// A small frame then takes one read, and leaves none that finds the socket empty.
+pub(crate) fn buffered<R: AsyncRead>(from: R) -> BufReader<R> {
+    BufReader::with_capacity(2048, from)
 }
 
 /// Reads a frame without its length.
@@ -130,23 +136,24 @@ pub(crate) async fn write_answer(
     write_all(to, head, body).await
 }
 
-/// Small pieces go out with what is before them, in one packet; large ones are not copied.
+/// With one system call where the socket allows it. Small pieces are joined; large ones are not copied.
 async fn write_all(
     to: &mut (impl AsyncWrite + Unpin),
     mut head: BytesMut,
     body: &[Bytes],
 ) -> io::Result<()> {
     const SMALL: usize = 16 << 10;
+    let mut all = Rope::default();
     for piece in body {
         if piece.len() <= SMALL {
             head.put_slice(piece);
             continue;
         }
-        to.write_all(&head).await?;
-        head.clear();
-        to.write_all(piece).await?;
+        all.push(head.split().freeze());
+        all.push(piece.clone());
     }
-    to.write_all(&head).await?;
+    all.push(head.freeze());
+    to.write_all_buf(&mut all).await?;
     to.flush().await
 }
 

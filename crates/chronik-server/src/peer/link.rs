@@ -142,7 +142,11 @@ async fn carry(
     let ((reader, received), (mut writer, sent)) = (Counted::new(reader), Counted::new(writer));
     let silence_max = silence_max(channel);
     let pending = Pending::default();
-    let mut reading = chronik_io::task::spawn(read_answers(reader, Arc::clone(&pending), fenced));
+    let mut reading = chronik_io::task::spawn(read_answers(
+        frame::buffered(reader),
+        Arc::clone(&pending),
+        fenced,
+    ));
     let (mut correlation, mut seen) = (0_u32, None);
     let mut look = tokio::time::interval(silence_max);
     // After a long write or a pause of the process, two looks must not follow each other at once.

@@ -35,6 +35,7 @@ mod quotas;
 mod read_committed;
 mod readme;
 mod registry;
+mod request_cost;
 mod retention;
 mod sample;
 mod sasl;

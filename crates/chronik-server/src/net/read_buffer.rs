@@ -1,0 +1,107 @@
+//! The bytes that were read from a client's socket ahead of its current frame.
+//!
+//! A producer's pipelined requests are read with one system call, into a large buffer. Keeps I14: that buffer
+//! is charged, is taken only from spare memory, and is held only while it has bytes.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::task::{Context, Poll};
+
+use bytes::BufMut;
+use chronik_tls::ReadHalf;
+use tokio::io::AsyncReadExt;
+
+use crate::resources::memory_budget::{Budget, Reservation};
+use crate::resources::request_budget::SMALL_REQUEST_BYTES;
+
+/// Part of the connection's own charge. Room for a produce of one record of 1 KiB.
+const SMALL_BYTES: usize = SMALL_REQUEST_BYTES;
+const LARGE_BYTES: usize = 128 << 10;
+/// Copying a larger frame costs as much as the system calls that it saves.
+const COPIED_BYTES_MAX: usize = 32 << 10;
+
+thread_local! {
+    /// Allocating a large buffer for each read costs more than the system calls that it saves.
+    static UNUSED: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+#[derive(Debug)]
+pub(super) struct ReadBuffer {
+    socket: ReadHalf,
+    spare: Budget,
+    bytes: Vec<u8>,
+    /// Of the next byte to hand out.
+    position: usize,
+    /// While `bytes` is a large buffer: the small one, and the charge.
+    large: Option<(Vec<u8>, Reservation)>,
+    /// Whether more frames are expected that are small enough to be worth a copy.
+    is_pipelined: bool,
+}
+
+impl ReadBuffer {
+    pub(super) fn new(socket: ReadHalf, spare: Budget) -> Self {
+        Self {
+            socket,
+            spare,
+            bytes: Vec::with_capacity(SMALL_BYTES),
+            position: 0,
+            large: None,
+            is_pipelined: false,
+        }
+    }
+
+    /// A frame of this size is complete.
+    pub(super) const fn on_frame(&mut self, size: usize, is_produce: bool) {
+        self.is_pipelined = is_produce && size <= COPIED_BYTES_MAX;
+    }
+
+    pub(super) const fn len(&self) -> usize {
+        self.bytes.len() - self.position
+    }
+
+    /// Moves at least one byte to `to`, which has room for it, unless the input has ended. Cancel-safe.
+    pub(super) async fn read(&mut self, to: &mut impl BufMut) -> io::Result<usize> {
+        if self.len() == 0 {
+            let direct = if self.is_pipelined {
+                COPIED_BYTES_MAX
+            } else {
+                SMALL_BYTES
+            };
+            if to.remaining_mut() >= direct {
+                return self.socket.read_buf(to).await;
+            }
+            poll_fn(|cx| self.poll_fill(cx)).await?;
+        }
+        let count = self.len().min(to.remaining_mut());
+        to.put_slice(&self.bytes[self.position..self.position + count]);
+        self.position += count;
+        self.release_if_empty();
+        Ok(count)
+    }
+
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        if self.is_pipelined
+            && let Some(charge) = self.spare.try_reserve_spare(LARGE_BYTES)
+        {
+            let mut large = UNUSED.take();
+            large.reserve_exact(LARGE_BYTES);
+            self.large = Some((std::mem::replace(&mut self.bytes, large), charge));
+        }
+        let read = pin!(self.socket.read_buf(&mut self.bytes)).poll(cx);
+        self.release_if_empty();
+        read
+    }
+
+    fn release_if_empty(&mut self) {
+        if self.len() > 0 {
+            return;
+        }
+        self.bytes.clear();
+        self.position = 0;
+        if let Some((small, _)) = self.large.take() {
+            UNUSED.set(std::mem::replace(&mut self.bytes, small));
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! What pipelined produce requests cost a node, by counts.
+
+use std::io::{Read as _, Write as _};
+use std::process::Command;
+
+use chronik_protocol::{Codec, encode_request};
+use chronik_testkit::Launcher;
+
+use crate::filesystem::skip;
+use crate::node::{BINARY, Node, data_dir};
+use crate::wire;
+
+const IN_FLIGHT: usize = 5;
+const ROUNDS: usize = 400;
+
+/// Sends requests of 4 KiB, five at a time, and returns the increase of `count` per request.
+fn cost<const N: usize>(node: &Node, count: impl Fn() -> [usize; N]) -> [f64; N] {
+    node.run("topic create t --partitions 1", "");
+    let request = wire::produce_request("t", 0, wire::batch(Codec::None, &[7; 4000]));
+    let requests = encode_request(7, None, 9, &request)
+        .unwrap()
+        .into_bytes()
+        .repeat(IN_FLIGHT);
+    let (mut socket, before) = (wire::connect(&node.kafka), count());
+    for _ in 0..ROUNDS {
+        socket.write_all(&requests).unwrap();
+        for _ in 0..IN_FLIGHT {
+            let mut size = [0; 4];
+            socket.read_exact(&mut size).unwrap();
+            socket
+                .read_exact(&mut vec![0; u32::from_be_bytes(size) as usize])
+                .unwrap();
+        }
+    }
+    let (after, requests) = (count(), IN_FLIGHT * ROUNDS);
+    let last = node.run(
+        &format!(
+            "consume t --partition 0 --offset {} --count 1",
+            requests - 1
+        ),
+        "",
+    );
+    assert!(last.len() >= 4000);
+    std::array::from_fn(|at| (after[at] - before[at]) as f64 / requests as f64)
+}
+
+#[test]
+fn pipelined_requests_share_their_reads_and_syncs() {
+    if Command::new("strace").arg("-V").output().is_err() {
+        return skip("system calls per request", "strace is not installed");
+    }
+    let dir = data_dir();
+    let trace = dir.path().join("trace");
+    let mut launcher = Launcher::new(BINARY, dir.path().join("data"));
+    // With -D the node, not strace, is the child that gets our signals.
+    launcher.wrapper(["strace", "-Df", &format!("--output={}", trace.display())]);
+    let node = Node(launcher.start().unwrap());
+    let count = || {
+        let text = std::fs::read_to_string(&trace).unwrap();
+        let calls = text.lines().filter(|line| !line.contains(" resumed>"));
+        [" recvfrom(", " fdatasync(", "("]
+            .map(|call| calls.clone().filter(|it| it.contains(call)).count())
+    };
+    let [reads, syncs, all] = cost(&node, count);
+    assert!(
+        reads <= 0.5 && syncs <= 0.6 && all <= 8.0,
+        "{reads} reads, {syncs} syncs, {all} in all"
+    );
+}
+
+#[test]
+fn pipelined_requests_share_their_context_switches() {
+    let dir = data_dir();
+    let node = Node::start(dir.path());
+    let count = || {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap();
+        let voluntary = threads.filter_map(|thread| {
+            let status = std::fs::read_to_string(thread.ok()?.path().join("status")).ok()?;
+            let mut lines = status.lines();
+            lines
+                .find_map(|it| it.strip_prefix("voluntary_ctxt_switches:"))?
+                .trim()
+                .parse::<usize>()
+                .ok()
+        });
+        [voluntary.sum()]
+    };
+    let [switches] = cost(&node, count);
+    assert!(switches <= 4.0, "{switches} per request");
+}
