@@ -64,7 +64,7 @@ impl Gather {
             (2 * self.commit_us).clamp(COMMIT_FIRST_US, COMMIT_MAX_US),
         );
         self.commit_us += (time - self.commit_us) / 8;
-        let credit = self.credit_us + number(count) * self.commit_us / TRIAL_PART;
+        let credit = self.credit_us + (number(count) * self.commit_us / TRIAL_PART).max(1);
         self.credit_us = credit.min(number(self.expected) * self.commit_us * CREDIT_MAX);
         let needed = if self.is_on {
             0

@@ -1,8 +1,8 @@
 //! Reads frames: a size, then that many bytes, which are charged to the memory budget as they arrive.
 //!
 //! Keeps I14: a claimed size alone reserves nothing. The buffer grows in steps, each at most
-//! [`GROWTH`] times what has arrived, or twice the connection's previous frame. A frame without progress ends the connection, and so does a
-//! slow one while other clients wait for memory or for a connection.
+//! [`GROWTH`] times what has arrived, or twice the connection's previous frame. A frame without progress ends the
+//! connection, and so does a slow one while other clients wait for memory or for a connection.
 //! Cancel-safe: dropping [`FrameReader::next`] loses no byte.
 
 use std::fmt;

@@ -82,7 +82,9 @@ impl ReadBuffer {
     }
 
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        // Fetch and share sessions need the rest of the spare half.
         if self.is_pipelined
+            && self.spare.used() + LARGE_BYTES <= self.spare.total() / 8
             && let Some(charge) = self.spare.try_reserve_spare(LARGE_BYTES)
         {
             let mut large = UNUSED.take();

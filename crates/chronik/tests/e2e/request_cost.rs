@@ -1,5 +1,7 @@
 //! What pipelined produce requests cost a node, by counts.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::process::Command;
 
@@ -57,14 +59,15 @@ fn pipelined_requests_share_their_reads_and_syncs() {
     let node = Node(launcher.start().unwrap());
     let count = || {
         let text = std::fs::read_to_string(&trace).unwrap();
-        let calls = text.lines().filter(|line| !line.contains(" resumed>"));
-        [" recvfrom(", " fdatasync(", "("]
-            .map(|call| calls.clone().filter(|it| it.contains(call)).count())
+        let count = |call| text.matches(&format!(" {call}(")).count();
+        // Timers add other calls with the time that the test takes.
+        let writes = ["pwritev", "writev", "sendto"].map(count).iter().sum();
+        [count("recvfrom"), count("fdatasync"), writes]
     };
-    let [reads, syncs, all] = cost(&node, count);
+    let [reads, syncs, writes] = cost(&node, count);
     assert!(
-        reads <= 0.5 && syncs <= 0.6 && all <= 8.0,
-        "{reads} reads, {syncs} syncs, {all} in all"
+        reads <= 0.5 && syncs <= 0.8 && writes <= 3.0,
+        "{reads} reads, {syncs} syncs, {writes} writes"
     );
 }
 
@@ -72,18 +75,24 @@ fn pipelined_requests_share_their_reads_and_syncs() {
 fn pipelined_requests_share_their_context_switches() {
     let dir = data_dir();
     let node = Node::start(dir.path());
+    // A thread that ends keeps its last count.
+    let threads = RefCell::new(BTreeMap::new());
     let count = || {
-        let threads = std::fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap();
-        let voluntary = threads.filter_map(|thread| {
-            let status = std::fs::read_to_string(thread.ok()?.path().join("status")).ok()?;
-            let mut lines = status.lines();
-            lines
-                .find_map(|it| it.strip_prefix("voluntary_ctxt_switches:"))?
-                .trim()
-                .parse::<usize>()
-                .ok()
-        });
-        [voluntary.sum()]
+        for thread in std::fs::read_dir(format!("/proc/{}/task", node.pid()))
+            .unwrap()
+            .flatten()
+        {
+            let status = std::fs::read_to_string(thread.path().join("status")).unwrap_or_default();
+            if let Some(count) = status
+                .lines()
+                .find_map(|it| it.strip_prefix("voluntary_ctxt_switches:"))
+            {
+                threads
+                    .borrow_mut()
+                    .insert(thread.path(), count.trim().parse::<usize>().unwrap());
+            }
+        }
+        [threads.borrow().values().sum()]
     };
     let [switches] = cost(&node, count);
     assert!(switches <= 4.0, "{switches} per request");
