@@ -211,7 +211,9 @@ impl Backup {
         for shard in shards {
             let folder = Folder::Groups(shard);
             let mut versions = self.versions(folder).await?;
-            versions.extend(self.snapshots.get(&shard));
+            // A former coordinator's index may name one that was swept.
+            let named = self.snapshots.get(&shard).copied();
+            versions.extend(named.max(versions.last().copied()));
             let Some(&newest) = versions.last() else {
                 continue;
             };

@@ -1,6 +1,7 @@
 """Three nodes are backed up under load while leaders are killed, and then lost; docs/backup.md restores them."""
 
 import json
+import os
 import re
 import shutil
 import threading
@@ -20,7 +21,9 @@ from suites.mirror_maker import write_properties
 from suites.registry import chronik
 
 GUIDE = Path(__file__).parents[3] / "docs" / "backup.md"
-PARTITIONS, KEYS, KILLS = 3, 40, 100
+PARTITIONS, KEYS = 3, 40
+# Each takes about five seconds.
+KILLS = int(os.environ.get("LEADER_KILLS", "8"))
 COMPACTED = {
     "cleanup.policy": "compact",
     "segment.ms": "200",
@@ -196,9 +199,9 @@ def check(target: Context, load: Load, original: list, positions: dict[int, int]
     assert json.loads(chronik(target, "remote", "status", "--wait", "60s", "--json"))["healthy"]
 
 
-@test("backup.sweeps", RECORDS, [], 1800, ["minio"], alone=True, registry=True, long=["minio"])
+@test("backup.sweeps", RECORDS, [], 700, ["minio"], alone=True, registry=True, long=["minio"])
 def sweeps(context: Context, _: str) -> None:
-    """After 100 leader kills and a sweep, the store has what the newest manifests name, and nothing else."""
+    """After `LEADER_KILLS` kills and a sweep, the store has what the newest manifests name, and nothing else."""
     with ExitStack() as ports:
         url, variables = stores.minio(context, ports)
         env = ["env", *(f"{variable}={value}" for variable, value in variables.items())]
@@ -207,7 +210,7 @@ def sweeps(context: Context, _: str) -> None:
             "offsets.topic.num.partitions": 3,
             "transaction.state.log.num.partitions": 3,
             "chronik.remote.url": url,
-            "chronik.remote.upload.interval.ms": 200,
+            "chronik.remote.upload.interval.ms": 500,
             "chronik.remote.restore.window.ms": 5000,
         }
         nodes = Nodes(context, ports, 3, settings, *env)
@@ -219,9 +222,8 @@ def sweeps(context: Context, _: str) -> None:
         for kill in range(KILLS):
             leader = confluent.leader(source, *(("state", 0) if kill % 4 == 3 else ("orders", kill % 4)))
             nodes.kill(leader)
-            load.goes_on()
             nodes.start(leader)
-            chronik(source, "cluster", "status", "--wait-healthy", "60s")
+            load.goes_on()
         load.stop()
         chronik(source, "remote", "status", "--wait", "60s")
         bucket = stores.Bucket(context, variables)

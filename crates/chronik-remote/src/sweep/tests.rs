@@ -110,6 +110,7 @@ async fn a_restore_of_the_horizon_finds_its_index_and_offsets_and_an_earlier_one
     for sequence in 1..=8 {
         let index = NodeIndex {
             base: (sequence > 2).then(|| at(2)),
+            groups: vec![(PartitionId::new(0), at(1))],
             ..NodeIndex::default()
         };
         archive.put(node, at(sequence), &index).await.unwrap();
@@ -128,7 +129,7 @@ async fn a_restore_of_the_horizon_finds_its_index_and_offsets_and_an_earlier_one
     let open_at = async |at| Backup::open(archive.clone(), Some(time(at))).await.unwrap();
     assert!(open_at(64).await.is_none() && open_at(65).await.is_some());
     let backup = open(&archive).await;
-    for (covered, offset, are_too_new) in [(45, 4, false), (25, 4, true)] {
+    for (covered, offset, are_too_new) in [(45, 4, false), (25, 4, true), (5, 4, true)] {
         let groups = vec![group("g", offset)];
         let expected = crate::Offsets {
             groups,
