@@ -2,7 +2,7 @@
 //!
 //! A producer with five requests in flight sends them one after the other. A commit that begins with the first
 //! leaves the others to a second one, and the responses keep the two groups apart for ever. So the writer waits
-//! for as many appends as were under way when the last commit ended.
+//! for as many appends as were under way when one of the last two commits ended.
 //!
 //! Keeps: waiting does not raise the appends' mean latency by more than a small share of a commit. It delays
 //! the appends that are there, and saves those that come the rest of a commit; it goes on only while that pays.

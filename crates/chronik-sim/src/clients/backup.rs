@@ -166,7 +166,7 @@ impl BackupClients {
         self.is_writing.store(is_writing, Ordering::Relaxed);
     }
 
-    /// Creates [`LOSSY`], and writes to it whenever it is told to.
+    /// Creates the topic [`LOSSY`], and produces a record every 40 ms while [`Self::set_writing`] is on.
     pub(crate) async fn write_lossy(mut self) -> turmoil::Result {
         self.clients.replicas = 2;
         let configs = [
