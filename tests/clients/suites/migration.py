@@ -6,7 +6,7 @@ import threading
 import time
 from contextlib import ExitStack
 
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, Producer, TopicPartition
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import ConfigResource
 from harness import CODECS, RECORDS, Context, Started, eventually, test
 from records import START_MS, Record, sample
@@ -22,6 +22,11 @@ SOURCE_SETTINGS = {
     "transaction.state.log.min.isr": 1,
     "transaction.state.log.num.partitions": 1,
 }
+ELECTION_ERRORS = [
+    KafkaError.OFFSET_NOT_AVAILABLE,
+    KafkaError.LEADER_NOT_AVAILABLE,
+    KafkaError.NOT_LEADER_FOR_PARTITION,
+]
 LIVE_PARTITIONS = 3
 WAIT_SECONDS = 60
 
@@ -99,9 +104,19 @@ def read(context: Context, topic: str, partition: int, isolation: str = "read_co
 
 
 def bounds(context: Context, topic: str, partition: int) -> tuple[int, int]:
+    """Waits for a new leader to learn its high watermark (KIP-207), which librdkafka leaves to its caller."""
     reader = confluent.consumer(context)
+
+    def known() -> tuple[int, int] | None:
+        try:
+            return reader.get_watermark_offsets(TopicPartition(topic, partition), WAIT_SECONDS)
+        except KafkaException as error:
+            if error.args[0].code() not in ELECTION_ERRORS:
+                raise
+            return None
+
     try:
-        return reader.get_watermark_offsets(TopicPartition(topic, partition), WAIT_SECONDS)
+        return eventually("the leader knows its high watermark", known, WAIT_SECONDS)
     finally:
         reader.close()
 
