@@ -152,15 +152,13 @@ impl Writer {
         self.bypass.route(entries, &mut self.held);
         self.bypass
             .plan(&self.shared, &mut self.held, |log| is_known(logs, log));
-        if self.held.is_empty() {
-            return self.write_held().await;
-        }
+        let commits = !self.held.is_empty();
         self.write_held().await?;
-        let (time, queued) = (
-            self.shared.env.clock.now().since(began),
-            self.shared.journal.queue.len(),
-        );
-        self.gather.on_committed(time, count, queued);
+        if commits {
+            let time = self.shared.env.clock.now().since(began);
+            let queued = self.shared.journal.queue.len();
+            self.gather.on_committed(time, count, queued);
+        }
         Ok(())
     }
 
