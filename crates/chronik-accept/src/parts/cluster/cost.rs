@@ -5,6 +5,9 @@
 //! full before each run: the first touch of free memory costs more than the rest of a produce. What
 //! was written is read back before its figure counts.
 
+use std::path::Path;
+use std::process::Command;
+
 use chronik_testkit::stats::median;
 use serde::Deserialize;
 
@@ -15,12 +18,13 @@ use crate::page_cache::PageCache;
 use crate::parts::interleaved;
 use crate::process::Cpu;
 use crate::setup::{block_on, progress};
-use crate::{Failure, Outcome, Setup, Size};
+use crate::{Failure, Outcome, Setup, Size, tools};
 
 /// Of Kafka's CPU.
-const SHARE_MAX: f64 = 0.35;
+const SHARE_MAX: f64 = 0.33;
 /// Of Kafka's throughput.
 const SPEED_MIN: f64 = 2.0;
+const RECORD_BYTES: &str = "1024";
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     block_on(cost(setup, size))
@@ -28,72 +32,67 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 
 async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let mut outcome = Outcome::default();
-    let client = Librdkafka::of(setup).filter(|_| setup.kafka.is_some());
-    let Some(client) = client else {
-        outcome.skip(setup, "cost", "librdkafka or Kafka is missing")?;
+    let has_kcat = tools::is_there("kcat", "-V");
+    let (Some(client), Some(kafka), true) = (Librdkafka::of(setup), &setup.kafka, has_kcat) else {
+        outcome.skip(setup, "cost", "librdkafka, kcat or Kafka is missing")?;
         return Ok(outcome);
     };
+    let producers = [Producer::Librdkafka(&client), Producer::Java(kafka)];
     let mut clusters = [
         Cluster::of(setup, System::Chronik, "cost")?,
         Cluster::of(setup, System::Kafka, "cost")?,
     ];
-    let (warmup, records, pairs) = size.pick((5_000_000, 1_000_000, 5), (20_000, 20_000, 1));
-    for cluster in &mut clusters {
+    let (warmups, records, pairs) = size.pick(
+        ([1_000_000, 5_000_000], 500_000, 5),
+        ([20_000; 2], 20_000, 1),
+    );
+    for (cluster, warmup) in clusters.iter_mut().zip(warmups) {
         cluster.start_all()?;
         cluster.whole().await?;
-        produce(cluster, &client, "warm-up", warmup).await?;
+        produce(cluster, producers[0], "warm-up", warmup).await?;
     }
     let mut page_cache = PageCache::new(&setup.work);
-    let mut costs = [Vec::new(), Vec::new()];
-    for (run, kind) in interleaved(2, pairs).enumerate() {
-        if size == Size::Long {
-            page_cache.fill()?;
+    for producer in producers {
+        let (name, mut costs) = (producer.name(), [Vec::new(), Vec::new()]);
+        for (run, kind) in interleaved(2, pairs).enumerate() {
+            if size == Size::Long {
+                page_cache.fill()?;
+            }
+            let topic = format!("{name}-{run}");
+            let produced = produce(&clusters[kind], producer, &topic, records).await?;
+            let system = ["chronik", "kafka"][kind];
+            progress(format_args!("cost: {name}: {system}: {produced:?}"));
+            costs[kind].push(produced);
         }
-        let produced = produce(&clusters[kind], &client, &format!("run-{run}"), records).await?;
-        let system = ["chronik", "kafka"][kind];
-        progress(format_args!("cost: {system}: {produced:?}"));
-        costs[kind].push(produced);
+        // Without warm-up and optimisation the figures say nothing.
+        let is_short = size == Size::Short;
+        let (share, text) = compared(&costs, |cost| cost.cpu_per_gb);
+        outcome.judge(
+            format!("{name}: CPU-s of three nodes per GB of produce with acks=all, median of {pairs} pairs"),
+            format!("at most {SHARE_MAX} of Kafka's"),
+            text,
+            is_short || share <= SHARE_MAX,
+        );
+        let (speed, text) = compared(&costs, |cost| cost.mb_per_s);
+        outcome.judge(
+            format!("{name}: the same, MB/s"),
+            "at least twice Kafka's",
+            text,
+            is_short || speed >= SPEED_MIN,
+        );
     }
-    let [ours, kafka] = costs;
-    let shares = ours
-        .iter()
-        .zip(&kafka)
-        .map(|(a, b)| a.cpu_per_gb / b.cpu_per_gb);
-    let mut shares: Vec<f64> = shares.collect();
-    let share = median(&mut shares);
-    let middle =
-        |runs: &[Cost], of: fn(&Cost) -> f64| median(&mut runs.iter().map(of).collect::<Vec<_>>());
-    outcome.judge(
-        format!(
-            "CPU of three nodes per GB of produce with acks=all, median of {pairs} pairs after {warmup} records of warm-up each"
-        ),
-        "at most 0.35 of Kafka's",
-        format!(
-            "{share:.2} [{:.2}, {:.2}]: {:.2} s, Kafka {:.2} s",
-            shares[0],
-            shares[shares.len() - 1],
-            middle(&ours, |cost| cost.cpu_per_gb),
-            middle(&kafka, |cost| cost.cpu_per_gb),
-        ),
-        // Without warm-up and optimisation the figure says nothing.
-        size == Size::Short || share <= SHARE_MAX,
-    );
-    let speeds = ours
-        .iter()
-        .zip(&kafka)
-        .map(|(a, b)| a.mb_per_s / b.mb_per_s);
-    let speed = median(&mut speeds.collect::<Vec<_>>());
-    outcome.judge(
-        "the same, MB/s",
-        "at least twice Kafka's",
-        format!(
-            "{speed:.2} times: {:.0}, Kafka {:.0}",
-            middle(&ours, |cost| cost.mb_per_s),
-            middle(&kafka, |cost| cost.mb_per_s)
-        ),
-        size == Size::Short || speed >= SPEED_MIN,
-    );
     Ok(outcome)
+}
+
+/// The median ratio of a figure, and a text with its range and the medians of both systems.
+fn compared([ours, kafka]: &[Vec<Cost>; 2], of: fn(&Cost) -> f64) -> (f64, String) {
+    let mut ratios: Vec<_> = ours.iter().zip(kafka).map(|(a, b)| of(a) / of(b)).collect();
+    let ratio = median(&mut ratios);
+    let middle = |runs: &[Cost]| median(&mut runs.iter().map(of).collect::<Vec<_>>());
+    let (lowest, highest) = (ratios[0], ratios[ratios.len() - 1]);
+    let (ours, kafka) = (middle(ours), middle(kafka));
+    let text = format!("{ratio:.2} [{lowest:.2}, {highest:.2}]: {ours:.1}, Kafka {kafka:.1}");
+    (ratio, text)
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -108,24 +107,84 @@ struct Said {
     mb_per_s: f64,
 }
 
+/// An idempotent producer of 1 KiB records.
+#[derive(Clone, Copy)]
+enum Producer<'a> {
+    Librdkafka(&'a Librdkafka),
+    /// `kafka-producer-perf-test` with its defaults, which the task runner at this path starts.
+    Java(&'a Path),
+}
+
+impl Producer<'_> {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Librdkafka(_) => "librdkafka",
+            Self::Java(_) => "java",
+        }
+    }
+
+    fn write(self, at: &str, topic: &str, records: u32) -> Result<Said, Failure> {
+        let count = records.to_string();
+        let runner = match self {
+            Self::Librdkafka(client) => {
+                let shape = ["produce", "--partitions", "16", "--idempotent", "true"];
+                let place = ["--bootstrap", at, "--topic", topic, "--records", &count];
+                return client.run(&[&shape[..], &place].concat());
+            }
+            Self::Java(runner) => runner,
+        };
+        let said = tools::run(
+            Command::new(runner)
+                .args(["kafka", "run", "org.apache.kafka.tools.ProducerPerformance"])
+                .args(["--bootstrap-server", at, "--topic", topic])
+                .args(["--num-records", &count, "--record-size", RECORD_BYTES])
+                .args(["--throughput", "-1"]),
+        )?;
+        let total = said.lines().rev().find_map(|line| {
+            let rest = line.strip_prefix(&format!("{count} records sent, "))?;
+            rest.split(' ').next()?.parse::<f64>().ok()
+        });
+        let rate = total.ok_or_else(|| Failure::new(format!("no total in: {said}")))?;
+        Ok(Said {
+            bytes: f64::from(records) * 1024.0,
+            mb_per_s: rate * 1024.0 / 1e6,
+        })
+    }
+
+    fn read_back(self, at: &str, topic: &str, records: u32) -> Result<(), Failure> {
+        if let Self::Librdkafka(client) = self {
+            let (place, count) = (["--bootstrap", at, "--topic", topic], records.to_string());
+            let words = [&["consume", "--records", &count][..], &place].concat();
+            return client.run::<Said>(&words).map(drop);
+        }
+        let words = ["-C", "-b", at, "-t", topic, "-e", "-q", "-f", "%S\n"];
+        let sizes = tools::run(Command::new("kcat").args(words))?;
+        let found = sizes.lines().filter(|size| *size == RECORD_BYTES).count();
+        match u32::try_from(found) == Ok(records) {
+            true => Ok(()),
+            false => Err(Failure::new(format!(
+                "{topic} holds {found} of {records} records"
+            ))),
+        }
+    }
+}
+
 /// Writes a topic, reads it back and deletes it.
 async fn produce(
     cluster: &Cluster,
-    client: &Librdkafka,
+    producer: Producer<'_>,
     topic: &str,
     records: u32,
 ) -> Result<Cost, Failure> {
     cluster.create(topic, 16).await?;
     cluster.whole().await?;
     let used = || cluster.pids().map(Cpu::of).collect::<Result<Vec<_>, _>>();
-    let (at, records) = (cluster.bootstrap(), records.to_string());
-    let before = used()?;
-    let place = ["--bootstrap", &at, "--topic", topic, "--records", &records];
-    let said: Said = client.run(&[&["produce", "--partitions", "16"][..], &place].concat())?;
+    let (at, before) = (cluster.bootstrap(), used()?);
+    let said = producer.write(&at, topic, records)?;
     let after = used()?;
     let cpu = after.iter().zip(&before).map(|(now, then)| now.since(then));
     let cpu: std::time::Duration = cpu.sum();
-    let _: Said = client.run(&[&["consume"][..], &place].concat())?;
+    producer.read_back(&at, topic, records)?;
     connect(&at).await?.delete_topic(topic).await?;
     Ok(Cost {
         cpu_per_gb: cpu.as_secs_f64() / (said.bytes / 1e9),
