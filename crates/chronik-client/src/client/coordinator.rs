@@ -1,5 +1,6 @@
 //! Finds the coordinator of a group or a transactional id, and sends it requests.
 
+use chronik_protocol::generated::find_coordinator_response::Coordinator;
 use chronik_protocol::generated::{FindCoordinatorRequest, FindCoordinatorResponse};
 use chronik_protocol::{ApiKey, Request};
 
@@ -53,9 +54,39 @@ impl Client {
             coordinator_keys: vec![name.into()],
             ..Default::default()
         };
-        let response = self.ask_any(&request).await?;
+        let response = match self.ask_any(&request).await {
+            // Before Kafka 3.0 a request has one key, in another field.
+            Err(ClientError::Encode { .. }) => self.find_single(key_type, name).await?,
+            response => response?,
+        };
         let address = coordinator_address(name, response)?;
         self.connection(&address).await
+    }
+
+    /// Returns the response in the form of the later versions.
+    async fn find_single(
+        &self,
+        key_type: i8,
+        name: &str,
+    ) -> Result<FindCoordinatorResponse, ClientError> {
+        let request = FindCoordinatorRequest {
+            key: name.into(),
+            key_type,
+            ..Default::default()
+        };
+        let found = self.ask_any(&request).await?;
+        let coordinator = Coordinator {
+            key: request.key,
+            node_id: found.node_id,
+            host: found.host,
+            port: found.port,
+            error_code: found.error_code,
+            error_message: found.error_message,
+        };
+        Ok(FindCoordinatorResponse {
+            coordinators: vec![coordinator],
+            ..Default::default()
+        })
     }
 }
 
