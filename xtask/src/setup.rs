@@ -122,7 +122,8 @@ pub(crate) fn run(log: &Path, scope: Scope, system: bool) -> Result<(), String> 
             )
         }),
     ];
-    let long: [(&str, Part); 2] = [
+    let long: [(&str, Part); 3] = [
+        ("Kafka with ZooKeeper", &zookeeper_kafkas),
         ("serializers in JavaScript and Go", &foreign::serializers),
         ("Avro's Java library", &avro_library),
     ];
@@ -238,7 +239,16 @@ pub(crate) fn kafka_release(version: &str, log: &Path) -> Result<(), String> {
 
 /// The further releases of the Java client, and Kafka Connect, as the poms in `tests/clients/maven` pin them.
 fn java_clients(log: &Path) -> Result<(), String> {
-    for name in ["java-3.9", "java-4.4", "connect-4.3"] {
+    install_poms(&["java-3.9", "java-4.4", "connect-4.3"], log)
+}
+
+/// The oldest and the newest source of a migration that runs with ZooKeeper.
+fn zookeeper_kafkas(log: &Path) -> Result<(), String> {
+    install_poms(&["zookeeper-kafka-2.8", "zookeeper-kafka-3.9"], log)
+}
+
+fn install_poms(names: &[&str], log: &Path) -> Result<(), String> {
+    for name in names {
         let text = read_pom(&format!("maven/{name}.xml"))?;
         install_jars(&text, &target().join("clients").join(name), log)?;
     }

@@ -60,6 +60,9 @@ pub(crate) fn run_command(args: &ArgMatches) -> Outcome {
     }
 }
 
+/// Where a command looks for the cluster if nothing names it.
+pub(crate) const DEFAULT_ADDRESS: &str = address::DEFAULT;
+
 /// The option that says where the cluster is, for commands about what is in it. The default is where a
 /// node listens that was told nothing.
 pub(crate) fn bootstrap() -> Arg {

@@ -7,6 +7,7 @@
 mod acls;
 mod admin;
 mod bulk;
+mod commits;
 mod configs;
 pub(crate) mod coordinator;
 mod group_states;
@@ -17,6 +18,7 @@ mod open_transactions;
 mod operations;
 mod producers;
 mod quotas;
+mod rights;
 mod security_report;
 mod share_delivery;
 mod share_groups;
@@ -45,7 +47,7 @@ use crate::{ClientError, Cluster, Connection, ConnectionOptions, Topic};
 pub use acls::AclBinding;
 pub(crate) use admin::first;
 pub use admin::{CreatedTopic, Election, NewTopic, ProducerIdentity};
-pub use bulk::{Commit, Commits};
+pub use commits::{Commit, Commits};
 pub use configs::{ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
 pub(crate) use coordinator::CoordinatorKey;
 pub use group_states::GroupStates;
@@ -61,6 +63,7 @@ pub use operations::{
 };
 pub use producers::ActiveProducer;
 pub use quotas::{QuotaEntity, QuotaLimits};
+pub use rights::Rights;
 pub use share_delivery::ShareDelivery;
 pub use status::{
     NodeBudget, NodeDisk, NodeImage, Quorum, QuorumReplica, RegisteredNode, ReplicatedPartition,

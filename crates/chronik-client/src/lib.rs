@@ -39,7 +39,7 @@ pub use client::{
     NodeDisk, NodeImage, OffsetSpec, PartitionStorage, ProducerIdentity, Quorum, QuorumReplica,
     RegisteredNode, ReplicatedPartition, ReplicatedTopic,
 };
-pub use client::{Commit, Commits, Leader};
+pub use client::{Commit, Commits, Leader, Rights};
 pub use client::{
     DrainState, Move, MoveProgress, NodeBackup, NodeLoad, NodeState, Operation, Operations, Plan,
     PlannedNode, Unplaced,

@@ -69,6 +69,9 @@ pub trait User: Send + Sync {
     /// The registered nodes, each with an address that it advertises to clients.
     fn advertised_addresses(&self) -> BTreeMap<NodeId, String>;
 
+    /// Whether a migration or a restore is filling this topic, which refuses other writes.
+    fn is_importing(&self, topic: &str) -> bool;
+
     /// Whether the built-in schema registry is in use.
     fn has_registry(&self) -> bool;
 

@@ -1,4 +1,4 @@
-//! Single HTTP/1.1 requests with hyper, on the sockets of `chronik-io`; and the [`guard`] of the listeners.
+//! Single HTTP/1.1 requests with hyper, on the sockets of `chronik-io`; the [`guard`] of the listeners; and a single [`Page`].
 //!
 //! A request has a time limit, and a response a size limit (I14). No error contains a URL's path or
 //! query, which may hold a secret.
@@ -7,8 +7,10 @@
 mod client;
 mod error;
 pub mod guard;
+mod page;
 mod url;
 
 pub use client::{Client, JsonRequest, Response};
 pub use error::HttpError;
+pub use page::Page;
 pub use url::Url;

@@ -12,8 +12,11 @@
 mod cursor;
 mod locate;
 mod progress;
+mod throttle;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +32,7 @@ use cursor::{Cursor, Fetched, Step};
 use locate::{Located, locate};
 use progress::Meter;
 pub use progress::{CopyProgress, CopyReport};
+use throttle::Throttle;
 
 /// The Fetch responses that a lane holds or waits for.
 const RESPONSES_PER_LANE: usize = 3;
@@ -63,11 +67,27 @@ pub enum Until {
 enum State {
     Waiting(Instant),
     Locating,
-    Active { source: Route, target: Connection },
+    Active {
+        source: Route,
+        target: Connection,
+    },
     CaughtUp,
     Promoted,
     Stopped(String),
+    /// Its copy was deleted.
+    Removed,
 }
+
+/// A change of what a running copy copies.
+#[derive(Debug)]
+pub(crate) enum Change {
+    Add(Vec<Partition>),
+    /// The partitions of the target's topic with this id.
+    Remove(TopicId),
+}
+
+/// The changes that a copy has not taken yet.
+pub(crate) type Changes = Rc<RefCell<Vec<Change>>>;
 
 /// The faults of a partition since its last progress.
 #[derive(Debug)]
@@ -93,13 +113,37 @@ struct Slot {
     /// What was fetched of it, for estimating the rest.
     bytes: u64,
     offsets: u64,
+    /// The target has all that the source had at this time.
+    complete_at: Instant,
+    /// The next such time, and the source's end at it.
+    awaited: Option<(Instant, i64)>,
 }
 
 impl Slot {
+    fn new(partition: Partition, now: Instant) -> Self {
+        Self {
+            state: match partition.topic.is_promoted() {
+                true => State::Promoted,
+                false => State::Waiting(now),
+            },
+            partition,
+            cursor: Cursor::default(),
+            generation: 0,
+            goal: None,
+            trouble: None,
+            missing_since: None,
+            probe_at: now + PROBE_INTERVAL,
+            bytes: 0,
+            offsets: 0,
+            complete_at: now,
+            awaited: None,
+        }
+    }
+
     fn is_finished(&self) -> bool {
         matches!(
             self.state,
-            State::CaughtUp | State::Promoted | State::Stopped(_)
+            State::CaughtUp | State::Promoted | State::Stopped(_) | State::Removed
         )
     }
 
@@ -133,7 +177,7 @@ enum Event {
 }
 
 /// A running copy. Dropping [`Self::run`] stops it; [`Self::report`] then says how far it came.
-pub struct Copier<'a> {
+pub(crate) struct Copier<'a> {
     migration: &'a Migration<'a>,
     until: Until,
     /// Has its own connections, so that no other request waits behind a Fetch.
@@ -143,27 +187,19 @@ pub struct Copier<'a> {
     promoted: BTreeSet<TopicId>,
     tasks: JoinSet<Event>,
     meter: Meter,
+    throttle: Option<Throttle>,
+    pub(crate) changes: Changes,
 }
 
 impl<'a> Copier<'a> {
     /// Sends no request yet.
-    pub fn new(migration: &'a Migration<'a>, topics: &[Arc<TopicCopy>], until: Until) -> Self {
+    pub(crate) fn new(
+        migration: &'a Migration<'a>,
+        topics: &[Arc<TopicCopy>],
+        until: Until,
+    ) -> Self {
         let now = migration.source.clock.now();
-        let slot = |partition: Partition| Slot {
-            state: match partition.topic.is_promoted() {
-                true => State::Promoted,
-                false => State::Waiting(now),
-            },
-            partition,
-            cursor: Cursor::default(),
-            generation: 0,
-            goal: None,
-            trouble: None,
-            missing_since: None,
-            probe_at: now + PROBE_INTERVAL,
-            bytes: 0,
-            offsets: 0,
-        };
+        let slot = |partition| Slot::new(partition, now);
         Self {
             migration,
             until,
@@ -173,14 +209,25 @@ impl<'a> Copier<'a> {
             promoted: BTreeSet::new(),
             tasks: JoinSet::new(),
             meter: Meter::new(now),
+            throttle: None,
+            changes: Changes::default(),
         }
     }
 
+    /// Limits the bytes that are fetched from the source in a second.
+    pub(crate) fn limit_rate(&mut self, rate: u64) {
+        self.throttle = Some(Throttle::new(rate, self.migration.source.clock.now()));
+    }
+
     /// Returns once every partition has caught up, was promoted or has stopped.
-    pub async fn run(&mut self) {
+    pub(crate) async fn run(&mut self) {
         let clock = self.migration.source.clock.clone();
-        while !self.slots.iter().all(Slot::is_finished) {
+        loop {
             let now = clock.now();
+            self.take_changes(now);
+            if self.is_finished() {
+                return;
+            }
             self.start_locating(now);
             let wake = self.start_fetches(now);
             if let Some(progress) = self.meter.sample(now, &self.slots) {
@@ -202,8 +249,31 @@ impl<'a> Copier<'a> {
     }
 
     /// How far the copy has come.
-    pub fn report(&self) -> CopyReport {
+    pub(crate) fn report(&self) -> CopyReport {
         (self.meter).report(self.migration.source.clock.now(), &self.slots)
+    }
+
+    /// A copy whose topics were all deleted waits for new ones.
+    fn is_finished(&self) -> bool {
+        let is_removed = |slot: &Slot| matches!(slot.state, State::Removed);
+        self.slots.iter().all(Slot::is_finished)
+            && (self.slots.is_empty() || !self.slots.iter().all(is_removed))
+    }
+
+    fn take_changes(&mut self, now: Instant) {
+        for change in self.changes.take() {
+            match change {
+                Change::Add(partitions) => {
+                    (self.slots).extend(partitions.into_iter().map(|it| Slot::new(it, now)));
+                }
+                Change::Remove(id) => {
+                    let slots = self.slots.iter_mut();
+                    for slot in slots.filter(|slot| slot.partition.topic.target_id == id) {
+                        slot.leave(State::Removed);
+                    }
+                }
+            }
+        }
     }
 
     fn start_locating(&mut self, now: Instant) {
@@ -258,13 +328,20 @@ impl<'a> Copier<'a> {
     /// Returns when to look again.
     fn start_fetches(&mut self, now: Instant) -> Instant {
         let lanes = self.lanes.values().filter(|lane| !lane.order.is_empty());
-        let share = ROUND_BYTES / i32::try_from(lanes.count()).unwrap_or(i32::MAX).max(1);
+        let lanes = i32::try_from(lanes.count()).unwrap_or(i32::MAX).max(1);
+        let mut bytes = (ROUND_BYTES / lanes).clamp(*RESPONSE_BYTES.start(), *RESPONSE_BYTES.end());
+        let mut wake = now + TICK;
+        if let Some(throttle) = &self.throttle {
+            if throttle.opens_at() > now {
+                return wake.min(throttle.opens_at());
+            }
+            bytes = bytes.min(throttle.response_bytes(lanes));
+        }
         let limits = FetchLimits {
-            bytes: share.clamp(*RESPONSE_BYTES.start(), *RESPONSE_BYTES.end()),
+            bytes,
             wait: FETCH_WAIT,
             isolation: IsolationLevel::ReadUncommitted,
         };
-        let mut wake = now + TICK;
         for (addr, lane) in &mut self.lanes {
             if lane.is_fetching || lane.importing >= RESPONSES_PER_LANE {
                 continue;
@@ -309,8 +386,12 @@ impl<'a> Copier<'a> {
         results: Result<FetchResults, ClientError>,
     ) {
         let results = results.unwrap_or_else(|error| vec![Err(error); asked.len()]);
-        let mut data = results.iter().flatten().flatten();
-        let is_empty = data.all(|data| data.records.as_ref().is_none_or(|it| it.is_empty()));
+        let records = (results.iter().flatten().flatten()).flat_map(|data| &data.records);
+        let bytes: usize = records.map(|records| records.len()).sum();
+        if let Some(throttle) = &mut self.throttle {
+            throttle.add(now, bytes);
+        }
+        let is_empty = bytes == 0;
         let (mut imports, mut served, mut is_behind) = (Vec::new(), BTreeSet::new(), false);
         for (ticket, result) in asked.iter().copied().zip(results) {
             let (index, generation) = ticket;
@@ -366,6 +447,7 @@ impl<'a> Copier<'a> {
         let from = slot.cursor.fetch_offset();
         let step = slot.cursor.on_fetched(now, &fetched);
         let step = step.map_err(Fault::Permanent)?;
+        slot.awaited.get_or_insert((now, slot.cursor.source_end));
         if let Some(import) = &step.import {
             slot.bytes += import.batches.len() as u64;
             slot.offsets += slot.cursor.sent_end.abs_diff(from);
@@ -461,6 +543,10 @@ impl<'a> Copier<'a> {
 
     fn check_caught_up(&mut self, index: usize) {
         let slot = &mut self.slots[index];
+        let is_complete = |(_, end): &mut (Instant, i64)| slot.cursor.has_reached(*end);
+        if let Some((at, _)) = slot.awaited.take_if(is_complete) {
+            slot.complete_at = at;
+        }
         let has_reached = slot.goal.is_some_and(|goal| slot.cursor.has_reached(goal));
         let is_active = matches!(slot.state, State::Active { .. });
         if self.until == Until::CaughtUp && is_active && has_reached {
@@ -509,7 +595,8 @@ impl<'a> Copier<'a> {
             return;
         }
         for slot in self.slots.iter_mut() {
-            if self.promoted.contains(&slot.partition.topic.target_id) {
+            let is_removed = matches!(slot.state, State::Removed);
+            if !is_removed && self.promoted.contains(&slot.partition.topic.target_id) {
                 slot.leave(State::Promoted);
             }
         }

@@ -13,7 +13,8 @@ use chronik_protocol::ApiKey;
 use chronik_types::{CollectBTree, ErrorCode, IsolationLevel, PartitionId};
 use tokio::task::JoinSet;
 
-use crate::{Error, TopicCopy, requests};
+use crate::requests::{self, Listed};
+use crate::{Error, TopicCopy};
 
 const RETRY_WAIT: Duration = Duration::from_millis(100);
 
@@ -143,6 +144,14 @@ impl Endpoint {
         }
     }
 
+    /// A failed request to this cluster.
+    pub(crate) const fn error(&self, error: ClientError) -> Error {
+        match self.side {
+            Side::Source => Error::Source(error),
+            Side::Target => Error::Target(error),
+        }
+    }
+
     /// Finds the leaders with one Metadata request.
     pub(crate) async fn routes(&self, partitions: &[Partition]) -> Results<Route> {
         let names = partitions.iter().map(|it| it.topic.name.as_str());
@@ -238,6 +247,33 @@ impl Endpoint {
         spec: OffsetSpec,
         isolation: IsolationLevel,
     ) -> Results<i64> {
+        let offset = |listed: Result<Listed, Fault>| match listed?.offset {
+            ..0 => Err(Fault::Transient(format!(
+                "{}: the leader returned no offset",
+                self.side
+            ))),
+            offset => Ok(offset),
+        };
+        let listed = self.list_offsets(routes, spec, isolation).await;
+        listed.into_iter().map(offset).collect()
+    }
+
+    /// The greatest timestamp of each partition that has a record and whose leader responds.
+    pub(crate) async fn newest_times(&self, routes: &Results<Route>) -> Vec<Option<i64>> {
+        let (spec, isolation) = (OffsetSpec::MaxTimestamp, IsolationLevel::ReadUncommitted);
+        let listed = self.list_offsets(routes, spec, isolation).await;
+        let times = listed
+            .into_iter()
+            .map(|listed| Some(listed.ok()?.timestamp));
+        times.map(|time| time.filter(|time| *time >= 0)).collect()
+    }
+
+    async fn list_offsets(
+        &self,
+        routes: &Results<Route>,
+        spec: OffsetSpec,
+        isolation: IsolationLevel,
+    ) -> Results<Listed> {
         let side = self.side;
         let ask = move |connection, routes| {
             requests::list_offsets(side, connection, routes, spec, isolation)

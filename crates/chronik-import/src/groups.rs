@@ -1,15 +1,19 @@
 //! The groups that read the copied topics: whether they are idle, and their offsets.
 //!
-//! Keeps: offsets are written only for the topics that are being promoted. They replace those that a trial
-//! has left at the target, because records that are read twice do less harm than skipped ones.
+//! Keeps: offsets are written only for the topics that are being moved. They replace those that a trial
+//! has left, because records that are read twice do less harm than skipped ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_client::health::some_of;
 use chronik_client::{Client, ClientError, Commits, ListedGroup};
-use chronik_types::{CollectBTree, GroupProtocol};
+use chronik_types::CollectBTree;
 use tokio::task::JoinSet;
 
-const GROUPS_AT_ONCE: usize = 16;
+use crate::endpoint::Endpoint;
+use crate::{Error, Observer};
+
+pub(crate) const GROUPS_AT_ONCE: usize = 16;
 
 /// What a cluster's groups do with some topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,14 +22,14 @@ pub(crate) struct Groups {
     pub(crate) commits: BTreeMap<String, Commits>,
     /// The groups that have members, whatever those read.
     pub(crate) with_members: BTreeSet<String>,
+    /// The share groups, whose offsets are start offsets.
+    pub(crate) shares: BTreeSet<String>,
+    /// The share groups whose start offsets the cluster does not give, each with the reason.
+    unread: Vec<String>,
 }
 
-fn has_members(group: &ListedGroup) -> bool {
+pub(crate) fn has_members(group: &ListedGroup) -> bool {
     !matches!(group.state.as_str(), "Empty" | "Dead")
-}
-
-pub(crate) fn is_share_group(group: &ListedGroup) -> bool {
-    group.group_type == GroupProtocol::Share.name()
 }
 
 impl Groups {
@@ -34,16 +38,23 @@ impl Groups {
         client: &Client,
         topics: &BTreeSet<&str>,
     ) -> Result<Self, ClientError> {
-        let mut listed = client.list_groups().await?;
-        let with_members = listed.iter().filter(|group| has_members(group));
-        let with_members = with_members
-            .map(|group| group.group.clone())
-            .collect_btree();
-        listed.retain(|group| !is_share_group(group));
-        Ok(Self {
-            commits: client.stable_commits(&listed, topics).await?,
-            with_members,
-        })
+        let (listed, mut groups) = (client.list_groups().await?, Self::default());
+        for group in &listed {
+            let name = || group.group.clone();
+            groups.with_members.extend(has_members(group).then(name));
+            groups.shares.extend(group.is_share_group().then(name));
+        }
+        for (name, commits) in client.commits_of(&listed, topics, true).await {
+            match commits {
+                Ok(commits) if commits.is_empty() => {}
+                Ok(commits) => drop(groups.commits.insert(name, commits)),
+                Err(error) if groups.shares.contains(&name) && !error.is_retriable() => {
+                    groups.unread.push(format!("{name} ({error})"));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(groups)
     }
 
     /// The groups with a member that reads one of these topics, or may do so after a rebalance.
@@ -104,6 +115,67 @@ pub(crate) struct Plan {
     pub(crate) replaced: Vec<String>,
 }
 
+impl Endpoint {
+    /// Gives this cluster's groups the offsets that `from` has of these topics, or returns what prevents that.
+    pub(crate) async fn set_offsets(
+        &self,
+        from: &Groups,
+        topics: &BTreeSet<&str>,
+        observer: &dyn Observer,
+    ) -> Result<Option<String>, Error> {
+        let (client, side) = (&self.client, self.side);
+        let here = match from.commits.is_empty() {
+            true => Ok(Groups::default()),
+            false => Groups::read(client, topics).await,
+        };
+        let mut plan = match here {
+            Ok(here) => from.plan(&here),
+            Err(error) if error.is_retriable() => {
+                return Ok(Some(format!("the {side}'s groups ({error})")));
+            }
+            Err(error) => return Err(self.error(error)),
+        };
+        if !plan.busy.is_empty() {
+            return Ok(Some(format!(
+                "the consumers of {} to stop at the {side}, where their offsets must be set",
+                some_of(plan.busy)
+            )));
+        }
+        let mut unset = from.unread.clone();
+        for name in &from.shares {
+            if let Some(starts) = plan.commits.remove(name)
+                && let Err(error) = set_start_offsets(client, name, &starts).await
+            {
+                // A cluster may have no share groups at all, which is no reason to keep the topics.
+                if error.root().is_retriable() {
+                    return Err(self.error(error));
+                }
+                unset.push(format!("{name} ({error})"));
+            }
+        }
+        (commit(client, plan.commits).await).map_err(|error| self.error(error))?;
+        let warnings = [
+            (plan.kept, format!("these groups are running at the {side}, and keep their later offsets")),
+            (plan.replaced, format!("the copied offsets replace later ones at the {side}")),
+            (unset, "the positions of these share groups are not copied; set them with `chronik group reset-offsets` before their consumers start".to_owned()),
+        ];
+        for (names, text) in warnings.iter().filter(|(names, _)| !names.is_empty()) {
+            observer.warning(&format!("{text}: {}", some_of(names)));
+        }
+        Ok(None)
+    }
+}
+
+/// For a share group that has no members.
+pub(crate) async fn set_start_offsets(
+    client: &Client,
+    group: &str,
+    starts: &Commits,
+) -> Result<(), ClientError> {
+    let starts = starts.iter().map(|(place, it)| (place.clone(), it.offset));
+    (client.set_share_group_offsets(group, &starts.collect_btree())).await
+}
+
 /// Commits offsets for groups that have no members.
 pub(crate) async fn commit(
     client: &Client,
@@ -135,7 +207,7 @@ pub(crate) async fn commit(
 }
 
 /// Makes several calls at a time, up to the first failure.
-async fn for_each<A, T: Send + 'static, F>(
+pub(crate) async fn for_each<A, T: Send + 'static, F>(
     client: &Client,
     mut items: impl Iterator<Item = A>,
     call: impl Fn(Client, A) -> F,

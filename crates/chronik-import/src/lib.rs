@@ -1,18 +1,25 @@
 //! Imports topics with the same offsets: from another cluster (`chronik migrate`), or from a backup (`restore`).
 //!
 //! ```text
-//! source ─ Fetch ─► copy ─ ImportBatches ─► target: importing ─ promote ─► writable
+//! source ─ Fetch ─► copy ─ ImportBatches ─► target: importing ─ promote ─► writable ─ back ─► source
 //! ```
-//! Keeps: the source is only read, and all state is in the target, so every step can be interrupted and
-//! run again. Absent from a migration: ACLs, quotas, and the positions of share groups.
+//! Keeps: only `back` writes to the source, and all state is in the clusters, so every step can be
+//! interrupted and run again. Absent from a migration: users, whose passwords no request returns.
 
+mod back;
 mod copy;
 mod endpoint;
+mod follow;
 mod groups;
+mod plan;
 mod promote;
+mod quiet;
+mod reader;
 mod requests;
 mod restore;
+mod selection;
 mod settings;
+mod standby;
 mod target;
 mod topics;
 mod verify;
@@ -21,13 +28,20 @@ use std::fmt;
 
 use chronik_client::{Client, ClientError};
 
-pub use copy::{Copier, CopyProgress, CopyReport, Until};
+pub use back::Returned;
+use copy::Copier;
+pub use copy::{CopyProgress, CopyReport, Until};
 use endpoint::{Endpoint, Side};
+pub use follow::{CopyOptions, CopyRun, Followed};
+pub use plan::{Finding, MovePlan, PlanOptions, TopicPlan, plan};
 pub use promote::{PromoteOptions, Promoted};
+pub use quiet::QuietOptions;
 pub use restore::{
     PlannedTopic, Restore, RestoreOptions, Restored, SecurityPlan, TargetState, acl_binding,
 };
-pub use topics::{IfAbsent, Selection, TopicCopy};
+pub use selection::{Pattern, Selection};
+pub use standby::{Forced, ForcedTopic, Standby, TopicState, TopicStatus};
+pub use topics::{IfAbsent, TopicCopy};
 pub use verify::{Difference, TopicVerdict};
 
 /// A source, a target, and the receiver of messages for the operator.
@@ -58,6 +72,10 @@ pub trait Observer {
     fn copying(&self, progress: &CopyProgress);
     /// How many partitions have been compared.
     fn verifying(&self, done: usize, total: usize);
+    /// What a running copy has followed beside the records, after each interval.
+    fn following(&self, _: &Followed) {}
+    /// How many records have been copied back.
+    fn returning(&self, _: u64) {}
 }
 
 /// Why a step failed.

@@ -7,34 +7,24 @@
 //! Keeps: group offsets are written only before a topic's promotion, so a second run rewinds no group.
 //! Absent: fencing the source, which is only read; a write after the last observation is reported.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use chronik_client::ClientError;
 use chronik_client::health::some_of;
-use chronik_types::{CollectBTree, Instant};
 
 use crate::endpoint::{Bounds, Partition};
-use crate::groups::{self, Groups};
+use crate::groups::Groups;
+use crate::quiet::{Pending, QuietOptions, Wait, committing};
 use crate::{Copier, Error, IfAbsent, Migration, Selection, TopicCopy, Until};
-
-/// The shortest time between two observations of a busy source.
-const BUSY_WAIT: Duration = Duration::from_millis(250);
 
 /// How a promotion behaves.
 #[derive(Clone, Copy, Debug)]
 pub struct PromoteOptions {
     /// For topics that have no copy yet.
     pub replication_factor: Option<i16>,
-    /// How long the source must be unchanged.
-    pub idle: Duration,
-    /// How long to wait for that.
-    pub timeout: Duration,
+    /// How it waits for the source.
+    pub quiet: QuietOptions,
     /// Whether retention settings and compacted topics are compared first. Only their copies can miss a deletion.
     pub verifies: bool,
-    /// Whether the source's groups are waited for, and their offsets copied.
-    pub brings_groups: bool,
 }
 
 /// What a promotion has done.
@@ -48,76 +38,6 @@ pub struct Promoted {
     pub groups: Vec<String>,
 }
 
-/// The source at one moment.
-struct Observation {
-    at: Instant,
-    bounds: Vec<Bounds>,
-    /// `Err` while offsets are pending in a transaction, or a coordinator is loading.
-    groups: Result<Groups, ClientError>,
-    readers: Vec<String>,
-}
-
-/// The topics that are being promoted.
-struct Pending {
-    topics: Vec<Arc<TopicCopy>>,
-    partitions: Vec<Partition>,
-}
-
-impl Pending {
-    fn new(topics: Vec<Arc<TopicCopy>>) -> Self {
-        let partitions = Partition::all_of(&topics);
-        Self { topics, partitions }
-    }
-
-    fn names(&self) -> BTreeSet<&str> {
-        (self.topics.iter().map(|topic| topic.name.as_str())).collect_btree()
-    }
-
-    fn partitions_where(&self, applies: impl Fn(usize) -> bool) -> Option<String> {
-        let found = (self.partitions.iter().enumerate()).filter(|(at, _)| applies(*at));
-        let mut found = found.map(|(_, partition)| partition).peekable();
-        found.peek().is_some().then(|| some_of(found))
-    }
-
-    /// What keeps the source from being quiet at one moment.
-    fn busy_at(&self, seen: &Observation) -> Vec<String> {
-        let open = self.partitions_where(|at| seen.bounds[at].stable < seen.bounds[at].end);
-        let readers = (!seen.readers.is_empty()).then(|| some_of(&seen.readers));
-        let reasons = [
-            open.map(|names| format!("the open transactions in {names} to end")),
-            readers.map(|names| format!("the consumers of {names} to stop")),
-            (seen.groups.as_ref().err()).map(|error| format!("the groups' offsets ({error})")),
-        ];
-        reasons.into_iter().flatten().collect()
-    }
-
-    /// What has changed between two moments.
-    fn changed(&self, before: &Observation, after: &Observation) -> Vec<String> {
-        let written = self.partitions_where(|at| before.bounds[at].end != after.bounds[at].end);
-        let groups = before.groups.as_ref().ok().zip(after.groups.as_ref().ok());
-        let committing = groups.map(|(before, after)| committing(before, after));
-        let committing = committing.filter(|names| !names.is_empty() && after.readers.is_empty());
-        let reasons = [
-            written.map(|names| format!("the producers of {names} to stop")),
-            committing.map(|names| format!("{} to stop committing offsets", some_of(names))),
-        ];
-        reasons.into_iter().flatten().collect()
-    }
-}
-
-/// The groups whose offsets have changed.
-fn committing<'a>(before: &Groups, after: &'a Groups) -> Vec<&'a String> {
-    let commits = after.commits.iter();
-    let changed = commits.filter(|(name, commits)| before.commits.get(*name) != Some(commits));
-    changed.map(|(name, _)| name).collect()
-}
-
-/// Tells what a promotion waits for, and ends the wait at its timeout.
-struct Wait {
-    deadline: Instant,
-    told: String,
-}
-
 impl Migration<'_> {
     /// Returns once the selected topics take writes. An error says whether they do.
     pub async fn promote(
@@ -125,10 +45,12 @@ impl Migration<'_> {
         selection: &Selection,
         options: PromoteOptions,
     ) -> Result<Promoted, Error> {
-        let mut wait = Wait {
-            deadline: self.source.clock.now() + options.timeout,
-            told: String::new(),
-        };
+        let mut wait = Wait::new(
+            &self.source,
+            self.observer,
+            options.quiet,
+            "nothing was promoted",
+        );
         let (earlier, pending, quiet) = loop {
             let if_absent = IfAbsent::Create(options.replication_factor);
             let topics = self.open(selection, if_absent).await?.into_iter();
@@ -162,7 +84,8 @@ impl Migration<'_> {
         }
         let checked = async {
             self.target.await_promotion(&partitions).await?;
-            self.abort_imported_transactions(&partitions).await?;
+            // A running copy may have brought a late transaction without its marker.
+            self.target.abort_imported_transactions(&partitions).await?;
             self.written_since(&partitions, &ends).await
         };
         let written = checked.await.map_err(|error| {
@@ -185,7 +108,7 @@ impl Migration<'_> {
                 "the source was not checked for later writes, because these topics have too many partitions to record their ends: {unrecorded}"
             ));
         }
-        if let Some((_, groups)) = quiet.filter(|_| options.brings_groups) {
+        if let Some((_, groups)) = quiet.filter(|_| options.quiet.brings_groups) {
             self.warn_of_groups(&pending, &groups).await;
         }
         Ok(promoted)
@@ -205,7 +128,7 @@ impl Migration<'_> {
                 )));
             }
         }
-        if !options.brings_groups {
+        if !options.quiet.brings_groups {
             return Ok(());
         }
         let client = &self.source.client;
@@ -221,13 +144,6 @@ impl Migration<'_> {
             }
             self.observer.warning("the source hides the groups that its user may not describe; their offsets are not copied");
         }
-        let shares = listed.iter().filter(|group| groups::is_share_group(group));
-        let shares = some_of(shares.map(|group| &group.group));
-        if !shares.is_empty() {
-            self.observer.warning(&format!(
-                "the positions of share groups are not copied; set them with `chronik group reset-offsets` before their consumers start: {shares}"
-            ));
-        }
         Ok(())
     }
 
@@ -236,22 +152,14 @@ impl Migration<'_> {
         &self,
         pending: &Pending,
         options: PromoteOptions,
-        wait: &mut Wait,
+        wait: &mut Wait<'_>,
     ) -> Result<(Vec<Bounds>, Groups), Error> {
-        let mut before = self.observe(pending, options).await?;
+        let mut before = wait.observe(pending).await?;
         let (mut copied, mut verified) = (Vec::new(), None);
         loop {
             self.copy_rest(pending, &copied, &before.bounds).await?;
             copied.clone_from(&before.bounds);
-            let mut reasons = pending.busy_at(&before);
-            let was_quiet = reasons.is_empty();
-            let pause = if was_quiet { options.idle } else { BUSY_WAIT };
-            self.source.clock.sleep_until(before.at + pause).await;
-            let after = self.observe(pending, options).await?;
-            if was_quiet {
-                reasons = pending.busy_at(&after);
-            }
-            reasons.splice(0..0, pending.changed(&before, &after));
+            let (after, mut reasons) = wait.observe_after(pending, &before).await?;
             if let (true, Ok(groups)) = (reasons.is_empty(), &after.groups) {
                 let ends: Vec<_> = after.bounds.iter().map(|bounds| bounds.end).collect();
                 if verified.as_ref() != Some(&ends) && self.check_copy(pending, options).await? {
@@ -259,55 +167,15 @@ impl Migration<'_> {
                     verified = Some(ends);
                     continue;
                 }
-                reasons.extend(self.copy_offsets(pending, groups).await?);
+                let topics = pending.names();
+                reasons.extend((self.target.set_offsets(groups, &topics, self.observer)).await?);
                 if reasons.is_empty() {
                     return Ok((after.bounds, groups.clone()));
                 }
             }
-            self.keep_waiting(wait, &reasons).await?;
+            wait.keep_waiting(&reasons).await?;
             before = after;
         }
-    }
-
-    async fn keep_waiting(&self, wait: &mut Wait, reasons: &[String]) -> Result<(), Error> {
-        let text = reasons.join(", and for ");
-        if self.source.clock.now() >= wait.deadline {
-            return Err(Error::Failed(format!(
-                "nothing was promoted: timed out waiting for {text}"
-            )));
-        }
-        if wait.told != text {
-            self.observer.notice(&format!("waiting for {text}"));
-            wait.told = text;
-        }
-        tokio::time::sleep(BUSY_WAIT).await;
-        Ok(())
-    }
-
-    async fn observe(
-        &self,
-        pending: &Pending,
-        options: PromoteOptions,
-    ) -> Result<Observation, Error> {
-        let (client, topics) = (&self.source.client, pending.names());
-        let bounds = self.source.bounds(&pending.partitions).await?;
-        let groups = match options.brings_groups {
-            true => Groups::read(client, &topics).await,
-            false => Ok(Groups::default()),
-        };
-        if let Some(error) = groups.as_ref().err().filter(|error| !error.is_retriable()) {
-            return Err(Error::Source(error.clone()));
-        }
-        let readers = match &groups {
-            Ok(groups) => (groups.readers(client, &topics).await).map_err(Error::Source)?,
-            Err(_) => Vec::new(),
-        };
-        Ok(Observation {
-            at: self.source.clock.now(),
-            bounds,
-            groups,
-            readers,
-        })
     }
 
     async fn has_gained_partitions(&self, pending: &Pending) -> Result<bool, Error> {
@@ -362,80 +230,6 @@ impl Migration<'_> {
             Some(difference) => Err(cannot_promote(&difference.to_string())),
             None => Ok(true),
         }
-    }
-
-    /// Writes the groups' offsets, or returns what prevents that.
-    async fn copy_offsets(
-        &self,
-        pending: &Pending,
-        source: &Groups,
-    ) -> Result<Option<String>, Error> {
-        if source.commits.is_empty() {
-            return Ok(None);
-        }
-        let client = &self.target.client;
-        let target = match Groups::read(client, &pending.names()).await {
-            Ok(target) => target,
-            Err(error) if error.is_retriable() => {
-                return Ok(Some(format!("the target's groups ({error})")));
-            }
-            Err(error) => return Err(Error::Target(error)),
-        };
-        let plan = source.plan(&target);
-        if !plan.busy.is_empty() {
-            return Ok(Some(format!(
-                "the consumers of {} to stop at the target, where their offsets must be set",
-                some_of(plan.busy)
-            )));
-        }
-        groups::commit(client, plan.commits)
-            .await
-            .map_err(Error::Target)?;
-        for (names, text) in [
-            (
-                plan.kept,
-                "these groups are running at the target, and keep their later offsets",
-            ),
-            (
-                plan.replaced,
-                "the source's offsets replace later ones at the target",
-            ),
-        ] {
-            if !names.is_empty() {
-                self.observer
-                    .warning(&format!("{text}: {}", some_of(names)));
-            }
-        }
-        Ok(None)
-    }
-
-    /// A running copy may have brought a late transaction without its marker, which no coordinator would end.
-    async fn abort_imported_transactions(&self, partitions: &[Partition]) -> Result<(), Error> {
-        let mut partitions = partitions.to_vec();
-        partitions.retain(|it| it.id.get() < it.topic.target_partitions);
-        let bounds = self.target.bounds(&partitions).await?;
-        let open = (partitions.iter().zip(bounds)).filter(|(_, bounds)| bounds.stable < bounds.end);
-        let open: BTreeSet<_> = open
-            .map(|(it, _)| (it.topic.name.clone(), it.id))
-            .collect_btree();
-        if open.is_empty() {
-            return Ok(());
-        }
-        let client = &self.target.client;
-        for ((topic, id), producers) in client
-            .describe_producers(&open)
-            .await
-            .map_err(Error::Target)?
-        {
-            for producer in producers {
-                if producer.transaction_start.is_some() && producer.identity.id.is_imported() {
-                    let epoch = producer.coordinator_epoch;
-                    let aborted = client.write_abort_marker(&topic, id, producer.identity, epoch);
-                    aborted.await.map_err(Error::Target)?;
-                }
-            }
-        }
-        Ok(())
     }
 
     /// The partitions that the source has beyond these ends, with the offsets.

@@ -98,13 +98,20 @@ pub(crate) async fn fetch(
     Ok(results.collect())
 }
 
+/// Either is -1 if no record is as asked.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Listed {
+    pub(crate) offset: i64,
+    pub(crate) timestamp: i64,
+}
+
 pub(crate) async fn list_offsets(
     side: Side,
     connection: Connection,
     routes: Vec<(Route, ())>,
     spec: OffsetSpec,
     isolation: IsolationLevel,
-) -> Result<Results<i64>, ClientError> {
+) -> Result<Results<Listed>, ClientError> {
     let api = ApiKey::ListOffsets;
     let mut topics = BTreeMap::<&str, Vec<ListOffsetsPartition>>::new();
     for (route, ()) in &routes {
@@ -142,9 +149,10 @@ pub(crate) async fn list_offsets(
         let listed = found.get(&(partition.topic.name.as_str(), partition.id.get()));
         let listed = listed.ok_or_else(incomplete)?;
         ClientError::check(api, "", listed.error_code, None)?;
-        (listed.offset >= 0)
-            .then_some(listed.offset)
-            .ok_or_else(incomplete)
+        Ok(Listed {
+            offset: listed.offset,
+            timestamp: listed.timestamp,
+        })
     };
     let offsets = routes.iter().map(|(route, ())| offset(&route.partition));
     Ok(offsets

@@ -210,7 +210,7 @@ impl<'a> Restore<'a> {
         let names: Vec<_> = plan.iter().map(|it| it.name.clone()).collect();
         let mut retry = self.target.client.retry();
         let mut existing = loop {
-            let existing = self.existing(&names).await?;
+            let existing = self.target.existing(&names).await?;
             let Some(name) = names.iter().find(|name| !existing.contains_key(*name)) else {
                 break existing;
             };

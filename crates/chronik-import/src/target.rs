@@ -1,12 +1,12 @@
 //! The steps at the target that a migration and a restore share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_client::health::some_of;
 use chronik_client::{ConfigChange, NewTopic};
 use chronik_controller::topic_import::{self, Promotion};
-use chronik_types::ErrorCode;
+use chronik_types::{CollectBTree, ErrorCode};
 
 use crate::endpoint::{Bounds, Endpoint, Fault, Partition, with_nothing};
 use crate::settings::Translated;
@@ -32,26 +32,7 @@ impl Endpoint {
     /// Returns how the copies differ from their originals, as sentences. A large topic gets its other partitions
     /// from [`Self::add_partitions`].
     pub(crate) async fn create(&self, copies: Vec<NewCopy>) -> Result<Vec<String>, Error> {
-        let (mut topics, mut remarks) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
-        for copy in copies {
-            let (replicas, had, mut settings) =
-                (copy.replicas, copy.original_replicas, copy.settings);
-            if replicas != had {
-                let remark = format!("the replication factor is {replicas} instead of {had}");
-                settings.remarks.push(remark);
-            }
-            for remark in settings.remarks {
-                remarks.entry(remark).or_default().push(copy.name.clone());
-            }
-            let source = topic_import::SOURCE.to_owned();
-            settings.configs.insert(source, copy.identity);
-            topics.push(NewTopic {
-                name: copy.name,
-                partitions: Some(copy.partitions.min(PARTITIONS_PER_REQUEST)),
-                replication_factor: Some(replicas),
-                configs: settings.configs.into_iter().collect(),
-            });
-        }
+        let (topics, remarks) = new_topics(copies);
         for topics in in_requests(&topics) {
             let created = self.client.create_missing_topics(topics).await;
             created.map_err(Error::Target)?;
@@ -121,10 +102,80 @@ impl Endpoint {
         };
         (self.until_all_succeed(&partitions, attempt).await).map(drop)
     }
+
+    /// Ends the imported transactions that have no marker, which no coordinator would do.
+    pub(crate) async fn abort_imported_transactions(
+        &self,
+        partitions: &[Partition],
+    ) -> Result<(), Error> {
+        let mut partitions = partitions.to_vec();
+        partitions.retain(|it| it.id.get() < it.topic.target_partitions);
+        let bounds = self.bounds(&partitions).await?;
+        let open = (partitions.iter().zip(bounds)).filter(|(_, bounds)| bounds.stable < bounds.end);
+        let open: BTreeSet<_> = open
+            .map(|(it, _)| (it.topic.name.clone(), it.id))
+            .collect_btree();
+        if open.is_empty() {
+            return Ok(());
+        }
+        let client = &self.client;
+        let described = client.describe_producers(&open).await;
+        for ((topic, id), producers) in described.map_err(Error::Target)? {
+            for producer in producers {
+                if producer.transaction_start.is_some() && producer.identity.id.is_imported() {
+                    let epoch = producer.coordinator_epoch;
+                    let aborted = client.write_abort_marker(&topic, id, producer.identity, epoch);
+                    aborted.await.map_err(Error::Target)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Those of these topics that take imports.
+    pub(crate) async fn importing(&self, names: &[String]) -> Result<BTreeSet<String>, Error> {
+        let mut importing = BTreeSet::new();
+        for names in names.chunks(TOPICS_PER_REQUEST) {
+            let configs = (self.client).configs_of_topics(names, Some(&[topic_import::SOURCE]));
+            for (name, configs) in names.iter().zip(configs.await.map_err(Error::Target)?) {
+                importing.extend(
+                    configs
+                        .iter()
+                        .any(|it| it.value.is_some())
+                        .then(|| name.clone()),
+                );
+            }
+        }
+        Ok(importing)
+    }
+}
+
+/// What to request, and the topics by each way in which they differ from their originals.
+pub(crate) fn new_topics(copies: Vec<NewCopy>) -> (Vec<NewTopic>, BTreeMap<String, Vec<String>>) {
+    let (mut topics, mut remarks) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
+    for copy in copies {
+        let (replicas, had, mut settings) = (copy.replicas, copy.original_replicas, copy.settings);
+        if replicas != had {
+            let remark = format!("the replication factor is {replicas} instead of {had}");
+            settings.remarks.push(remark);
+        }
+        for remark in settings.remarks {
+            remarks.entry(remark).or_default().push(copy.name.clone());
+        }
+        let source = topic_import::SOURCE.to_owned();
+        settings.configs.insert(source, copy.identity);
+        topics.push(NewTopic {
+            name: copy.name,
+            partitions: Some(copy.partitions.min(PARTITIONS_PER_REQUEST)),
+            replication_factor: Some(replicas),
+            configs: settings.configs.into_iter().collect(),
+        });
+    }
+    (topics, remarks)
 }
 
 /// Splits topics into runs that one CreateTopics request can hold.
-fn in_requests(topics: &[NewTopic]) -> impl Iterator<Item = &[NewTopic]> {
+pub(crate) fn in_requests(topics: &[NewTopic]) -> impl Iterator<Item = &[NewTopic]> {
     let records = |topic: &NewTopic| {
         let configs = i32::try_from(topic.configs.len()).unwrap_or(0);
         1 + topic.partitions.unwrap_or(1) + configs

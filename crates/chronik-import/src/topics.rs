@@ -3,41 +3,24 @@
 //! Keeps: nothing is created unless every selected topic can be copied, and a topic of the target that
 //! is not a copy of this source is never touched.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use chronik_client::health::some_of;
 use chronik_client::{ClientError, ConfigEntry, Topic};
 use chronik_controller::registry_topic;
 use chronik_controller::topic_import::{self, Promotion};
 use chronik_protocol::ApiKey;
-use chronik_types::{CollectBTree, ErrorCode, TopicId, Uuid};
+use chronik_types::{ErrorCode, TopicId, Uuid};
 
+use crate::endpoint::Endpoint;
 use crate::target::NewCopy;
-use crate::{Error, Migration, settings};
+use crate::{Error, Migration, Selection, settings};
 
-/// Topics that belong to a cluster's own coordinators and storage.
-const NEVER_COPIED: [&str; 4] = [
-    "__consumer_offsets",
-    "__transaction_state",
-    "__share_group_state",
-    "__remote_log_metadata",
-];
-/// Kafka 3.0 added this version of OffsetFetch, which reads many groups at once.
-const OFFSET_FETCH_MIN: i16 = 8;
-const WATCH_INTERVAL: Duration = Duration::from_secs(30);
+/// Kafka 2.8 added this version of Metadata, which has topic ids.
+const METADATA_MIN: i16 = 10;
 /// Topics in one request for settings.
 pub(crate) const TOPICS_PER_REQUEST: usize = 100;
-
-/// The topics that a command is about.
-#[derive(Clone, Debug, Default)]
-pub struct Selection {
-    /// `None` selects all topics of the source.
-    pub names: Option<BTreeSet<String>>,
-    /// Left out in either case.
-    pub excluded: BTreeSet<String>,
-}
 
 /// What to do about a topic that has no copy yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,6 +78,23 @@ impl TopicCopy {
         })
     }
 
+    /// A topic that has no copy, for requests to the source alone.
+    pub(crate) fn of_source(name: &str, topic: &Topic) -> Self {
+        Self {
+            name: name.to_owned(),
+            partitions: count(topic),
+            target_partitions: 0,
+            source_id: topic.id,
+            target_id: TopicId::new(Uuid::default()),
+            identity: String::new(),
+            is_at_source: true,
+            tombstone_retention: None,
+            promotion: None,
+            retention: Vec::new(),
+            keeps_less: None,
+        }
+    }
+
     /// Whether the copy takes writes instead of imports.
     pub fn is_promoted(&self) -> bool {
         self.promotion.is_some()
@@ -113,33 +113,175 @@ fn identity(cluster: &str, topic: &Topic) -> String {
     format!("{cluster}/{}", id.unwrap_or_default())
 }
 
-fn count(topic: &Topic) -> i32 {
+pub(crate) fn count(topic: &Topic) -> i32 {
     i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
 }
 
-/// The copy that a topic of the target is, if it came from this cluster.
-fn as_copy(
-    name: &str,
-    cluster: &str,
-    (original, copy): (Option<&Topic>, &Topic),
-    configs: &[ConfigEntry],
-) -> Option<TopicCopy> {
-    let mut copy = TopicCopy::of_target(name, copy, configs)?;
-    let id = copy.identity.strip_prefix(cluster)?.strip_prefix('/')?;
-    copy.source_id = id.parse::<Uuid>().ok().map(TopicId::new);
-    // A source that was upgraded meanwhile may have given its topics ids.
-    let original = original.filter(|it| copy.source_id.is_none() || it.id == copy.source_id);
-    copy.partitions = original.map_or(copy.partitions, count);
-    copy.is_at_source = original.is_some();
-    Some(copy)
+impl TopicCopy {
+    /// The id of the cluster that it was copied from; `None` for a restored topic.
+    pub(crate) fn source_cluster(&self) -> Option<&str> {
+        let (cluster, id) = self.identity.split_once('/')?;
+        (!id.contains('/')).then_some(cluster)
+    }
+
+    /// Whether the source's topic of this name is the one that was copied. A source that was upgraded meanwhile
+    /// may have given its topics ids.
+    pub(crate) fn is_copy_of(&self, original: &Topic) -> bool {
+        self.source_id.is_none() || original.id == self.source_id
+    }
+
+    /// Adds what the source says, if the copy came from this cluster.
+    fn paired(mut self, cluster: &str, original: Option<&Topic>) -> Option<Self> {
+        let id = self.identity.strip_prefix(cluster)?.strip_prefix('/')?;
+        self.source_id = id.parse::<Uuid>().ok().map(TopicId::new);
+        let original = original.filter(|it| self.is_copy_of(it));
+        self.partitions = original.map_or(self.partitions, count);
+        self.is_at_source = original.is_some();
+        Some(self)
+    }
 }
 
 /// The selected topics, by what the target has of them.
 #[derive(Default)]
-struct Survey {
-    copies: Vec<TopicCopy>,
-    absent: Vec<String>,
-    foreign: Vec<String>,
+pub(crate) struct Survey {
+    pub(crate) copies: Vec<TopicCopy>,
+    pub(crate) absent: Vec<String>,
+    /// Those of the target that are not copies from this source.
+    pub(crate) foreign: Vec<String>,
+}
+
+/// What a new topic gets at the target.
+pub(crate) struct Defaults {
+    pub(crate) replicas: i16,
+    pub(crate) brokers: i16,
+    pub(crate) configs: BTreeMap<String, String>,
+}
+
+impl Endpoint {
+    /// The id of a source. Fails for one that is too old.
+    pub(crate) async fn source_id(&self) -> Result<String, Error> {
+        let failed = |text: &str| Error::Failed(text.to_owned());
+        let version = self.client.version_of(ApiKey::Metadata).await;
+        if version.map_err(Error::Source)? < METADATA_MIN {
+            return Err(failed(
+                "the source is older than Kafka 2.8, which is not supported",
+            ));
+        }
+        (self.client.cluster().id.clone()).ok_or_else(|| failed("the source has no cluster id"))
+    }
+
+    /// Fails unless this cluster can import from the one with this id.
+    pub(crate) async fn check_target(&self, source: &str) -> Result<(), Error> {
+        if self.client.cluster().id.as_deref() == Some(source) {
+            let text = "the source and the target have the same cluster id: --from names the cluster to copy from, and --bootstrap the one to copy to";
+            return Err(Error::Failed(text.to_owned()));
+        }
+        match self.client.version_of(ApiKey::ImportBatches).await {
+            Ok(_) => Ok(()),
+            Err(ClientError::Version { addr, .. }) => Err(Error::Failed(format!(
+                "the target {addr} cannot import: --bootstrap must name a cluster of Chronik 0.3 or later"
+            ))),
+            Err(error) => Err(Error::Target(error)),
+        }
+    }
+
+    /// Whether this user may not describe every topic, so that a list of all topics may lack some.
+    pub(crate) async fn hides_topics(&self) -> Result<bool, Error> {
+        let asked = self.client.metadata(&["__no_such_topic"]).await;
+        let (_, failed) = asked.map_err(|error| self.error(error))?;
+        Ok((failed.iter()).any(|(_, code)| *code == ErrorCode::TopicAuthorizationFailed))
+    }
+
+    /// Those of these topics that the target has, each as a copy if it was imported.
+    pub(crate) async fn existing(
+        &self,
+        names: &[String],
+    ) -> Result<BTreeMap<String, Option<TopicCopy>>, Error> {
+        let topics = self.client.all_topics().await.map_err(Error::Target)?;
+        let present = names.iter().filter(|name| topics.contains_key(*name));
+        let present: Vec<_> = present.cloned().collect();
+        let keys = [topic_import::SOURCE, topic_import::PROMOTED];
+        let keys = [&keys[..], &settings::RETENTION].concat();
+        let mut found = BTreeMap::new();
+        for names in present.chunks(TOPICS_PER_REQUEST) {
+            let configs = self.client.configs_of_topics(names, Some(&keys)).await;
+            for (name, configs) in names.iter().zip(configs.map_err(Error::Target)?) {
+                let copy = TopicCopy::of_target(name, &topics[name], &configs);
+                found.insert(name.clone(), copy);
+            }
+        }
+        Ok(found)
+    }
+
+    /// What the target has of these topics of the source with the id `cluster`.
+    pub(crate) async fn survey(
+        &self,
+        cluster: &str,
+        names: &[String],
+        originals: &BTreeMap<String, Topic>,
+    ) -> Result<Survey, Error> {
+        let (mut existing, mut survey) = (self.existing(names).await?, Survey::default());
+        for name in names {
+            let pair = |copy: Option<TopicCopy>| copy?.paired(cluster, originals.get(name));
+            match existing.remove(name).map(pair) {
+                Some(Some(copy)) => survey.copies.push(copy),
+                Some(None) => survey.foreign.push(name.clone()),
+                None => survey.absent.push(name.clone()),
+            }
+        }
+        Ok(survey)
+    }
+
+    /// `name` is a topic that the target lacks.
+    pub(crate) async fn defaults(&self, name: &str) -> Result<Defaults, Error> {
+        let defaults = self.client.topic_defaults(name).await;
+        let (replicas, configs) = defaults.map_err(Error::Target)?;
+        Ok(Defaults {
+            replicas,
+            brokers: i16::try_from(self.client.cluster().brokers.len()).unwrap_or(i16::MAX),
+            configs,
+        })
+    }
+
+    /// The copies to create of these topics of the source.
+    pub(crate) async fn new_copies(
+        &self,
+        (cluster, originals): (&str, &BTreeMap<String, Topic>),
+        names: &[String],
+        defaults: &Defaults,
+        replicas: Option<i16>,
+    ) -> Result<Vec<NewCopy>, Error> {
+        let mut copies = Vec::with_capacity(names.len());
+        for names in names.chunks(TOPICS_PER_REQUEST) {
+            let configs = self.client.configs_of_topics(names, None).await;
+            for (name, configs) in names.iter().zip(configs.map_err(Error::Source)?) {
+                let (original, had) = (&originals[name], replication_factor(&originals[name]));
+                let replicas = replicas.unwrap_or_else(|| defaults.replicas_for(had));
+                copies.push(NewCopy {
+                    name: name.clone(),
+                    identity: identity(cluster, original),
+                    partitions: count(original),
+                    replicas,
+                    original_replicas: had,
+                    settings: settings::translate(&configs, &defaults.configs, replicas),
+                });
+            }
+        }
+        Ok(copies)
+    }
+}
+
+impl Defaults {
+    /// For a topic that had this many at the source.
+    pub(crate) fn replicas_for(&self, had: i16) -> i16 {
+        self.replicas.max(had.min(self.brokers))
+    }
+}
+
+pub(crate) fn replication_factor(topic: &Topic) -> i16 {
+    // A partition that is being moved has more.
+    let least = topic.partitions.values().map(|it| it.replicas.len()).min();
+    i16::try_from(least.unwrap_or(1)).unwrap_or(i16::MAX)
 }
 
 impl Migration<'_> {
@@ -153,8 +295,8 @@ impl Migration<'_> {
         let originals = self.source.client.all_topics().await;
         let originals = originals.map_err(Error::Source)?;
         let cluster = self.check_clusters().await?;
-        let names = select(selection, &originals)?;
-        let mut survey = self.survey(&cluster, &names, &originals).await?;
+        let names = selection.select(&originals)?;
+        let mut survey = self.target.survey(&cluster, &names, &originals).await?;
         refuse_unusable(&survey, &originals, if_absent)?;
         if let IfAbsent::Create(replicas) = if_absent {
             if !survey.absent.is_empty() {
@@ -169,6 +311,21 @@ impl Migration<'_> {
         Ok(survey.copies.into_iter().map(Arc::new).collect())
     }
 
+    /// What the target has of the selected topics, and all topics of the source. Changes nothing.
+    pub(crate) async fn survey(
+        &self,
+        selection: &Selection,
+    ) -> Result<(Survey, BTreeMap<String, Topic>), Error> {
+        let originals = self.source.client.all_topics().await;
+        let originals = originals.map_err(Error::Source)?;
+        let cluster = self.check_clusters().await?;
+        let names = selection.select(&originals)?;
+        Ok((
+            self.target.survey(&cluster, &names, &originals).await?,
+            originals,
+        ))
+    }
+
     /// Warns if the source's user may not describe everything, because the source then leaves things out silently.
     pub async fn warn_of_hidden(
         &self,
@@ -176,11 +333,7 @@ impl Migration<'_> {
         of_groups: bool,
     ) -> Result<(), Error> {
         let client = &self.source.client;
-        let (_, failed) = (client.metadata(&["__no_such_topic"]).await).map_err(Error::Source)?;
-        let hides_topics = failed
-            .iter()
-            .any(|it| it.1 == ErrorCode::TopicAuthorizationFailed);
-        if hides_topics && selection.names.is_none() {
+        if selection.names.is_none() && self.source.hides_topics().await? {
             (self.observer).warning("the source hides the topics that its user may not describe, so --all may miss some");
         }
         if of_groups
@@ -194,86 +347,11 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Warns when the source adds partitions to these topics. Never returns.
-    pub async fn watch_partitions(&self, topics: &[Arc<TopicCopy>]) {
-        let mut watched: Vec<_> = topics
-            .iter()
-            .filter(|it| it.is_at_source && !it.is_promoted())
-            .collect();
-        loop {
-            tokio::time::sleep(WATCH_INTERVAL).await;
-            let names: Vec<_> = watched.iter().map(|topic| topic.name.as_str()).collect();
-            // The copy reports a source that is down.
-            let Ok((cluster, _)) = self.source.client.metadata(&names).await else {
-                continue;
-            };
-            let has_grown = |topic: &mut &Arc<TopicCopy>| {
-                cluster
-                    .topics
-                    .get(&topic.name)
-                    .is_some_and(|now| count(now) > topic.partitions)
-            };
-            for topic in watched.extract_if(.., has_grown) {
-                let name = &topic.name;
-                self.observer.warning(&format!(
-                    "{name} has new partitions at the source: restart the copy to include them"
-                ));
-            }
-        }
-    }
-
     /// Returns the source's cluster id.
-    async fn check_clusters(&self) -> Result<String, Error> {
-        let failed = |text: &str| Err(Error::Failed(text.to_owned()));
-        let source = self.source.client.version_of(ApiKey::OffsetFetch).await;
-        if source.map_err(Error::Source)? < OFFSET_FETCH_MIN {
-            return failed("the source is older than Kafka 3.0, which is not supported");
-        }
-        let Some(id) = self.source.client.cluster().id.clone() else {
-            return failed("the source has no cluster id");
-        };
-        if self.target.client.cluster().id.as_ref() == Some(&id) {
-            return failed(
-                "the source and the target have the same cluster id: --from names the cluster to copy from, and --bootstrap the one to copy to",
-            );
-        }
-        match self.target.client.version_of(ApiKey::ImportBatches).await {
-            Ok(_) => Ok(id),
-            Err(ClientError::Version { addr, .. }) => failed(&format!(
-                "the target {addr} cannot import: --bootstrap must name a cluster of Chronik 0.3 or later"
-            )),
-            Err(error) => Err(Error::Target(error)),
-        }
-    }
-
-    async fn survey(
-        &self,
-        cluster: &str,
-        names: &[String],
-        originals: &BTreeMap<String, Topic>,
-    ) -> Result<Survey, Error> {
-        let target = &self.target.client;
-        let existing = target.all_topics().await.map_err(Error::Target)?;
-        let mut survey = Survey::default();
-        let (present, absent): (Vec<_>, _) =
-            (names.iter().cloned()).partition(|name| existing.contains_key(name));
-        survey.absent = absent;
-        let keys = [
-            &[topic_import::SOURCE, topic_import::PROMOTED][..],
-            &settings::RETENTION,
-        ]
-        .concat();
-        for names in present.chunks(TOPICS_PER_REQUEST) {
-            let configs = target.configs_of_topics(names, Some(&keys)).await;
-            for (name, configs) in names.iter().zip(configs.map_err(Error::Target)?) {
-                let topics = (originals.get(name), &existing[name]);
-                match as_copy(name, cluster, topics, &configs) {
-                    Some(copy) => survey.copies.push(copy),
-                    None => survey.foreign.push(name.clone()),
-                }
-            }
-        }
-        Ok(survey)
+    pub(crate) async fn check_clusters(&self) -> Result<String, Error> {
+        let id = self.source.source_id().await?;
+        self.target.check_target(&id).await?;
+        Ok(id)
     }
 
     /// Another command may have created the same names, and a node may not know the new topics yet.
@@ -285,7 +363,7 @@ impl Migration<'_> {
     ) -> Result<Survey, Error> {
         let mut retry = self.target.client.retry();
         loop {
-            let survey = self.survey(cluster, names, originals).await?;
+            let survey = self.target.survey(cluster, names, originals).await?;
             refuse_unusable(&survey, originals, IfAbsent::Create(None))?;
             let Some(name) = survey.absent.first() else {
                 return Ok(survey);
@@ -302,30 +380,9 @@ impl Migration<'_> {
         originals: &BTreeMap<String, Topic>,
         replicas: Option<i16>,
     ) -> Result<(), Error> {
-        let target = &self.target.client;
-        let defaults = target.topic_defaults(&names[0]).await;
-        let (default_replicas, defaults) = defaults.map_err(Error::Target)?;
-        let brokers = i16::try_from(target.cluster().brokers.len()).unwrap_or(i16::MAX);
-        let mut copies = Vec::with_capacity(names.len());
-        for names in names.chunks(TOPICS_PER_REQUEST) {
-            let configs = self.source.client.configs_of_topics(names, None).await;
-            for (name, configs) in names.iter().zip(configs.map_err(Error::Source)?) {
-                let original = &originals[name];
-                let partitions = original.partitions.values();
-                // A partition that is being moved has more.
-                let had = partitions.map(|it| it.replicas.len()).min().unwrap_or(1);
-                let had = i16::try_from(had).unwrap_or(i16::MAX);
-                let replicas = replicas.unwrap_or_else(|| default_replicas.max(had.min(brokers)));
-                copies.push(NewCopy {
-                    name: name.clone(),
-                    identity: identity(cluster, original),
-                    partitions: count(original),
-                    replicas,
-                    original_replicas: had,
-                    settings: settings::translate(&configs, &defaults, replicas),
-                });
-            }
-        }
+        let defaults = self.target.defaults(&names[0]).await?;
+        let copies = (self.source).new_copies((cluster, originals), names, &defaults, replicas);
+        let copies = copies.await?;
         let remarks = self.target.create(copies).await?;
         self.observer.notice(&format!("created {}", some_of(names)));
         for remark in remarks {
@@ -357,32 +414,7 @@ impl Migration<'_> {
     }
 }
 
-fn select(
-    selection: &Selection,
-    originals: &BTreeMap<String, Topic>,
-) -> Result<Vec<String>, Error> {
-    let is_internal = |name: &String| {
-        NEVER_COPIED.contains(&name.as_str()) || originals.get(name).is_some_and(|it| it.internal)
-    };
-    let all = || {
-        let names = originals.keys().filter(|name| !is_internal(name));
-        names.cloned().collect_btree()
-    };
-    let names: BTreeSet<String> = selection.names.clone().unwrap_or_else(all);
-    let names: Vec<_> = names.difference(&selection.excluded).cloned().collect();
-    if let Some(name) = names.iter().find(|name| is_internal(name)) {
-        return Err(Error::Failed(format!(
-            "{name} belongs to the source's brokers and is never copied; `chronik migrate promote` brings the groups' offsets"
-        )));
-    }
-    if names.is_empty() {
-        let text = "no topic is selected: the source has none that this user may describe, or all are excluded";
-        return Err(Error::Failed(text.to_owned()));
-    }
-    Ok(names)
-}
-
-fn refuse_unusable(
+pub(crate) fn refuse_unusable(
     survey: &Survey,
     originals: &BTreeMap<String, Topic>,
     if_absent: IfAbsent,

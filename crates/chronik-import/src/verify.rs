@@ -4,7 +4,6 @@
 //! out. After a promotion the target's new records are left out too, but the source's are a difference.
 
 mod compare;
-mod reader;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,9 +12,9 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 use crate::endpoint::{Bounds, Endpoint, Partition};
+use crate::reader::ReadError;
 use crate::{Error, Migration, TopicCopy};
 use compare::{Comparison, Found};
-use reader::ReadError;
 
 const PARTITIONS_AT_ONCE: usize = 8;
 /// How often a comparison starts again because retention has overtaken it.

@@ -117,6 +117,10 @@ impl chronik_console::User for User {
         self.0.advertised_addresses()
     }
 
+    fn is_importing(&self, topic: &str) -> bool {
+        self.0.is_importing(topic)
+    }
+
     fn has_registry(&self) -> bool {
         self.0.has_registry()
     }

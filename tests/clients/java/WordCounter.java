@@ -5,10 +5,12 @@
 // It repartitions the input by value, counts in a store with a changelog, and writes every count. While it is running it
 // prints "active N standby M" whenever the numbers of its tasks change. On SIGTERM it leaves the group.
 // With -Dstate=FOLDER the store is RocksDB in that folder, and each line begins with the ids of the active tasks.
+// With -Dlogin=FILE it also has the properties of that file.
 
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Map;
+import java.util.Properties;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.CloseOptions;
 import org.apache.kafka.streams.KafkaStreams;
@@ -30,7 +32,11 @@ public class WordCounter {
             .mapValues(count -> count.toString())
             .to(args[2]);
         Path state = folder == null ? Files.createTempDirectory("word-counter") : Path.of(folder);
-        var streams = new KafkaStreams(builder.build(), new StreamsConfig(Map.of(
+        var config = new Properties();
+        if (System.getProperty("login") != null) {
+            config.load(Files.newBufferedReader(Path.of(System.getProperty("login"))));
+        }
+        config.putAll(Map.of(
             "bootstrap.servers", args[4],
             "application.id", args[0],
             "client.id", "counter",
@@ -38,7 +44,8 @@ public class WordCounter {
             "processing.guarantee", "exactly_once_v2",
             "state.dir", state.toString(),
             "default.key.serde", Serdes.StringSerde.class,
-            "default.value.serde", Serdes.StringSerde.class)));
+            "default.value.serde", Serdes.StringSerde.class));
+        var streams = new KafkaStreams(builder.build(), new StreamsConfig(config));
         var leave = CloseOptions.groupMembershipOperation(CloseOptions.GroupMembershipOperation.LEAVE_GROUP);
         Runtime.getRuntime().addShutdownHook(new Thread(() -> streams.close(leave)));
         streams.start();

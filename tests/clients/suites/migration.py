@@ -2,17 +2,19 @@
 
 import copy
 import json
+import os
+import subprocess
 import threading
 import time
 from contextlib import ExitStack
 
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import ConfigResource
-from harness import CODECS, RECORDS, Context, Started, eventually, test
+from harness import CODECS, INSTALLED, RECORDS, Context, Started, eventually, test
 from records import START_MS, Record, sample
 
 from suites import confluent
-from suites.mirror_maker import reserve_port, start_kafka, write_properties
+from suites.mirror_maker import reserve_port, serving, start_kafka, write_properties
 from suites.registry import chronik
 
 SOURCE_SETTINGS = {
@@ -27,6 +29,7 @@ ELECTION_ERRORS = [
     KafkaError.LEADER_NOT_AVAILABLE,
     KafkaError.NOT_LEADER_FOR_PARTITION,
 ]
+KAFKAS = ["kafka", "kafka-3.9", "kafka-2.8"]
 LIVE_PARTITIONS = 3
 WAIT_SECONDS = 60
 
@@ -171,12 +174,77 @@ def assert_same(source: Context, target: Context, topics: dict[str, str]) -> Non
                 assert sides[0] == sides[1], (name, partition, isolation)
 
 
-@test("migration.moves", RECORDS, ["java"], 300, ["chronik", "kafka"], alone=True, registry=True, long=["kafka"])
+def start_zookeeper_kafka(context: Context, version: str) -> Context:
+    java = context.java_machine(libs=os.path.join(INSTALLED, f"zookeeper-kafka-{version}", "libs"))
+    with reserve_port() as first, reserve_port() as second:
+        broker, port = f"127.0.0.1:{first.getsockname()[1]}", second.getsockname()[1]
+        zookeeper = {"dataDir": context.path("zookeeper"), "clientPort": port, "clientPortAddress": "127.0.0.1"}
+        file = write_properties(context, zookeeper | {"admin.enableServer": "false"})
+        Started(context, [*java, "org.apache.zookeeper.server.ZooKeeperServerMain", file])
+        properties = {
+            "broker.id": 1,
+            "listeners": f"PLAINTEXT://{broker}",
+            "log.dirs": context.path("kafka"),
+            "zookeeper.connect": f"127.0.0.1:{port}",
+            "zookeeper.connection.timeout.ms": WAIT_SECONDS * 1000,
+            "offsets.topic.replication.factor": 1,
+            "offsets.topic.num.partitions": 1,
+            "group.initial.rebalance.delay.ms": 0,
+            "log.cleaner.dedupe.buffer.size": 4 << 20,
+        }
+        file = write_properties(context, properties | SOURCE_SETTINGS)
+        return serving(context, Started(context, [*java, "kafka.Kafka", file]), broker)
+
+
+@test("migration.old_formats", RECORDS, ["java"], 120, alone=True, registry=True, long=True)
+def old_formats(context: Context) -> None:
+    source = start_zookeeper_kafka(context, "2.8")
+    old = confluent.create_topic(source, "old", 1, {"message.format.version": "0.10.2"})
+    producer = Producer({"bootstrap.servers": source.bootstrap})
+    for topic in [old, confluent.create_topic(source, "new")]:
+        producer.produce(topic, b"value")
+    assert producer.flush(WAIT_SECONDS) == 0
+    words = [context.chronik, "migrate", "plan", "--json", "--from", source.bootstrap, "-b", context.bootstrap]
+    planned = subprocess.run(words, stdout=subprocess.PIPE, check=False)
+    blockers = [it for it in json.loads(planned.stdout)["findings"] if it["blocker"]]
+    assert planned.returncode == 1 and [it["names"] for it in blockers] == [[old]], blockers
+    assert "message format 0 or 1" in blockers[0]["text"]
+
+
+@test("migration.forced", RECORDS, ["java"], 180, alone=True, registry=True, long=True)
+def forced(target: Context) -> None:
+    """Kafka is killed within a transaction."""
+    source = start_kafka(target, SOURCE_SETTINGS)
+    topic = confluent.create_topic(source, "forced")
+    transact(source, topic, [True])
+    producer = Producer({"bootstrap.servers": source.bootstrap, "transactional.id": "killed"})
+    producer.init_transactions(WAIT_SECONDS)
+    producer.begin_transaction()
+    producer.produce(topic, b"open")
+    assert producer.flush(WAIT_SECONDS) == 0
+    confluent.produce(source, topic, [Record(None, b"behind it", [], int(time.time() * 1000))])
+    addresses = ["--from", source.bootstrap, "-b", target.bootstrap]
+    copying = Started(target, [target.chronik, "migrate", "copy", topic, *addresses])
+    eventually("the copy catches up", lambda: "caught up" in copying.complained(), WAIT_SECONDS)
+    source.node.program.kill()
+    assert len(read(target, topic, 0)) == 3
+
+    chronik(target, "migrate", "promote", topic, "--force", "--yes")
+    transact(target, topic, [True])
+    values = [record.value.decode() for _, record in read(target, topic, 0)]
+    committed = [f"committed 0.{part}" for part in range(3)]
+    assert values == [*committed, "behind it", *committed], values
+    assert copying.program.wait(WAIT_SECONDS) == 0, copying.complained()
+
+
+@test("migration.moves", RECORDS, ["java"], 300, ["chronik", *KAFKAS], alone=True, registry=True, long=KAFKAS)
 def moves(context: Context, origin: str) -> None:
     with ExitStack() as ports:
         settings = {"group.initial.rebalance.delay.ms": 0}
         if origin == "kafka":
             source = start_kafka(context, SOURCE_SETTINGS)
+        elif origin in KAFKAS:
+            source = start_zookeeper_kafka(context, origin.removeprefix("kafka-"))
         else:
             source = Nodes(context, ports, 1, settings | SOURCE_SETTINGS).context
         move(source, Nodes(context, ports, 3, settings))
@@ -195,10 +263,13 @@ def move(source: Context, nodes: Nodes) -> None:
             goal = bounds(source, live, partition)[1] + 20
             eventually("it follows", lambda p=partition, goal=goal: bounds(target, live, p)[1] > goal, WAIT_SECONDS)
 
+    planned = json.loads(chronik(target, "migrate", "plan", *options, "--json"))
+    assert {it["topic"] for it in planned["topics"] if it["bytes"] is not None} == set(topics.values()), planned
     load, copying = Load(source, live), Started(target, command)
     eventually("the topics are created", lambda: "created" in copying.complained(), WAIT_SECONDS)
     eventually("the copy has leaders", lambda: confluent.led(target, live, LIVE_PARTITIONS))
     copies_more()
+    eventually("the offsets follow", lambda: "librdkafka" in chronik(target, "group", "list"), WAIT_SECONDS)
     copying.program.kill()
     copying = Started(target, command)
     copies_more()
@@ -240,3 +311,9 @@ def move(source: Context, nodes: Nodes) -> None:
     committed = [record.value.decode() for _, record in read(target, topics["aborted"], 0)]
     assert committed == [f"committed {number}.{part}" for number in [0, 2, 1] for part in range(3)]
     assert json.loads(chronik(target, "migrate", "verify", *options, "--json"))["equal"]
+
+    assert json.loads(chronik(target, "migrate", "back", *options, "--json"))["records"] == 103
+    for topic in [topics["compressed"], topics["aborted"]]:
+        here, there = ([record for _, record in read(side, topic, 0)] for side in [target, source])
+        assert here == there, topic
+    assert librdkafka_reads(source, topics["trimmed"], 1) == [48]

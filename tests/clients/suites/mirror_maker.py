@@ -34,14 +34,14 @@ def reserve_port() -> socket.socket:
     return reserved
 
 
-def start_kafka(context: Context, settings: dict[str, object] | None = None) -> Context:
+def start_kafka(context: Context, settings: dict[str, object] | None = None, more_listeners: str = "") -> Context:
     """Starts one node, which ends with the test. Returns a context whose broker is that node."""
     with reserve_port() as first, reserve_port() as second:
         broker, controller = (f"127.0.0.1:{port.getsockname()[1]}" for port in [first, second])
         properties = {
             "process.roles": "broker,controller",
             "node.id": 1,
-            "listeners": f"PLAINTEXT://{broker},CONTROLLER://{controller}",
+            "listeners": f"PLAINTEXT://{broker},CONTROLLER://{controller}{more_listeners}",
             "controller.listener.names": "CONTROLLER",
             "controller.quorum.bootstrap.servers": controller,
             "log.dirs": context.path("kafka"),
@@ -53,18 +53,22 @@ def start_kafka(context: Context, settings: dict[str, object] | None = None) -> 
         }
         file = write_properties(context, properties)
         context.java("kafka.tools.StorageTool", "format", "--standalone", "-t", "bWlycm9yLW1ha2VyLTIwMA", "-c", file)
-        node = Started(context, [*context.java_machine(), "kafka.Kafka", file])
+        return serving(context, Started(context, [*context.java_machine(), "kafka.Kafka", file]), broker)
 
-        def is_serving() -> bool:
-            assert node.program.poll() is None, node.complained()[-4000:]
-            try:
-                return bool(advertised(broker))
-            except OSError:
-                return False
 
-        eventually("Kafka serves clients", is_serving, WAIT_SECONDS)
+def serving(context: Context, node: Started, broker: str) -> Context:
+    """Waits for a Kafka. Returns a context whose broker is that node, with its process as `node`."""
+
+    def is_serving() -> bool:
+        assert node.program.poll() is None, node.complained()[-4000:]
+        try:
+            return bool(advertised(broker))
+        except OSError:
+            return False
+
+    eventually("Kafka serves clients", is_serving, WAIT_SECONDS)
     kafka = copy.copy(context)
-    kafka.bootstrap = broker
+    kafka.bootstrap, kafka.node = broker, node
     return kafka
 
 

@@ -1,23 +1,30 @@
 //! Shows the notices, warnings and progress of a migration or a restore on standard error.
 
-use std::cell::RefCell;
-use std::time::Duration;
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
 
 use chronik_client::health::{counted, span};
-use chronik_import::{CopyProgress, Observer};
+use chronik_import::{CopyProgress, Followed, Observer};
 use clap::ArgMatches;
 
+use super::metrics::Metrics;
 use crate::load_test::ProgressLine;
 use crate::output::{note, printable, size};
 
 /// The warnings that `--json` repeats; a copy may run for months.
 const WARNINGS_KEPT: usize = 1_000;
+/// How often a service repeats that partitions are held up.
+const REMINDER: Duration = Duration::from_secs(60);
 
 pub(crate) struct Console {
     progress: ProgressLine,
     /// An unchanged line is not repeated, so that an idle copy fills no log.
     shown: RefCell<String>,
     warnings: RefCell<Vec<String>>,
+    pub(super) metrics: Metrics,
+    is_service: bool,
+    /// When a service last said that partitions are held up, while they are.
+    reminded_at: Cell<Option<Instant>>,
 }
 
 impl Console {
@@ -26,6 +33,9 @@ impl Console {
             progress: ProgressLine::new(args),
             shown: RefCell::default(),
             warnings: RefCell::default(),
+            metrics: Metrics::default(),
+            is_service: args.try_get_one("service").ok().flatten() == Some(&true),
+            reminded_at: Cell::default(),
         }
     }
 
@@ -49,6 +59,7 @@ impl Observer for Console {
 
     fn warning(&self, text: &str) {
         self.line(&format!("warning: {text}"));
+        self.metrics.on_warning();
         let mut warnings = self.warnings.borrow_mut();
         if warnings.len() < WARNINGS_KEPT {
             warnings.push(text.to_owned());
@@ -56,8 +67,17 @@ impl Observer for Console {
     }
 
     fn copying(&self, progress: &CopyProgress) {
+        self.metrics.on_progress(progress);
         let line = describe(progress);
-        if *self.shown.borrow() != line {
+        if self.is_service {
+            let is_due = (self.reminded_at.get()).is_none_or(|at| at.elapsed() >= REMINDER);
+            if progress.waiting.is_some() && is_due {
+                self.reminded_at.set(Some(Instant::now()));
+                self.warning(&line);
+            } else if progress.waiting.is_none() && self.reminded_at.take().is_some() {
+                self.notice(&line);
+            }
+        } else if *self.shown.borrow() != line {
             self.progress.show(&printable(&line));
             self.shown.replace(line);
         }
@@ -65,6 +85,15 @@ impl Observer for Console {
 
     fn verifying(&self, done: usize, total: usize) {
         (self.progress).show(&format!("compared {done} of {total} partitions"));
+    }
+
+    fn following(&self, followed: &Followed) {
+        self.metrics.on_followed(followed);
+    }
+
+    fn returning(&self, records: u64) {
+        self.progress
+            .show(&format!("copied back {records} records"));
     }
 }
 

@@ -1,35 +1,16 @@
-//! Calls about many topics or groups in one request, for copying a cluster.
+//! Calls about many topics in one request, for copying a cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated as m;
 use chronik_protocol::{ApiKey, Str};
-use chronik_types::{CollectBTree, ErrorCode, NodeId, Offset, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, PartitionId};
 
 use super::admin::{creatable, first};
 use super::configs::{alterations, entries};
-use super::groups::{BY_NAME_MAX, all_offsets_of};
-use super::{Client, ConfigChange, ConfigEntry, ConfigTarget, ListedGroup, NewTopic};
-use crate::ClientError;
-use crate::lag::Place;
-
-/// Bounds the response of a coordinator.
-const GROUPS_PER_REQUEST: usize = 100;
-/// Bounds the record batch that a coordinator writes: each offset may have 4 KiB of metadata.
-const OFFSETS_PER_COMMIT: usize = 200;
-
-/// A committed offset.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Commit {
-    /// The next offset to read.
-    pub offset: Offset,
-    /// The consumer's own text; Kafka Streams keeps its stream time here.
-    pub metadata: String,
-}
-
-/// The offsets of one group.
-pub type Commits = BTreeMap<Place, Commit>;
+use super::{Client, ConfigChange, ConfigEntry, ConfigTarget, NewTopic};
+use crate::{ClientError, Topic};
 
 /// A replication factor, and settings by name.
 type TopicDefaults = (i16, BTreeMap<String, String>);
@@ -158,100 +139,66 @@ impl Client {
         })
     }
 
-    /// Whether this user may describe a group that no ACL names, and so probably all groups.
-    pub fn may_describe_any_group(&self) -> BoxFuture<'_, Result<bool, ClientError>> {
+    /// The refusals that creating these topics would get. Creates nothing.
+    pub fn validate_topics<'a>(
+        &'a self,
+        topics: &'a [NewTopic],
+    ) -> BoxFuture<'a, Result<Vec<(String, ClientError)>, ClientError>> {
         Box::pin(async move {
-            // Any node checks the right first. FindCoordinator could create `__consumer_offsets`.
-            let request = m::DescribeGroupsRequest {
-                groups: vec![Str::from_static("__no_such_group")],
-                ..Default::default()
+            let request = m::CreateTopicsRequest {
+                topics: topics.iter().map(creatable).collect(),
+                timeout_ms: self.server_timeout_ms(),
+                validate_only: true,
             };
-            let denied = ErrorCode::GroupAuthorizationFailed.code();
             self.try_any(&request, |response| {
-                Ok(response.groups.iter().all(|it| it.error_code != denied))
+                let mut refused = Vec::new();
+                for result in &response.topics {
+                    let (code, message) = (result.error_code, result.error_message.as_deref());
+                    match ClientError::check(ApiKey::CreateTopics, "", code, message) {
+                        Ok(()) => {}
+                        Err(error) if error.is_retriable() => return Err(error),
+                        Err(error) => refused.push((result.name.to_string(), error)),
+                    }
+                }
+                Ok(refused)
             })
             .await
         })
     }
 
-    /// The offsets that listed groups have of these topics; one attempt. It fails with
-    /// UNSTABLE_OFFSET_COMMIT while a transaction holds one of them.
-    pub fn stable_commits<'a>(
+    /// The bytes that the leaders of each topic have on their disks; one attempt. A topic is absent unless
+    /// all its leaders say, which they do for a user with Describe on the cluster.
+    pub fn topic_sizes<'a>(
         &'a self,
-        groups: &'a [ListedGroup],
-        topics: &'a BTreeSet<&'a str>,
-    ) -> BoxFuture<'a, Result<BTreeMap<String, Commits>, ClientError>> {
+        topics: &'a BTreeMap<String, Topic>,
+    ) -> BoxFuture<'a, BTreeMap<String, u64>> {
         Box::pin(async move {
-            let api = ApiKey::OffsetFetch;
-            let mut by_coordinator = BTreeMap::<NodeId, Vec<Str>>::new();
-            for group in groups {
-                let names = by_coordinator.entry(group.coordinator).or_default();
-                names.push(Str::from(&group.group));
-            }
-            let mut all = BTreeMap::new();
-            for (node, names) in by_coordinator {
-                let addr = self.addr_of(node).ok_or_else(|| ClientError::Incomplete {
-                    api: ApiKey::Metadata,
-                    subject: format!("node {node}"),
-                })?;
-                let connection = self.connection(&addr).await?;
-                let version = connection.pick_at_most(api, BY_NAME_MAX)?;
-                for names in names.chunks(GROUPS_PER_REQUEST) {
-                    let request = m::OffsetFetchRequest {
-                        groups: names.iter().cloned().map(all_offsets_of).collect(),
-                        require_stable: true,
-                        ..Default::default()
+            let request = m::DescribeLogDirsRequest {
+                topics: None,
+                ..Default::default()
+            };
+            let mut found = BTreeMap::<&String, (usize, u64)>::new();
+            for (node, broker) in &self.cluster().brokers {
+                let asked = async { self.connection(&broker.addr).await?.ask(&request).await };
+                let dirs = asked.await.map(|it| it.results).unwrap_or_default();
+                for listed in dirs.into_iter().flat_map(|dir| dir.topics) {
+                    let Some((name, topic)) = topics.get_key_value(listed.name.as_str()) else {
+                        continue;
                     };
-                    for group in connection.send(&request, version).await?.groups {
-                        let commits = commits(&group, topics)?;
-                        all.extend(
-                            (!commits.is_empty()).then(|| (group.group_id.to_string(), commits)),
-                        );
+                    for log in listed.partitions.iter().filter(|log| !log.is_future_key) {
+                        let partition =
+                            topic.partitions.get(&PartitionId::new(log.partition_index));
+                        if partition.is_some_and(|it| it.leader == Some(*node)) {
+                            let (count, bytes) = found.entry(name).or_default();
+                            *count += 1;
+                            *bytes += u64::try_from(log.partition_size).unwrap_or(0);
+                        }
                     }
                 }
             }
-            Ok(all)
+            let whole = (found.into_iter())
+                .filter(|(name, (count, _))| *count == topics[*name].partitions.len());
+            (whole.map(|(name, (_, bytes))| (name.clone(), bytes))).collect_btree()
         })
     }
-
-    /// Sets offsets of a group that has no members. They carry no leader epoch, since another cluster's
-    /// would make consumers reset or stall.
-    pub fn commit_offsets<'a>(
-        &'a self,
-        group: &'a str,
-        commits: &'a Commits,
-    ) -> BoxFuture<'a, Result<(), ClientError>> {
-        Box::pin(async move {
-            let commits = commits.iter();
-            let commits: Vec<_> =
-                (commits.map(|(at, it)| (at, it.offset, &*it.metadata))).collect();
-            for commits in commits.chunks(OFFSETS_PER_COMMIT) {
-                self.commit_without_member(group, commits).await?;
-            }
-            Ok(())
-        })
-    }
-}
-
-fn commits(
-    group: &m::offset_fetch_response::OffsetFetchResponseGroup,
-    topics: &BTreeSet<&str>,
-) -> Result<Commits, ClientError> {
-    let check = |code| ClientError::check(ApiKey::OffsetFetch, &group.group_id, code, None);
-    check(group.error_code)?;
-    let mut commits = Commits::new();
-    for topic in (group.topics.iter()).filter(|topic| topics.contains(topic.name.as_str())) {
-        for partition in &topic.partitions {
-            check(partition.error_code)?;
-            if partition.committed_offset >= 0 {
-                let commit = Commit {
-                    offset: Offset::new(partition.committed_offset),
-                    metadata: partition.metadata.as_deref().unwrap_or_default().to_owned(),
-                };
-                let id = PartitionId::new(partition.partition_index);
-                commits.insert((topic.name.to_string(), id), commit);
-            }
-        }
-    }
-    Ok(commits)
 }

@@ -39,6 +39,11 @@ pub struct ListedGroup {
 }
 
 impl ListedGroup {
+    /// Whether it has start offsets in place of committed offsets.
+    pub fn is_share_group(&self) -> bool {
+        self.group_type == GroupProtocol::Share.name()
+    }
+
     /// The groups in a node's response to ListGroups.
     pub fn all_in(response: m::ListGroupsResponse, node: NodeId) -> Result<Vec<Self>, ClientError> {
         ClientError::check(ApiKey::ListGroups, "", response.error_code, None)?;

@@ -49,6 +49,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
         json!({
             "name": name,
             "internal": topic.internal,
+            "importing": call.user.is_importing(name),
             "partitions": topic.partitions.len(),
             "replication_factor": health.replication_factor.unwrap_or(0),
             "offline": health.offline,
@@ -108,6 +109,7 @@ pub(super) async fn describe(call: &Call) -> Outcome {
         "name": name,
         "id": topic.id.map(|id| id.to_string()),
         "internal": topic.internal,
+        "importing": call.user.is_importing(name),
         "replication_factor": TopicHealth::of(&topic, details, &unavailable).replication_factor.unwrap_or(0),
         "operations": operations.get(name).cloned().unwrap_or_default(),
         "partitions": partitions.collect::<Value>(),

@@ -208,9 +208,12 @@ const trafficHistory = object({
   unavailable,
 });
 
+const importing = about("A migration or a restore is filling the topic, which refuses other writes.", boolean);
+
 const listedTopic = object({
   name: string,
   internal: boolean,
+  importing,
   partitions: integer,
   replication_factor: integer,
   offline: integer,
@@ -224,6 +227,7 @@ const topic = object({
   name: string,
   id: maybeString,
   internal: boolean,
+  importing,
   replication_factor: integer,
   operations: array(string),
   partitions: array(

@@ -14,7 +14,7 @@ const SAMPLES: usize = 10;
 const SHOWN_AFTER: Duration = Duration::from_secs(3);
 
 /// The state of a running copy.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct CopyProgress {
     /// Committed by the target in this run.
     pub bytes: u64,
@@ -22,12 +22,18 @@ pub struct CopyProgress {
     pub bytes_per_second: u64,
     /// The offsets that the source has and the target lacks.
     pub lag: u64,
+    /// The target has all that the source had this long ago. It grows from the start until the first catch-up.
+    pub lag_time: Duration,
     /// At that rate; `None` while nothing is being copied.
     pub time_left: Option<Duration>,
     /// How many partitions are held up, and the cause for the first.
     pub waiting: Option<(usize, String)>,
     /// How many partitions have stopped for good.
     pub stopped: usize,
+    /// How many are being copied, including those that are held up.
+    pub running: usize,
+    /// How many belong to promoted topics.
+    pub promoted: usize,
 }
 
 /// What a copy has done.
@@ -55,8 +61,17 @@ pub(super) struct Meter {
 }
 
 fn running(slots: &[Slot]) -> impl Iterator<Item = &Slot> + Clone {
-    let is_running = |slot: &&Slot| !matches!(slot.state, State::Promoted | State::Stopped(_));
+    let is_running = |slot: &&Slot| {
+        !matches!(
+            slot.state,
+            State::Promoted | State::Stopped(_) | State::Removed
+        )
+    };
     slots.iter().filter(is_running)
+}
+
+fn count(slots: &[Slot], is_counted: fn(&State) -> bool) -> usize {
+    slots.iter().filter(|slot| is_counted(&slot.state)).count()
 }
 
 impl Meter {
@@ -96,10 +111,10 @@ impl Meter {
             bytes_per_second: rate as u64,
             lag: running(slots).map(|slot| slot.cursor.lag()).sum(),
             time_left: Duration::try_from_secs_f64(bytes_left(slots) / rate).ok(),
-            stopped: (slots
-                .iter()
-                .filter(|slot| matches!(slot.state, State::Stopped(_))))
-            .count(),
+            lag_time: now.since(running(slots).map(|it| it.complete_at).min().unwrap_or(now)),
+            stopped: count(slots, |state| matches!(state, State::Stopped(_))),
+            running: running(slots).count(),
+            promoted: count(slots, |state| matches!(state, State::Promoted)),
             waiting: first.map(|(name, cause)| (held_up.count(), format!("{name}: {cause}"))),
         })
     }
@@ -112,12 +127,11 @@ impl Meter {
             }
             _ => None,
         });
-        let promoted = (slots.iter()).filter(|slot| matches!(slot.state, State::Promoted));
         CopyReport {
             bytes: self.bytes,
             elapsed: now.since(self.started),
-            partitions: slots.len(),
-            promoted: promoted.count(),
+            partitions: count(slots, |state| !matches!(state, State::Removed)),
+            promoted: count(slots, |state| matches!(state, State::Promoted)),
             lag: running(slots).map(|slot| slot.cursor.lag()).sum(),
             stopped: stopped.collect(),
         }

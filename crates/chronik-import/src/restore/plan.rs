@@ -7,15 +7,14 @@ use std::collections::BTreeMap;
 
 use chronik_client::health::some_of;
 use chronik_client::{ConfigEntry, ConfigSource};
-use chronik_controller::{registry_topic, schema_validation, topic_import};
+use chronik_controller::{registry_topic, schema_validation};
 use chronik_remote::{CatalogTopic, Choice, PartitionPoint, Place};
-use chronik_types::{CollectBTree, PartitionId, Timestamp, TopicName};
+use chronik_types::{PartitionId, Timestamp, TopicName};
 use crc_fast::CrcAlgorithm;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{PARTITIONS_AT_ONCE, Restore, select};
-use crate::topics::TOPICS_PER_REQUEST;
-use crate::{Error, Selection, TopicCopy, settings};
+use crate::{Error, Selection};
 
 /// What to restore, and how.
 #[derive(Clone, Debug, Default)]
@@ -168,7 +167,10 @@ impl Restore<'_> {
             .iter()
             .flatten()
             .filter(|_| options.rename.is_none());
-        let begun = self.existing(&named.cloned().collect::<Vec<_>>()).await?;
+        let begun = self
+            .target
+            .existing(&named.cloned().collect::<Vec<_>>())
+            .await?;
         let is_begun = |topic: &CatalogTopic| {
             let copy = begun.get(&topic.name).and_then(Option::as_ref);
             copy.is_some_and(|it| it.identity.starts_with(&self.prefix(topic)))
@@ -190,7 +192,7 @@ impl Restore<'_> {
             None => originals.iter().map(|it| it.name.clone()).collect(),
         };
         self.check_window(&originals).await?;
-        let existing = self.existing(&names).await?;
+        let existing = self.target.existing(&names).await?;
         let (mut plan, mut foreign) = (Vec::new(), Vec::new());
         for (original, name) in originals.iter().cloned().zip(names) {
             let prefix = self.prefix(&original);
@@ -234,33 +236,6 @@ impl Restore<'_> {
 
     fn prefix(&self, topic: &CatalogTopic) -> String {
         format!("backup/{}/{}/", self.cluster(), topic.id)
-    }
-
-    /// Those of these topics that the target has, each as a copy if it was imported.
-    pub(super) async fn existing(
-        &self,
-        names: &[String],
-    ) -> Result<BTreeMap<String, Option<TopicCopy>>, Error> {
-        let client = &self.target.client;
-        let topics = client.all_topics().await.map_err(Error::Target)?;
-        let present: Vec<_> =
-            (names.iter().filter(|it| topics.contains_key(*it)).cloned()).collect();
-        let keys = [
-            &[topic_import::SOURCE, topic_import::PROMOTED][..],
-            &settings::RETENTION,
-        ]
-        .concat();
-        let mut found = Vec::new();
-        for names in present.chunks(TOPICS_PER_REQUEST) {
-            let configs = client.configs_of_topics(names, Some(&keys)).await;
-            for (name, configs) in names.iter().zip(configs.map_err(Error::Target)?) {
-                found.push((
-                    name.clone(),
-                    TopicCopy::of_target(name, &topics[name], &configs),
-                ));
-            }
-        }
-        Ok(found.into_iter().collect_btree())
     }
 
     /// `begun` has the pin of an earlier run, and whether that run has finished.

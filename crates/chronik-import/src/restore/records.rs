@@ -154,6 +154,7 @@ impl Restore<'_> {
                 time_left: Duration::try_from_secs_f64(left as f64 / rate).ok(),
                 waiting: waiting.take(),
                 stopped: 0,
+                ..CopyProgress::default()
             });
         }
     }

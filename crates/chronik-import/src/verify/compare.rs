@@ -12,8 +12,8 @@ use std::ops::Range;
 use chronik_protocol::{BatchHeader, Record};
 use chronik_types::IsolationLevel::{ReadCommitted, ReadUncommitted};
 
-use super::reader::{Batch, ReadError, Reader};
 use crate::endpoint::{Bounds, Endpoint, Partition};
+use crate::reader::{Batch, ReadError, Reader};
 
 /// Bytes of a key in a message.
 const KEY_SHOWN_MAX: usize = 80;

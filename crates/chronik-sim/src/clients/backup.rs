@@ -145,7 +145,7 @@ impl BackupClients {
         let options = RestoreOptions {
             selection: Selection {
                 names: Some(BTreeSet::from([TOPIC.to_owned()])),
-                excluded: BTreeSet::new(),
+                ..Selection::default()
             },
             rename: Some(RESTORED.to_owned()),
             // The schedule destroys disks only while all topics have several replicas.

@@ -2,7 +2,10 @@
 //!
 //! The client test `migration.moves` has the main path, with real clients and killed processes.
 
+mod follow;
 mod import_batches;
+mod plan;
+mod standby;
 
 use std::borrow::Borrow;
 use std::path::Path;
@@ -20,6 +23,12 @@ use crate::node::{BINARY, Node, data_dir};
 use crate::transactions::{Topic, producer};
 use crate::wire;
 
+/// Everything is allowed that no ACL names.
+const AUTHORIZER: &str =
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+allow.everyone.if.no.acl.found=true
+";
+
 /// A source and a target, each with its directory, and one for the commands' output.
 struct Pair {
     source: Node,
@@ -29,10 +38,20 @@ struct Pair {
 
 impl Pair {
     fn new() -> Self {
+        Self::with("", "")
+    }
+
+    /// With the `server.properties` of each side.
+    fn with(source: &str, target: &str) -> Self {
         let dirs = [(); 3].map(|()| data_dir());
+        let start = |at: usize, properties: &str| {
+            let file = dirs[2].path().join(format!("{at}.properties"));
+            std::fs::write(&file, properties).unwrap();
+            Node::start_with(dirs[at].path(), &["--config", file.to_str().unwrap()])
+        };
         Self {
-            source: Node::start(dirs[0].path()),
-            target: Node::start(dirs[1].path()),
+            source: start(0, source),
+            target: start(1, target),
             dirs,
         }
     }
@@ -98,7 +117,8 @@ fn the_commands_of_the_guide_work_as_written() {
     let pair = Pair::new();
     pair.fill("orders", "a\nb\n");
     let page = repository_file("docs/migration.md");
-    let blocks = page.split("```sh\n").skip(1);
+    let (short_way, _) = page.split_once("## Runbook").unwrap();
+    let blocks = short_way.split("```sh\n").skip(1);
     let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "```"));
     let script = lines.collect::<Vec<_>>().join("\n");
     let script = (script.replace("kafka1:9092", &pair.source.kafka))
@@ -110,7 +130,13 @@ fn the_commands_of_the_guide_work_as_written() {
     let output = shell.output().unwrap();
     assert!(output.status.success(), "{output:?}");
     let said = String::from_utf8_lossy(&output.stdout);
-    for text in ["no difference", "promoted orders", "all are promoted"] {
+    for text in [
+        "to copy",
+        "importing",
+        "no difference",
+        "promoted orders",
+        "all are promoted",
+    ] {
         assert!(said.contains(text), "{said}");
     }
     pair.target.run("produce orders", "c\n");
@@ -240,11 +266,7 @@ async fn retention_that_overtakes_the_copy_is_named_and_leaves_no_transaction_op
 
 #[tokio::test]
 async fn a_batch_above_the_default_limit_and_records_beyond_their_retention_are_kept() {
-    let mut pair = Pair::new();
-    let file = pair.dirs[2].path().join("server.properties");
-    std::fs::write(&file, "log.retention.check.interval.ms=50\n").unwrap();
-    assert_eq!(pair.target.terminate(), Some(0));
-    pair.target = Node::start_with(pair.dirs[1].path(), &["--config", file.to_str().unwrap()]);
+    let pair = Pair::with("", "log.retention.check.interval.ms=50");
     let connection = chronik_client::Connection::connect(&pair.source.kafka);
     let connection = connection.await.unwrap();
     let configs = [("max.message.bytes", "9000000"), ("retention.ms", "1")];

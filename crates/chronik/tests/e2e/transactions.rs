@@ -47,6 +47,12 @@ impl Topic {
         }
     }
 
+    /// The topic of the same name in another cluster.
+    pub(crate) fn at(self, client: &Client) -> Self {
+        let client = client.clone();
+        Self { client, ..self }
+    }
+
     /// Writes `value` to every partition, and waits for the acknowledgements.
     pub(crate) async fn write(&self, producer: &mut TransactionalProducer, value: &'static str) {
         let partitions = (0..self.partitions).map(|id| (self.name.clone(), PartitionId::new(id)));

@@ -6,7 +6,7 @@ import { call, useQuery } from "../api";
 import { atLeast, count, counted, duration, size } from "../format";
 import type { Item, Response } from "../openapi";
 import { href, topicHref } from "../route";
-import { Badge, Filter, Header, Loaded, Nodes, Tabs } from "../ui/basics";
+import { Badge, Filter, Header, Loaded, Nodes, Notice, Tabs } from "../ui/basics";
 import { Action, Field, type Fields } from "../ui/dialog";
 import { type Column, Table } from "../ui/table";
 import { GroupTable } from "./groups";
@@ -63,6 +63,12 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
           </>
         )}
       </Header>
+      {topic?.importing && (
+        <Notice tone="warn">
+          This topic is being imported. It refuses writes until <code>chronik migrate promote</code> or its restore has
+          finished.
+        </Notice>
+      )}
       <Tabs base={["topics", name]} tabs={TABS} current={tab} />
       <Loaded query={query}>
         {(topic) => {

@@ -22,6 +22,7 @@ const COLUMNS: Column<Topic>[] = [
       <>
         <a href={topicHref(topic.name, topic.offline > 0 ? "partitions" : "records")}>{topic.name}</a>{" "}
         {topic.internal && <Badge>internal</Badge>}
+        {topic.importing && <Badge tone="warn">importing</Badge>}
       </>
     ),
   },

@@ -233,6 +233,13 @@ impl ConsoleUser {
         addresses.collect_btree()
     }
 
+    /// Whether a topic takes imported batches, and no other writes.
+    #[must_use]
+    pub fn is_importing(&self, topic: &str) -> bool {
+        let image = self.node.image();
+        (image.topic(topic)).is_some_and(|topic| image.is_importing(&topic.name))
+    }
+
     /// Whether the built-in schema registry is in use: it owns `_schemas`, or this node has its
     /// listener and the topic does not exist yet.
     #[must_use]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_client::{AbortedTransactions, ClientError, check_crc};
 use chronik_protocol::generated::fetch_response::PartitionData;
-use chronik_protocol::{BatchError, BatchHeader, BatchIter, Record, RecordIter};
+use chronik_protocol::{BatchError, BatchHeader, BatchIter, Codec, Record, RecordIter};
 use chronik_types::IsolationLevel;
 
 use crate::endpoint::{Endpoint, Fault, Partition};
@@ -21,7 +21,7 @@ const EMPTY_RESPONSE_WAIT: Duration = Duration::from_millis(500);
 
 /// Why a range was not read to its end.
 #[derive(Debug)]
-pub(super) enum ReadError {
+pub(crate) enum ReadError {
     /// Retention has deleted the next offset.
     Trimmed,
     Failed(String),
@@ -29,12 +29,12 @@ pub(super) enum ReadError {
 
 /// A batch that has records.
 #[derive(Debug)]
-pub(super) struct Batch {
-    pub(super) header: BatchHeader,
-    pub(super) bytes: Bytes,
+pub(crate) struct Batch {
+    pub(crate) header: BatchHeader,
+    pub(crate) bytes: Bytes,
 }
 
-pub(super) struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     endpoint: &'a Endpoint,
     partition: &'a Partition,
     /// With `read_committed`, markers and aborted batches are left out.
@@ -45,11 +45,13 @@ pub(super) struct Reader<'a> {
     /// The records of the batch that [`Self::next_record`] has opened.
     open: Option<RecordIter>,
     /// The end of the last batch before or in which compaction has removed a record.
-    pub(super) compacted_end: i64,
+    pub(crate) compacted_end: i64,
+    /// Whether the rest of the range was given up after empty responses.
+    has_skipped: bool,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         endpoint: &'a Endpoint,
         partition: &'a Partition,
         isolation: IsolationLevel,
@@ -64,11 +66,12 @@ impl<'a> Reader<'a> {
             fetched: VecDeque::new(),
             open: None,
             compacted_end: 0,
+            has_skipped: false,
         }
     }
 
     /// The next batch that has offsets in the range.
-    pub(super) async fn next_batch(&mut self) -> Result<Option<Batch>, ReadError> {
+    pub(crate) async fn next_batch(&mut self) -> Result<Option<Batch>, ReadError> {
         let mut empty_responses = 0;
         while self.fetched.is_empty() && self.position < self.range.end {
             let before = self.position;
@@ -82,13 +85,14 @@ impl<'a> Reader<'a> {
             };
             if empty_responses == EMPTY_RESPONSES_MAX {
                 (self.position, self.compacted_end) = (self.range.end, self.range.end);
+                self.has_skipped = true;
             }
         }
         Ok(self.fetched.pop_front())
     }
 
     /// The next record in the range.
-    pub(super) async fn next_record(&mut self) -> Result<Option<Record>, ReadError> {
+    pub(crate) async fn next_record(&mut self) -> Result<Option<Record>, ReadError> {
         loop {
             match self.open.as_mut().and_then(Iterator::next) {
                 Some(Ok(record)) if self.range.contains(&record.offset) => return Ok(Some(record)),
@@ -102,8 +106,25 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// As [`Self::next_record`], but fails instead of giving up the rest of the range.
+    pub(crate) async fn next_whole(&mut self) -> Result<Option<Record>, ReadError> {
+        match self.next_record().await? {
+            None if self.has_skipped => Err(ReadError::Failed(format!(
+                "{}: the leader did not return its last records",
+                self.endpoint.side
+            ))),
+            record => Ok(record),
+        }
+    }
+
+    /// The compression of the batch of the last record.
+    pub(crate) fn codec(&self) -> Codec {
+        let codec = self.open.as_ref().and_then(|it| it.header().codec().ok());
+        codec.unwrap_or(Codec::None)
+    }
+
     /// The records of a batch that are in the range.
-    pub(super) fn records_of(&self, batch: &Batch) -> Result<Vec<Record>, ReadError> {
+    pub(crate) fn records_of(&self, batch: &Batch) -> Result<Vec<Record>, ReadError> {
         let records: Result<Vec<_>, _> = self.open_batch(batch)?.collect();
         let mut records = records.map_err(|error| self.unreadable(&error))?;
         records.retain(|record| self.range.contains(&record.offset));

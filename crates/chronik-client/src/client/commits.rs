@@ -1,0 +1,209 @@
+//! The positions of many groups, for copying them to another cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_io::task::BoxFuture;
+use chronik_protocol::generated as m;
+use chronik_protocol::{ApiKey, Str};
+use chronik_types::{CollectBTree, NodeId, Offset, PartitionId};
+use m::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
+};
+
+use super::groups::{BY_NAME_MAX, all_offsets_of};
+use super::share_groups::{offsets_request, positions};
+use super::{Client, ListedGroup};
+use crate::lag::Place;
+use crate::{ClientError, Connection};
+
+/// Bounds the response of a coordinator.
+const GROUPS_PER_REQUEST: usize = 100;
+/// Bounds the record batch that a coordinator writes: each offset may have 4 KiB of metadata.
+const OFFSETS_PER_COMMIT: usize = 200;
+/// Kafka 3.0 added this version of OffsetFetch, which reads many groups at once.
+const MANY_GROUPS_MIN: i16 = 8;
+
+/// A committed offset, or the start offset of a share group.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Commit {
+    /// The next offset to read.
+    pub offset: Offset,
+    /// The consumer's own text; Kafka Streams keeps its stream time here.
+    pub metadata: String,
+}
+
+/// The offsets of one group.
+pub type Commits = BTreeMap<Place, Commit>;
+
+type ByGroup = Vec<(String, Result<Commits, ClientError>)>;
+
+impl Client {
+    /// The offsets that listed groups have of these topics; one attempt. With `require_stable`, a group fails with
+    /// UNSTABLE_OFFSET_COMMIT while a transaction holds one of them.
+    pub fn commits_of<'a>(
+        &'a self,
+        groups: &'a [ListedGroup],
+        topics: &'a BTreeSet<&'a str>,
+        require_stable: bool,
+    ) -> BoxFuture<'a, BTreeMap<String, Result<Commits, ClientError>>> {
+        Box::pin(async move {
+            let mut requests = BTreeMap::<(NodeId, bool), Vec<Str>>::new();
+            for group in groups {
+                let names = requests.entry((group.coordinator, group.is_share_group()));
+                names.or_default().push(Str::from(&group.group));
+            }
+            let mut all = BTreeMap::new();
+            for ((node, are_shares), names) in requests {
+                let incomplete = |api| ClientError::Incomplete {
+                    api,
+                    subject: format!("node {node}"),
+                };
+                let mut failure = None;
+                for names in names.chunks(GROUPS_PER_REQUEST) {
+                    let found = async {
+                        let addr = self
+                            .addr_of(node)
+                            .ok_or_else(|| incomplete(ApiKey::Metadata))?;
+                        let connection = self.connection(&addr).await?;
+                        match are_shares {
+                            true => start_offsets(&connection, names, topics).await,
+                            false => committed(&connection, names, topics, require_stable).await,
+                        }
+                    };
+                    match found.await {
+                        Ok(found) => all.extend(found),
+                        Err(error) => {
+                            failure = Some(error);
+                            break;
+                        }
+                    }
+                }
+                let failure = failure.unwrap_or_else(|| incomplete(ApiKey::OffsetFetch));
+                for name in names {
+                    (all.entry(name.to_string())).or_insert_with(|| Err(failure.clone()));
+                }
+            }
+            all
+        })
+    }
+
+    /// Sets offsets of a group that has no members. They carry no leader epoch, since another cluster's
+    /// would make consumers reset or stall.
+    pub fn commit_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        commits: &'a Commits,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let commits = commits.iter();
+            let commits: Vec<_> =
+                (commits.map(|(at, it)| (at, it.offset, &*it.metadata))).collect();
+            for commits in commits.chunks(OFFSETS_PER_COMMIT) {
+                self.commit_without_member(group, commits).await?;
+            }
+            Ok(())
+        })
+    }
+}
+
+async fn start_offsets(
+    connection: &Connection,
+    names: &[Str],
+    topics: &BTreeSet<&str>,
+) -> Result<ByGroup, ClientError> {
+    let response = connection.ask(&offsets_request(names)).await?;
+    let groups = response.groups.iter().map(|group| {
+        let commits = positions(group).map(|found| {
+            let offsets = found.offsets.into_iter();
+            let offsets = offsets.filter(|((topic, _), _)| topics.contains(topic.as_str()));
+            let commits = offsets.map(|(place, offset)| {
+                let metadata = String::new();
+                (place, Commit { offset, metadata })
+            });
+            commits.collect_btree()
+        });
+        (group.group_id.to_string(), commits)
+    });
+    Ok(groups.collect())
+}
+
+async fn committed(
+    connection: &Connection,
+    names: &[Str],
+    topics: &BTreeSet<&str>,
+    require_stable: bool,
+) -> Result<ByGroup, ClientError> {
+    let version = connection.pick_at_most(ApiKey::OffsetFetch, BY_NAME_MAX)?;
+    let mut groups = Vec::new();
+    if version >= MANY_GROUPS_MIN {
+        let request = m::OffsetFetchRequest {
+            groups: names.iter().cloned().map(all_offsets_of).collect(),
+            require_stable,
+            ..Default::default()
+        };
+        groups = connection.send(&request, version).await?.groups;
+    } else {
+        let sent = names.iter().map(|name| {
+            let request = m::OffsetFetchRequest {
+                group_id: name.clone(),
+                topics: None,
+                groups: Vec::new(),
+                require_stable,
+            };
+            (name, connection.send(&request, version))
+        });
+        for (name, response) in sent.collect::<Vec<_>>() {
+            groups.push(as_group(name, response.await?));
+        }
+    }
+    let of_group = |group| (commits(&group, topics), group);
+    let groups = groups.into_iter().map(of_group);
+    Ok((groups.map(|(commits, group)| (group.group_id.to_string(), commits))).collect())
+}
+
+/// A response about one group, in the form of the later versions.
+fn as_group(name: &Str, response: m::OffsetFetchResponse) -> OffsetFetchResponseGroup {
+    let topics = response.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.into_iter();
+        let partitions = partitions.map(|it| OffsetFetchResponsePartitions {
+            partition_index: it.partition_index,
+            committed_offset: it.committed_offset,
+            committed_leader_epoch: it.committed_leader_epoch,
+            metadata: it.metadata,
+            error_code: it.error_code,
+        });
+        OffsetFetchResponseTopics {
+            name: topic.name,
+            partitions: partitions.collect(),
+            ..Default::default()
+        }
+    });
+    OffsetFetchResponseGroup {
+        group_id: name.clone(),
+        topics: topics.collect(),
+        error_code: response.error_code,
+    }
+}
+
+fn commits(
+    group: &OffsetFetchResponseGroup,
+    topics: &BTreeSet<&str>,
+) -> Result<Commits, ClientError> {
+    let check = |code| ClientError::check(ApiKey::OffsetFetch, &group.group_id, code, None);
+    check(group.error_code)?;
+    let mut commits = Commits::new();
+    for topic in (group.topics.iter()).filter(|topic| topics.contains(topic.name.as_str())) {
+        for partition in &topic.partitions {
+            check(partition.error_code)?;
+            if partition.committed_offset >= 0 {
+                let commit = Commit {
+                    offset: Offset::new(partition.committed_offset),
+                    metadata: partition.metadata.as_deref().unwrap_or_default().to_owned(),
+                };
+                let id = PartitionId::new(partition.partition_index);
+                commits.insert((topic.name.to_string(), id), commit);
+            }
+        }
+    }
+    Ok(commits)
+}

@@ -1,0 +1,275 @@
+//! Copies the committed records since the promotion back to the source, and translates the groups' offsets.
+//!
+//! ```text
+//! wait for the target's clients ─► compare every partition ─► write the rest ─► offsets ─► check
+//! ```
+//! Keeps: nothing is written unless all that the source has gained since the promotion is the beginning of what
+//! the target has gained. So a second run resumes without any state of its own, and other writes are found.
+//! Absent: resuming after retention or compaction has removed, at the target, a record that was copied back.
+
+mod deleted;
+mod partition;
+mod writer;
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_client::health::some_of;
+use chronik_client::lag::Place;
+use chronik_types::{CollectBTree, Offset};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+
+use crate::endpoint::{Bounds, Partition};
+use crate::groups::Groups;
+use crate::quiet::{Pending, QuietOptions, Wait};
+use crate::topics::TOPICS_PER_REQUEST;
+use crate::{Error, Migration, Selection, TopicCopy};
+use partition::Return;
+use writer::Writer;
+
+const PARTITIONS_AT_ONCE: usize = 16;
+const UNDONE: &str = "nothing was copied back";
+const BATCH_LIMIT: &str = "max.message.bytes";
+
+/// What a way back has done.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Returned {
+    /// The topics that the source now has whole.
+    pub topics: Vec<String>,
+    /// The records that this run has written.
+    pub records: u64,
+    /// Those that earlier runs had written.
+    pub earlier_records: u64,
+    /// The groups that have offsets of the topics.
+    pub groups: Vec<String>,
+}
+
+fn refusal(reason: impl std::fmt::Display) -> Error {
+    Error::Failed(format!("{UNDONE}: {reason}"))
+}
+
+impl Migration<'_> {
+    /// Returns once the source has the records and the groups' offsets.
+    pub async fn back(
+        &self,
+        selection: &Selection,
+        options: QuietOptions,
+    ) -> Result<Returned, Error> {
+        let pending = Pending::new(self.promoted_topics(selection).await?);
+        let mut wait = Wait::new(&self.target, self.observer, options, UNDONE);
+        let mut before = wait.observe(&pending).await?;
+        let (bounds, mut groups) = loop {
+            let (after, reasons) = wait.observe_after(&pending, &before).await?;
+            if let (true, Ok(groups)) = (reasons.is_empty(), &after.groups) {
+                break (after.bounds, groups.clone());
+            }
+            wait.keep_waiting(&reasons).await?;
+            before = after;
+        };
+        let mut returns = Box::pin(self.compare(&pending, &bounds, &groups)).await?;
+        let earlier_records = returns.iter().map(Return::records_at_source).sum();
+        let records = Box::pin(self.write_rest(&pending, &mut returns))
+            .await
+            .map_err(|error| {
+                Error::Failed(format!("{error}. Run the command again to continue"))
+            })?;
+        let returns: BTreeMap<_, _> = returns
+            .iter()
+            .map(|it| (place(&it.partition), it))
+            .collect_btree();
+        for (place, commit) in groups.commits.values_mut().flatten() {
+            if let Some(returned) = returns.get(place) {
+                commit.offset = Offset::new(returned.translate(commit.offset.get()));
+            }
+        }
+        let (names, undone) = (
+            pending.names(),
+            "the records are copied back, but not the groups' offsets",
+        );
+        let mut wait = Wait::new(&self.source, self.observer, options, undone);
+        while let Some(reason) = self
+            .source
+            .set_offsets(&groups, &names, self.observer)
+            .await?
+        {
+            wait.keep_waiting(&[reason]).await?;
+        }
+        let now = self.target.bounds(&pending.partitions).await?;
+        if let Some(names) = pending.partitions_where(|at| now[at].end != bounds[at].end) {
+            return Err(Error::Failed(format!(
+                "the target was written to meanwhile: {names}. Stop its producers, and run the command again"
+            )));
+        }
+        Ok(Returned {
+            topics: names.into_iter().map(str::to_owned).collect(),
+            records,
+            earlier_records,
+            groups: groups.commits.into_keys().collect(),
+        })
+    }
+
+    /// The selected topics that were promoted. The source still has all of the others.
+    async fn promoted_topics(&self, selection: &Selection) -> Result<Vec<Arc<TopicCopy>>, Error> {
+        let originals = self
+            .source
+            .client
+            .all_topics()
+            .await
+            .map_err(Error::Source)?;
+        let cluster = self.check_clusters().await?;
+        let existing = self
+            .target
+            .client
+            .all_topics()
+            .await
+            .map_err(Error::Target)?;
+        let mut names: BTreeSet<_> = selection.among(&existing).into_iter().collect_btree();
+        names.extend(
+            selection
+                .names
+                .iter()
+                .flat_map(|it| it.difference(&selection.excluded))
+                .cloned(),
+        );
+        let survey = (self
+            .target
+            .survey(&cluster, &Vec::from_iter(names), &originals))
+        .await?;
+        let others = some_of(survey.absent.iter().chain(&survey.foreign));
+        match (others.is_empty(), &selection.names) {
+            (true, _) => {}
+            (false, Some(_)) => {
+                return Err(refusal(format!("not a copy from this source: {others}")));
+            }
+            (false, None) => self.observer.warning(&format!(
+                "these topics did not come from this source, and are not copied back: {others}"
+            )),
+        }
+        let mut copies = survey.copies;
+        copies.retain(TopicCopy::is_promoted);
+        for copy in &copies {
+            let (name, count) = (&copy.name, copy.target_partitions);
+            let reason = if !copy.is_at_source {
+                "the source has deleted the topic that was copied. Leave it out with --exclude"
+                    .to_owned()
+            } else if copy.partitions != count {
+                format!(
+                    "it has {count} partitions at the target and {} at the source. Add the missing ones",
+                    copy.partitions
+                )
+            } else if copy.promoted_end(0).is_none() {
+                "it has too many partitions for the target to record where they were promoted. Leave it out with --exclude".to_owned()
+            } else {
+                continue;
+            };
+            return Err(refusal(format!("{name}: {reason}")));
+        }
+        match copies.is_empty() {
+            true => Err(refusal(
+                "none of these topics was promoted, so the source lacks nothing",
+            )),
+            false => Ok(copies.into_iter().map(Arc::new).collect()),
+        }
+    }
+
+    /// Finds where each partition continues, or refuses all.
+    async fn compare(
+        &self,
+        pending: &Pending,
+        bounds: &[Bounds],
+        groups: &Groups,
+    ) -> Result<Vec<Return>, Error> {
+        let originals = self.source.bounds(&pending.partitions).await?;
+        if let Some(names) = pending.partitions_where(|at| originals[at].stable < originals[at].end)
+        {
+            return Err(refusal(format!(
+                "the source has open transactions in {names}. Stop its producers, and wait until the transactions end or time out"
+            )));
+        }
+        let mut positions = BTreeMap::<&Place, BTreeSet<i64>>::new();
+        for (place, commit) in groups.commits.values().flatten() {
+            positions
+                .entry(place)
+                .or_default()
+                .insert(commit.offset.get());
+        }
+        let compared = pending.partitions.iter().zip(originals).zip(bounds);
+        let compared = compared.map(|((partition, original), copy)| {
+            let positions = positions
+                .get(&place(partition))
+                .cloned()
+                .unwrap_or_default();
+            Return::compare(self, partition, (original, *copy), positions)
+        });
+        let compared: Vec<_> = stream::iter(compared)
+            .buffered(PARTITIONS_AT_ONCE)
+            .collect()
+            .await;
+        let (mut returns, mut refused) = (Vec::new(), Vec::new());
+        for (partition, result) in pending.partitions.iter().zip(compared) {
+            match result {
+                Ok(found) => returns.push(found),
+                Err(reason) => refused.push((partition, reason)),
+            }
+        }
+        match &refused[..] {
+            [] => Ok(returns),
+            [(partition, reason)] => Err(refusal(format!("{partition}: {reason}"))),
+            [(partition, reason), others @ ..] => Err(refusal(format!(
+                "{partition}: {reason}. Also refused: {}",
+                some_of(others.iter().map(|(partition, _)| partition))
+            ))),
+        }
+    }
+
+    /// Returns the number of records.
+    async fn write_rest(&self, pending: &Pending, returns: &mut [Return]) -> Result<u64, Error> {
+        let trimmed = some_of(
+            returns
+                .iter()
+                .filter(|it| it.is_trimmed)
+                .map(|it| &it.partition),
+        );
+        if !trimmed.is_empty() {
+            self.observer.warning(&format!(
+                "the target has already deleted some of the records since the promotion: {trimmed}"
+            ));
+        }
+        let (client, mut limits) = (&self.source.client, BTreeMap::new());
+        let names: Vec<_> = pending.names().into_iter().map(str::to_owned).collect();
+        for names in names.chunks(TOPICS_PER_REQUEST) {
+            let configs = client.configs_of_topics(names, Some(&[BATCH_LIMIT])).await;
+            for (name, configs) in names.iter().zip(configs.map_err(Error::Source)?) {
+                let limit = configs
+                    .first()
+                    .and_then(|it| it.value.as_ref()?.parse::<usize>().ok());
+                limits.insert(name, limit);
+            }
+        }
+        let producer = client.init_producer_id().await.map_err(Error::Source)?;
+        let total = Cell::new(0);
+        let on_written = |records: u64| {
+            total.set(total.get() + records);
+            self.observer.returning(total.get());
+        };
+        let written = returns.iter_mut().map(|it| {
+            let limit = limits[&it.partition.topic.name];
+            let writer = Writer::new(
+                &self.source,
+                it.partition.clone(),
+                producer,
+                limit,
+                &on_written,
+            );
+            it.write_rest(&self.target, writer)
+        });
+        let written = stream::iter(written).buffer_unordered(PARTITIONS_AT_ONCE);
+        written.try_collect::<()>().await?;
+        Ok(total.get())
+    }
+}
+
+fn place(partition: &Partition) -> Place {
+    (partition.topic.name.clone(), partition.id)
+}

@@ -1,0 +1,74 @@
+//! Finds the keys that were deleted at the target, and whose tombstones compaction has removed since.
+//!
+//! The source still has their old values. It gets new tombstones for them, before all other records.
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
+
+use bytes::Bytes;
+use chronik_protocol::Record;
+use chronik_types::IsolationLevel::ReadCommitted;
+
+use crate::endpoint::{Bounds, Endpoint, Partition};
+use crate::reader::{ReadError, Reader};
+
+/// The hashes of the keys that the target has a record of.
+pub(super) struct Keys(BTreeSet<u64>);
+
+fn hash(key: &Bytes) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    key.hash(&mut hasher);
+    hasher.finish()
+}
+
+impl Keys {
+    /// `None` unless compaction has removed a record that came after the promotion.
+    pub(super) async fn of_target(
+        target: &Endpoint,
+        partition: &Partition,
+        copy: Bounds,
+        promoted_end: i64,
+    ) -> Result<Option<Self>, ReadError> {
+        if partition.topic.tombstone_retention.is_none() || copy.end <= promoted_end {
+            return Ok(None);
+        }
+        let mut reader = Reader::new(target, partition, ReadCommitted, copy.start..copy.end);
+        let mut keys = BTreeSet::new();
+        while let Some(record) = reader.next_whole().await? {
+            keys.extend(record.key.as_ref().map(hash));
+        }
+        Ok((reader.compacted_end > promoted_end).then_some(Self(keys)))
+    }
+
+    fn lacks(&self, key: &Bytes) -> bool {
+        !self.0.contains(&hash(key))
+    }
+
+    /// Whether a record of the source is one of the new tombstones.
+    pub(super) fn is_new_tombstone(&self, record: &Record) -> bool {
+        record.value.is_none() && record.key.as_ref().is_some_and(|key| self.lacks(key))
+    }
+
+    /// The keys that have a value in this range of the source, and no record at the target.
+    pub(super) async fn deleted(
+        &self,
+        source: &Endpoint,
+        partition: &Partition,
+        range: Range<i64>,
+    ) -> Result<BTreeSet<Bytes>, ReadError> {
+        let (mut reader, mut deleted) = (
+            Reader::new(source, partition, ReadCommitted, range),
+            BTreeSet::new(),
+        );
+        while let Some(record) = reader.next_record().await? {
+            match (record.key.filter(|key| self.lacks(key)), record.value) {
+                // A slice would keep its whole response in memory.
+                (Some(key), Some(_)) => drop(deleted.insert(Bytes::copy_from_slice(&key))),
+                (Some(key), None) => drop(deleted.remove(&key)),
+                (None, _) => {}
+            }
+        }
+        Ok(deleted)
+    }
+}

@@ -1,0 +1,260 @@
+//! A whole copy: the records, and beside them the source's new topics, settings, groups, ACLs and quotas.
+//!
+//! Keeps: ACLs exist before the topics that are created after them, and a failure of one part holds up
+//! neither the others nor the records. Nothing is deleted at the target.
+
+mod offsets;
+mod security;
+mod topics;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_client::ClientError;
+use chronik_types::Timestamp;
+
+use crate::topics::refuse_unusable;
+use crate::{
+    Copier, CopyReport, Error, IfAbsent, Migration, Observer, Selection, TopicCopy, Until,
+};
+use offsets::{Offsets, Outcome};
+use security::Security;
+use topics::Topics;
+
+/// Settings are read in one of this many rounds, because the responses are large.
+const ROUNDS_PER_SETTINGS: u64 = 6;
+const DELAYED_ROUNDS_MAX: u32 = 12;
+const DELAYED: &str =
+    "the offsets of some groups are not copied, because their coordinators are slow or down";
+
+/// How a copy behaves.
+#[derive(Clone, Copy, Debug)]
+pub struct CopyOptions {
+    /// For topics that have no copy yet.
+    pub replication_factor: Option<i16>,
+    /// When it ends.
+    pub until: Until,
+    /// Whether a supervisor restarts it unattended. It then skips the topics that it cannot copy, repeats
+    /// retention settings that it has missed, and does nothing once all copies are promoted.
+    pub is_service: bool,
+    /// The most bytes that are fetched in a second.
+    pub rate: Option<u64>,
+    /// The pause between two looks at everything but the records.
+    pub interval: Duration,
+    /// Whether the offsets of consumer groups are copied.
+    pub brings_groups: bool,
+    /// Whether the start offsets of share groups are.
+    pub brings_share_groups: bool,
+    /// Whether all ACLs of the source are.
+    pub brings_acls: bool,
+    /// Whether all quotas are.
+    pub brings_quotas: bool,
+}
+
+/// The state of what a copy follows beside the records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Followed {
+    /// New topics that cannot be copied, and topics whose new partitions cannot.
+    pub skipped_topics: usize,
+    /// The start of the last round that copied the offsets of all groups.
+    pub groups_copied_at: Option<Timestamp>,
+}
+
+/// Gives a warning once for as long as its cause lasts.
+struct Warnings<'a> {
+    observer: &'a dyn Observer,
+    earlier: BTreeSet<String>,
+    current: BTreeSet<String>,
+}
+
+impl Warnings<'_> {
+    fn add(&mut self, text: String) {
+        if !self.earlier.contains(&text) && !self.current.contains(&text) {
+            self.observer.warning(&text);
+        }
+        self.current.insert(text);
+    }
+
+    /// Forgets the warnings that were not repeated since the last call.
+    fn end_round(&mut self) {
+        self.earlier = std::mem::take(&mut self.current);
+    }
+}
+
+/// Whether another attempt may succeed without an operator.
+fn may_pass(error: &ClientError) -> bool {
+    error.root().is_retriable()
+}
+
+struct Follower<'a> {
+    migration: &'a Migration<'a>,
+    options: CopyOptions,
+    topics: Topics,
+    security: Security,
+    warnings: Warnings<'a>,
+    offsets: Offsets,
+    groups_copied_at: Option<Timestamp>,
+    /// The rounds in a row in which a group's offsets were left for the next one.
+    delayed_rounds: u32,
+}
+
+impl Follower<'_> {
+    async fn run(&mut self) {
+        for round in 0.. {
+            let migration = self.migration;
+            // A topic is not created while the ACLs that protect it may be missing.
+            let followed = async {
+                (self.security.copy(migration, &mut self.warnings)).await?;
+                self.topics.follow(migration, &mut self.warnings).await
+            };
+            let followed = followed.await;
+            self.report("new topics are not copied", followed);
+            let (of_all, is_service) = (round % ROUNDS_PER_SETTINGS == 0, self.options.is_service);
+            let followed = self
+                .topics
+                .follow_settings(migration, of_all, is_service)
+                .await;
+            self.report("changed settings are not copied", followed);
+            let is_final = self.copy_offsets().await;
+            self.delayed_rounds = if is_final {
+                0
+            } else {
+                self.delayed_rounds.saturating_add(1)
+            };
+            if self.delayed_rounds >= DELAYED_ROUNDS_MAX {
+                self.warnings.add(DELAYED.to_owned());
+            }
+            // A failure of the settings is found again only when all are read.
+            if of_all {
+                self.warnings.end_round();
+            }
+            migration.observer.following(&Followed {
+                skipped_topics: self.topics.skipped(),
+                groups_copied_at: self.groups_copied_at,
+            });
+            tokio::time::sleep(self.options.interval).await;
+        }
+    }
+
+    /// Returns false if another attempt may copy more.
+    async fn copy_offsets(&mut self) -> bool {
+        if !self.options.brings_groups {
+            return true;
+        }
+        let began = self.migration.source.clock.wall();
+        let (topics, shares) = (self.topics.copies(), self.options.brings_share_groups);
+        let copied = self
+            .offsets
+            .copy(self.migration, &topics, shares, &mut self.warnings)
+            .await;
+        if matches!(copied, Ok(Outcome::Complete)) {
+            self.groups_copied_at = Some(began);
+        }
+        let is_final = !matches!(copied, Ok(Outcome::Delayed));
+        self.report("the groups' offsets are not copied", copied.map(drop));
+        is_final
+    }
+
+    /// The copy of the records already reports a cluster that is down.
+    fn report(&mut self, undone: &str, result: Result<(), Error>) {
+        let is_following = self.options.until == Until::Promoted;
+        match result {
+            Ok(()) => {}
+            Err(Error::Source(error) | Error::Target(error))
+                if is_following && may_pass(&error) => {}
+            Err(error) => self.warnings.add(format!("{undone}: {error}")),
+        }
+    }
+}
+
+/// A running copy. Dropping [`Self::run`] stops it; [`Self::report`] then says how far it came.
+pub struct CopyRun<'a> {
+    copier: Copier<'a>,
+    follower: Follower<'a>,
+}
+
+impl<'a> CopyRun<'a> {
+    /// Copies the ACLs and quotas, and creates the topics.
+    pub async fn start(
+        migration: &'a Migration<'a>,
+        selection: Selection,
+        options: CopyOptions,
+    ) -> Result<Self, Error> {
+        let mut warnings = Warnings {
+            observer: migration.observer,
+            earlier: BTreeSet::new(),
+            current: BTreeSet::new(),
+        };
+        let mut security = Security::new(options.brings_acls, options.brings_quotas);
+        let (survey, originals) = migration.survey(&selection).await?;
+        let if_absent = IfAbsent::Create(options.replication_factor);
+        let resumes = options.is_service && !survey.copies.is_empty();
+        if !resumes {
+            // A command that is refused changes nothing.
+            refuse_unusable(&survey, &originals, if_absent)?;
+        }
+        let is_over = resumes && survey.copies.iter().all(TopicCopy::is_promoted);
+        let copies = if is_over {
+            survey.copies.into_iter().map(Arc::new).collect()
+        } else {
+            security.copy(migration, &mut warnings).await?;
+            let existing = Selection::of(survey.copies.into_iter().map(|copy| copy.name));
+            let first = if resumes { &existing } else { &selection };
+            migration.open(first, if_absent).await?
+        };
+        let mut copier = Copier::new(migration, &copies, options.until);
+        if let Some(rate) = options.rate {
+            copier.limit_rate(rate);
+        }
+        let mut follower = Follower {
+            migration,
+            options,
+            topics: Topics::new(selection, if_absent, copies, copier.changes.clone()),
+            security,
+            warnings,
+            offsets: Offsets::default(),
+            groups_copied_at: None,
+            delayed_rounds: 0,
+        };
+        if resumes && !is_over {
+            follower
+                .topics
+                .follow(migration, &mut follower.warnings)
+                .await?;
+        }
+        Ok(Self { copier, follower })
+    }
+
+    /// Returns once every partition has caught up, was promoted or has stopped.
+    pub async fn run(&mut self) {
+        let Self { copier, follower } = self;
+        if follower.options.until == Until::Promoted {
+            return tokio::select! {
+                biased;
+                () = copier.run() => {}
+                () = Box::pin(follower.run()) => {}
+            };
+        }
+        copier.run().await;
+        let target = &follower.migration.target;
+        let deadline = target.clock.now() + target.client.options().patience;
+        while !Box::pin(follower.copy_offsets()).await {
+            if target.clock.now() >= deadline {
+                return follower.warnings.add(DELAYED.to_owned());
+            }
+            tokio::time::sleep(target.client.options().backoff_min).await;
+        }
+    }
+
+    /// How far the records have come.
+    pub fn report(&self) -> CopyReport {
+        self.copier.report()
+    }
+
+    /// The names of the topics, including those that were added.
+    pub fn topics(&self) -> Vec<String> {
+        let copies = self.follower.topics.copies();
+        copies.iter().map(|copy| copy.name.clone()).collect()
+    }
+}

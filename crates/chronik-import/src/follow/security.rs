@@ -1,0 +1,162 @@
+//! Copies the source's ACLs and quotas, and then those that it gains.
+//!
+//! Keeps: no Allow is created before every Deny. Nothing is deleted: removing the producers' ACLs is how an
+//! operator fences the source, and they must stay at the target.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_client::health::{counted, some_of};
+use chronik_client::{AclBinding, Client, ClientError, QuotaEntity, QuotaLimits};
+use chronik_controller::acl::Permission;
+use chronik_types::{CollectBTree, ErrorCode};
+
+use super::Warnings;
+use crate::{Error, Migration};
+
+const ACLS_PER_REQUEST: usize = 500;
+
+/// What the source had when it was last copied; `None` for what is not copied.
+pub(super) struct Security {
+    acls: Option<BTreeSet<AclBinding>>,
+    quotas: Option<BTreeMap<QuotaEntity, QuotaLimits>>,
+}
+
+impl Security {
+    pub(super) fn new(acls: bool, quotas: bool) -> Self {
+        Self {
+            acls: acls.then(BTreeSet::new),
+            quotas: quotas.then(BTreeMap::new),
+        }
+    }
+
+    pub(super) async fn copy(
+        &mut self,
+        migration: &Migration<'_>,
+        warnings: &mut Warnings<'_>,
+    ) -> Result<(), Error> {
+        if let Some(known) = &mut self.acls {
+            *known = copy_acls(migration, known, warnings).await?;
+        }
+        if let Some(known) = &mut self.quotas {
+            *known = copy_quotas(migration, known, warnings).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn acls_of(client: &Client) -> Result<Option<BTreeSet<AclBinding>>, ClientError> {
+    match client.acls().await {
+        Ok(acls) => Ok(Some(acls.into_iter().collect_btree())),
+        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+fn describe(acl: &AclBinding) -> String {
+    format!("{} on {}", acl.principal, acl.name)
+}
+
+async fn copy_acls(
+    migration: &Migration<'_>,
+    known: &BTreeSet<AclBinding>,
+    warnings: &mut Warnings<'_>,
+) -> Result<BTreeSet<AclBinding>, Error> {
+    let (source, target) = (&migration.source.client, &migration.target.client);
+    let failed = |text: &str| Error::Failed(text.to_owned());
+    let acls = acls_of(source).await.map_err(Error::Source)?;
+    let acls = acls
+        .ok_or_else(|| failed("the source has no authorizer, and so no ACLs: leave out --acls"))?;
+    if acls == *known && !acls.is_empty() {
+        return Ok(acls);
+    }
+    let existing = acls_of(target).await.map_err(Error::Target)?.ok_or_else(|| {
+        failed("the target has no authorizer, so it cannot take ACLs, and every client could read the records: secure it first")
+    })?;
+    let revoked = known.difference(&acls).filter(|it| existing.contains(it));
+    let revoked = some_of(revoked.map(describe));
+    if !revoked.is_empty() {
+        warnings.add(format!(
+            "the source has removed ACLs that the target keeps; `chronik acl remove` removes them there: {revoked}"
+        ));
+    }
+    let new = acls.difference(known).filter(|it| !existing.contains(it));
+    let is_deny = |acl: &AclBinding| acl.permission == Permission::Deny.code();
+    let (denies, allows): (Vec<_>, Vec<_>) = new.cloned().partition(is_deny);
+    if let Some((acl, error)) = create(target, &denies).await?.first() {
+        return Err(Error::Failed(format!(
+            "the target refuses the ACL that denies {acl} ({error}), so no ACL that allows something is copied"
+        )));
+    }
+    let refused = create(target, &allows).await?;
+    for (acl, error) in &refused {
+        warnings.add(format!("the ACL that allows {acl} is not copied: {error}"));
+    }
+    let created = denies.len() + allows.len() - refused.len();
+    if created > 0 {
+        (migration.observer).notice(&format!("copied {}", counted(created, "ACL")));
+    }
+    Ok(acls)
+}
+
+/// Returns the ACLs that the target finds invalid.
+async fn create(target: &Client, acls: &[AclBinding]) -> Result<Vec<(String, ClientError)>, Error> {
+    let is_invalid = |error: &ClientError| error.code() == Some(ErrorCode::InvalidRequest);
+    let mut refused = Vec::new();
+    for acls in acls.chunks(ACLS_PER_REQUEST) {
+        match target.create_acls(acls).await {
+            Err(error) if is_invalid(&error) => {}
+            created => {
+                created.map_err(Error::Target)?;
+                continue;
+            }
+        }
+        for acl in acls {
+            match target.create_acls(std::slice::from_ref(acl)).await {
+                Err(error) if is_invalid(&error) => refused.push((describe(acl), error)),
+                created => created.map_err(Error::Target)?,
+            }
+        }
+    }
+    Ok(refused)
+}
+
+/// A limit that is new to this copy does not replace one that the target has.
+async fn copy_quotas(
+    migration: &Migration<'_>,
+    known: &BTreeMap<QuotaEntity, QuotaLimits>,
+    warnings: &mut Warnings<'_>,
+) -> Result<BTreeMap<QuotaEntity, QuotaLimits>, Error> {
+    let (source, target) = (&migration.source.client, &migration.target.client);
+    let quotas = source.quotas().await.map_err(Error::Source)?;
+    if quotas == *known {
+        return Ok(quotas);
+    }
+    let (existing, mut copied) = (target.quotas().await.map_err(Error::Target)?, 0);
+    for (entity, limits) in &quotas {
+        for (key, limit) in limits {
+            let limit_in =
+                |quotas: &BTreeMap<_, QuotaLimits>| quotas.get(entity)?.get(key).copied();
+            let is_new = match limit_in(known) {
+                Some(before) => before.total_cmp(limit).is_ne(),
+                None => limit_in(&existing).is_none(),
+            };
+            if !is_new {
+                continue;
+            }
+            match target
+                .alter_quota(entity, &[(key.clone(), Some(*limit))])
+                .await
+            {
+                Ok(()) => copied += 1,
+                Err(error) if error.code() != Some(ErrorCode::InvalidRequest) => {
+                    return Err(Error::Target(error));
+                }
+                Err(error) => warnings.add(format!("the quota {key} is not copied: {error}")),
+            }
+        }
+    }
+    if copied > 0 {
+        (migration.observer).notice(&format!("copied {}", counted(copied, "quota")));
+    }
+    Ok(quotas)
+}

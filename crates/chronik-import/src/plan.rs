@@ -1,0 +1,367 @@
+//! What a move would take, and what would stop it or be left behind.
+//!
+//! Keeps: neither cluster is changed, and what the user may not read is reported instead of ending the plan.
+
+mod features;
+mod rights;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_client::{Client, ClientError, Connection, OffsetSpec, Topic};
+use chronik_controller::registry_topic;
+use chronik_protocol::{BatchError, BatchIter};
+use chronik_types::IsolationLevel::ReadUncommitted;
+use chronik_types::{CollectBTree, PartitionId};
+
+use crate::endpoint::{Endpoint, Fault, Partition, Results, Route, Side};
+use crate::requests::{self, FetchLimits};
+use crate::target::{in_requests, new_topics};
+use crate::topics::{Defaults, Survey, count, replication_factor};
+use crate::{Error, Selection, TopicCopy};
+
+/// The copies should leave this share of the target's free space, in percent.
+const SPARE_PERCENT: u64 = 20;
+
+/// The options of the copy that is planned.
+#[derive(Clone, Copy, Debug)]
+pub struct PlanOptions {
+    /// For topics that have no copy yet.
+    pub replication_factor: Option<i16>,
+    /// Bytes per second, for the time.
+    pub rate: u64,
+}
+
+/// Something that the operator should know before the move.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Finding {
+    /// What it is about: `topics`, `settings`, `disk`, `rights`, `users` or `features`.
+    pub kind: &'static str,
+    /// Whether the move cannot succeed until it is mended.
+    pub is_blocker: bool,
+    /// A sentence that the names complete.
+    pub text: String,
+    /// The topics, users or groups that it applies to; may be empty.
+    pub names: Vec<String>,
+}
+
+/// One topic of the source.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TopicPlan {
+    /// Its name.
+    pub name: String,
+    /// How many partitions it has.
+    pub partitions: i32,
+    /// How many replicas its copy has or would get.
+    pub replicas: i16,
+    /// Of one replica, if the source says.
+    pub bytes: Option<u64>,
+    /// What the target has of that.
+    pub copied_bytes: u64,
+}
+
+/// The result of [`plan`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct MovePlan {
+    /// By name.
+    pub topics: Vec<TopicPlan>,
+    /// What remains to be copied of the topics whose size is known.
+    pub bytes: u64,
+    /// The same with all replicas.
+    pub disk_bytes: u64,
+    /// On all nodes of the target.
+    pub free_bytes: Option<u64>,
+    /// For `bytes` at the rate.
+    pub time: Duration,
+    /// Blockers first.
+    pub findings: Vec<Finding>,
+}
+
+struct Planner {
+    source: Endpoint,
+    target: Option<Endpoint>,
+    findings: Vec<Finding>,
+}
+
+/// Without a target, only the source is checked.
+pub async fn plan(
+    source: Client,
+    target: Option<Client>,
+    selection: &Selection,
+    options: PlanOptions,
+) -> Result<MovePlan, Error> {
+    let mut planner = Planner {
+        source: Endpoint::new(source, Side::Source),
+        target: target.map(|client| Endpoint::new(client, Side::Target)),
+        findings: Vec::new(),
+    };
+    let mut plan = Box::pin(planner.plan(selection, options)).await?;
+    plan.findings = planner.findings;
+    plan.findings.sort_by_key(|finding| !finding.is_blocker);
+    Ok(plan)
+}
+
+impl Planner {
+    fn add(
+        &mut self,
+        kind: &'static str,
+        is_blocker: bool,
+        text: impl Into<String>,
+        names: Vec<String>,
+    ) {
+        self.findings.push(Finding {
+            kind,
+            is_blocker,
+            text: text.into(),
+            names,
+        });
+    }
+
+    /// Adds a blocker, if it applies to a name.
+    fn block(&mut self, kind: &'static str, text: &str, names: Vec<String>) {
+        if !names.is_empty() {
+            self.add(kind, true, text, names);
+        }
+    }
+
+    /// Adds a note, if it applies to a name.
+    fn note(&mut self, kind: &'static str, text: &str, names: Vec<String>) {
+        if !names.is_empty() {
+            self.add(kind, false, text, names);
+        }
+    }
+
+    async fn plan(
+        &mut self,
+        selection: &Selection,
+        options: PlanOptions,
+    ) -> Result<MovePlan, Error> {
+        let originals = self
+            .source
+            .client
+            .all_topics()
+            .await
+            .map_err(Error::Source)?;
+        let cluster = self.source.source_id().await?;
+        let (names, unknown): (Vec<_>, _) =
+            (selection.select(&originals)?.into_iter()).partition(|it| originals.contains_key(it));
+        self.block(
+            "topics",
+            "not found at the source, or its user may not describe it",
+            unknown,
+        );
+        if let Some(target) = &self.target {
+            target.check_target(&cluster).await?;
+        }
+        let usable = self.check_rights(selection, &names).await?;
+        let survey = match &self.target {
+            Some(target) => target.survey(&cluster, &usable, &originals).await?,
+            None => Survey {
+                absent: usable.clone(),
+                ..Survey::default()
+            },
+        };
+        let replicas = self
+            .check_creation((&cluster, &originals), &survey, options)
+            .await?;
+        self.check_formats(&usable, &originals).await;
+        self.check_features(&names).await;
+        Ok(self
+            .sizes(&names, &originals, (&survey, &replicas), options)
+            .await)
+    }
+
+    /// Returns the replication factors of the new copies.
+    async fn check_creation(
+        &mut self,
+        source: (&str, &BTreeMap<String, Topic>),
+        survey: &Survey,
+        options: PlanOptions,
+    ) -> Result<BTreeMap<String, i16>, Error> {
+        let (schemas, foreign) = survey
+            .foreign
+            .iter()
+            .cloned()
+            .partition(|it| it == registry_topic::TOPIC);
+        self.block("topics", "already at the target, and not a copy from this source; delete it there, or pass --exclude", foreign);
+        self.block("topics", "the target's schema registry is in use; copy the schemas with `chronik schema import`, and pass --exclude", schemas);
+        let mut defaults = Defaults {
+            replicas: 1,
+            brokers: i16::MAX,
+            configs: BTreeMap::new(),
+        };
+        if let Some((target, name)) = self.target.as_ref().zip(survey.absent.first())
+            // A refusal is reported below, with each topic.
+            && let Ok(found) = target.defaults(name).await
+        {
+            defaults = found;
+        }
+        let copies = (self.source).new_copies(
+            source,
+            &survey.absent,
+            &defaults,
+            options.replication_factor,
+        );
+        let (topics, remarks) = new_topics(copies.await?);
+        for (remark, names) in remarks {
+            if remark.starts_with("remote.storage.enable=true") {
+                let text = "tiered at the source: the copy keeps all records on its disks, but the sizes count only the source's local ones";
+                self.note("disk", text, names.clone());
+            }
+            self.note("settings", &remark, names);
+        }
+        let mut refusals = BTreeMap::<String, Vec<String>>::new();
+        for (target, topics) in self
+            .target
+            .iter()
+            .flat_map(|it| in_requests(&topics).map(move |run| (it, run)))
+        {
+            for (name, error) in target
+                .client
+                .validate_topics(topics)
+                .await
+                .map_err(Error::Target)?
+            {
+                refusals.entry(error.to_string()).or_default().push(name);
+            }
+        }
+        for (error, names) in refusals {
+            self.block(
+                "topics",
+                &format!("the target would not create it ({error})"),
+                names,
+            );
+        }
+        let replicas = topics
+            .into_iter()
+            .map(|it| (it.name, it.replication_factor.unwrap_or(1)));
+        Ok(replicas.collect_btree())
+    }
+
+    /// Reads the oldest batch of each topic's first partition.
+    async fn check_formats(&mut self, names: &[String], originals: &BTreeMap<String, Topic>) {
+        let first_partition = |name: &String| Partition {
+            topic: Arc::new(TopicCopy::of_source(name, &originals[name])),
+            id: PartitionId::new(0),
+        };
+        let partitions: Vec<_> = names.iter().map(first_partition).collect();
+        let routes = self.source.routes(&partitions).await;
+        let starts = self
+            .source
+            .offsets(&routes, OffsetSpec::Earliest, ReadUncommitted)
+            .await;
+        let asked = routes
+            .into_iter()
+            .zip(starts)
+            .map(|(route, start)| Ok((route?, start?)));
+        let results = self
+            .source
+            .ask_leaders(asked.collect(), have_old_format)
+            .await;
+        let (mut old, mut unread) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
+        for (name, result) in names.iter().zip(results) {
+            match result {
+                Ok(is_old) => old.extend(is_old.then(|| name.clone())),
+                Err(fault) => unread
+                    .entry(fault.to_string())
+                    .or_default()
+                    .push(name.clone()),
+            }
+        }
+        self.block("topics", "has message format 0 or 1, from before Kafka 0.11; wait for retention, or pass --exclude and use MirrorMaker 2", old);
+        for (fault, names) in unread {
+            self.note("topics", &format!("could not be read ({fault})"), names);
+        }
+    }
+
+    async fn sizes(
+        &mut self,
+        names: &[String],
+        originals: &BTreeMap<String, Topic>,
+        (survey, replicas): (&Survey, &BTreeMap<String, i16>),
+        options: PlanOptions,
+    ) -> MovePlan {
+        let sizes = self.source.client.topic_sizes(originals).await;
+        let (mut plan, mut copies, mut copied) =
+            (MovePlan::default(), BTreeMap::new(), BTreeMap::new());
+        if let Some(target) = &self.target {
+            let names: BTreeSet<_> = survey.copies.iter().map(|it| &it.name).collect_btree();
+            copies = target.client.all_topics().await.unwrap_or_default();
+            copies.retain(|name, _| names.contains(name));
+            copied = target.client.topic_sizes(&copies).await;
+            plan.free_bytes = free_bytes(&target.client).await;
+        }
+        for name in names {
+            let (original, copy) = (&originals[name], copies.get(name));
+            let replicas = replicas.get(name).copied();
+            let topic = TopicPlan {
+                name: name.clone(),
+                partitions: count(original),
+                replicas: replicas.unwrap_or_else(|| replication_factor(copy.unwrap_or(original))),
+                bytes: sizes.get(name).copied(),
+                copied_bytes: copied.get(name).copied().unwrap_or(0),
+            };
+            let rest = topic.bytes.unwrap_or(0).saturating_sub(topic.copied_bytes);
+            plan.bytes += rest;
+            plan.disk_bytes += rest * u64::from(topic.replicas.unsigned_abs());
+            plan.topics.push(topic);
+        }
+        plan.time = Duration::from_secs(plan.bytes.div_ceil(options.rate.max(1)));
+        let unknown = names.iter().filter(|name| !sizes.contains_key(*name));
+        self.note("disk", "the size is unknown, because a leader is down or the source's user lacks Describe on the cluster", unknown.cloned().collect());
+        match plan.free_bytes {
+            Some(free) if plan.disk_bytes > free => {
+                self.add(
+                    "disk",
+                    true,
+                    "the copies do not fit on the target's disks",
+                    Vec::new(),
+                );
+            }
+            Some(free) if plan.disk_bytes > free / 100 * (100 - SPARE_PERCENT) => {
+                let text = format!(
+                    "the copies would leave less than {SPARE_PERCENT} % of the target's free space"
+                );
+                self.add("disk", false, text, Vec::new());
+            }
+            _ => {}
+        }
+        plan
+    }
+}
+
+async fn free_bytes(client: &Client) -> Option<u64> {
+    let mut free = 0;
+    for broker in client.cluster().brokers.values() {
+        free += client.node_disk(&broker.addr).await.ok()??.usable;
+    }
+    Some(free)
+}
+
+/// One request for each partition, because only the first one of a response gets a batch beyond the limit.
+async fn have_old_format(
+    connection: Connection,
+    wanted: Vec<(Route, i64)>,
+) -> Result<Results<bool>, ClientError> {
+    let limits = FetchLimits {
+        bytes: 1,
+        wait: Duration::ZERO,
+        isolation: ReadUncommitted,
+    };
+    let mut results = Vec::new();
+    for wanted in wanted {
+        let data = requests::fetch(&connection, &[wanted], limits)
+            .await?
+            .swap_remove(0);
+        let is_old = data.map(|data| {
+            let records = data.and_then(|data| data.records).unwrap_or_default();
+            matches!(
+                BatchIter::new(&records).next(),
+                Some(Err(BatchError::OldMagic(_)))
+            )
+        });
+        results.push(is_old.map_err(|error| Fault::of(Side::Source, &error)));
+    }
+    Ok(results)
+}

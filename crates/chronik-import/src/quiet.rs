@@ -1,0 +1,177 @@
+//! Whether the clients of some topics have stopped: no write, no open transaction, no commit and no member.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_client::ClientError;
+use chronik_client::health::some_of;
+use chronik_types::{CollectBTree, Instant};
+
+use crate::endpoint::{Bounds, Endpoint, Partition};
+use crate::groups::Groups;
+use crate::{Error, Observer, TopicCopy};
+
+/// The shortest time between two observations of a busy cluster.
+const BUSY_WAIT: Duration = Duration::from_millis(250);
+
+/// How a command waits for the clients of the cluster that they leave.
+#[derive(Clone, Copy, Debug)]
+pub struct QuietOptions {
+    /// How long that cluster must be unchanged.
+    pub idle: Duration,
+    /// How long to wait for that.
+    pub timeout: Duration,
+    /// Whether its groups are waited for, and their offsets copied.
+    pub brings_groups: bool,
+}
+
+/// A cluster at one moment.
+pub(crate) struct Observation {
+    pub(crate) at: Instant,
+    pub(crate) bounds: Vec<Bounds>,
+    /// `Err` while offsets are pending in a transaction, or a coordinator is loading.
+    pub(crate) groups: Result<Groups, ClientError>,
+    readers: Vec<String>,
+}
+
+/// The topics whose clients are being moved.
+pub(crate) struct Pending {
+    pub(crate) topics: Vec<Arc<TopicCopy>>,
+    pub(crate) partitions: Vec<Partition>,
+}
+
+impl Pending {
+    pub(crate) fn new(topics: Vec<Arc<TopicCopy>>) -> Self {
+        let partitions = Partition::all_of(&topics);
+        Self { topics, partitions }
+    }
+
+    pub(crate) fn names(&self) -> BTreeSet<&str> {
+        (self.topics.iter().map(|topic| topic.name.as_str())).collect_btree()
+    }
+
+    pub(crate) fn partitions_where(&self, applies: impl Fn(usize) -> bool) -> Option<String> {
+        let found = (self.partitions.iter().enumerate()).filter(|(at, _)| applies(*at));
+        let mut found = found.map(|(_, partition)| partition).peekable();
+        found.peek().is_some().then(|| some_of(found))
+    }
+
+    /// What keeps the cluster from being quiet at one moment.
+    pub(crate) fn busy_at(&self, seen: &Observation) -> Vec<String> {
+        let open = self.partitions_where(|at| seen.bounds[at].stable < seen.bounds[at].end);
+        let readers = (!seen.readers.is_empty()).then(|| some_of(&seen.readers));
+        let reasons = [
+            open.map(|names| format!("the open transactions in {names} to end")),
+            readers.map(|names| format!("the consumers of {names} to stop")),
+            (seen.groups.as_ref().err()).map(|error| format!("the groups' offsets ({error})")),
+        ];
+        reasons.into_iter().flatten().collect()
+    }
+
+    /// What has changed between two moments.
+    pub(crate) fn changed(&self, before: &Observation, after: &Observation) -> Vec<String> {
+        let written = self.partitions_where(|at| before.bounds[at].end != after.bounds[at].end);
+        let groups = before.groups.as_ref().ok().zip(after.groups.as_ref().ok());
+        let committing = groups.map(|(before, after)| committing(before, after));
+        let committing = committing.filter(|names| !names.is_empty() && after.readers.is_empty());
+        let reasons = [
+            written.map(|names| format!("the producers of {names} to stop")),
+            committing.map(|names| format!("{} to stop committing offsets", some_of(names))),
+        ];
+        reasons.into_iter().flatten().collect()
+    }
+}
+
+/// The groups whose offsets have changed.
+pub(crate) fn committing<'a>(before: &Groups, after: &'a Groups) -> Vec<&'a String> {
+    let commits = after.commits.iter();
+    let changed = commits.filter(|(name, commits)| before.commits.get(*name) != Some(commits));
+    changed.map(|(name, _)| name).collect()
+}
+
+/// Tells what a command waits for, and ends the wait at its timeout.
+pub(crate) struct Wait<'a> {
+    endpoint: &'a Endpoint,
+    observer: &'a dyn Observer,
+    options: QuietOptions,
+    /// How the error of a timeout begins.
+    undone: &'static str,
+    deadline: Instant,
+    told: String,
+}
+
+impl<'a> Wait<'a> {
+    pub(crate) fn new(
+        endpoint: &'a Endpoint,
+        observer: &'a dyn Observer,
+        options: QuietOptions,
+        undone: &'static str,
+    ) -> Self {
+        Self {
+            endpoint,
+            observer,
+            options,
+            undone,
+            deadline: endpoint.clock.now() + options.timeout,
+            told: String::new(),
+        }
+    }
+
+    pub(crate) async fn observe(&self, pending: &Pending) -> Result<Observation, Error> {
+        let (endpoint, topics) = (self.endpoint, pending.names());
+        let bounds = endpoint.bounds(&pending.partitions).await?;
+        let groups = match self.options.brings_groups {
+            true => Groups::read(&endpoint.client, &topics).await,
+            false => Ok(Groups::default()),
+        };
+        let readers = match &groups {
+            Ok(groups) => groups.readers(&endpoint.client, &topics).await,
+            Err(error) if error.is_retriable() => Ok(Vec::new()),
+            Err(error) => Err(error.clone()),
+        };
+        Ok(Observation {
+            at: endpoint.clock.now(),
+            bounds,
+            groups,
+            readers: readers.map_err(|error| endpoint.error(error))?,
+        })
+    }
+
+    /// The next observation, and what to wait for; nothing if the cluster was quiet for the idle time.
+    pub(crate) async fn observe_after(
+        &self,
+        pending: &Pending,
+        before: &Observation,
+    ) -> Result<(Observation, Vec<String>), Error> {
+        let mut reasons = pending.busy_at(before);
+        let was_quiet = reasons.is_empty();
+        let pause = if was_quiet {
+            self.options.idle
+        } else {
+            BUSY_WAIT
+        };
+        self.endpoint.clock.sleep_until(before.at + pause).await;
+        let after = self.observe(pending).await?;
+        if was_quiet {
+            reasons = pending.busy_at(&after);
+        }
+        reasons.splice(0..0, pending.changed(before, &after));
+        Ok((after, reasons))
+    }
+
+    pub(crate) async fn keep_waiting(&mut self, reasons: &[String]) -> Result<(), Error> {
+        let (text, undone) = (reasons.join(", and for "), self.undone);
+        if self.endpoint.clock.now() >= self.deadline {
+            return Err(Error::Failed(format!(
+                "{undone}: timed out waiting for {text}"
+            )));
+        }
+        if self.told != text {
+            self.observer.notice(&format!("waiting for {text}"));
+            self.told = text;
+        }
+        tokio::time::sleep(BUSY_WAIT).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,330 @@
+//! What needs no source: the state of the copies, and a forced promotion.
+//!
+//! Absent: a promotion that is atomic across partitions. Each ends where its copy was, so a transaction may be
+//! committed in one partition and aborted in another.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_client::health::some_of;
+use chronik_client::{Client, ClientError, OffsetSpec};
+use chronik_types::IsolationLevel::ReadUncommitted;
+use chronik_types::{CollectBTree, Offset, Timestamp};
+
+use crate::endpoint::{Bounds, Endpoint, Partition, Side};
+use crate::groups::{self, Groups};
+use crate::topics::count;
+use crate::{Error, Selection, TopicCopy};
+
+/// Where a topic is in its move.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TopicState {
+    /// Only the source has it.
+    NotCopied,
+    /// Its copy takes imports, whether or not a command is running.
+    Importing,
+    /// Its copy takes writes.
+    Promoted,
+    /// The source has deleted the topic that the importing copy is from.
+    SourceDeleted,
+    /// The target's topic of this name is not a copy from the source.
+    Conflict,
+}
+
+/// One topic of a migration.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TopicStatus {
+    /// Its name on both sides.
+    pub name: String,
+    /// Where it is in its move.
+    pub state: TopicState,
+    /// At the source, if that is known.
+    pub partitions: i32,
+    /// The offsets that only the source has; `None` if a leader did not say.
+    pub lag: Option<u64>,
+    /// The greatest timestamp at the target.
+    pub newest: Option<Timestamp>,
+}
+
+/// A topic that a forced promotion would open for writes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ForcedTopic {
+    /// Its name.
+    pub name: String,
+    /// The id of the cluster that it was copied from.
+    pub source: String,
+    /// The greatest timestamp. What the source took after that is lost.
+    pub newest: Option<Timestamp>,
+    /// The partitions that have a transaction to abort.
+    pub open_partitions: Vec<i32>,
+}
+
+/// What a forced promotion is about.
+#[derive(Clone, Debug)]
+pub struct Forced {
+    /// The topics that still import.
+    pub topics: Vec<ForcedTopic>,
+    /// The topics that were promoted before.
+    pub earlier: Vec<String>,
+    copies: Vec<Arc<TopicCopy>>,
+}
+
+/// A cluster with copies.
+#[derive(Debug)]
+pub struct Standby {
+    target: Endpoint,
+}
+
+impl Standby {
+    /// Sends no request yet.
+    pub fn new(target: Client) -> Self {
+        let target = Endpoint::new(target, Side::Target);
+        Self { target }
+    }
+
+    /// The selected copies from any cluster. Fails for a named topic that is none.
+    async fn copies(&self, selection: &Selection) -> Result<Vec<Arc<TopicCopy>>, Error> {
+        let topics = self.target.client.all_topics().await;
+        let names = selection.among(&topics.map_err(Error::Target)?);
+        let copies = self.target.existing(&names).await?.into_values().flatten();
+        let copies = copies.filter(|copy| copy.source_cluster().is_some());
+        let copies: BTreeMap<_, _> = copies
+            .map(|it| (it.name.clone(), Arc::new(it)))
+            .collect_btree();
+        let named = selection.names.iter().flatten();
+        let others =
+            named.filter(|it| !copies.contains_key(*it) && !selection.excluded.contains(*it));
+        match some_of(others) {
+            others if others.is_empty() => Ok(copies.into_values().collect()),
+            others => Err(Error::Failed(format!(
+                "the target has no copy from another cluster with this name: {others}"
+            ))),
+        }
+    }
+
+    /// The greatest timestamp of each topic that has one.
+    async fn newest(&self, copies: &[Arc<TopicCopy>]) -> BTreeMap<String, Timestamp> {
+        let partitions = Partition::all_of(copies);
+        let routes = self.target.routes(&partitions).await;
+        let mut newest = BTreeMap::new();
+        for (partition, time) in partitions
+            .iter()
+            .zip(self.target.newest_times(&routes).await)
+        {
+            if let Some(time) = time.map(Timestamp::from_millis) {
+                let known = newest.entry(partition.topic.name.clone()).or_insert(time);
+                *known = time.max(*known);
+            }
+        }
+        newest
+    }
+
+    /// The selected topics, by name. Without a source these are the copies alone, and have no lag.
+    pub async fn status(
+        &self,
+        selection: &Selection,
+        source: Option<Client>,
+    ) -> Result<Vec<TopicStatus>, Error> {
+        let (mut all, mut lags) = (Vec::new(), BTreeMap::new());
+        let copies = match source.map(|client| Endpoint::new(client, Side::Source)) {
+            Some(source) => {
+                let copies = self.pair(&source, selection, &mut all).await?;
+                lags = self.lags(&source, &copies).await;
+                copies
+            }
+            None => self.copies(selection).await?,
+        };
+        let newest = self.newest(&copies).await;
+        all.extend(copies.iter().map(|copy| TopicStatus {
+            name: copy.name.clone(),
+            state: match (copy.is_promoted(), lags.is_empty() || copy.is_at_source) {
+                (true, _) => TopicState::Promoted,
+                (false, true) => TopicState::Importing,
+                (false, false) => TopicState::SourceDeleted,
+            },
+            partitions: copy.partitions,
+            lag: lags.get(&copy.name).copied().flatten(),
+            newest: newest.get(&copy.name).copied(),
+        }));
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(all)
+    }
+
+    /// Returns the copies from this source. `others` gets its topics that have none.
+    async fn pair(
+        &self,
+        source: &Endpoint,
+        selection: &Selection,
+        others: &mut Vec<TopicStatus>,
+    ) -> Result<Vec<Arc<TopicCopy>>, Error> {
+        let originals = source.client.all_topics().await.map_err(Error::Source)?;
+        let cluster = source.source_id().await?;
+        self.target.check_target(&cluster).await?;
+        let existing = self
+            .target
+            .client
+            .all_topics()
+            .await
+            .map_err(Error::Target)?;
+        let names = [selection.among(&originals), selection.among(&existing)];
+        let names: BTreeSet<_> = names.into_iter().flatten().collect_btree();
+        let named = selection.names.iter().flatten();
+        let unknown =
+            some_of(named.filter(|it| !names.contains(*it) && !selection.excluded.contains(*it)));
+        if !unknown.is_empty() {
+            return Err(Error::Failed(format!(
+                "found in neither cluster: {unknown}"
+            )));
+        }
+        let survey = (self
+            .target
+            .survey(&cluster, &Vec::from_iter(names), &originals))
+        .await?;
+        for (names, state) in [
+            (survey.absent, TopicState::NotCopied),
+            (survey.foreign, TopicState::Conflict),
+        ] {
+            others.extend(names.into_iter().filter_map(|name| {
+                Some(TopicStatus {
+                    partitions: count(originals.get(&name)?),
+                    name,
+                    state,
+                    lag: None,
+                    newest: None,
+                })
+            }));
+        }
+        Ok(survey.copies.into_iter().map(Arc::new).collect())
+    }
+
+    /// An entry for each copy; one attempt, so that a broker that is down hides only its own topics.
+    async fn lags(
+        &self,
+        source: &Endpoint,
+        copies: &[Arc<TopicCopy>],
+    ) -> BTreeMap<String, Option<u64>> {
+        let (partitions, target) = (Partition::all_of(copies), &self.target);
+        let routes = target.routes(&partitions).await;
+        let copied = target
+            .offsets(&routes, OffsetSpec::Latest, ReadUncommitted)
+            .await;
+        let routes = source.routes(&partitions).await;
+        let starts = source
+            .offsets(&routes, OffsetSpec::Earliest, ReadUncommitted)
+            .await;
+        let ends = source
+            .offsets(&routes, OffsetSpec::Latest, ReadUncommitted)
+            .await;
+        let mut lags = BTreeMap::new();
+        for (at, Partition { topic, id }) in partitions.iter().enumerate() {
+            let lag = || {
+                let copied = match (topic.is_promoted(), id.get() < topic.target_partitions) {
+                    (true, _) => topic.promoted_end(id.get())?,
+                    (false, true) => *copied[at].as_ref().ok()?,
+                    (false, false) => 0,
+                };
+                let (start, end) = starts[at].as_ref().ok().zip(ends[at].as_ref().ok())?;
+                Some(u64::try_from(end - copied.max(*start)).unwrap_or(0))
+            };
+            let sum = lags.entry(topic.name.clone()).or_insert(Some(0));
+            *sum = sum.zip(lag()).map(|(sum, lag)| sum + lag);
+        }
+        lags
+    }
+
+    /// Changes nothing.
+    pub async fn plan_force(&self, selection: &Selection) -> Result<Forced, Error> {
+        let copies = self.copies(selection).await?;
+        if copies.is_empty() {
+            let text = "no topic is selected: the target has no such copy from another cluster";
+            return Err(Error::Failed(text.to_owned()));
+        }
+        let (earlier, pending): (Vec<_>, Vec<_>) =
+            copies.iter().cloned().partition(|it| it.is_promoted());
+        let mut bounds = self
+            .target
+            .bounds(&Partition::all_of(&pending))
+            .await?
+            .into_iter();
+        let newest = self.newest(&pending).await;
+        let topics = pending.iter().map(|copy| {
+            let partitions = (0..copy.partitions).zip(bounds.by_ref());
+            let open = partitions.filter(|(_, bounds)| bounds.stable < bounds.end);
+            ForcedTopic {
+                name: copy.name.clone(),
+                source: copy.source_cluster().unwrap_or_default().to_owned(),
+                newest: newest.get(&copy.name).copied(),
+                open_partitions: open.map(|(id, _)| id).collect(),
+            }
+        });
+        Ok(Forced {
+            topics: topics.collect(),
+            earlier: earlier.iter().map(|copy| copy.name.clone()).collect(),
+            copies,
+        })
+    }
+
+    /// Promotes the topics as they are now, aborts the transactions that the copy has left open, and moves groups
+    /// back to the topics' ends.
+    pub async fn force(&self, forced: &Forced) -> Result<(), Error> {
+        // The confirmation may have taken long.
+        let names = forced.copies.iter().map(|copy| copy.name.clone());
+        let copies = self.copies(&Selection::of(names)).await?;
+        let mut pending = copies.clone();
+        pending.retain(|copy| !copy.is_promoted());
+        let bounds = self.target.bounds(&Partition::all_of(&pending)).await?;
+        self.target.promote(&pending, &bounds).await?;
+        let partitions = Partition::all_of(&copies);
+        let finished = async {
+            self.target.await_promotion(&partitions).await?;
+            let bounds = self.target.bounds(&partitions).await?;
+            self.target.abort_imported_transactions(&partitions).await?;
+            Ok::<_, Error>(bounds)
+        };
+        let bounds = finished.await.map_err(|error| {
+            Error::Failed(format!(
+                "the topics are promoted, but their open transactions may not be aborted ({error}); run the command again"
+            ))
+        })?;
+        let limited = self.limit_offsets(&partitions, &bounds).await;
+        limited.map_err(|error| {
+            Error::Failed(format!(
+                "the topics are promoted, but groups may have offsets beyond their ends (target: {error}); run the command again"
+            ))
+        })
+    }
+
+    /// A group may have read records at the source that were not copied. It would skip the new ones that get
+    /// their offsets.
+    async fn limit_offsets(
+        &self,
+        partitions: &[Partition],
+        bounds: &[Bounds],
+    ) -> Result<(), ClientError> {
+        let ends = partitions.iter().zip(bounds);
+        let ends =
+            ends.map(|(it, bounds)| ((it.topic.name.clone(), it.id), Offset::new(bounds.end)));
+        let (client, ends) = (&self.target.client, ends.collect_btree::<BTreeMap<_, _>>());
+        let topics: BTreeSet<_> = ends.keys().map(|(topic, _)| topic.as_str()).collect_btree();
+        let mut retry = client.retry();
+        let mut groups = loop {
+            match Groups::read(client, &topics).await {
+                Ok(groups) => break groups,
+                Err(error) => retry.again(error).await?,
+            }
+        };
+        groups.commits.retain(|name, commits| {
+            commits.retain(|place, commit| {
+                let end = ends.get(place).copied().unwrap_or(commit.offset);
+                std::mem::replace(&mut commit.offset, end) > end
+            });
+            !commits.is_empty() && !groups.with_members.contains(name)
+        });
+        for name in &groups.shares {
+            if let Some(starts) = groups.commits.remove(name) {
+                groups::set_start_offsets(client, name, &starts).await?;
+            }
+        }
+        groups::commit(client, groups.commits).await
+    }
+}
