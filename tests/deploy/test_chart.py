@@ -62,6 +62,30 @@ class Values(Case):
         self.assertEqual(pod["spec"]["containers"][0]["envFrom"], [{"secretRef": {"name": "keys"}}])
         self.assertEqual(pod["metadata"]["labels"]["azure.workload.identity/use"], "true")
 
+    def test_a_standby_copies_with_both_logins_and_is_no_node(self) -> None:
+        self.assertNotIn("Deployment", [item["kind"] for item in self.helm.render()])
+        values = """
+            auth: {existingSecret: users}
+            migrate:
+              from: [kafka1:9092, kafka2:9092]
+              args: [--match, "orders.*", --rate, 50000000]
+              existingSecret: kafka
+        """
+        items = {item["kind"]: item for item in self.helm.render(values=values)}
+        pod = items["Deployment"]["spec"]["template"]
+        args = " ".join(pod["spec"]["containers"][0]["args"])
+        for part in [
+            "migrate copy",
+            "--from kafka1:9092,kafka2:9092",
+            "--sasl-username admin",
+            "--source-config /etc/chronik-source/client.properties",
+            "--match orders.* --rate 50000000",
+        ]:
+            self.assertIn(part, args)
+        self.assertEqual([it["secret"]["secretName"] for it in pod["spec"]["volumes"]], ["users", "kafka"])
+        nodes = items["StatefulSet"]["spec"]["selector"]["matchLabels"]
+        self.assertFalse(nodes.items() <= pod["metadata"]["labels"].items())
+
     def test_settings_from_a_file_arrive_as_typed(self) -> None:
         values = """
             topics: [2024, orders: 6, "audit:1:3"]

@@ -172,7 +172,7 @@ impl Release {
             copy(&root().join(name), &doc.join(name))?;
         }
         write(&doc.join(NOTICES), &self.notices)?;
-        for name in ["chronik.service", "chronik.toml"] {
+        for name in ["chronik.service", "chronik-migrate.service", "chronik.toml"] {
             copy(
                 &deploy("debian").join(name),
                 &doc.join("examples").join(name),

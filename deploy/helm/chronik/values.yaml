@@ -53,6 +53,21 @@ backup:
   # Whether the nodes may ask instance metadata for an identity, as on GKE.
   instanceCredentials: false
 
+# A Deployment that keeps this cluster a copy of another, with `chronik migrate copy`.
+migrate:
+  # The source's brokers turn it on. Empty it after the promotion.
+  from: ""
+  # Further options, such as [--match, "orders.*", --rate, 50MB, --acls].
+  args: [--all]
+  # A Secret with the source's `client.properties`. Its keys become files in /etc/chronik-source.
+  existingSecret: ""
+  resources:
+    requests:
+      cpu: 250m
+      memory: 256Mi
+    limits:
+      memory: 512Mi
+
 # Access from outside Kubernetes, through one Service per pod.
 external:
   enabled: false

@@ -5,8 +5,12 @@ use crate::process::{command, create_dir, root};
 use std::path::Path;
 
 /// Files of `deploy/debian`, and their paths in the package.
-const FILES: [(&str, &str); 4] = [
+const FILES: [(&str, &str); 5] = [
     ("chronik.service", "usr/lib/systemd/system/chronik.service"),
+    (
+        "chronik-migrate.service",
+        "usr/lib/systemd/system/chronik-migrate.service",
+    ),
     ("chronik.toml", "etc/chronik/chronik.toml"),
     ("postinst", "DEBIAN/postinst"),
     ("prerm", "DEBIAN/prerm"),

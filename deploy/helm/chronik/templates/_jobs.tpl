@@ -6,12 +6,9 @@ resources: {{ mergeOverwrite $resources (.Values.jobResources | default dict) | 
 terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 
-{{/*
-Part of a pod that runs `commands` in order as the admin; `root` is the chart's context. The image has no shell, so
-each command is a container.
-*/}}
-{{- define "chronik.adminCommands" -}}
-{{- $root := .root }}
+{{/* JSON with the `args`, `mounts` and `volumes` with which a command connects as the admin. */}}
+{{- define "chronik.adminLogin" -}}
+{{- $root := . }}
 {{- $users := include "chronik.text" ($root.Values.auth.existingSecret | default "") }}
 {{- $tls := include "chronik.text" ($root.Values.tls.existingSecret | default "") }}
 {{- $servers := list }}
@@ -31,9 +28,19 @@ each command is a container.
 {{- $mounts = append $mounts (dict "name" "tls" "mountPath" "/etc/chronik-tls" "readOnly" true) }}
 {{- $volumes = append $volumes (dict "name" "tls" "secret" (dict "secretName" $tls "items" (list (dict "key" "ca.crt" "path" "ca.crt")))) }}
 {{- end -}}
+{{ dict "args" $login "mounts" $mounts "volumes" $volumes | toJson }}
+{{- end }}
+
+{{/*
+Part of a pod that runs `commands` in order as the admin; `root` is the chart's context. The image has no shell, so
+each command is a container.
+*/}}
+{{- define "chronik.adminCommands" -}}
+{{- $root := .root }}
+{{- $login := include "chronik.adminLogin" $root | fromJson -}}
 {{ include "chronik.pod" $root }}
 automountServiceAccountToken: false
-volumes: {{ toJson $volumes }}
+volumes: {{ toJson $login.volumes }}
 {{- range $index, $command := .commands }}
 {{- if eq (add1 $index) (len $.commands) }}
 containers:
@@ -42,8 +49,8 @@ initContainers:
 {{- end }}
   - name: step-{{ $index }}
     {{- include "chronik.jobContainer" $root | nindent 4 }}
-    args: {{ concat $command $login | toJson }}
-    volumeMounts: {{ toJson $mounts }}
+    args: {{ concat $command $login.args | toJson }}
+    volumeMounts: {{ toJson $login.mounts }}
 {{- end }}
 {{- end }}
 
