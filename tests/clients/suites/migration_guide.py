@@ -15,7 +15,7 @@ from confluent_kafka import Producer, TopicPartition
 from harness import RECORDS, Context, Started, die_with_parent, eventually, test
 
 from suites import confluent
-from suites.migration import SOURCE_SETTINGS, WAIT_SECONDS, read
+from suites.migration import SOURCE_SETTINGS, WAIT_SECONDS, bounds, read
 from suites.mirror_maker import reserve_port, start_kafka, write_properties
 from suites.registry import chronik
 from suites.streams_groups import LIBS, WORDS, word_counter
@@ -182,13 +182,18 @@ def runbook(context: Context) -> None:
     def run(side: Context, place: tuple[str, str], state: str, meanwhile=lambda: None) -> None:
         """Runs the application under load, and stops it in the middle of its input."""
         nonlocal rounds
+
+        def written() -> int:
+            return sum(bounds(side, output, partition)[1] for partition in range(PARTITIONS))
+
+        before = written()
         flags = [f"-Dlogin={place[1]}", f"-Dstate={folder / state}"]
         arguments = [APPLICATION, words, output, "--bootstrap-server", place[0]]
         application, load = Started(context, [*word_counter(context, *flags), *arguments]), Words(side, words)
 
         def counts_more() -> bool:
             assert application.program.poll() is None, application.complained()[-4000:]
-            return len(counts(side, output)[WORDS[0]]) > rounds
+            return written() > before + 10 * len(WORDS)
 
         eventually("the application counts", counts_more, 2 * WAIT_SECONDS)
         meanwhile()
