@@ -19,6 +19,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 const DRIVERS_MAX: Duration = Duration::from_secs(720);
+/// With the long tests, several of which start a Kafka or an object store of their own.
+const ALL_DRIVERS_MAX: Duration = Duration::from_secs(1800);
 const BUILD_MAX: Duration = Duration::from_secs(900);
 
 /// Settings of the broker that is started for a run, under Kafka's names: groups that form at once,
@@ -360,7 +362,11 @@ fn drive_python(
     for name in options.only.iter().filter(|name| !rdkafka::ours(name)) {
         drivers.args(["--only", name]);
     }
-    let result = run_logged(&mut drivers, log, DRIVERS_MAX);
+    let deadline = match options.is_short {
+        true => DRIVERS_MAX,
+        false => ALL_DRIVERS_MAX,
+    };
+    let result = run_logged(&mut drivers, log, deadline);
     let _ = std::fs::remove_dir_all(&work);
     result
 }

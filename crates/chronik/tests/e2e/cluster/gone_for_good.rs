@@ -23,7 +23,8 @@ fn kafka_libs() -> Option<PathBuf> {
     let folders = std::fs::read_dir(clients).ok()?;
     let whole = folders.filter_map(|folder| {
         let folder = folder.ok()?.path();
-        let is_whole = folder.join("pom.xml").is_file();
+        let is_kafka = folder.file_name()?.to_str()?.starts_with("kafka-");
+        let is_whole = is_kafka && folder.join("pom.xml").is_file();
         is_whole.then(|| folder.join("libs"))
     });
     whole.max()
