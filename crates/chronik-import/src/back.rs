@@ -125,13 +125,7 @@ impl Migration<'_> {
             .await
             .map_err(Error::Target)?;
         let mut names: BTreeSet<_> = selection.among(&existing).into_iter().collect_btree();
-        names.extend(
-            selection
-                .names
-                .iter()
-                .flat_map(|it| it.difference(&selection.excluded))
-                .cloned(),
-        );
+        names.extend(selection.named().cloned());
         let survey = (self
             .target
             .survey(&cluster, &Vec::from_iter(names), &originals))

@@ -1,7 +1,7 @@
 //! A whole copy: the records, and beside them the source's new topics, settings, groups, ACLs and quotas.
 //!
-//! Keeps: ACLs exist before the topics that are created after them, and a failure of one part holds up
-//! neither the others nor the records. Nothing is deleted at the target.
+//! Keeps: ACLs exist before the topics that are created after them, and nothing is deleted at the target.
+//! The parts run one after the other, so a slow one delays the others. None of them delays the records.
 
 mod offsets;
 mod security;

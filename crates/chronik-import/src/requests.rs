@@ -22,7 +22,7 @@ use crate::endpoint::{Fault, Partition, Results, Route, Side};
 const FETCH_BY_NAME: i16 = 12;
 const FETCH_BY_ID: i16 = 13;
 /// How long a leader waits for its followers, or for a remote log.
-const SERVER_TIMEOUT_MS: i32 = 15_000;
+pub(crate) const SERVER_TIMEOUT_MS: i32 = 15_000;
 
 pub(crate) fn is_out_of_range(error: &ClientError) -> bool {
     error.code() == Some(ErrorCode::OffsetOutOfRange)

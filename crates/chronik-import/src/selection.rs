@@ -57,6 +57,11 @@ impl Selection {
             && self.pattern.as_ref().is_none_or(|it| it.0.is_match(name))
     }
 
+    /// The topics that are selected by name, whether or not they exist.
+    pub(crate) fn named(&self) -> impl Iterator<Item = &String> {
+        (self.names.iter()).flat_map(|names| names.difference(&self.excluded))
+    }
+
     /// The selected ones of a cluster's topics.
     pub(crate) fn among(&self, topics: &BTreeMap<String, Topic>) -> Vec<String> {
         let is_selected = |name: &&String| self.includes(name) && !is_internal(name, topics);
@@ -66,7 +71,7 @@ impl Selection {
     /// As [`Self::among`] the source's topics, with named ones that it lacks. Fails if there is none.
     pub(crate) fn select(&self, originals: &BTreeMap<String, Topic>) -> Result<Vec<String>, Error> {
         let names: Vec<_> = match &self.names {
-            Some(names) => names.difference(&self.excluded).cloned().collect(),
+            Some(_) => self.named().cloned().collect(),
             None => self.among(originals),
         };
         if let Some(name) = names.iter().find(|name| is_internal(name, originals)) {

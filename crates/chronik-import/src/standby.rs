@@ -91,9 +91,7 @@ impl Standby {
         let copies: BTreeMap<_, _> = copies
             .map(|it| (it.name.clone(), Arc::new(it)))
             .collect_btree();
-        let named = selection.names.iter().flatten();
-        let others =
-            named.filter(|it| !copies.contains_key(*it) && !selection.excluded.contains(*it));
+        let others = selection.named().filter(|it| !copies.contains_key(*it));
         match some_of(others) {
             others if others.is_empty() => Ok(copies.into_values().collect()),
             others => Err(Error::Failed(format!(
@@ -168,9 +166,7 @@ impl Standby {
             .map_err(Error::Target)?;
         let names = [selection.among(&originals), selection.among(&existing)];
         let names: BTreeSet<_> = names.into_iter().flatten().collect_btree();
-        let named = selection.names.iter().flatten();
-        let unknown =
-            some_of(named.filter(|it| !names.contains(*it) && !selection.excluded.contains(*it)));
+        let unknown = some_of(selection.named().filter(|it| !names.contains(*it)));
         if !unknown.is_empty() {
             return Err(Error::Failed(format!(
                 "found in neither cluster: {unknown}"

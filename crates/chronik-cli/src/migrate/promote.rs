@@ -19,7 +19,7 @@ pub(super) fn command() -> Command {
         .after_help(
             "Stop the source's producers and consumers first; the command waits for that. The copy cannot go on afterwards. Example:\n  \
              chronik migrate promote --from kafka1:9092 --all\n\
-             Exit codes: 0 the topics take writes; 1 an error, which says whether they do; 2 --force was not confirmed.",
+             Exit codes: 0 the topics take writes; 1 an error, which says whether they do; 2 --force without a terminal needs --yes.",
         )
         .args(quiet_args(
             "How long the source must be without writes and commits",

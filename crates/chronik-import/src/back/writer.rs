@@ -11,13 +11,13 @@ use chronik_protocol::{ApiKey, BatchBuilder, BatchError, Codec, ProducerStamp, R
 
 use crate::Error;
 use crate::endpoint::{Endpoint, Fault, Partition, Route};
+use crate::requests::SERVER_TIMEOUT_MS;
 
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// More than the lengths and deltas of a record or of a header take.
 const FRAMING_BYTES: usize = 36;
 /// The last version of Produce with topic names.
 const PRODUCE_BY_NAME: i16 = 12;
-const SERVER_TIMEOUT_MS: i32 = 15_000;
 
 struct OpenBatch {
     builder: BatchBuilder,
