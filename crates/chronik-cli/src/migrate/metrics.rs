@@ -35,7 +35,7 @@ impl Metrics {
         set(&self.lag_seconds, progress.lag_time.as_secs());
         let retrying = progress.waiting.as_ref().map_or(0, |(count, _)| *count);
         for (state, count) in [
-            ("copying", progress.running - retrying),
+            ("copying", progress.running.saturating_sub(retrying)),
             ("retrying", retrying),
             ("stopped", progress.stopped),
             ("promoted", progress.promoted),
@@ -105,5 +105,22 @@ impl Metrics {
         };
         chronik_io::task::spawn(page.serve(listener));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A restore reports the partitions that it retries, but not how many are running.
+    #[test]
+    fn more_retrying_than_running_partitions_count_as_none_copying() {
+        let metrics = Metrics::default();
+        metrics.on_progress(&CopyProgress {
+            waiting: Some((2, "orders-0: no leader".to_owned())),
+            ..CopyProgress::default()
+        });
+        let count = |state| metrics.partitions.get_or_create(&[("state", state)]).get();
+        assert_eq!((count("copying"), count("retrying")), (0, 2));
     }
 }
