@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use chronik_client::health::some_of;
+use chronik_variants::BrokenVariant;
 
 use crate::endpoint::{Bounds, Partition};
 use crate::groups::Groups;
@@ -76,6 +77,17 @@ impl Migration<'_> {
             ends.extend(bounds.iter().map(|bounds| Some(bounds.end)));
             self.target.promote(&pending.topics, bounds).await?;
             promoted.groups.extend(groups.commits.keys().cloned());
+        }
+        if BrokenVariant::PromotionRewindsGroups.is_active()
+            || (BrokenVariant::PromotedBeforeOffsets.is_active() && quiet.is_some())
+        {
+            let all = Pending::new([&earlier[..], &pending.topics].concat());
+            let groups = Groups::read(&self.source.client, &all.names()).await;
+            let groups = groups.map_err(Error::Source)?;
+            (self
+                .target
+                .set_offsets(&groups, &all.names(), self.observer))
+            .await?;
         }
         let mut partitions = pending.partitions.clone();
         for partition in Partition::all_of(&earlier) {
@@ -168,7 +180,10 @@ impl Migration<'_> {
                     continue;
                 }
                 let topics = pending.names();
-                reasons.extend((self.target.set_offsets(groups, &topics, self.observer)).await?);
+                if !BrokenVariant::PromotedBeforeOffsets.is_active() {
+                    let set = self.target.set_offsets(groups, &topics, self.observer);
+                    reasons.extend(set.await?);
+                }
                 if reasons.is_empty() {
                     return Ok((after.bounds, groups.clone()));
                 }
@@ -198,6 +213,9 @@ impl Migration<'_> {
         let changed = partitions.filter(|(at, _)| copied.get(*at) != now.get(*at));
         let mut topics: Vec<_> = changed.map(|(_, it)| Arc::clone(&it.topic)).collect();
         topics.dedup_by(|a, b| Arc::ptr_eq(a, b));
+        if BrokenVariant::PromotedWithoutLastRecords.is_active() {
+            topics.retain(|topic| topic.tombstone_retention.is_some());
+        }
         let mut copier = Copier::new(self, &topics, Until::CaughtUp);
         copier.run().await;
         let report = copier.report();
@@ -216,7 +234,9 @@ impl Migration<'_> {
     /// Refuses a copy that has missed a marker or a tombstone. Returns whether records were read for that.
     async fn check_copy(&self, pending: &Pending, options: PromoteOptions) -> Result<bool, Error> {
         let bounds = self.target.bounds(&pending.partitions).await?;
-        if let Some(names) = pending.partitions_where(|at| bounds[at].stable < bounds[at].end) {
+        if let Some(names) = pending.partitions_where(|at| bounds[at].stable < bounds[at].end)
+            && !BrokenVariant::PromotedWithoutLastRecords.is_active()
+        {
             let reason = "the source removed the end of a transaction before it was copied";
             return Err(cannot_promote(&format!("{names}: {reason}")));
         }

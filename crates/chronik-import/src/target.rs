@@ -7,6 +7,7 @@ use chronik_client::health::some_of;
 use chronik_client::{ConfigChange, NewTopic};
 use chronik_controller::topic_import::{self, Promotion};
 use chronik_types::{CollectBTree, ErrorCode};
+use chronik_variants::BrokenVariant;
 
 use crate::endpoint::{Bounds, Endpoint, Fault, Partition, with_nothing};
 use crate::settings::Translated;
@@ -115,7 +116,7 @@ impl Endpoint {
         let open: BTreeSet<_> = open
             .map(|(it, _)| (it.topic.name.clone(), it.id))
             .collect_btree();
-        if open.is_empty() {
+        if open.is_empty() || BrokenVariant::ForcedPromotionKeepsTransactions.is_active() {
             return Ok(());
         }
         let client = &self.client;

@@ -11,6 +11,7 @@ mod group_wire;
 mod groups;
 mod keyed;
 mod members;
+mod migration;
 mod operator;
 mod restless;
 mod table;
@@ -29,7 +30,7 @@ use chronik_client::{
     ProducerRecord, SendError, Start, Stop,
 };
 use chronik_io::Rng;
-use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp};
+use chronik_types::{ErrorCode, IsolationLevel, LeaderEpoch, Offset, PartitionId, Timestamp};
 use chronik_verify::history::{Isolation, Operation, Outcome, Read, TopicPartition, Value};
 use chronik_verify::workload::produced;
 use tokio::task::JoinSet;
@@ -40,6 +41,7 @@ pub(crate) use self::backup::{BackupClients, LOSSY};
 pub(crate) use self::groups::GroupClients;
 pub(crate) use self::keyed::{KEYED, KeyedRecord, Keys, LastRecords};
 pub(crate) use self::members::Groups;
+pub(crate) use self::migration::MigrationClients;
 pub(crate) use self::restless::{RESTLESS, Restless};
 pub(crate) use self::table::{Outcomes, Table};
 pub(crate) use self::transactions::{TRANSACTIONAL_ID_PREFIX, TransactionClients};
@@ -91,6 +93,31 @@ fn at(partition: PartitionId) -> TopicPartition {
 
 fn partitions() -> impl Iterator<Item = PartitionId> {
     (0..PARTITIONS).map(PartitionId::new)
+}
+
+/// All records that a partition has now.
+async fn read_all(
+    client: &Client,
+    topic: &str,
+    partition: PartitionId,
+    isolation: IsolationLevel,
+) -> Result<Vec<FetchedRecord>, ClientError> {
+    let range = PartitionRange {
+        topic: topic.to_owned(),
+        partition,
+        start: Start::Earliest,
+        stop: Stop::HighWatermark,
+    };
+    let options = FetcherOptions {
+        isolation,
+        ..FetcherOptions::default()
+    };
+    let mut fetcher = Fetcher::open(client.clone(), &[range], options).await?;
+    let mut records = Vec::new();
+    while let Some(record) = fetcher.next().await? {
+        records.push(record);
+    }
+    Ok(records)
 }
 
 impl Clients {

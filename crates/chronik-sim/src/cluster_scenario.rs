@@ -22,6 +22,7 @@ mod corruption;
 mod disks;
 pub mod groups;
 mod keys;
+pub mod migration;
 mod redundancy;
 pub mod registry;
 pub(crate) mod schedule;

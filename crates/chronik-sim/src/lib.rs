@@ -5,7 +5,8 @@
 //! [`cluster_scenario`] a cluster and theirs, both with faults from the seed, and
 //! [`cluster_scenario::transactions`] a cluster with transactional clients, which in
 //! [`cluster_scenario::absences`] go on while a node stays away. [`cluster_scenario::groups`] has consumer,
-//! Streams and share groups, and [`cluster_scenario::registry`] registers schemas. [`cluster_scenario::backup`] adds an object store.
+//! Streams and share groups, and [`cluster_scenario::registry`] registers schemas. [`cluster_scenario::backup`] adds an object store,
+//! and [`cluster_scenario::migration`] a second cluster.
 //! [`steered`] nodes do what a test says.
 //! Absent: threads, sendfile, HTTP and TLS.
 
@@ -36,6 +37,7 @@ mod run;
 mod scenario;
 mod settings;
 pub mod steered;
+mod target_cluster;
 mod trouble;
 pub mod variants;
 mod watch;

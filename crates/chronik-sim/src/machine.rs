@@ -26,6 +26,8 @@ use crate::settings::Settings;
 
 /// The names of the nodes' machines, from the first on.
 const NAMES: [&str; 5] = ["node-1", "node-2", "node-3", "node-4", "node-5"];
+/// Those of the cluster that a migration copies to.
+pub(crate) const TARGET_NAMES: [&str; 3] = ["target-1", "target-2", "target-3"];
 /// The machine of a second process that claims to be a node.
 const DOUBLE: &str = "double";
 /// The port of the internal listener.
@@ -85,10 +87,6 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    fn name(&self, at: usize) -> &'static str {
-        NAMES[..self.machines].get(at).unwrap_or(&DOUBLE)
-    }
-
     /// How long a broker may be silent: mostly short, so that more happens in a run.
     pub(crate) fn session(&self) -> Duration {
         Duration::from_millis(self.session_ms().unwrap_or(1500))
@@ -185,10 +183,16 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn new(plan: Plan, at: usize) -> Self {
+        Self::among(&NAMES[..plan.machines], plan, at)
+    }
+
+    /// A machine of the cluster whose machines have these names.
+    pub(crate) fn among(names: &'static [&'static str], plan: Plan, at: usize) -> Self {
         let disk = plan.configure(SimDisk::seeded(plan.seed ^ (at as u64) << 40));
+        let host = Host::new(names, plan, at, disk.clone());
         Self {
-            name: plan.name(at),
-            host: Host::new(plan, at, disk.clone()),
+            name: host.name(),
+            host,
             disk,
             starts: 1,
             restart_at: None,
@@ -267,6 +271,7 @@ pub(crate) struct Host(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
+    names: &'static [&'static str],
     plan: Plan,
     at: usize,
     state: Mutex<State>,
@@ -304,7 +309,7 @@ impl std::fmt::Debug for State {
 }
 
 impl Host {
-    fn new(plan: Plan, at: usize, disk: SimDisk) -> Self {
+    fn new(names: &'static [&'static str], plan: Plan, at: usize, disk: SimDisk) -> Self {
         let skew = Rng::seeded(plan.seed.rotate_left(29) ^ at as u64);
         let state = State {
             disk,
@@ -325,11 +330,16 @@ impl Host {
             inspector: None,
         };
         Self(Arc::new(Shared {
+            names,
             plan,
             at,
             state: Mutex::new(state),
             stop: Notify::new(),
         }))
+    }
+
+    fn name(&self) -> &'static str {
+        self.0.names.get(self.0.at).unwrap_or(&DOUBLE)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -485,10 +495,10 @@ impl Host {
     fn config(&self) -> NodeConfig {
         let Shared { plan, at, .. } = &*self.0;
         let id = (self.state().poses_as + 1).to_string();
-        let advertised = format!("{}:9092", plan.name(*at));
+        let advertised = format!("{}:9092", self.name());
         let entry = self.entry();
         let internal_advertised = match entry {
-            Entry::Join => format!("{}:{INTERNAL_PORT}", plan.name(*at)),
+            Entry::Join => format!("{}:{INTERNAL_PORT}", self.name()),
             Entry::Founder | Entry::Listed => String::new(),
         };
         let internal = format!("0.0.0.0:{INTERNAL_PORT}");
@@ -549,7 +559,7 @@ impl Host {
                 node_id: NodeId::new(id),
                 address: format!("{name}:{INTERNAL_PORT}"),
             };
-            let all = (1..).zip(&NAMES[..plan.machines]).map(voter);
+            let all = (1..).zip(self.0.names).map(voter);
             match entry {
                 Entry::Founder => config.voters = all.take(plan.founders).collect(),
                 Entry::Listed => config.voters = all.collect(),

@@ -22,6 +22,8 @@ pub enum Scenario {
     Registry,
     /// [`cluster_scenario::backup`]
     Backup,
+    /// [`cluster_scenario::migration`]
+    Migration,
 }
 
 impl Scenario {
@@ -36,6 +38,7 @@ impl Scenario {
             Self::Groups => "groups",
             Self::Registry => "registry",
             Self::Backup => "backup",
+            Self::Migration => "migration",
         }
     }
 
@@ -50,6 +53,7 @@ impl Scenario {
             Self::Groups => cluster_scenario::groups::run(seed, only, level),
             Self::Registry => cluster_scenario::registry::run(seed, only, level),
             Self::Backup => cluster_scenario::backup::run(seed, only, level),
+            Self::Migration => cluster_scenario::migration::run(seed, only, level),
         }
     }
 }

@@ -11,7 +11,7 @@ use chronik_variants::BrokenVariant;
 use chronik_verify::Anomaly;
 use tracing::Level;
 
-use crate::Scenario::{Absences, Backup, Cluster, Groups, Node, Registry, Transactions};
+use crate::Scenario::{Absences, Backup, Cluster, Groups, Migration, Node, Registry, Transactions};
 use crate::{Report, Scenario};
 
 /// A variant, and where the simulation must find it.
@@ -81,6 +81,10 @@ pub const CASES: &[Case] = &[
     case("sweep-ignores-generations", BrokenVariant::SweepIgnoresGenerations, Backup, 20),
     case("sweep-ignores-index-base", BrokenVariant::SweepIgnoresIndexBase, Backup, 20),
     case("deleted-topic-swept-early", BrokenVariant::DeletedTopicSweptEarly, Backup, 20),
+    case("promoted-before-offsets", BrokenVariant::PromotedBeforeOffsets, Migration, 20),
+    case("promotion-rewinds-groups", BrokenVariant::PromotionRewindsGroups, Migration, 20),
+    case("promoted-without-last-records", BrokenVariant::PromotedWithoutLastRecords, Migration, 20),
+    case("forced-promotion-keeps-transactions", BrokenVariant::ForcedPromotionKeepsTransactions, Migration, 20),
 ];
 
 const fn case(name: &'static str, variant: BrokenVariant, scenario: Scenario, seeds: u64) -> Case {

@@ -18,6 +18,7 @@ use crate::clients::{Clients, Groups};
 use crate::machine::{DATA_DIR, Entry, INTERNAL_PORT, Life, Machine, Plan, node_at, place};
 use crate::recorder::Recorder;
 use crate::roster::Roster;
+use crate::target_cluster::TargetCluster;
 use crate::trouble::{Trouble, coin, millis};
 use crate::watch::Watch;
 
@@ -64,6 +65,7 @@ pub(crate) struct World<'a> {
     pub(crate) watch: Watch,
     /// With it, the nodes have a store.
     pub(crate) backup: Option<Checker>,
+    pub(crate) target: Option<TargetCluster>,
 }
 
 impl World<'_> {
@@ -101,6 +103,7 @@ impl World<'_> {
             power_cuts: BTreeSet::new(),
             watch: Watch::default(),
             backup: None,
+            target: None,
         }
     }
 
@@ -568,6 +571,9 @@ impl World<'_> {
             if self.machines[at].restart_at.is_some_and(|then| then <= now) {
                 self.switch_on(at);
             }
+        }
+        if let Some(target) = &mut self.target {
+            target.step(&mut self.sim)?;
         }
         let ended = self.sim.step();
         let ended = ended.map_err(|error| Stuck(format!("the simulation ends: {error}")))?;

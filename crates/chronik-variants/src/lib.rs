@@ -108,6 +108,14 @@ pub enum BrokenVariant {
     SweepIgnoresIndexBase,
     /// The sweep deletes the objects of a deleted topic at once.
     DeletedTopicSweptEarly,
+    /// A promotion writes the groups' offsets after it has opened the topics.
+    PromotedBeforeOffsets,
+    /// A second run of a promotion writes the groups' offsets again.
+    PromotionRewindsGroups,
+    /// A promotion does not copy the source's last records.
+    PromotedWithoutLastRecords,
+    /// A forced promotion aborts no open transaction.
+    ForcedPromotionKeepsTransactions,
 }
 
 #[cfg(not(feature = "sim"))]

@@ -145,6 +145,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-io",
             "chronik-controller",
             "chronik-client",
+            VARIANTS,
         ],
     ),
     // No path to the server: an edit to the server does not compile the commands.

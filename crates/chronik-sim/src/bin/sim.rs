@@ -15,7 +15,7 @@ use chronik_sim::variants::{self, CASES, Case};
 use chronik_sim::{Report, Scenario};
 use tracing::Level;
 
-const USAGE: &str = "usage: sim [node | cluster | transactions | absences | groups | registry | backup] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
+const USAGE: &str = "usage: sim [node | cluster | transactions | absences | groups | registry | backup | migration] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
        sim variants [NAME...]
   node          one node only
   cluster       three nodes only
@@ -24,6 +24,7 @@ const USAGE: &str = "usage: sim [node | cluster | transactions | absences | grou
   groups        three nodes with consumer, Streams and share groups only
   registry      three nodes with clients of the schema registry only
   backup        three nodes with a backup, sweeps and restores only
+  migration     three nodes whose topics move to another cluster only
   variants      search for the named broken variants, or all; fail if one is not found
   --variant NAME  run the seeds with this broken variant
   --seed N      run one seed
@@ -99,6 +100,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
             Scenario::Groups,
             Scenario::Registry,
             Scenario::Backup,
+            Scenario::Migration,
         ],
         seeds: 1..=20,
         time: None,
@@ -118,6 +120,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
             "groups" => asked.scenarios = vec![Scenario::Groups],
             "registry" => asked.scenarios = vec![Scenario::Registry],
             "backup" => asked.scenarios = vec![Scenario::Backup],
+            "migration" => asked.scenarios = vec![Scenario::Migration],
             "--seed" => {
                 let seed = number(&value()?)?;
                 seeds = Some(seed..=seed);

@@ -6,16 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
-use chronik_client::{
-    Client, ClientError, Fetcher, FetcherOptions, PartitionRange, Producer, ProducerOptions,
-    ProducerRecord, Start, Stop,
-};
+use chronik_client::{Producer, ProducerOptions, ProducerRecord};
 use chronik_import::{CopyProgress, Observer, Restore, RestoreOptions, SecurityPlan, Selection};
-use chronik_types::{IsolationLevel, Offset, PartitionId, Timestamp};
-use tokio::time::sleep;
+use chronik_types::{IsolationLevel, Timestamp};
+use tokio::time::{Instant, sleep};
 
-use super::{Clients, TOPIC, partitions};
+use super::{Clients, TOPIC, partitions, read_all};
 use crate::backup::SimStore;
 use crate::machine::wall_millis;
 use crate::trouble::{coin, millis};
@@ -68,12 +64,17 @@ impl BackupClients {
                 sleep(millis(&rng, 1_000, 4_000)).await;
                 let back = rng.below(3_000).cast_signed();
                 let at = coin(&rng).then(|| Timestamp::from_millis(wall_millis() - back));
-                Box::pin(self.restore_and_compare(at, false)).await
+                let began = Instant::now();
+                let _ = Box::pin(self.restore_and_compare(at, false)).await;
+                // A restore fills slow links, and the other topics' followers need time to rejoin their ISRs.
+                if clients.settings.link_bytes_per_second.is_some() {
+                    sleep(began.elapsed() * 3).await;
+                }
             };
             tokio::select! {
                 biased;
                 () = stopping() => {}
-                _ = restore => {}
+                () = restore => {}
             }
             self.delete_restored().await;
         }
@@ -123,13 +124,14 @@ impl BackupClients {
         let client = self.clients.connect().await;
         for partition in partitions() {
             let read = async |topic| {
-                read(&client, topic, partition)
+                read_all(&client, topic, partition, IsolationLevel::ReadCommitted)
                     .await
                     .map_err(|it| it.to_string())
             };
             let (restored, original) = (read(RESTORED).await?, read(TOPIC).await?);
             // A new leader of the original may not have caught up with what was committed.
-            let is_prefix = restored.iter().zip(&original).all(|(a, b)| a == b);
+            let is_prefix = (restored.iter().zip(&original))
+                .all(|(a, b)| (a.offset, &a.value) == (b.offset, &b.value));
             if !is_prefix || (is_whole && restored.len() != original.len()) {
                 let (got, all) = (restored.len(), original.len());
                 recorder.violation(format_args!(
@@ -195,30 +197,4 @@ impl BackupClients {
             }
         }
     }
-}
-
-/// What a `read_committed` consumer gets.
-async fn read(
-    client: &Client,
-    topic: &str,
-    partition: PartitionId,
-) -> Result<Vec<(Offset, Option<Bytes>)>, ClientError> {
-    let range = PartitionRange {
-        topic: topic.to_owned(),
-        partition,
-        start: Start::Offset(Offset::ZERO),
-        stop: Stop::HighWatermark,
-    };
-    let options = FetcherOptions {
-        isolation: IsolationLevel::ReadCommitted,
-        ..FetcherOptions::default()
-    };
-    let (mut fetcher, mut records) = (
-        Fetcher::open(client.clone(), &[range], options).await?,
-        Vec::new(),
-    );
-    while let Some(record) = fetcher.next().await? {
-        records.push((record.offset, record.value));
-    }
-    Ok(records)
 }

@@ -31,8 +31,9 @@ use crate::machine::wall_millis;
 use crate::trouble::millis;
 
 pub(crate) const TRANSACTIONAL_ID_PREFIX: &str = "txn-";
-const OUTPUT: &str = "output";
-const OUTPUT_PARTITIONS: i32 = 2;
+pub(super) const GROUP: &str = "processors";
+pub(super) const OUTPUT: &str = "output";
+pub(super) const OUTPUT_PARTITIONS: i32 = 2;
 const FIRST: PartitionId = PartitionId::new(0);
 /// So many that the last record of most keys is in a compacted segment.
 const KEYS: u64 = 24;
@@ -72,7 +73,7 @@ impl TransactionClients {
             compacted: cleaned(KEYED, Cleanup::Compact { keys: KEYS }),
             expiring: cleaned(RESTLESS, Cleanup::Delete),
             workload,
-            group: Group::new("processors", TOPIC, PARTITIONS as u8),
+            group: Group::new(GROUP, TOPIC, PARTITIONS as u8),
             stop: watch::Sender::new(false),
             stop_processors: watch::Sender::new(false),
             is_racing: Arc::default(),

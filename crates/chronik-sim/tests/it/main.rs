@@ -4,6 +4,7 @@ mod absences;
 mod backup;
 mod bandwidth;
 mod groups;
+mod migration;
 mod registry;
 mod scenarios;
 mod transactions;

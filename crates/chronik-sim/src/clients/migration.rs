@@ -1,0 +1,356 @@
+//! The client that the `migration` scenario adds: it copies the source's topics, promotes them, and compares.
+//!
+//! I19: a promoted topic has the source's records and its groups' offsets, and a second run rewinds no group. After
+//! a forced promotion it has a prefix of the records, no open transaction, and no group beyond its end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::task::Poll;
+use std::time::Duration;
+
+use chronik_client::{Client, ClientError, Commits, FetchedRecord, OffsetSpec};
+use chronik_import::{
+    CopyOptions, CopyProgress, CopyRun, Migration, Observer, PromoteOptions, QuietOptions,
+    Selection, Standby, TopicState, Until,
+};
+use chronik_io::Rng;
+use chronik_types::IsolationLevel::{self, ReadCommitted, ReadUncommitted};
+use chronik_types::{CollectBTree, Offset, PartitionId};
+use tokio::time::{sleep, timeout};
+
+use super::transactions::{GROUP, OUTPUT, OUTPUT_PARTITIONS};
+use super::{Clients, KEYED, PARTITIONS, RESTLESS, TOPIC, read_all};
+use crate::target_cluster::TargetCluster;
+use crate::trouble::{coin, millis};
+
+const TOPICS: [(&str, i32); 4] = [
+    (TOPIC, PARTITIONS),
+    (OUTPUT, OUTPUT_PARTITIONS),
+    (KEYED, 1),
+    (RESTLESS, 1),
+];
+const PAUSE: Duration = Duration::from_millis(50);
+/// Of runs that end with an error, as they may while a node is down.
+const FAILURES_MAX: u32 = 60;
+
+/// What the scenario and the client share. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct MigrationClients {
+    source: Clients,
+    target: Clients,
+    progress: Arc<Progress>,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    has_source_ended: AtomicBool,
+    /// Counts the runs of commands, and the end.
+    runs: AtomicU64,
+    is_promoted: AtomicBool,
+    is_done: AtomicBool,
+}
+
+impl Observer for MigrationClients {
+    fn notice(&self, _: &str) {}
+
+    fn warning(&self, text: &str) {
+        self.note(&format!("the migration warns: {text}"));
+    }
+
+    fn copying(&self, _: &CopyProgress) {}
+
+    fn verifying(&self, _: usize, _: usize) {}
+}
+
+fn selection() -> Selection {
+    Selection {
+        names: Some(TOPICS.iter().map(|it| it.0.to_owned()).collect_btree()),
+        ..Selection::default()
+    }
+}
+
+/// Drops the command once it has been woken `steps` times, each time by a response or a timer.
+async fn crash_after<T>(mut steps: u64, command: impl Future<Output = T>) -> Option<T> {
+    let mut command = pin!(command);
+    poll_fn(|context| match command.as_mut().poll(context) {
+        Poll::Ready(ended) => Poll::Ready(Some(ended)),
+        Poll::Pending if steps == 0 => Poll::Ready(None),
+        Poll::Pending => {
+            steps -= 1;
+            Poll::Pending
+        }
+    })
+    .await
+}
+
+/// Repeats a request until it succeeds.
+async fn ask<T>(side: &Clients, request: impl AsyncFn(&Client) -> Result<T, ClientError>) -> T {
+    loop {
+        match request(&side.connect().await).await {
+            Ok(response) => return response,
+            Err(error) => side.recorder.note(format_args!("a check waits: {error}")),
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+async fn end_of(side: &Clients, (topic, id): (&str, PartitionId), level: IsolationLevel) -> Offset {
+    let latest = [(id, OffsetSpec::Latest)];
+    let listed = async |client: &Client| client.list_offsets_with(topic, &latest, level).await;
+    let listed = ask(side, listed).await.remove(&id).flatten();
+    listed.expect("every partition has an end").offset
+}
+
+async fn group_offsets(side: &Clients) -> Commits {
+    let read = async |client: &Client| {
+        let (groups, topics) = (client.list_groups().await?, BTreeSet::from([TOPIC]));
+        let mut commits = client.commits_of(&groups, &topics, true).await;
+        commits.remove(GROUP).unwrap_or_else(|| Ok(Commits::new()))
+    };
+    ask(side, read).await
+}
+
+/// The last record of each key that has a value.
+fn table(records: &[FetchedRecord]) -> Vec<&FetchedRecord> {
+    let last = records.iter().map(|record| (&record.key, record));
+    let last = last.collect_btree::<BTreeMap<_, _>>().into_values();
+    last.filter(|record| record.value.is_some()).collect()
+}
+
+impl MigrationClients {
+    pub(crate) fn new(source: &Clients) -> Self {
+        Self {
+            source: source.clone(),
+            target: Clients {
+                addresses: TargetCluster::addresses(),
+                ..source.clone()
+            },
+            progress: Arc::default(),
+        }
+    }
+
+    /// The source has no more clients and no more faults.
+    pub(crate) fn end_source(&self) {
+        self.progress.has_source_ended.store(true, Relaxed);
+    }
+
+    pub(crate) fn runs(&self) -> u64 {
+        self.progress.runs.load(Relaxed)
+    }
+
+    pub(crate) fn is_promoted(&self) -> bool {
+        self.progress.is_promoted.load(Relaxed)
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.progress.is_done.load(Relaxed)
+    }
+
+    fn note(&self, text: &str) {
+        self.source.recorder.note(text);
+    }
+
+    fn violation(&self, text: &str) {
+        (self.source.recorder).violation(format_args!("I19: {text}"));
+    }
+
+    async fn until_source_ends(&self) {
+        while !self.progress.has_source_ended.load(Relaxed) {
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn connect(&self) -> Migration<'_> {
+        let (source, target) = (self.source.connect().await, self.target.connect().await);
+        Migration::new(source, target, self)
+    }
+
+    pub(crate) async fn run(self) -> turmoil::Result {
+        let rng = self.source.rng(95);
+        let is_forced = self.source.seed.is_multiple_of(3);
+        let has_created = AtomicBool::new(false);
+        let copy = Box::pin(self.copy_repeatedly(&rng, &has_created));
+        let cut_over = async {
+            while !has_created.load(Relaxed) {
+                sleep(PAUSE).await;
+            }
+            if is_forced || coin(&rng) {
+                // The copy ends early, and may lack records and offsets.
+                return sleep(millis(&rng, 1_000, 6_000)).await;
+            }
+            self.until_source_ends().await;
+        };
+        tokio::select! {
+            biased;
+            () = cut_over => {}
+            () = copy => {}
+        }
+        if !is_forced {
+            self.until_source_ends().await;
+        }
+        Box::pin(self.promote_with_crashes(&rng, is_forced)).await;
+        self.progress.is_promoted.store(true, Relaxed);
+        self.progress.runs.fetch_add(1, Relaxed);
+        self.until_source_ends().await;
+        Box::pin(self.compare(is_forced)).await;
+        self.progress.is_done.store(true, Relaxed);
+        self.progress.runs.fetch_add(1, Relaxed);
+        Ok(())
+    }
+
+    /// A copy that crashes at any time, and is started again.
+    async fn copy_repeatedly(&self, rng: &Rng, has_created: &AtomicBool) {
+        let options = CopyOptions {
+            replication_factor: None,
+            until: Until::Promoted,
+            is_service: false,
+            rate: None,
+            interval: Duration::from_millis(500),
+            brings_groups: true,
+            brings_share_groups: false,
+            brings_acls: false,
+            brings_quotas: false,
+        };
+        loop {
+            let migration = self.connect().await;
+            let mut run = None;
+            let copy = async {
+                match CopyRun::start(&migration, selection(), options).await {
+                    Ok(started) => {
+                        has_created.store(true, Relaxed);
+                        run.insert(started).run().await;
+                    }
+                    Err(error) => self.note(&format!("the copy does not start: {error}")),
+                }
+            };
+            let ended = timeout(millis(rng, 20, 5_000), Box::pin(copy)).await;
+            self.note(&format!("the copy has crashed: {}", ended.is_err()));
+            for (topic, id, reason) in run.into_iter().flat_map(|run| run.report().stopped) {
+                self.violation(&format!("the copy of {topic}-{id} has stopped: {reason}"));
+            }
+            sleep(millis(rng, 20, 500)).await;
+        }
+    }
+
+    /// Each run gets further than the one before, and runs begin anew once the topics are promoted.
+    async fn promote_with_crashes(&self, rng: &Rng, is_forced: bool) {
+        let stride_max = if coin(rng) { 1 } else { 8 };
+        let (mut steps, mut moved, mut failures) = (0, None, 0);
+        loop {
+            self.progress.runs.fetch_add(1, Relaxed);
+            let (migration, target) = (self.connect().await, self.target.connect().await);
+            let standby = Standby::new(target);
+            let options = PromoteOptions {
+                replication_factor: None,
+                quiet: QuietOptions {
+                    idle: Duration::from_millis(50),
+                    timeout: Duration::from_secs(10),
+                    brings_groups: true,
+                },
+                verifies: true,
+            };
+            let command = async {
+                match is_forced {
+                    true => (standby.force(&standby.plan_force(&selection()).await?)).await,
+                    false => migration.promote(&selection(), options).await.map(drop),
+                }
+            };
+            let ended = crash_after(steps, Box::pin(command)).await;
+            self.note(&format!(
+                "the promotion of {steps} steps ends with {ended:?}"
+            ));
+            steps += 1 + rng.below(stride_max);
+            let status = standby.status(&selection(), None).await.unwrap_or_default();
+            let is_promoted = (status.iter()).any(|it| it.state == TopicState::Promoted);
+            if is_promoted && moved.is_none() {
+                steps = 0;
+                moved = Some(match is_forced {
+                    true => Commits::new(),
+                    false => Box::pin(self.move_application()).await,
+                });
+            }
+            match ended {
+                Some(Ok(())) if moved.is_some() => break,
+                Some(Err(error)) if failures == FAILURES_MAX => {
+                    let text = format!("the promotion keeps failing: {error}");
+                    return self.source.recorder.violation(text);
+                }
+                Some(_) => {
+                    failures += 1;
+                    sleep(PAUSE).await;
+                }
+                None => {}
+            }
+        }
+        if !is_forced && moved != Some(group_offsets(&self.target).await) {
+            self.violation("a second run of the promotion has changed the group's offsets");
+        }
+    }
+
+    /// An application may start as soon as its topics take writes. Returns the later offsets that it commits.
+    async fn move_application(&self) -> Commits {
+        let mut commits = group_offsets(&self.source).await;
+        let copied = group_offsets(&self.target).await;
+        if copied != commits {
+            self.violation(&format!(
+                "the topics are promoted with the offsets {copied:?} instead of {commits:?}"
+            ));
+        }
+        for commit in commits.values_mut() {
+            commit.offset = Offset::new(commit.offset.get() + 1);
+        }
+        let commit = async |client: &Client| client.commit_offsets(GROUP, &commits).await;
+        ask(&self.target, commit).await;
+        commits
+    }
+
+    async fn compare(&self, is_forced: bool) {
+        let offsets = group_offsets(&self.target).await;
+        for (topic, count) in TOPICS {
+            for id in (0..count).map(PartitionId::new) {
+                let end = end_of(&self.target, (topic, id), ReadUncommitted).await;
+                let stable = end_of(&self.target, (topic, id), ReadCommitted).await;
+                let original = end_of(&self.source, (topic, id), ReadUncommitted).await;
+                let offset = offsets.get(&(topic.to_owned(), id)).map(|it| it.offset);
+                if stable < end || (!is_forced && end != original) {
+                    self.violation(&format!(
+                        "{topic}-{id} ends at {end} and is stable at {stable}; the source ends at {original}"
+                    ));
+                } else if is_forced && offset > Some(end) {
+                    self.violation(&format!("the group is beyond the end of {topic}-{id}"));
+                } else if !Box::pin(self.has_same_records(topic, id, is_forced)).await {
+                    self.violation(&format!("{topic}-{id} differs from the source's"));
+                }
+            }
+        }
+        self.note(&format!("the clusters are compared; forced: {is_forced}"));
+    }
+
+    async fn has_same_records(&self, topic: &str, id: PartitionId, is_forced: bool) -> bool {
+        let read = async |level| {
+            let read = async |client: &Client| read_all(client, topic, id, level).await;
+            (ask(&self.target, read).await, ask(&self.source, read).await)
+        };
+        let (copied, original) = read(ReadCommitted).await;
+        match (topic, is_forced) {
+            (KEYED, false) => table(&copied) == table(&original),
+            // Each side removes records at its own time.
+            (KEYED | RESTLESS, _) => copied.iter().all(|record| {
+                let same_offset = original.iter().find(|it| it.offset == record.offset);
+                same_offset.is_none_or(|it| it == record)
+            }),
+            (_, false) => {
+                let (all_copied, all_original) = read(ReadUncommitted).await;
+                copied == original && all_copied == all_original
+            }
+            (_, true) => {
+                let (all_copied, all_original) = read(ReadUncommitted).await;
+                let is_committed = |record| original.contains(record);
+                all_original.starts_with(&all_copied) && copied.iter().all(is_committed)
+            }
+        }
+    }
+}

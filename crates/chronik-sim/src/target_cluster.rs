@@ -1,0 +1,103 @@
+//! A second cluster, which a migration copies to. One of its nodes after the other is killed or loses power.
+//!
+//! Absent: the checks of `watch` on its nodes, and the faults of its disks and links, which restores meet in the
+//! `backup` scenario.
+
+use std::time::Duration;
+
+use chronik_io::Rng;
+use chronik_types::ChronikVersion;
+
+use crate::machine::{Life, Machine, Plan, TARGET_NAMES};
+use crate::recorder::Recorder;
+use crate::settings::Settings;
+use crate::trouble::{coin, millis};
+use crate::world::Stuck;
+
+/// The host of the only client that talks to it.
+pub(crate) const MIGRATOR: &str = "migrator";
+
+pub(crate) struct TargetCluster {
+    machines: Vec<Machine>,
+    rng: Rng,
+    recorder: Recorder,
+    /// `None` once it has no more faults.
+    next_fault: Option<Duration>,
+}
+
+impl TargetCluster {
+    pub(crate) fn start(sim: &mut turmoil::Sim<'_>, source: Plan, recorder: &Recorder) -> Self {
+        let plan = Plan {
+            // Another cluster id, and a short session.
+            seed: (source.seed ^ 0x7a26 << 32) | 3,
+            machines: TARGET_NAMES.len(),
+            founders: TARGET_NAMES.len(),
+            initial_level: ChronikVersion::NEWEST,
+            settings: Settings::FIXED,
+            ..source
+        };
+        let machines = (0..plan.machines).map(|at| Machine::among(&TARGET_NAMES, plan, at));
+        let machines: Vec<_> = machines.collect();
+        for machine in &machines {
+            let host = machine.host.clone();
+            sim.host(machine.name, move || host.clone().run());
+        }
+        Self {
+            machines,
+            rng: Rng::seeded(source.seed ^ 0x7a26),
+            recorder: recorder.clone(),
+            next_fault: Some(Duration::from_secs(2)),
+        }
+    }
+
+    pub(crate) fn addresses() -> Vec<String> {
+        TARGET_NAMES.map(|name| format!("{name}:9092")).to_vec()
+    }
+
+    pub(crate) fn end_faults(&mut self) {
+        self.next_fault = None;
+    }
+
+    /// Before each tick of virtual time.
+    pub(crate) fn step(&mut self, sim: &mut turmoil::Sim<'_>) -> Result<(), Stuck> {
+        let now = sim.elapsed();
+        for machine in &mut self.machines {
+            let name = machine.name;
+            if machine.restart_at.take_if(|then| *then <= now).is_some() {
+                self.recorder.note(format_args!("{name} starts"));
+                machine.host.switch(false);
+                sim.bounce(name);
+            } else if let Life::Ended(_, reason) | Life::Refused(reason) = machine.host.life() {
+                return Err(Stuck(format!("{name} ends itself: {reason}")));
+            }
+        }
+        let is_due = self.next_fault.is_some_and(|then| then <= now);
+        if is_due && self.machines.iter().all(Machine::is_ready) {
+            self.stop_one(sim);
+            self.next_fault = Some(now + millis(&self.rng, 1_000, 6_000));
+        }
+        Ok(())
+    }
+
+    fn stop_one(&mut self, sim: &mut turmoil::Sim<'_>) {
+        let at = usize::try_from(self.rng.below(TARGET_NAMES.len() as u64)).unwrap_or(0);
+        let machine = &mut self.machines[at];
+        let (name, has_power) = (machine.name, coin(&self.rng));
+        match has_power {
+            true => machine.disk.kill(),
+            false => machine.disk.crash(&self.rng),
+        }
+        (self.recorder).note(format_args!("{name} is down, with power: {has_power}"));
+        // As in `World::down`, no other host may see the order in which the sockets close.
+        let others = TARGET_NAMES.into_iter().chain([MIGRATOR]);
+        let others = others.filter(|other| *other != name);
+        others.clone().for_each(|other| sim.partition(name, other));
+        sim.crash(name);
+        others.for_each(|other| sim.repair(name, other));
+        if has_power {
+            machine.host.switch(true);
+            sim.bounce(name);
+        }
+        machine.restart_at = Some(sim.elapsed() + millis(&self.rng, 5, 2_500));
+    }
+}
