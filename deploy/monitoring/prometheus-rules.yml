@@ -145,7 +145,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The backup of {{ $labels.instance }} fails or is behind."
+          summary: "The backup of {{ $labels.instance }} fails or is behind, or its tiered records cannot be read."
           description: "`chronik remote status` shows what would be lost now, and the cause."
       - alert: ChronikBackupHasLostRecords
         expr: chronik_remote_partitions_shortened > 0

@@ -115,8 +115,6 @@ pub(crate) enum Bounds {
     /// A list of these words; empty is legal.
     ManyOf(&'static str),
     ThrottledReplicas,
-    /// A switch that cannot be on, with what Kafka says to who tries.
-    NotSupported(&'static str),
 }
 
 /// `Invalid value ... for configuration ...`, as Kafka begins most refusals.
@@ -149,7 +147,6 @@ pub(crate) fn check_value(
         }
         (Bounds::OneOf(legal), _) if !has_word(legal, value) => refuse(&one_of(legal)),
         (Bounds::ManyOf(legal), _) => check_items(name, legal, value),
-        (Bounds::NotSupported(why), _) if value.eq_ignore_ascii_case("true") => Err(why.to_owned()),
         (Bounds::ThrottledReplicas, _) if !throttled_replicas(value) => refuse(
             "must be the literal '*' or a list of replicas in the following format: \
              [partitionId]:[brokerId],[partitionId]:[brokerId],...",
@@ -159,8 +156,7 @@ pub(crate) fn check_value(
             | Bounds::Range(..)
             | Bounds::GzipLevel
             | Bounds::OneOf(_)
-            | Bounds::ThrottledReplicas
-            | Bounds::NotSupported(_),
+            | Bounds::ThrottledReplicas,
             _,
         ) => Ok(()),
     }
@@ -284,7 +280,10 @@ const REASONS: &[(&str, &str)] = &[
         "throttle",
         "replication throttles pace the traffic continuously, without sample windows",
     ),
-    ("tiering", "tiered storage is not supported"),
+    (
+        "tiering",
+        "tiered storage uses the backup of chronik.remote.url, without plugins or tasks of its own",
+    ),
     ("tls", "it configures the TLS implementation of Java"),
     ("txn", "two-phase commit is not supported"),
     (

@@ -93,6 +93,10 @@ pub struct ControllerSettings {
     pub features: Vec<SupportedFeature>,
     /// The numeric settings of the group protocols, which are the defaults and limits of group configurations.
     pub group_limits: BTreeMap<String, u64>,
+    /// Whether this node has a `chronik.remote.url`.
+    pub has_store: bool,
+    /// Those of [`crate::tiering::DEFAULTS`] that this node's settings have.
+    pub topic_defaults: BTreeMap<String, String>,
 }
 
 impl Default for ControllerSettings {
@@ -106,6 +110,8 @@ impl Default for ControllerSettings {
             node: NodeId::new(0),
             features: Vec::new(),
             group_limits: BTreeMap::new(),
+            has_store: false,
+            topic_defaults: BTreeMap::new(),
         }
     }
 }

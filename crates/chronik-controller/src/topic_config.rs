@@ -1,7 +1,7 @@
 //! Topic configurations: Kafka's names, types, defaults and bounds, and those of the schema registry.
 //!
 //! One table, used to judge values here and to answer DescribeConfigs in the server. Documented
-//! exceptions from Kafka are `chronik.durability`, the registry's, an import's, the backup's and,
+//! exceptions from Kafka are `chronik.durability`, the registry's, an import's, the backup's, tiering's and,
 //! where it is not set, `min.insync.replicas`
 //! ([`crate::effective_min_isr`]).
 //! Absent: what the values do, which is the log's business.
@@ -12,7 +12,7 @@ use crate::config_def::{Bounds, check_value};
 pub use crate::config_def::{ConfigType, Effect, list};
 use crate::response::ApiError;
 use crate::schema_validation::{self as schemas, DEFAULT_STRATEGY, STRATEGIES};
-use crate::topic_import;
+use crate::{tiering, topic_import};
 
 /// The name of Kafka's metadata log, which no client can create or configure as a topic.
 pub(crate) const CLUSTER_METADATA: &str = "__cluster_metadata";
@@ -56,7 +56,7 @@ const fn row(
     }
 }
 
-use Bounds::{Any, GzipLevel, ManyOf, NotSupported, OneOf, ThrottledReplicas};
+use Bounds::{Any, GzipLevel, ManyOf, OneOf, ThrottledReplicas};
 use ConfigType::{Boolean, Double, Int, List, Long, String as Text};
 
 const fn at_least(min: f64) -> Bounds {
@@ -68,8 +68,6 @@ const fn between(min: f64, max: f64) -> Bounds {
 }
 
 const MAX: &str = "9223372036854775807";
-const NO_TIERING: &str = "Tiered Storage functionality is disabled in the broker. \
-                          Topic cannot be configured with remote log storage.";
 
 /// All of them, sorted by name.
 #[rustfmt::skip]
@@ -84,6 +82,8 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
         "Whether the built-in schema registry owns the topic, so that clients can only read it. Only for _schemas, and listed only where it is set."),
     row(crate::backup::ENABLED, Boolean, "true", Any, "",
         "Whether the topic is backed up to the nodes' chronik.remote.url. Listed only where it is set."),
+    row(tiering::STORE, Text, "", Any, "",
+        "The id of the store that has a tiered topic's evicted records. The cluster sets it. Listed only for a client that names it."),
     row(schemas::PAYLOAD_VALIDATION, Boolean, "false", Any, "",
         "Whether a key or value whose schema id is validated must also conform to that schema. Listed only where it is set."),
     row("cleanup.policy", List, "delete", ManyOf("compact|delete"), "log.cleanup.policy",
@@ -151,11 +151,11 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
     row("remote.copy.lag.ms", Long, "0", at_least(-1.0), "log.remote.copy.lag.ms",
         "Age after which a segment is uploaded to tiered storage, in milliseconds."),
     row("remote.log.copy.disable", Boolean, "false", Any, "",
-        "Whether uploads to tiered storage stop, leaving the remote data read-only."),
+        "Whether a tiered topic stops evicting records from the disks. Its backup continues."),
     row("remote.log.delete.on.disable", Boolean, "false", Any, "",
-        "Whether remote data is deleted when tiered storage is disabled."),
-    row("remote.storage.enable", Boolean, "false", NotSupported(NO_TIERING), "",
-        "Whether the topic uses tiered storage."),
+        "Whether remote.storage.enable can be turned off, which deletes the records that have left the disks."),
+    row("remote.storage.enable", Boolean, "false", Any, "",
+        "Whether old records may leave the disks and be read from the store of chronik.remote.url."),
     row("retention.bytes", Long, "-1", Any, "log.retention.bytes",
         "Partition size above which the oldest log segments are deleted, in bytes; -1 is unlimited."),
     row("retention.ms", Long, "604800000", at_least(-1.0), "log.retention.ms",
@@ -186,14 +186,9 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("compression.lz4.level", "lz4"),
     ("file.delete.delay.ms", "deletion"),
     ("flush.ms", "durability"),
-    ("local.retention.bytes", "tiering"),
-    ("local.retention.ms", "tiering"),
     ("preallocate", "journal"),
     ("remote.copy.lag.bytes", "tiering"),
     ("remote.copy.lag.ms", "tiering"),
-    ("remote.log.copy.disable", "tiering"),
-    ("remote.log.delete.on.disable", "tiering"),
-    ("remote.storage.enable", "tiering"),
 ];
 
 impl TopicConfig {
@@ -209,6 +204,7 @@ impl TopicConfig {
         let own = [
             crate::backup::ENABLED,
             crate::registry_topic::OWNED,
+            tiering::STORE,
             topic_import::SOURCE,
             topic_import::PROMOTED,
         ];
@@ -292,7 +288,6 @@ mod tests {
             Invalid value 1.5 for configuration min.cleanable.dirty.ratio: Value must be no more than 1
             Invalid value shred for configuration cleanup.policy: String must be one of: compact, delete
             Configuration 'cleanup.policy' values must not be empty.
-            Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.
             Invalid value 0 for configuration compression.gzip.level: Value must be between 1 and 9 or equal to -1
             Invalid value strong for configuration chronik.durability: String must be one of: quorum-fsync, quorum-memory"#]]
         .assert_eq(
@@ -305,7 +300,6 @@ mod tests {
                 refused("min.cleanable.dirty.ratio", "1.5"),
                 refused("cleanup.policy", "compact,shred"),
                 refused("cleanup.policy", "delete,"),
-                refused("remote.storage.enable", "TRUE"),
                 refused("compression.gzip.level", "0"),
                 refused("chronik.durability", "strong"),
             ]

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::health::some_of;
 use chronik_client::{Client, ClientError, Commits, ListedGroup};
-use chronik_types::CollectBTree;
+use chronik_types::{CONSUMER_OFFSETS, CollectBTree};
 use tokio::task::JoinSet;
 
 use crate::endpoint::Endpoint;
@@ -53,6 +53,21 @@ impl Groups {
                 }
                 Err(error) => return Err(error),
             }
+        }
+        Ok(groups)
+    }
+
+    /// As [`Self::read`], but it also fails while a coordinator is missing, whose groups no broker lists. A user
+    /// that may not describe `__consumer_offsets` cannot tell.
+    pub(crate) async fn read_whole(
+        client: &Client,
+        topics: &BTreeSet<&str>,
+    ) -> Result<Self, ClientError> {
+        let groups = Self::read(client, topics).await?;
+        let (cluster, _) = client.metadata(&[CONSUMER_OFFSETS]).await?;
+        let shards = cluster.topics.get(CONSUMER_OFFSETS).into_iter();
+        for id in shards.flat_map(|topic| topic.partitions.keys()) {
+            cluster.leader(CONSUMER_OFFSETS, *id)?;
         }
         Ok(groups)
     }

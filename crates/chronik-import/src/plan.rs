@@ -190,6 +190,7 @@ impl Planner {
             replicas: 1,
             brokers: i16::MAX,
             configs: BTreeMap::new(),
+            can_tier: false,
         };
         if let Some((target, name)) = self.target.as_ref().zip(survey.absent.first())
             // A refusal is reported below, with each topic.

@@ -84,10 +84,12 @@ impl Pending {
 }
 
 /// The groups whose offsets have changed.
-pub(crate) fn committing<'a>(before: &Groups, after: &'a Groups) -> Vec<&'a String> {
+pub(crate) fn committing<'a>(before: &'a Groups, after: &'a Groups) -> Vec<&'a String> {
     let commits = after.commits.iter();
     let changed = commits.filter(|(name, commits)| before.commits.get(*name) != Some(commits));
-    changed.map(|(name, _)| name).collect()
+    // A coordinator that has just moved lists none of its groups.
+    let unlisted = (before.commits.keys()).filter(|name| !after.commits.contains_key(*name));
+    changed.map(|(name, _)| name).chain(unlisted).collect()
 }
 
 /// Tells what a command waits for, and ends the wait at its timeout.
@@ -122,7 +124,7 @@ impl<'a> Wait<'a> {
         let (endpoint, topics) = (self.endpoint, pending.names());
         let bounds = endpoint.bounds(&pending.partitions).await?;
         let groups = match self.options.brings_groups {
-            true => Groups::read(&endpoint.client, &topics).await,
+            true => Groups::read_whole(&endpoint.client, &topics).await,
             false => Ok(Groups::default()),
         };
         let readers = match &groups {

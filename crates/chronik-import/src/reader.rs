@@ -15,7 +15,7 @@ use crate::requests::{self, FetchLimits};
 const FETCH_BYTES: i32 = 1 << 20;
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 /// An older Kafka can compact away the last batches of a log. After this many empty responses in a row,
-/// with a pause after each, the rest of the range counts as missing.
+/// each of which takes the wait, the rest of the range counts as missing.
 const EMPTY_RESPONSES_MAX: u32 = 6;
 const EMPTY_RESPONSE_WAIT: Duration = Duration::from_millis(500);
 
@@ -72,17 +72,27 @@ impl<'a> Reader<'a> {
 
     /// The next batch that has offsets in the range.
     pub(crate) async fn next_batch(&mut self) -> Result<Option<Batch>, ReadError> {
-        let mut empty_responses = 0;
+        let clock = &self.endpoint.clock;
+        let (mut empty_responses, mut progressed) = (0, clock.now());
         while self.fetched.is_empty() && self.position < self.range.end {
-            let before = self.position;
+            let (before, asked) = (self.position, clock.now());
             let data = self.fetch().await?;
-            self.take(data).map_err(|error| self.unreadable(&error))?;
-            empty_responses = if self.position > before {
-                0
-            } else {
-                tokio::time::sleep(EMPTY_RESPONSE_WAIT).await;
-                empty_responses + 1
+            let end = match self.isolation {
+                IsolationLevel::ReadCommitted => data.last_stable_offset,
+                IsolationLevel::ReadUncommitted => data.high_watermark,
             };
+            self.take(data).map_err(|error| self.unreadable(&error))?;
+            if self.position > before {
+                (empty_responses, progressed) = (0, clock.now());
+            } else if end <= before || self.partition.topic.tombstone_retention.is_some() {
+                clock.sleep_until(asked + EMPTY_RESPONSE_WAIT).await;
+                empty_responses += 1;
+            } else if clock.now().since(progressed) > self.endpoint.client.options().patience {
+                // Tiered storage also responds without records while it loads them.
+                let side = self.endpoint.side;
+                let text = format!("{side}: the leader returns no records at offset {before}");
+                return Err(ReadError::Failed(text));
+            }
             if empty_responses == EMPTY_RESPONSES_MAX {
                 (self.position, self.compacted_end) = (self.range.end, self.range.end);
                 self.has_skipped = true;
@@ -200,7 +210,7 @@ impl<'a> Reader<'a> {
     ) -> Result<Option<PartitionData>, ClientError> {
         let limits = FetchLimits {
             bytes: FETCH_BYTES,
-            wait: Duration::ZERO,
+            wait: EMPTY_RESPONSE_WAIT,
             isolation: self.isolation,
         };
         let connection = self.endpoint.client.connection(&route.leader.addr).await?;

@@ -148,7 +148,6 @@ impl<'a> Restore<'a> {
     }
 
     async fn create(&self, plan: &[&PlannedTopic], options: &RestoreOptions) -> Result<(), Error> {
-        let client = &self.target.client;
         let absent: Vec<_> = plan
             .iter()
             .filter(|it| it.state == TargetState::Absent)
@@ -156,16 +155,16 @@ impl<'a> Restore<'a> {
         let Some(first) = absent.first() else {
             return Ok(());
         };
-        let (_, defaults) = (client.topic_defaults(&first.name).await).map_err(Error::Target)?;
-        let brokers = i16::try_from(client.cluster().brokers.len()).unwrap_or(i16::MAX);
+        let defaults = self.target.defaults(&first.name).await?;
         let mut copies = Vec::new();
         for planned in absent {
             let had = planned.original.replication_factor;
             let replicas = options
                 .replication_factor
-                .unwrap_or_else(|| had.min(brokers));
+                .unwrap_or_else(|| had.min(defaults.brokers));
             let (_, entries) = planned.settings();
-            let mut settings = settings::translate(&entries, &defaults, replicas);
+            let mut settings =
+                settings::translate(&entries, &defaults.configs, (replicas, defaults.can_tier));
             settings.configs.extend(options.configs.clone());
             copies.push(NewCopy {
                 name: planned.name.clone(),

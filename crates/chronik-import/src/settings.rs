@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use chronik_client::{ConfigEntry, ConfigSource};
 use chronik_controller::topic_config::{list, topic_config};
-use chronik_controller::{registry_topic, schema_validation, topic_import};
+use chronik_controller::{registry_topic, schema_validation, tiering, topic_import};
 
 const MIN_ISR: &str = "min.insync.replicas";
 const SEGMENT_BYTES: &str = "segment.bytes";
@@ -72,19 +72,24 @@ pub(crate) fn keeps_less(copy: &[ConfigEntry], original: &[ConfigEntry]) -> Opti
 }
 
 /// Settings that describe the source's brokers, its remote storage or its schema registry.
-fn stays_behind(name: &str) -> bool {
+fn stays_behind(name: &str, can_tier: bool) -> bool {
+    let is_of_tiering = name == tiering::ENABLED || name.starts_with("local.retention.");
+    if is_of_tiering {
+        return !can_tier;
+    }
     name.ends_with(".throttled.replicas")
         || name.starts_with("remote.")
-        || name.starts_with("local.retention.")
+        || name == tiering::STORE
         || name == registry_topic::OWNED
         || schema_validation::NAMES.contains(&name)
 }
 
-/// `defaults` are the settings of a new topic at the target, and `replicas` its replication factor.
+/// `defaults` are the settings of a new topic at the target, and `replicas` its replication factor. A tiered
+/// topic stays so if the target `can_tier`.
 pub(crate) fn translate(
     entries: &[ConfigEntry],
     defaults: &BTreeMap<String, String>,
-    replicas: i16,
+    (replicas, can_tier): (i16, bool),
 ) -> Translated {
     let mut translated = Translated::default();
     for entry in entries {
@@ -101,7 +106,7 @@ pub(crate) fn translate(
         for name in names {
             let is_default = defaults.get(*name).is_some_and(|default| default == value);
             if entry.source == ConfigSource::Topic || !is_default {
-                translated.add(name, value, entry.source, replicas);
+                translated.add(name, value, entry.source, (replicas, can_tier));
             }
         }
     }
@@ -109,7 +114,13 @@ pub(crate) fn translate(
 }
 
 impl Translated {
-    fn add(&mut self, name: &str, value: &str, source: ConfigSource, replicas: i16) {
+    fn add(
+        &mut self,
+        name: &str,
+        value: &str,
+        source: ConfigSource,
+        (replicas, can_tier): (i16, bool),
+    ) {
         let number = value.parse::<i64>().ok();
         let fitted = match (name, number) {
             // Kafka's default suits any replication factor. Here it would weaken the target's.
@@ -121,7 +132,7 @@ impl Translated {
             _ => value.to_owned(),
         };
         let is_valid = topic_config(name).is_some_and(|row| row.validate(&fitted).is_ok());
-        if !is_valid || stays_behind(name) {
+        if !is_valid || stays_behind(name, can_tier) {
             if source != ConfigSource::Default && !value.is_empty() {
                 self.remarks.push(format!("{name}={value} is left out"));
             }
@@ -151,7 +162,7 @@ mod tests {
         let entries: Vec<_> = entries.iter().map(entry).collect();
         let defaults = [("retention.ms", "604800000"), ("cleanup.policy", "delete")];
         let defaults = defaults.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let translated = translate(&entries, &defaults.into(), replicas);
+        let translated = translate(&entries, &defaults.into(), (replicas, false));
         let configs = translated.configs.iter();
         let configs: Vec<_> = configs.map(|(name, it)| format!("{name}={it}")).collect();
         (configs.join(" "), translated.remarks.join("; "))

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_client::health::some_of;
-use chronik_client::{ClientError, ConfigEntry, Topic};
-use chronik_controller::registry_topic;
+use chronik_client::{ClientError, ConfigEntry, NewTopic, Topic};
 use chronik_controller::topic_import::{self, Promotion};
+use chronik_controller::{registry_topic, tiering};
 use chronik_protocol::ApiKey;
 use chronik_types::{ErrorCode, TopicId, Uuid};
 
@@ -155,6 +155,8 @@ pub(crate) struct Defaults {
     pub(crate) replicas: i16,
     pub(crate) brokers: i16,
     pub(crate) configs: BTreeMap<String, String>,
+    /// Whether it may have `remote.storage.enable=true`.
+    pub(crate) can_tier: bool,
 }
 
 impl Endpoint {
@@ -236,7 +238,21 @@ impl Endpoint {
     pub(crate) async fn defaults(&self, name: &str) -> Result<Defaults, Error> {
         let defaults = self.client.topic_defaults(name).await;
         let (replicas, configs) = defaults.map_err(Error::Target)?;
+        let configs_of_tiering = [
+            (tiering::ENABLED, "true"),
+            ("cleanup.policy", "delete"),
+            ("local.retention.bytes", "-2"),
+            ("local.retention.ms", "-2"),
+        ];
+        let tiered = [NewTopic {
+            name: name.to_owned(),
+            partitions: Some(1),
+            configs: (configs_of_tiering.map(|(name, it)| (name.to_owned(), it.to_owned()))).into(),
+            ..NewTopic::default()
+        }];
+        let refusals = self.client.validate_topics(&tiered).await;
         Ok(Defaults {
+            can_tier: refusals.map_err(Error::Target)?.is_empty(),
             replicas,
             brokers: i16::try_from(self.client.cluster().brokers.len()).unwrap_or(i16::MAX),
             configs,
@@ -263,7 +279,11 @@ impl Endpoint {
                     partitions: count(original),
                     replicas,
                     original_replicas: had,
-                    settings: settings::translate(&configs, &defaults.configs, replicas),
+                    settings: settings::translate(
+                        &configs,
+                        &defaults.configs,
+                        (replicas, defaults.can_tier),
+                    ),
                 });
             }
         }

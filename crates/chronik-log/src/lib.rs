@@ -31,8 +31,9 @@ pub use error::{AppendError, FileError, LogError, OpenError, ReadError};
 pub use journal::scan::JournalHole;
 pub use log::{
     AppendAsLeader, AppendImported, Appended, CleanupOffsets, Compaction, CompactionProgress,
-    CompactionRun, Damage, FileRegion, Finding, LogOffsets, LogRead, Loss, NextDeletion,
-    PartitionKey, PartitionLog, ReplicaStanding, Retained, SegmentInfo, SegmentScrub, StableView,
+    CompactionRun, Damage, FileRegion, Finding, LocalRetention, LogOffsets, LogRead, Loss,
+    NextDeletion, PartitionKey, PartitionLog, ReplicaStanding, Retained, SegmentInfo, SegmentScrub,
+    StableView,
 };
 pub use manager::{
     DurableListener, IntegrityStats, LogManager, Progress, RecoveryReport, StableOffsets,

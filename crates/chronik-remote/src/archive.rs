@@ -11,15 +11,15 @@ use bytes::Bytes;
 use chronik_controller::codec::DecodeError;
 use chronik_io::store::{ObjectStore, Store};
 use chronik_protocol::BatchIter;
-use chronik_types::{ClusterId, CollectBTree, Offset, PartitionId, Timestamp, TopicId, Uuid};
+use chronik_types::{
+    ClusterId, CollectBTree, NodeId, Offset, PartitionId, Timestamp, TopicId, Uuid,
+};
 use chronik_variants::BrokenVariant;
 
-use crate::chunk::{Aborted, ChunkBuilder, Footer};
+use crate::chunk::ChunkBuilder;
 use crate::manifest::{Entry, Manifest, Name, Page};
-use crate::object::{Folder, Object, Place, Version, checksum, seal, unseal};
+use crate::object::{Folder, Object, Place, Version, seal, unseal};
 
-/// What [`ChunkReader::next`] reads with one request, unless a block is larger.
-const READ_BYTES: u64 = 1 << 20;
 pub(crate) const CHUNKS: &str = "chunks";
 pub(crate) const PAGES: &str = "pages";
 
@@ -77,6 +77,8 @@ pub struct Counters {
     pub deletes: AtomicU64,
     /// Of all objects that were stored.
     pub put_bytes: AtomicU64,
+    /// Of all responses to reads.
+    pub get_bytes: AtomicU64,
 }
 
 /// The clusters that have a catalog in a store.
@@ -127,7 +129,7 @@ impl Archive {
         format!("{}/{folder}/{version}", self.cluster)
     }
 
-    fn entry_key(&self, place: Place, kind: &str, entry: &Entry) -> String {
+    pub(crate) fn entry_key(&self, place: Place, kind: &str, entry: &Entry) -> String {
         format!(
             "{}/{}/{}",
             self.cluster,
@@ -141,7 +143,7 @@ impl Archive {
         ArchiveError { url, cause }
     }
 
-    fn undecodable(&self, key: &str, error: DecodeError) -> ArchiveError {
+    pub(crate) fn undecodable(&self, key: &str, error: DecodeError) -> ArchiveError {
         match error {
             DecodeError::UnsupportedVersion { .. } => self.error(key, Cause::Newer(error)),
             _ => self.error(key, Cause::Corrupt(error)),
@@ -160,13 +162,19 @@ impl Archive {
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ArchiveError> {
         self.counters.gets.fetch_add(1, Relaxed);
         let read = self.store.get(key, range).await;
+        let bytes = read.as_ref().map_or(0, Bytes::len);
+        self.counters.get_bytes.fetch_add(bytes as u64, Relaxed);
         read.map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => self.error(key, Cause::Missing),
             _ => self.error(key, Cause::Store(error.to_string())),
         })
     }
 
-    async fn get_exact(&self, key: &str, range: Range<u64>) -> Result<Bytes, ArchiveError> {
+    pub(crate) async fn get_exact(
+        &self,
+        key: &str,
+        range: Range<u64>,
+    ) -> Result<Bytes, ArchiveError> {
         let bytes = self.get_range(key, range.clone()).await?;
         match bytes.len() as u64 == range.end - range.start {
             true => Ok(bytes),
@@ -253,11 +261,8 @@ impl Archive {
         self.exists(&self.key(folder, version)).await
     }
 
-    pub(crate) async fn has_chunk(
-        &self,
-        place: Place,
-        chunk: &Entry,
-    ) -> Result<bool, ArchiveError> {
+    /// Whether a chunk is there. Its contents are not read.
+    pub async fn has_chunk(&self, place: Place, chunk: &Entry) -> Result<bool, ArchiveError> {
         self.exists(&self.entry_key(place, CHUNKS, chunk)).await
     }
 
@@ -268,14 +273,37 @@ impl Archive {
         }
     }
 
-    /// The store's id, which is `random` if it has none. Of those that nodes create at once, the least counts.
-    pub async fn store_id(&self, random: Uuid) -> Result<Uuid, ArchiveError> {
-        if let Some(id) = self.list("id").await?.pop_first() {
-            return Ok(id);
+    /// All ids of the store. It has several if nodes have created one at the same time.
+    pub async fn store_ids(&self) -> Result<BTreeSet<Uuid>, ArchiveError> {
+        self.list("id").await
+    }
+
+    /// The nodes that have written an index.
+    pub async fn nodes(&self) -> Result<BTreeSet<NodeId>, ArchiveError> {
+        let ids = self.list("nodes").await?.into_iter();
+        Ok(ids.map(NodeId::new).collect_btree())
+    }
+
+    /// The greatest manifest of a partition.
+    pub async fn newest_manifest(&self, place: Place) -> Result<Option<Manifest>, ArchiveError> {
+        let folder = Folder::Manifests(place);
+        match self.versions(folder).await?.pop_last() {
+            Some(version) => self.get(folder, version).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// As [`Self::store_ids`], but a store without one gets `random`. The least stands for the store.
+    pub async fn ensure_id(&self, random: Uuid) -> Result<BTreeSet<Uuid>, ArchiveError> {
+        let ids = self.store_ids().await?;
+        if !ids.is_empty() {
+            return Ok(ids);
         }
         let key = format!("{}/id/{random}", self.cluster);
         self.put_parts(&key, Vec::new()).await?;
-        Ok(self.list("id").await?.pop_first().unwrap_or(random))
+        let mut ids = self.store_ids().await?;
+        ids.insert(random);
+        Ok(ids)
     }
 
     /// Stores a chunk that is not empty, and returns its entry.
@@ -306,7 +334,8 @@ impl Archive {
         (self.put_parts(&key, vec![seal(&key, page)]).await).map(|()| entry)
     }
 
-    pub(crate) async fn page(&self, place: Place, entry: &Entry) -> Result<Page, ArchiveError> {
+    /// Reads and checks a page.
+    pub async fn page(&self, place: Place, entry: &Entry) -> Result<Page, ArchiveError> {
         let key = self.entry_key(place, PAGES, entry);
         let page: Page = self.get_object(&key).await?;
         match page.entry(entry.suffix) == Some(*entry) {
@@ -333,6 +362,7 @@ impl Archive {
                 into.push(batches.slice(at..), std::mem::take(&mut aborted));
             }
         }
+        into.entry.end = entry.end;
         Ok(())
     }
 
@@ -360,81 +390,5 @@ impl Archive {
             Some(lost) => Err(self.error(&self.entry_key(place, CHUNKS, lost), Cause::Missing)),
             None => Ok(()),
         }
-    }
-
-    /// Reads a chunk's footer. The reader begins with the block that has `from`.
-    pub async fn open_chunk(
-        &self,
-        place: Place,
-        entry: &Entry,
-        from: Offset,
-    ) -> Result<ChunkReader<'_>, ArchiveError> {
-        let key = self.entry_key(place, CHUNKS, entry);
-        let end = entry.bytes.saturating_add(entry.footer_bytes.into());
-        let start = if end <= READ_BYTES { 0 } else { entry.bytes };
-        let mut whole = self.get_exact(&key, start..end).await?;
-        let footer = whole.split_off(whole.len() - entry.footer_bytes as usize);
-        let footer: Footer = unseal(&key, &footer).map_err(|it| self.undecodable(&key, it))?;
-        let sizes = footer.blocks.iter().map(|block| u64::from(block.bytes));
-        if sizes.clone().sum::<u64>() != entry.bytes {
-            return Err(self.undecodable(&key, DecodeError::Invalid { what: "size" }));
-        }
-        let later = footer.blocks.partition_point(|it| it.first_offset <= from);
-        let block = later.saturating_sub(1);
-        Ok(ChunkReader {
-            archive: self,
-            position: sizes.take(block).sum(),
-            whole: (start == 0).then_some(whole),
-            key,
-            footer,
-            block,
-        })
-    }
-}
-
-/// Reads the batches of one chunk.
-#[derive(Debug)]
-pub struct ChunkReader<'a> {
-    archive: &'a Archive,
-    key: String,
-    footer: Footer,
-    /// A small chunk is read with its footer.
-    whole: Option<Bytes>,
-    block: usize,
-    position: u64,
-}
-
-impl ChunkReader<'_> {
-    /// The aborted transactions that overlap the chunk.
-    #[must_use]
-    pub fn aborted(&self) -> &[Aborted] {
-        &self.footer.aborted
-    }
-
-    /// The next whole batches, checked; `None` at the end.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, ArchiveError> {
-        let (first, start) = (self.block, self.position);
-        while let Some(block) = self.footer.blocks.get(self.block)
-            && self.position - start < READ_BYTES
-        {
-            self.position += u64::from(block.bytes);
-            self.block += 1;
-        }
-        if self.block == first {
-            return Ok(None);
-        }
-        let bytes = match &self.whole {
-            Some(whole) => whole.slice(usize::try_from(start).unwrap_or(0)..),
-            None => (self.archive.get_exact(&self.key, start..self.position)).await?,
-        };
-        let mut rest = &bytes[..];
-        for block in &self.footer.blocks[first..self.block] {
-            let batches = rest.split_off(..block.bytes as usize).unwrap_or_default();
-            if checksum([batches]) != block.crc {
-                let error = DecodeError::Invalid { what: "checksum" };
-                return Err(self.archive.undecodable(&self.key, error));
-            }
-        }
-        Ok(Some(bytes))
     }
 }

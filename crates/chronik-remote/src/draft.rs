@@ -1,7 +1,8 @@
 //! The next manifest of a partition, which its leader builds from the newest one. No I/O.
 //!
 //! Keeps: a manifest's chunks belong to one history of the log, and a compacted topic's chunks have no value
-//! whose tombstone they lack. Records that the log has lost stay in an earlier generation.
+//! whose tombstone they lack. Records that the log has lost stay in an earlier generation. A tiered partition's
+//! manifest does not follow the log's start: only [`Draft::trim`] drops records below it.
 
 use chronik_types::{LeaderEpoch, Offset, Timestamp};
 use chronik_variants::BrokenVariant;
@@ -32,6 +33,17 @@ pub struct LogView {
     pub cleaned: Offset,
     /// Below it tombstones and markers may be missing.
     pub removal: Offset,
+    /// Whether a deletion of records waits for the next manifest.
+    pub awaits_trim: bool,
+}
+
+/// What a tiered partition keeps, on the disks and in the store together.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Retention {
+    /// Records from before this time are deleted.
+    pub expired_before: Timestamp,
+    /// `retention.bytes`, less the bytes that are not uploaded yet.
+    pub bytes: Option<u64>,
 }
 
 /// How a new leader goes on from the newest manifest.
@@ -43,6 +55,9 @@ pub enum Resumed {
     Shorter,
     /// The log has other records than the manifest, so the draft begins a new generation.
     Diverged(Draft),
+    /// As `Diverged`, but the draft must keep its evicted records: the caller passes the offset to
+    /// [`Draft::cut_at`].
+    Uncut(Draft, Offset),
 }
 
 /// See the module's documentation.
@@ -80,8 +95,9 @@ impl Draft {
         now: Timestamp,
     ) -> Resumed {
         let mut draft = Self::of(manifest.clone());
+        let has_evicted = manifest.may_have_evicted && manifest.log_start < log.start;
         let Some(last) = manifest.entries().next_back() else {
-            if log.start != manifest.log_start {
+            if log.start != manifest.log_start && !has_evicted {
                 draft.restart(log);
             }
             return Resumed::Continued(draft);
@@ -99,7 +115,7 @@ impl Draft {
         }
         let has_new_records =
             log.end > log.start && epoch_at(log.end.plus(-1)) > Some(last.last_epoch);
-        if log.end < last.end && !has_new_records {
+        if log.end < last.end && !has_new_records && !log.awaits_trim {
             return Resumed::Shorter;
         }
         if !BrokenVariant::LostRecordsOverwritten.is_active() {
@@ -110,6 +126,9 @@ impl Draft {
             });
         }
         let shared = (manifest.entries().rev()).find(|it| it.end > log.start && agrees(it));
+        if has_evicted && !BrokenVariant::NewGenerationDropsEvicted.is_active() {
+            return Resumed::Uncut(draft, shared.map_or(log.start, |it| it.end));
+        }
         draft.discard_from(shared.map_or(Offset::ZERO, |it| it.end), log);
         Resumed::Diverged(draft)
     }
@@ -124,11 +143,72 @@ impl Draft {
         }
     }
 
+    /// The records from `offset` on are uploaded again, and all before it stay. `page` has the chunks of
+    /// [`Manifest::page_around`] that offset.
+    pub fn cut_at(&mut self, offset: Offset, page: Option<Page>) {
+        let manifest = &mut self.manifest;
+        let (start, offset) = (manifest.log_start, offset.max(manifest.log_start));
+        assert_eq!(page.is_some(), manifest.page_around(offset).is_some());
+        manifest.pages.retain(|it| it.end <= offset);
+        if let Some(page) = page {
+            manifest.chunks = page.0;
+        }
+        (manifest.chunks).retain(|it| it.base.max(start) < it.end.min(offset));
+        if let Some(last) = manifest.chunks.last_mut() {
+            last.end = last.end.min(offset);
+        }
+        (self.position, self.is_changed) = (manifest.end(), true);
+    }
+
+    /// Sets [`Manifest::may_have_evicted`]. The records that the log has deleted until then stay deleted.
+    pub fn set_tiered(&mut self, is_tiered: bool, log: &LogView) {
+        if self.manifest.may_have_evicted != is_tiered {
+            self.follow(log);
+            (self.manifest.may_have_evicted, self.is_changed) = (is_tiered, true);
+        }
+    }
+
+    /// Where retention moves the start of a tiered partition. `first_page` has the chunks of the first page.
+    ///
+    /// A chunk without timestamps expires with the next one that has some.
+    #[must_use]
+    pub fn retained_start(&self, first_page: Option<&Page>, retention: Retention) -> Offset {
+        let (manifest, opened) = (&self.manifest, usize::from(first_page.is_some()));
+        let entries = first_page.into_iter().flat_map(|page| &page.0);
+        let (mut start, mut rest) = (manifest.log_start, manifest.bytes());
+        for entry in entries.chain(manifest.entries().skip(opened)) {
+            rest = rest.saturating_sub(entry.bytes);
+            let has_time = entry.max_timestamp >= Timestamp::default();
+            let is_old = has_time && entry.max_timestamp < retention.expired_before;
+            if entry.end <= start || is_old || retention.bytes.is_some_and(|most| rest >= most) {
+                start = start.max(entry.end);
+            } else if has_time {
+                break;
+            }
+        }
+        start
+    }
+
+    /// Drops the records below `start`.
+    pub fn trim(&mut self, start: Offset) {
+        let manifest = &mut self.manifest;
+        if start > manifest.log_start {
+            manifest.pages.retain(|page| page.end > start);
+            manifest.chunks.retain(|chunk| chunk.end > start);
+            manifest.log_start = start;
+            (self.position, self.is_changed) = (self.position.max(start), true);
+        }
+    }
+
     /// Drops the generations whose records retention would have deleted: those below the log's start, and
     /// those that ended before `expired`.
     pub fn expire_generations(&mut self, log: &LogView, expired: Timestamp) {
+        let start = match self.manifest.may_have_evicted {
+            true => self.manifest.log_start,
+            false => log.start,
+        };
         let (before, earlier) = (self.manifest.earlier.len(), &mut self.manifest.earlier);
-        earlier.retain(|it| it.end > log.start && it.ended >= expired);
+        earlier.retain(|it| it.end > start && it.ended >= expired);
         self.is_changed |= earlier.len() != before;
     }
 
@@ -147,18 +227,16 @@ impl Draft {
     /// Whether the log may lack tombstones or markers that the chunks need.
     #[must_use]
     pub fn is_stale(&self, log: &LogView) -> bool {
-        log.removal > self.position.max(self.manifest.removal)
+        !self.manifest.may_have_evicted && log.removal > self.position.max(self.manifest.removal)
     }
 
     /// Drops what the log has deleted. Begins anew if the chunks are stale, or mostly superseded values.
     pub fn follow(&mut self, log: &LogView) {
-        let manifest = &mut self.manifest;
-        if log.start > manifest.log_start {
-            manifest.pages.retain(|page| page.end > log.start);
-            manifest.chunks.retain(|chunk| chunk.end > log.start);
-            manifest.log_start = log.start;
-            (self.position, self.is_changed) = (self.position.max(log.start), true);
+        if self.manifest.may_have_evicted && !BrokenVariant::TieredManifestFollowsLog.is_active() {
+            return;
         }
+        self.trim(log.start);
+        let manifest = &mut self.manifest;
         let is_oversized = log.is_compacted && manifest.bytes() > 2 * log.bytes + SLACK_BYTES;
         if manifest.entries().next().is_none() {
             manifest.removal = log.removal;
@@ -185,11 +263,19 @@ impl Draft {
     }
 
     /// Consecutive small chunks that one chunk should replace now.
+    ///
+    /// A tiered partition's records expire with their chunk's newest one. So only chunks from the same eighth
+    /// of `retention_ms` are merged.
     #[must_use]
-    pub fn small_run(&self, sizes: Sizes) -> Option<Vec<Entry>> {
+    pub fn small_run(&self, sizes: Sizes, retention_ms: Option<u64>) -> Option<Vec<Entry>> {
+        let period = retention_ms.filter(|_| self.manifest.may_have_evicted);
+        let period = period.and_then(|ms| i64::try_from(ms / 8).ok());
+        let period_of = |chunk: &Entry| chunk.max_timestamp.as_millis().checked_div(period?);
         let is_large = |chunk: &Entry| chunk.bytes >= sizes.chunk_bytes / SMALL_PART;
         let (chunks, half) = (&self.manifest.chunks, sizes.page_chunks / 2);
-        chunks.split(is_large).find_map(|run| {
+        let runs = chunks.split(is_large);
+        let mut runs = runs.flat_map(|run| run.chunk_by(|a, b| period_of(a) == period_of(b)));
+        runs.find_map(|run| {
             // Partitions that began together do not all merge in one round.
             let spread = usize::try_from(run.first()?.suffix % half as u64).unwrap_or(0);
             let mut bytes = 0;

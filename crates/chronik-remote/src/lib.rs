@@ -10,13 +10,14 @@
 //!                                            pages/<offset>-<suffix>
 //!                                            chunks/<offset>-<suffix>
 //! ```
-//! Keeps: no key is used twice, and of several versions the greatest counts. Only `archive`, `check`, `point` and `sweep`
-//! make requests.
+//! Keeps: no key is used twice, and of several versions the greatest counts. Only `archive`, `check`, `chunk_reader`,
+//! `point` and `sweep` make requests.
 
 mod archive;
 mod catalog;
 mod check;
 mod chunk;
+mod chunk_reader;
 mod draft;
 mod horizon;
 mod manifest;
@@ -28,11 +29,12 @@ mod sweep;
 #[cfg(test)]
 mod tests;
 
-pub use archive::{Archive, ArchiveError, Cause, ChunkReader, Counters, clusters};
+pub use archive::{Archive, ArchiveError, Cause, Counters, clusters};
 pub use catalog::{Catalog, CatalogTopic, Setting};
 pub use check::check;
 pub use chunk::{Aborted, ChunkBuilder, Sizes};
-pub use draft::{Draft, LogView, Resumed};
+pub use chunk_reader::{ChunkIndex, ChunkReader, Span};
+pub use draft::{Draft, LogView, Resumed, Retention};
 pub use horizon::Horizon;
 pub use manifest::{Entry, Generation, Manifest, Page};
 pub use node_index::{IndexedPartition, NodeIndex};

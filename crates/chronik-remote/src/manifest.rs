@@ -22,7 +22,7 @@ use crate::object::{Object, Version, read_time, write_time};
 pub struct Entry {
     /// The first offset that it stands for. Its first batch may begin earlier or later.
     pub base: Offset,
-    /// The offset after its last batch.
+    /// The offset after its last batch. A tiered partition that has lost records may cut a chunk short.
     pub end: Offset,
     /// Of its batches. A chunk's footer follows them.
     pub bytes: u64,
@@ -126,7 +126,7 @@ pub struct Manifest {
     /// The log's removal offset when the first chunk was read: no chunk has a value that a tombstone below
     /// it deletes.
     pub removal: Offset,
-    /// Whether the replicas may lack records that it has. This release never sets it.
+    /// Whether the replicas may lack records that it has. Its log start is then the one that clients see.
     pub may_have_evicted: bool,
     /// The oldest first.
     pub earlier: Vec<Generation>,
@@ -147,6 +147,13 @@ impl Manifest {
     pub fn end(&self) -> Offset {
         let last = self.entries().next_back();
         last.map_or(self.log_start, |last| last.end)
+    }
+
+    /// The page that has records on both sides of an offset, which is beyond the log start.
+    #[must_use]
+    pub fn page_around(&self, offset: Offset) -> Option<&Entry> {
+        let mut pages = self.pages.iter();
+        pages.find(|it| it.base.max(self.log_start) < offset && offset < it.end)
     }
 
     /// Of all its batches.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
-use chronik_types::{CollectBTree, NodeId, Offset, PartitionId, Timestamp, TopicId};
+use chronik_types::{CollectBTree, Offset, PartitionId, Timestamp, TopicId};
 use chronik_variants::BrokenVariant;
 use futures_util::{StreamExt, stream};
 
@@ -28,6 +28,8 @@ pub struct Listing {
     place: Place,
     pages: BTreeSet<Name>,
     chunks: BTreeSet<Name>,
+    /// The chunks below this offset cannot be uploaded again.
+    pub evicted_end: Offset,
 }
 
 /// What a sweep has found in a partition.
@@ -39,6 +41,8 @@ pub struct PartitionSweep {
     pub newest: Option<Version>,
     /// The first offset of that manifest whose chunk or page is missing or corrupt. There is no garbage then.
     pub damage: Option<Offset>,
+    /// The first offset of an evicted chunk that is missing.
+    pub lost: Option<Offset>,
     /// Nothing more expires before the horizon reaches this time.
     pub next: Timestamp,
 }
@@ -113,6 +117,7 @@ impl Sweep {
     pub async fn list(&self, place: Place) -> Result<Listing, ArchiveError> {
         Ok(Listing {
             place,
+            evicted_end: Offset::ZERO,
             pages: self.archive.list(&prefix_of(place, PAGES)).await?,
             chunks: self.archive.list(&prefix_of(place, CHUNKS)).await?,
         })
@@ -148,10 +153,12 @@ impl Sweep {
             }
         }
         let first = self.horizon.first_inside(&versions);
+        let mut lost = None;
         let mut found = PartitionSweep {
             garbage: Vec::new(),
             newest: versions.last().copied(),
-            damage: self.read_pages(&listing, &mut reach, &newest).await?,
+            damage: (self.read_pages(&listing, &mut reach, &newest, &mut lost)).await?,
+            lost,
             next: first.map_or(self.horizon.now, |it| it.time),
         };
         if found.damage.is_none() {
@@ -177,6 +184,7 @@ impl Sweep {
         listing: &Listing,
         reach: &mut Reach,
         newest: &Manifest,
+        lost: &mut Option<Offset>,
     ) -> Result<Option<Offset>, ArchiveError> {
         let current: BTreeSet<_> = newest.pages.iter().map(Entry::name).collect_btree();
         let mut needed = Vec::new();
@@ -202,7 +210,10 @@ impl Sweep {
             if !listing.chunks.contains(&chunk.name())
                 && !self.archive.has_chunk(listing.place, chunk).await?
             {
-                return Ok(Some(chunk.base));
+                if chunk.end > listing.evicted_end {
+                    return Ok(Some(chunk.base));
+                }
+                lost.get_or_insert(chunk.base);
             }
         }
         Ok(None)
@@ -230,9 +241,9 @@ impl Sweep {
         }
         marks.retain(|it| it.time < horizon.time || is_wrong(it));
         self.delete(keys(Folder::Horizon, marks)).await?;
-        let nodes = self.archive.list("nodes").await?.into_iter();
+        let nodes = self.archive.nodes().await?.into_iter();
         let shards = self.archive.list("groups").await?.into_iter();
-        let folders = nodes.map(|id| Folder::Node(NodeId::new(id)));
+        let folders = nodes.map(Folder::Node);
         let folders = folders.chain(shards.map(|id| Folder::Groups(PartitionId::new(id))));
         let mut outcome = Ok(());
         for folder in folders.chain([Folder::Catalog]) {

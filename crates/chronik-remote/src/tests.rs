@@ -196,6 +196,14 @@ async fn a_chunk_is_read_from_any_offset_and_each_block_is_checked() {
     };
     assert!(read(0).await.unwrap() == batches.concat());
     assert!(read(24).await.unwrap() == batches[23..].concat());
+    let end = Offset::new(25);
+    let cut = archive
+        .chunk_index(PLACE, &Entry { end, ..entry })
+        .await
+        .unwrap();
+    let span = cut.span(Offset::new(24), 1 << 20);
+    assert_eq!(span.end, end);
+    assert!(archive.read_span(&cut, &span).await.unwrap() == batches[23..25].concat());
 
     let (cluster, topic) = (archive.cluster(), PLACE.0);
     let key = format!("{cluster}/topics/{topic}/2/chunks/{}", entry.name());

@@ -92,7 +92,7 @@ pub(crate) struct Broker {
     // Limited resources.
     pub(crate) budgets: ClientBudgets,
     /// The read bandwidth of consumers far behind the end of a log.
-    pub(crate) cold_reads: ColdReadThrottle,
+    pub(crate) cold_reads: Arc<ColdReadThrottle>,
     pub(crate) data_dir: Arc<DataDir>,
     pub(crate) disk_space: Arc<DiskSpace>,
 

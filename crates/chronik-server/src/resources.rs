@@ -8,4 +8,5 @@ pub(crate) mod data_dir;
 pub(crate) mod disk_probe;
 pub(crate) mod disk_space;
 pub(crate) mod memory_budget;
+pub(crate) mod pace;
 pub(crate) mod request_budget;

@@ -153,6 +153,15 @@ impl<'a> BrokerSettings<'a> {
         }
     }
 
+    /// The limits for uploads of tiered topics and for reads of evicted records, in bytes per second.
+    pub fn tiering_rates(self) -> [Option<u64>; 2] {
+        ["copy", "fetch"].map(|direction| {
+            let name = format!("remote.log.manager.{direction}.max.bytes.per.second");
+            let rate = self.given(&name).next()?.value.trim().parse().ok();
+            rate.filter(|rate| *rate > 0)
+        })
+    }
+
     /// The settings of cluster operations. A value that an older release stored without checking it
     /// is skipped.
     pub fn moves(self) -> MoveSettings {

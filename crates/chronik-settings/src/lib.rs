@@ -500,6 +500,18 @@ const GENERAL: &[Setting] = &[
         "Partition size above which the oldest log segments are deleted, in bytes; -1 is unlimited (topic override: retention.bytes).",
     ),
     plain(
+        "log.local.retention.ms",
+        "-2",
+        Kind::Int(-2, i64::MAX),
+        "Age after which the records of a tiered topic leave the disks, in milliseconds; -2 means log.retention.ms (topic override: local.retention.ms).",
+    ),
+    plain(
+        "log.local.retention.bytes",
+        "-2",
+        Kind::Int(-2, i64::MAX),
+        "Size above which the oldest records of a tiered partition leave the disks, in bytes; -2 means log.retention.bytes (topic override: local.retention.bytes).",
+    ),
+    plain(
         "log.retention.check.interval.ms",
         "300000",
         Kind::Int(1, i64::MAX),
@@ -847,6 +859,18 @@ const GENERAL: &[Setting] = &[
         "86400000",
         Kind::Int(-1, i64::MAX),
         "How far back a restore can go, in milliseconds. Deleted records and topics leave the backup after this time; -1 deletes nothing. At least twice chronik.remote.upload.interval.ms is used.",
+    ),
+    plain(
+        "remote.log.manager.copy.max.bytes.per.second",
+        "9223372036854775807",
+        Kind::Int(1, i64::MAX),
+        "Limit for a node's uploads of tiered topics, in bytes per second.",
+    ),
+    plain(
+        "remote.log.manager.fetch.max.bytes.per.second",
+        "9223372036854775807",
+        Kind::Int(1, i64::MAX),
+        "Limit for a node's reads of evicted records from the store, in bytes per second.",
     ),
     plain(
         "chronik.old.reads.bytes.per.second",

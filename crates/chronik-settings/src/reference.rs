@@ -59,7 +59,7 @@ const WITHOUT_EFFECT: &str = "
 ## Kafka settings without effect
 
 These are reported by DescribeConfigs and `chronik config describe --all`, so that Kafka tools keep working. Those
-that Kafka can change at run time are validated and stored, except that `remote.storage.enable=true` is rejected.
+that Kafka can change at run time are validated and stored.
 A node's TOML file rejects them, except for the aliases above and the
 [listener and quorum settings](operations.md#using-a-kafka-configuration) that a node translates at startup.
 ";

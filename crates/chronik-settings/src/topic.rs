@@ -9,11 +9,11 @@ use std::time::Duration;
 use chronik_controller::registry_topic::is_true;
 use chronik_controller::schema_validation::{self as schemas, SubjectStrategy};
 use chronik_controller::topic_config::{list, topic_config};
-use chronik_controller::{ConfigResource, MetadataImage, TopicImage};
-use chronik_log::{LogConfig, TimestampType};
+use chronik_controller::{ConfigResource, MetadataImage, TopicImage, tiering};
+use chronik_log::{LocalRetention, LogConfig, TimestampType};
 use chronik_protocol::{Codec, Compression};
 use chronik_replication::MinIsr;
-use chronik_types::{PartitionId, TopicName};
+use chronik_types::{PartitionId, TopicName, Uuid};
 
 use crate::NodeConfig;
 use crate::broker::{BrokerSettings, Effective, Origin};
@@ -26,6 +26,8 @@ pub struct ProduceConfig {
     pub is_importing: bool,
     /// Set if the topic is backed up: how long its tombstones wait for a backup that makes no progress.
     pub backup_patience: Option<Duration>,
+    /// Set if the topic has `remote.storage.enable=true`.
+    pub tiering: Option<Tiering>,
     /// `max.message.bytes`
     pub max_message_bytes: usize,
     /// `max.decompressed.message.bytes`
@@ -42,6 +44,15 @@ pub struct ProduceConfig {
     pub schemas: SchemaRules,
     /// `confluent.schema.validation.context.name`; `None` is the default context.
     pub schema_context: Option<Arc<str>>,
+}
+
+/// The settings of tiered storage.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Tiering {
+    /// `chronik.remote.store.id`. Nothing is evicted before it is set.
+    pub store: Option<Uuid>,
+    /// `None` with `remote.log.copy.disable=true`.
+    pub local: Option<LocalRetention>,
 }
 
 /// What is checked against the schema registry.
@@ -126,7 +137,23 @@ impl Reader<'_> {
     }
 
     fn has_policy(&self, policy: &str) -> bool {
-        list(self.text("cleanup.policy")).any(|item| item == policy)
+        // A later change of the brokers' default must not compact a tiered topic.
+        let is_allowed = || policy != "compact" || !self.image.has_tiering(self.topic);
+        list(self.text("cleanup.policy")).any(|item| item == policy) && is_allowed()
+    }
+
+    fn tiering(&self) -> Option<Tiering> {
+        let limit = |local, total| match self.number(local, -2) {
+            -2 => self.limit(total),
+            _ => self.limit(local),
+        };
+        self.image.has_tiering(self.topic).then(|| Tiering {
+            store: self.image.tiering_store(self.topic),
+            local: (!is_true(self.text(tiering::COPY_DISABLED))).then(|| LocalRetention {
+                ms: limit("local.retention.ms", "retention.ms"),
+                bytes: limit("local.retention.bytes", "retention.bytes"),
+            }),
+        })
     }
 
     fn compression(&self) -> Option<Compression> {
@@ -241,6 +268,7 @@ pub fn produce_rules(
         is_importing: image.is_importing(&topic.name),
         backup_patience: (config.remote_url.is_some() && image.is_backed_up(&topic.name))
             .then(|| Duration::from_secs(3_600) + 2 * config.upload_interval),
+        tiering: read.tiering(),
         max_message_bytes: usize::try_from(max).unwrap_or(0),
         max_decompressed_record_bytes: (read.text("max.decompressed.message.bytes").parse())
             .unwrap_or(usize::MAX),

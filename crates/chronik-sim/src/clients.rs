@@ -15,6 +15,7 @@ mod migration;
 mod operator;
 mod restless;
 mod table;
+mod tiering;
 mod transactions;
 mod upkeep;
 
@@ -44,6 +45,7 @@ pub(crate) use self::members::Groups;
 pub(crate) use self::migration::MigrationClients;
 pub(crate) use self::restless::{RESTLESS, Restless};
 pub(crate) use self::table::{Outcomes, Table};
+pub(crate) use self::tiering::TieringClients;
 pub(crate) use self::transactions::{TRANSACTIONAL_ID_PREFIX, TransactionClients};
 pub(crate) use self::upkeep::Upkeep;
 use crate::operation::Operations;

@@ -39,11 +39,14 @@ pub enum ChronikVersion {
     Backup = 11,
     /// Deleting from the backup, the objects that mark its horizon, and version 2 of the node report.
     BackupSweep = 12,
+    /// Tiered storage: `remote.storage.enable=true`, `chronik.remote.store.id`, and manifests that may have the
+    /// only copy of records.
+    Tiering = 13,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::BackupSweep;
+    pub const NEWEST: Self = Self::Tiering;
 }

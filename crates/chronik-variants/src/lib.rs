@@ -108,6 +108,16 @@ pub enum BrokenVariant {
     SweepIgnoresIndexBase,
     /// The sweep deletes the objects of a deleted topic at once.
     DeletedTopicSweptEarly,
+    /// A leader evicts records that its manifest lacks.
+    EvictsBeyondManifest,
+    /// The manifest of a tiered partition drops what its log has evicted.
+    TieredManifestFollowsLog,
+    /// A leader that has not read its manifest takes evicted records for deleted ones.
+    UnreadManifestMeansDeleted,
+    /// A read of evicted records lists no aborted transactions.
+    ArchiveOmitsAborts,
+    /// A leader that has lost records also drops the evicted ones.
+    NewGenerationDropsEvicted,
     /// A promotion writes the groups' offsets after it has opened the topics.
     PromotedBeforeOffsets,
     /// A second run of a promotion writes the groups' offsets again.

@@ -34,16 +34,20 @@ def directory(context: Context, _: ExitStack) -> tuple[str, dict[str, str]]:
 
 
 def minio(context: Context, ports: ExitStack) -> tuple[str, dict[str, str]]:
+    return running_minio(context, ports)[1]
+
+
+def running_minio(context: Context, ports: ExitStack) -> tuple[Started, tuple[str, dict[str, str]]]:
     prefix = TOOLS / "minio"
     install = ["micromamba", "create", "-y", "-q", "-p", str(prefix), "-c", "conda-forge", MINIO]
     address, data = f"127.0.0.1:{free_port(ports)}", context.path("minio")
     os.makedirs(f"{data}/{BUCKET}")
     options = [f"MINIO_ROOT_USER={ACCOUNT}", f"MINIO_ROOT_PASSWORD={SECRET}", "MINIO_UPDATE=off", "MINIO_BROWSER=off"]
     server = [installed(prefix / "bin/minio", install), "server", data, "--address", address]
-    Started(context, ["env", *options, *server])
+    started = Started(context, ["env", *options, *server])
     eventually("MinIO is ready", lambda: succeeds(urllib.request.Request(f"http://{address}/minio/health/cluster")), 60)
     keys = {"AWS_ACCESS_KEY_ID": ACCOUNT, "AWS_SECRET_ACCESS_KEY": SECRET}
-    return f"s3://{BUCKET}/chronik", {"AWS_ENDPOINT_URL": f"http://{address}", **keys}
+    return started, (f"s3://{BUCKET}/chronik", {"AWS_ENDPOINT_URL": f"http://{address}", **keys})
 
 
 class Bucket:

@@ -337,7 +337,7 @@ mod tests {
             zookeeper.connect: skipped, the other brokers are known only to ZooKeeper; without --voters or --join this node is a single-node cluster
             listener.name.office.gssapi.sasl.kerberos.service.name: skipped, Kerberos (GSSAPI) is not supported
             metrics.jmx.exclude: skipped, metrics are served in Prometheus format at /metrics
-            rsm.config.dir: skipped, tiered storage is not supported"#]]
+            rsm.config.dir: skipped, tiered storage uses the backup of chronik.remote.url, without plugins or tasks of its own"#]]
         .assert_eq(&remarks);
     }
 

@@ -8,7 +8,7 @@ use chronik_client::{
     Client, CompactionState, ConfigEntry, ConfigSource, IfMissing, NextDeletion, OffsetSpec,
     PartitionStorage, Topic,
 };
-use chronik_types::{CollectBTree, NodeId, Offset, PartitionId};
+use chronik_types::{CollectBTree, ErrorCode, NodeId, Offset, PartitionId};
 use clap::ArgMatches;
 use serde_json::json;
 
@@ -96,7 +96,11 @@ async fn offsets(
     spec: OffsetSpec,
 ) -> Result<BTreeMap<PartitionId, Offset>, Failure> {
     let asked: Vec<_> = partitions.iter().map(|id| (*id, spec)).collect();
-    let found = client.list_offsets(topic, &asked).await.map_err(explain)?;
+    let found = match client.list_offsets(topic, &asked).await {
+        // The start of a tiered partition is in its store, which may be down.
+        Err(error) if error.root().code() == Some(ErrorCode::KafkaStorageError) => BTreeMap::new(),
+        found => found.map_err(explain)?,
+    };
     let known = found
         .into_iter()
         .filter_map(|(id, listed)| Some((id, listed?.offset)));
@@ -135,6 +139,12 @@ impl Described {
         let mut storage = self.storage.values();
         let is_compacted = storage.clone().any(|log| log.compaction.is_some());
         let is_deleted_from = storage.any(|log| log.next_deletion.is_some());
+        let is_tiered = self.storage.values().any(|log| log.remote_size.is_some());
+        let mut right = vec![0, 1, 4, 5, 6];
+        if is_tiered {
+            header.extend(["REMOTE SIZE", "LOCAL START"]);
+            right.extend([7, 8]);
+        }
         if is_compacted {
             header.extend(["DIRTY", "LAST COMPACTION"]);
         }
@@ -154,6 +164,11 @@ impl Described {
                 or_dash(end.map(ToString::to_string)),
                 or_dash(storage.map(|log| size(log.size))),
             ];
+            if is_tiered {
+                row.push(or_dash(storage.and_then(|log| log.remote_size).map(size)));
+                let start = storage.and_then(|log| log.local_start);
+                row.push(or_dash(start.map(|offset| offset.to_string())));
+            }
             if is_compacted {
                 let compaction = storage.and_then(|log| log.compaction.as_ref());
                 row.push(or_dash(compaction.map(dirty)));
@@ -165,7 +180,7 @@ impl Described {
             }
             row
         });
-        text += &table(&header, &[0, 1, 4, 5, 6], rows);
+        text += &table(&header, &right, rows);
         for (id, log) in &self.storage {
             let compaction = log.compaction.as_ref();
             if let Some(why) = compaction.and_then(|state| state.uncleanable.as_ref()) {
@@ -191,6 +206,8 @@ impl Described {
                     "start_offset": self.earliest.get(id).map(|offset| offset.get()),
                     "end_offset": self.latest.get(id).map(|offset| offset.get()),
                     "size_bytes": self.storage.get(id).map(|log| log.size),
+                    "remote_bytes": self.storage.get(id).and_then(|log| log.remote_size),
+                    "local_start_offset": self.storage.get(id).and_then(|log| log.local_start).map(Offset::get),
                     "compaction": self.storage.get(id).and_then(|log| log.compaction.as_ref()).map(compaction_json),
                     "next_deletion": self.storage.get(id).and_then(|log| log.next_deletion.as_ref()).map(deletion_json),
                 })

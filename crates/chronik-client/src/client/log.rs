@@ -73,6 +73,10 @@ pub struct PartitionStorage {
     pub compaction: Option<CompactionState>,
     /// What retention takes next; `None` where nothing goes by itself.
     pub next_deletion: Option<NextDeletion>,
+    /// Bytes in the store, including those that are on the disk too; `None` where the topic is not tiered.
+    pub remote_size: Option<u64>,
+    /// The first offset on its disk; `None` where the topic is not tiered.
+    pub local_start: Option<Offset>,
 }
 
 /// How compacted a partition's log is.
@@ -438,6 +442,9 @@ impl PartitionStorage {
         let upkeep = partition.upkeep.unwrap_or_default();
         Self {
             size: bytes(partition.partition_size),
+            remote_size: known(upkeep.remote_bytes),
+            local_start: known(upkeep.local_start_offset)
+                .map(|_| Offset::new(upkeep.local_start_offset)),
             compaction: known(upkeep.compacted_up_to).map(|_| CompactionState {
                 upto: Offset::new(upkeep.compacted_up_to),
                 clean_bytes: bytes(upkeep.clean_bytes),

@@ -17,8 +17,8 @@ use super::{Call, Outcome, node_ids};
 use crate::cluster::{Place, Position, Topics, Unavailable};
 use crate::error::ApiError;
 
-/// The bytes of each replica.
-type Sizes = BTreeMap<Place, BTreeMap<NodeId, i64>>;
+/// The bytes of each replica on its disk and, for a tiered one, in the store.
+type Sizes = BTreeMap<Place, BTreeMap<NodeId, (i64, Option<i64>)>>;
 
 pub(super) async fn list(call: &Call) -> Outcome {
     let topics = call.cluster.client.all_topics().await?;
@@ -42,7 +42,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
             records = records
                 .zip(bounds)
                 .map(|(sum, (start, end))| sum + (end - start).max(0));
-            let size = leader_bytes(&sizes, &place, partition);
+            let size = leader_bytes(&sizes, &place, partition).map(|it| it.0);
             bytes = bytes.zip(size).map(|(sum, size)| sum + size);
         }
         let health = TopicHealth::of(topic, details.get(name), &unavailable);
@@ -102,7 +102,8 @@ pub(super) async fn describe(call: &Call) -> Outcome {
             "log_start_offset": starts.get(&place),
             "last_stable_offset": stable.get(&place),
             "high_watermark": ends.get(&place),
-            "bytes": leader_bytes(&sizes, &place, partition),
+            "bytes": leader_bytes(&sizes, &place, partition).map(|it| it.0),
+            "remote_bytes": leader_bytes(&sizes, &place, partition).and_then(|it| it.1),
         })
     });
     Ok(json!({
@@ -206,8 +207,8 @@ async fn sizes(
         return Ok(sizes);
     }
     let request = m::DescribeLogDirsRequest {
+        include_upkeep: topics.is_some(),
         topics,
-        ..Default::default()
     };
     let mut requests = Vec::new();
     for node in call.cluster.nodes() {
@@ -220,16 +221,17 @@ async fn sizes(
                     topic.name.to_string(),
                     PartitionId::new(replica.partition_index),
                 );
+                let remote = replica.upkeep.as_ref().map(|it| it.remote_bytes);
                 sizes
                     .entry(place)
                     .or_default()
-                    .insert(node, replica.partition_size);
+                    .insert(node, (replica.partition_size, remote.filter(|it| *it >= 0)));
             }
         }
     }
     Ok(sizes)
 }
 
-fn leader_bytes(sizes: &Sizes, place: &Place, partition: &Partition) -> Option<i64> {
+fn leader_bytes(sizes: &Sizes, place: &Place, partition: &Partition) -> Option<(i64, Option<i64>)> {
     sizes.get(place)?.get(&partition.leader?).copied()
 }

@@ -243,6 +243,7 @@ const topic = object({
       last_stable_offset: maybeInteger,
       high_watermark: maybeInteger,
       bytes: maybeInteger,
+      remote_bytes: about("For a tiered topic: in the store, with the records that the disks have too.", maybeInteger),
     }),
   ),
   unavailable,

@@ -108,6 +108,9 @@ fn alter_one(
     check_sizes(&after)?;
     check_kept(resource, &before, &after)?;
     validate(settings, image, resource, &after)?;
+    if let ConfigResource::Topic(name) = resource {
+        crate::tiering::complete(settings, image, name, (&before, &mut after))?;
+    }
     let mut records = differences(resource, &before, &after);
     if let ConfigResource::Topic(_) = resource {
         records.extend(registry_topic::first_ownership(image, &after));

@@ -14,6 +14,7 @@ mod reassignments;
 mod rebalance;
 mod recovery;
 mod registry;
+mod tiering;
 mod topics;
 
 use std::fmt::Write as _;

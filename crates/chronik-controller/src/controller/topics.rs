@@ -123,6 +123,8 @@ fn create_one(
     crate::schema_validation::check(image, &configs)?;
     crate::backup::check(image, &configs)?;
     crate::topic_import::check_creation(image, &name, &configs)?;
+    let change = (&BTreeMap::new(), &mut configs);
+    crate::tiering::complete(&controller.settings, image, &name, change)?;
     if !name.is_internal() {
         controller.capacity(image).take(replicas.iter().flatten())?;
     }

@@ -27,6 +27,8 @@ pub enum Capability {
     Import,
     /// The backup, which would lack the partitions that an older node leads.
     Backup,
+    /// Tiered storage, whose evicted records an older leader would take for deleted ones.
+    Tiering,
 }
 
 impl MetadataImage {
@@ -44,6 +46,7 @@ impl MetadataImage {
             Capability::Registry => ("The schema registry needs", ChronikVersion::Registry),
             Capability::Import => ("Importing topics needs", ChronikVersion::Import),
             Capability::Backup => ("The backup needs", ChronikVersion::Backup),
+            Capability::Tiering => ("Tiered storage needs", ChronikVersion::Tiering),
             Capability::AdvertisedListeners => (
                 "Changing advertised.listeners needs",
                 ChronikVersion::Transactions,

@@ -210,7 +210,9 @@ impl Topics {
             Some(before) => before.get(&entry.name) != now.get(&entry.name),
             None => keeps_less && settings::RETENTION.contains(&entry.name.as_str()),
         });
-        let configs = settings::translate(&entries, &BTreeMap::new(), *replicas).configs;
+        // The local retention must stay within the total one. Tiering itself is for the operator to change.
+        entries.retain(|entry| entry.name != chronik_controller::tiering::ENABLED);
+        let configs = settings::translate(&entries, &BTreeMap::new(), (*replicas, true)).configs;
         let target = &migration.target;
         if !configs.is_empty()
             && !target

@@ -148,7 +148,7 @@ struct Expired {
 
 /// The time of the newest record; that of the last append where records without a timestamp say
 /// nothing about their age.
-fn newest(segment: &Segment) -> i64 {
+pub(super) fn newest(segment: &Segment) -> i64 {
     let told = segment.max_timestamp.filter(|max| max.0 >= 0);
     told.map_or(segment.written_at, |max| max.0)
 }

@@ -13,7 +13,7 @@ use chronik_types::{LeaderEpoch, Offset, Timestamp};
 
 use super::scan::SegmentScan;
 use super::{Gate, PartitionLog, State};
-use crate::batch::Header;
+use crate::batch::{Header, headers};
 use crate::codec_pool::CodecPool;
 use crate::error::{FileError, ReadError};
 use crate::index::{Index, OffsetEntry, TimeEntry};
@@ -49,6 +49,23 @@ impl PartitionLog {
             let first = search.first_record(timestamp, upto)?;
             let offset = first.map_or(last_offset, |(offset, ..)| offset);
             Ok(Some((offset, Timestamp::from_millis(timestamp))))
+        })
+    }
+
+    /// As [`Self::offset_for_timestamp`], among verified batches that have left the log. May wait for codec memory.
+    #[must_use]
+    pub fn search_batches(
+        &self,
+        batches: &Bytes,
+        wanted: Timestamp,
+        from: Offset,
+    ) -> Option<(Offset, Timestamp, LeaderEpoch)> {
+        let wanted = wanted.as_millis();
+        let mut candidates = headers(batches)
+            .filter(|(_, header)| header.max_timestamp >= wanted && header.last_offset() >= from);
+        candidates.find_map(|(at, header)| {
+            let batch = batches.slice(at..at + header.size);
+            record_at_or_after(&self.shared.codecs, &header, &batch, wanted, from)
         })
     }
 

@@ -1,6 +1,6 @@
 //! What goes by its age or the log's size, the active segment included, and what is below the start.
 
-use chronik_log::{AppendAsLeader, LogConfig, Retained};
+use chronik_log::{AppendAsLeader, LocalRetention, LogConfig, Retained};
 use chronik_types::{Durability, LeaderEpoch, Offset, Timestamp};
 
 use crate::support::{RealWorld, append, batch, key, read_all};
@@ -151,4 +151,36 @@ async fn deleted_records_free_their_space_without_a_cleanup_policy() {
         (log.offsets().log_start, log.offsets().log_end),
         (start, end)
     );
+}
+
+#[tokio::test]
+async fn local_retention_goes_by_whole_segments_and_a_start_inside_the_active_one_closes_it() {
+    let world = RealWorld::new();
+    let (manager, _) = world.open().await;
+    let log = (manager.create(key("orders", 0), Durability::QuorumFsync, hourly())).unwrap();
+    // Two batches fill a segment.
+    for _ in 0..6 {
+        append(&log, batch(1, &[7; 1500], THEN, None)).unwrap();
+    }
+    let (size, at) = (log.size_bytes(), Offset::new);
+    let due = |now, ms, bytes, is_short| {
+        log.evictable(after(now), LocalRetention { ms, bytes }, is_short)
+    };
+    assert_eq!(due(0, None, None, false), at(0));
+    assert_eq!(due(0, None, None, true), at(2));
+    assert_eq!(due(0, None, Some(size / 3), false), at(4));
+    assert_eq!(due(0, None, Some(size / 3 + 1), false), at(2));
+    assert_eq!(
+        [5, 6].map(|now| due(now, Some(5), None, false)),
+        [at(0), at(6)]
+    );
+
+    log.set_log_start(at(5)).await.unwrap();
+    assert_eq!(
+        [at(3), at(9)].map(|end| log.bytes_below(end)),
+        [0, size / 6]
+    );
+    log.roll_if_partly_evicted(after(0)).unwrap();
+    append(&log, batch(1, &[7; 10], THEN, None)).unwrap();
+    assert_eq!(due(0, None, Some(1), false), at(6));
 }

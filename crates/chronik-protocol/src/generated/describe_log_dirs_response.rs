@@ -192,6 +192,10 @@ pub struct PartitionUpkeep {
     pub next_deletion_bytes: i64,
     pub next_deletion_ms: i64,
     pub next_deletion_after_bytes: i64,
+    /// v2+, tag 0
+    pub remote_bytes: i64,
+    /// v2+, tag 1
+    pub local_start_offset: i64,
 }
 
 impl Default for PartitionUpkeep {
@@ -208,6 +212,8 @@ impl Default for PartitionUpkeep {
             next_deletion_bytes: 0,
             next_deletion_ms: -1,
             next_deletion_after_bytes: -1,
+            remote_bytes: -1,
+            local_start_offset: -1,
         }
     }
 }
@@ -239,7 +245,11 @@ impl Wire for PartitionUpkeep {
         m.next_deletion_bytes = d.read()?;
         m.next_deletion_ms = d.read()?;
         m.next_deletion_after_bytes = d.read()?;
-        d.skip_tags(true)?;
+        d.tags(true, |d, tag| match tag {
+            0 => d.tagged(&mut m.remote_bytes),
+            1 => d.tagged(&mut m.local_start_offset),
+            _ => Ok(false),
+        })?;
         Ok(m)
     }
 
@@ -256,7 +266,13 @@ impl Wire for PartitionUpkeep {
         e.write(&self.next_deletion_bytes)?;
         e.write(&self.next_deletion_ms)?;
         e.write(&self.next_deletion_after_bytes)?;
-        e.no_tags(true);
+        let tags = e.begin_tags(true);
+        if self.remote_bytes != -1 {
+            e.tagged(tags, 0, &self.remote_bytes)?;
+        }
+        if self.local_start_offset != -1 {
+            e.tagged(tags, 1, &self.local_start_offset)?;
+        }
         Ok(())
     }
 }

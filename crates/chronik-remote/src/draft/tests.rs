@@ -151,7 +151,7 @@ fn merged(sizes: &[u64]) -> Option<usize> {
         };
         draft.advance(Some(chunk), chunk.end);
     }
-    let run = draft.small_run(Sizes::default())?;
+    let run = draft.small_run(Sizes::default(), None)?;
     let merged = Page(run.clone()).entry(9).unwrap();
     let before = draft.manifest().clone();
     draft.on_merged(merged);
@@ -181,4 +181,99 @@ fn a_generation_stays_until_retention_would_have_deleted_its_records() {
         draft.manifest().earlier.len()
     };
     assert_eq!([left(19, 9), left(20, 0), left(0, 10)], [1, 0, 0]);
+}
+
+fn tiered() -> Draft {
+    let mut draft = published(&LogView::default());
+    draft.set_tiered(true, &LogView::default());
+    draft
+}
+
+fn ranges(draft: &Draft) -> Vec<(i64, i64)> {
+    let entries = draft.manifest().entries();
+    entries.map(|it| (it.base.get(), it.end.get())).collect()
+}
+
+#[test]
+fn a_tiered_manifest_keeps_what_the_log_evicts_but_not_what_it_deleted_before() {
+    let mut draft = published(&LogView::default());
+    draft.set_tiered(true, &log(5, 20));
+    draft.follow(&log(20, 20));
+    assert_eq!(
+        (draft.manifest().log_start.get(), ranges(&draft).len()),
+        (5, 2)
+    );
+    draft.set_tiered(false, &log(20, 20));
+    draft.follow(&log(20, 20));
+    assert_eq!(
+        (draft.manifest().log_start.get(), ranges(&draft).len()),
+        (20, 0)
+    );
+}
+
+#[test]
+fn a_new_generation_keeps_the_evicted_part_of_a_chunk_also_within_a_page() {
+    for is_paged in [false, true] {
+        let (mut stored, page) = (tiered(), Page(vec![chunk(0, 10, 1), chunk(10, 20, 2)]));
+        if is_paged {
+            stored.on_page_stored(page.entry(1).unwrap());
+        }
+        let newest = (Version::after(None, 2, NOW, 7), stored.manifest());
+        let resumed = Draft::resume(newest, &log(13, 30), |_| Some(LeaderEpoch::new(3)), NOW);
+        let Resumed::Uncut(mut draft, offset) = resumed else {
+            panic!("{resumed:?}");
+        };
+        draft.cut_at(offset, is_paged.then_some(page));
+        assert_eq!(ranges(&draft), [(0, 10), (10, 13)]);
+        assert_eq!(
+            (draft.position().get(), draft.manifest().earlier.len()),
+            (13, 1)
+        );
+    }
+}
+
+#[test]
+fn retention_takes_whole_chunks_by_age_and_size_also_within_the_first_page() {
+    let (mut draft, page) = (tiered(), Page(vec![chunk(0, 10, 1), chunk(10, 20, 2)]));
+    draft.on_page_stored(page.entry(1).unwrap());
+    let untimed = Entry {
+        max_timestamp: Timestamp::from_millis(-1),
+        ..chunk(20, 30, 2)
+    };
+    for entry in [untimed, chunk(30, 40, 2)] {
+        draft.advance(Some(entry), entry.end);
+    }
+    let start = |page, before, bytes| {
+        let expired_before = Timestamp::from_millis(before);
+        (draft.retained_start(
+            page,
+            Retention {
+                expired_before,
+                bytes,
+            },
+        ))
+        .get()
+    };
+    let by_age = [10, 11, 40, 41].map(|before| start(Some(&page), before, None));
+    assert_eq!(by_age, [0, 10, 20, 40]);
+    assert_eq!(start(None, 11, None), 0);
+    let by_size = [300_001, 300_000, 100_000].map(|most| start(Some(&page), 0, Some(most)));
+    assert_eq!(by_size, [0, 10, 30]);
+}
+
+#[test]
+fn a_tiered_partition_merges_no_chunks_of_distant_times() {
+    let mut draft = tiered();
+    for end in [30, 40, 50, 60] {
+        draft.advance(Some(chunk(end - 10, end, 2)), Offset::new(end));
+    }
+    let sizes = Sizes {
+        chunk_bytes: 16 << 20,
+        page_chunks: 8,
+    };
+    let merged = |retention_ms| draft.small_run(sizes, retention_ms).map(|run| run.len());
+    assert_eq!(
+        [None, Some(8 * 45), Some(8)].map(merged),
+        [Some(6), Some(4), None]
+    );
 }

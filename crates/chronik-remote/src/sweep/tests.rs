@@ -103,7 +103,7 @@ async fn only_what_no_manifest_of_the_window_names_is_garbage() {
 async fn a_restore_of_the_horizon_finds_its_index_and_offsets_and_an_earlier_one_is_refused() {
     let (_dir, archive) = archive().await;
     let (node, shard) = (
-        Folder::Node(NodeId::new(1)),
+        Folder::Node(chronik_types::NodeId::new(1)),
         Folder::Groups(PartitionId::new(0)),
     );
     let at = |sequence: u8| version(sequence.into(), i64::from(sequence) * 10);

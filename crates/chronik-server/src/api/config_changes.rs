@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_controller::{
     AlterConfigOp, ApiError, Capability, ConfigAlteration, ConfigResource, ControllerRequest,
     ControllerResponse, IncrementalAlterConfigs, MetadataImage, registry_topic, schema_validation,
+    tiering,
 };
 use chronik_protocol::Str;
 use chronik_settings::{INTERNAL_LISTENER, Setting, advertised, check_dynamic_restriction};
@@ -147,11 +148,19 @@ fn turns_on_validation(alteration: &ConfigAlteration) -> bool {
     matches!(alteration.resource, ConfigResource::Topic(_)) && alteration.ops.iter().any(turns_on)
 }
 
-/// Refuses a broker configuration that seems to restrict access, but that no node would apply.
+/// Refuses a broker configuration that seems to restrict access, but that no node would apply, and
+/// the topic configuration that only the cluster sets.
 fn check_restrictions(
     image: &MetadataImage,
     alteration: &ConfigAlteration,
 ) -> Result<(), ApiError> {
+    if alteration
+        .ops
+        .iter()
+        .any(|(name, _)| name == tiering::STORE)
+    {
+        return Err(tiering::store_refusal());
+    }
     let (ConfigResource::Broker(_) | ConfigResource::ClusterDefault) = alteration.resource else {
         return Ok(());
     };

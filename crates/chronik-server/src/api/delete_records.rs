@@ -5,6 +5,7 @@
 //! that a slow replica of one keeps no other waiting. The request's timeout ends the waiting and not the
 //! deletion. Refused for internal topics, and where `cleanup.policy` is to compact and not to delete:
 //! what a compacted topic holds is for its keys to say. An importing topic keeps what its source has.
+//! A tiered partition also waits until every later leader sees a manifest without the records.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

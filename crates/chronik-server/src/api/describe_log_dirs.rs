@@ -116,5 +116,8 @@ fn upkeep(status: CleanupStatus) -> PartitionUpkeep {
         told.next_deletion_ms = next.due.map_or(-1, |due| due.as_millis());
         told.next_deletion_after_bytes = next.after_bytes.map_or(-1, bytes);
     }
+    if let Some((remote_bytes, local_start)) = status.remote {
+        (told.remote_bytes, told.local_start_offset) = (bytes(remote_bytes), local_start.get());
+    }
     told
 }

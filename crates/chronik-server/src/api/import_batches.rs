@@ -27,6 +27,8 @@ use crate::replica::error_code::{Failure, of_partition};
 use crate::replica::partition::{Committed, Partition, ProduceError};
 use crate::replica::validator::{Allowance, InvalidImport, validate_imported};
 
+const EVICTION_POLL: Duration = Duration::from_millis(100);
+
 pub(super) struct ImportBatches;
 
 impl Handler for ImportBatches {
@@ -44,11 +46,11 @@ impl Handler for ImportBatches {
         node.replicas.logs().wait_for_journal_space().await;
         let now = node.env.clock.now();
         let deadline = now + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-        let mut allowance = Allowance::new(now);
+        let (mut allowance, patience) = (Allowance::new(now), now + deadline.since(now) / 2);
         let mut begun = Vec::with_capacity(request.partitions.len());
         for asked in &request.partitions {
             consume_budget().await;
-            begun.push(begin(&node, asked, &mut allowance).await);
+            begun.push(begin(&node, asked, (&mut allowance, patience)).await);
         }
         Handled::Later(Box::pin(async move {
             let results = finish(&node, begun, deadline).await;
@@ -74,7 +76,7 @@ struct Begun {
 async fn begin(
     node: &Broker,
     asked: &ImportedPartition,
-    allowance: &mut Allowance,
+    (allowance, patience): (&mut Allowance, Instant),
 ) -> Result<Begun, Failure> {
     let id = PartitionId::new(asked.partition_index);
     let partition = node.partition(TopicId::new(asked.topic_id), id);
@@ -85,7 +87,16 @@ async fn begin(
         let text = "batches need the end offset that they follow";
         return Err(Failure::with(ErrorCode::InvalidRequest, text));
     }
-    let now = node.env.clock.latest_wall();
+    let clock = &node.env.clock;
+    while !records.is_empty() && partition.awaits_eviction(clock.trusted_wall().unwrap_or_default())
+    {
+        if clock.now() >= patience {
+            let text = "the import waits until earlier records are uploaded and evicted; see `chronik remote status`";
+            return Err(Failure::with(ErrorCode::RequestTimedOut, text));
+        }
+        tokio::time::sleep(EVICTION_POLL).await;
+    }
+    let now = clock.latest_wall();
     let refusal = (!records.is_empty()).then(|| node.disk_refusal(&partition, records.len(), now));
     let refusal = refusal.flatten().map(|refusal| Failure::from(&refusal));
     let codecs = node.replicas.logs().codec_pool();
@@ -151,7 +162,7 @@ async fn finish(
             if (begun.partition.delete_records(begun.start)).map_err(Failure::bare)? {
                 moved.push(results.len());
             }
-            let start = begun.partition.log_offsets().log_start;
+            let start = begun.partition.promised_start();
             begun.refusal.map_or(Ok((start, begun.end)), Err)
         };
         let result = result(done.await);

@@ -2,11 +2,11 @@
 //!
 //! Behaviour: -1 latest (the high watermark; for `read_committed` the last stable offset, which
 //! also ends its searches by time), -2 earliest, -3 the greatest timestamp (v7), -4 earliest local (v8), -5 last
-//! tiered (v9, none here), -6 earliest pending upload (v11, none here); a timestamp of 0 or more
+//! tiered (v9), -6 earliest pending upload (v11); a timestamp of 0 or more
 //! asks for the first record at or after it and is answered -1/-1 where there is none. A partition
 //! that is asked for twice is answered once, refused. A new leader that does not know yet what is
 //! committed says so where the answer would depend on it (KIP-207). Nothing is refused by an old image: the
-//! client may have heard of a new topic or leader before this node.
+//! client may have heard of a new topic or leader before this node. For evicted records it waits for the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -21,13 +21,15 @@ use chronik_protocol::generated::list_offsets_response::{
 };
 use chronik_protocol::{Response as _, Str};
 use chronik_types::{
-    CollectBTree, ErrorCode, IsolationLevel, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId,
+    CollectBTree, ErrorCode, Instant, IsolationLevel, LeaderEpoch, Offset, PartitionId, Timestamp,
+    TopicId,
 };
+use futures_util::{StreamExt, stream};
 
 use super::access::TopicKey;
 use super::{Access, Context, Handled, Handler};
-use crate::replica::error_code::{may_be_outdated, of_partition, of_read};
-use crate::replica::partition::{Partition, TimeQuery};
+use crate::replica::error_code::{may_be_outdated, of_partition};
+use crate::replica::partition::{Partition, Positions, TimeQuery};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -35,6 +37,8 @@ const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
+/// Of one topic, since each may wait for the store.
+const PARTITIONS_AT_ONCE: usize = 16;
 
 pub(super) struct ListOffsets;
 
@@ -62,25 +66,31 @@ async fn answer(context: &Context, request: &ListOffsetsRequest) -> ListOffsetsR
         IsolationLevel::from_id(request.isolation_level),
     );
     let image = context.node.image();
+    let deadline = Partition::search_deadline(context.node.env.clock.now());
     let mut duplicates = duplicates(asked);
     let mut topics: Vec<ListOffsetsTopicResponse> = Vec::new();
     let mut places: BTreeMap<Str, usize> = BTreeMap::new();
     for topic in asked {
         let found = context.resolve_topic(&image, TopicKey::Name(&topic.name));
         let id = found.map(|topic| topic.id);
-        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        let mut lookups = Vec::with_capacity(topic.partitions.len());
         for asked in &topic.partitions {
             let place = (topic.name.clone(), asked.partition_index);
-            let found = match duplicates.get_mut(&place) {
-                Some(is_answered) if *is_answered => continue,
-                Some(is_answered) => {
-                    *is_answered = true;
-                    Err(ErrorCode::InvalidRequest)
-                }
-                None => find(context, id, asked, isolation).await,
-            };
-            partitions.push(respond(context.version, asked.partition_index, found));
+            let is_answered = duplicates.get_mut(&place);
+            let is_answered = is_answered.map(|it| std::mem::replace(it, true));
+            if is_answered != Some(true) {
+                lookups.push(async move {
+                    let found = match is_answered {
+                        Some(_) => Err(ErrorCode::InvalidRequest),
+                        None => Box::pin(find(context, id, asked, (isolation, deadline))).await,
+                    };
+                    respond(context.version, asked.partition_index, found)
+                });
+            }
         }
+        let is_tiered = found.is_ok_and(|topic| image.has_tiering(&topic.name));
+        let at_once = if is_tiered { PARTITIONS_AT_ONCE } else { 1 };
+        let partitions: Vec<_> = stream::iter(lookups).buffered(at_once).collect().await;
         // A topic is answered once, and not at all if nothing of it was asked for.
         match places.get(&topic.name) {
             _ if partitions.is_empty() => {}
@@ -106,6 +116,22 @@ struct Found {
     offset: Offset,
     timestamp: Option<Timestamp>,
     epoch: Option<LeaderEpoch>,
+}
+
+impl Found {
+    const fn at(offset: Offset, epoch: Option<LeaderEpoch>) -> Self {
+        Self {
+            offset,
+            timestamp: None,
+            epoch,
+        }
+    }
+
+    /// The log knows no epoch of an evicted record. One without records has none yet: the next will have the leader's.
+    fn in_log(partition: &Partition, positions: Positions, offset: Offset) -> Self {
+        let epoch = || partition.epoch_at(offset).unwrap_or(positions.leader_epoch);
+        Self::at(offset, (offset >= positions.log_start).then(epoch))
+    }
 }
 
 /// The partitions that are asked for more than once, none of them answered.
@@ -138,7 +164,7 @@ async fn find(
     context: &Context,
     topic: Result<TopicId, ErrorCode>,
     asked: &ListOffsetsPartition,
-    isolation: Option<IsolationLevel>,
+    (isolation, deadline): (Option<IsolationLevel>, Instant),
 ) -> Result<Option<Found>, ErrorCode> {
     let is_denied = topic == Err(ErrorCode::TopicAuthorizationFailed);
     if !is_denied && !is_supported(asked.timestamp, context.version) {
@@ -149,13 +175,13 @@ async fn find(
     let number = PartitionId::new(asked.partition_index);
     let held = context.node.partition(topic, number);
     let held = held.map_err(|error| of_partition(&error))?;
-    look_up(&held, asked, isolation, context.version).await
+    look_up(&held, asked, (isolation, deadline), context.version).await
 }
 
 async fn look_up(
     partition: &Arc<Partition>,
     asked: &ListOffsetsPartition,
-    isolation: IsolationLevel,
+    (isolation, deadline): (IsolationLevel, Instant),
     version: i16,
 ) -> Result<Option<Found>, ErrorCode> {
     let current =
@@ -164,28 +190,32 @@ async fn look_up(
         .positions(current)
         .map_err(|error| of_partition(&error))?;
     let end = positions.end(isolation);
-    let at = |offset: Offset, epoch: LeaderEpoch| {
-        Ok(Some(Found {
+    let search = async |query| {
+        let hit = partition.search(query, end, deadline).await?;
+        Ok(hit.map(|(offset, timestamp, epoch)| Found {
             offset,
-            timestamp: None,
-            epoch: Some(epoch),
+            timestamp: Some(timestamp),
+            epoch,
         }))
     };
-    // A log without records has no epoch yet: the next record will have the leader's.
-    let earliest = || {
-        let epoch = partition.epoch_at(positions.log_start);
-        at(positions.log_start, epoch.unwrap_or(positions.leader_epoch))
-    };
     let found = match asked.timestamp {
-        LATEST if positions.has_caught_up => at(end, positions.leader_epoch),
+        LATEST if positions.has_caught_up => Ok(Some(Found::at(end, Some(positions.leader_epoch)))),
         LATEST => Ok(None),
-        EARLIEST | EARLIEST_LOCAL => earliest(),
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(None),
-        MAX_TIMESTAMP => search(partition, TimeQuery::Greatest, end).await,
-        timestamp => {
-            let query = TimeQuery::AtOrAfter(Timestamp::from_millis(timestamp));
-            search(partition, query, end).await
+        EARLIEST => {
+            let start = partition.await_start(positions, deadline).await?;
+            Ok(Some(Found::in_log(partition, positions, start)))
         }
+        EARLIEST_LOCAL => Ok(Some(Found::in_log(
+            partition,
+            positions,
+            positions.log_start,
+        ))),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
+            let found = tiered(partition, positions, asked.timestamp, deadline).await?;
+            return Ok(found.filter(|found| found.offset < end));
+        }
+        MAX_TIMESTAMP => search(TimeQuery::Greatest).await,
+        timestamp => search(TimeQuery::AtOrAfter(Timestamp::from_millis(timestamp))).await,
     }?;
     if found.is_none() && !positions.has_caught_up {
         return Err(not_yet(version));
@@ -201,18 +231,29 @@ const fn not_yet(version: i16) -> ErrorCode {
     }
 }
 
-async fn search(
-    partition: &Partition,
-    query: TimeQuery,
-    end: Offset,
+/// The last offset in the store, or the first that is not there.
+async fn tiered(
+    partition: &Arc<Partition>,
+    positions: Positions,
+    asked: i64,
+    deadline: Instant,
 ) -> Result<Option<Found>, ErrorCode> {
-    let hit = partition.find_by_time(query, end).await;
-    let hit = hit.map_err(|error| of_read(&error))?;
-    Ok(hit.map(|(offset, timestamp, epoch)| Found {
-        offset,
-        timestamp: Some(timestamp),
-        epoch,
-    }))
+    if partition.tiering().is_none() {
+        return Ok(None);
+    }
+    // A new partition has no manifest yet.
+    let manifest = match positions.start {
+        Some(_) => partition.manifest(),
+        None => Some(Box::pin(partition.await_manifest(deadline)).await?),
+    };
+    let last = manifest.and_then(|manifest| manifest.entries().next_back().copied());
+    Ok(match asked {
+        LATEST_TIERED => last.map(|it| Found::at(it.end.plus(-1), Some(it.last_epoch))),
+        _ => {
+            let pending = last.map_or(positions.log_start, |it| it.end.max(positions.log_start));
+            Some(Found::in_log(partition, positions, pending))
+        }
+    })
 }
 
 fn respond(

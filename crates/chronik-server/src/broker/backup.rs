@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_controller::{Capability, MetadataImage};
@@ -22,6 +23,7 @@ use crate::telemetry::scrape::Scrape;
 
 /// A backup is behind after two intervals and this long.
 const BEHIND_MARGIN_MS: i64 = 5_000;
+const READ_ERROR_SHOWN_MIN: Duration = Duration::from_secs(15);
 /// Of each list in a status.
 const NAMES_MAX: usize = 1_000;
 
@@ -49,6 +51,12 @@ impl Broker {
         let sweep_error = (facts.sweep_error.as_ref()).map(|error| {
             format!("uploads succeed, but expired objects cannot be deleted: {error}")
         });
+        let tier = &self.replicas.replication().tier;
+        let shown_for = (2 * config.upload_interval).max(READ_ERROR_SHOWN_MIN);
+        let read_error = tier.failure(self.env.clock.now(), shown_for);
+        let read_error = read_error.map(|error| format!("evicted records cannot be read: {error}"));
+        let eviction_error = (facts.eviction_error.as_ref())
+            .map(|error| format!("tiered records cannot leave the disks: {error}"));
         let mut status = NodeBackup {
             node_id: me.get(),
             url: url.to_string().into(),
@@ -59,6 +67,8 @@ impl Broker {
             round_age_ms: facts.round.map_or(-1, age),
             error: refusal
                 .or_else(|| facts.error.clone())
+                .or(read_error)
+                .or(eviction_error)
                 .or(sweep_error)
                 .map(Str::from),
             ..NodeBackup::default()
@@ -116,7 +126,7 @@ impl Broker {
         scrape.gauge("remote_lag_offsets", help, status.lag_offsets);
         let help = "1 if the backup is more than two intervals behind.";
         scrape.gauge("remote_behind", help, u64::from(status.behind));
-        let help = "1 if the last attempt at an upload, or the last two sweeps, have failed.";
+        let help = "1 if the last attempt at an upload or an eviction, the last two sweeps, or a recent read of evicted records have failed.";
         scrape.gauge("remote_failing", help, u64::from(status.error.is_some()));
         let help = "Partitions that have lately lost records which the backup still has.";
         scrape.gauge(
@@ -128,6 +138,16 @@ impl Broker {
         let help = "Bytes written to the store.";
         (scrape.family(MetricType::Counter, "remote_uploaded_bytes", help))
             .add(&[], requests.put_bytes.load(Relaxed));
+        let help = "Bytes read from the store.";
+        (scrape.family(MetricType::Counter, "remote_downloaded_bytes", help))
+            .add(&[], requests.get_bytes.load(Relaxed));
+        let reader = self.replicas.replication().tier.reader();
+        let help = "Memory that holds evicted records for their readers.";
+        scrape.gauge(
+            "remote_cache_bytes",
+            help,
+            reader.map_or(0, |it| it.cache.lock().used()),
+        );
         let help = "Requests to the store, by operation.";
         let family = scrape.family(MetricType::Counter, "remote_requests", help);
         for (name, count) in [

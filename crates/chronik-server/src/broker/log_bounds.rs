@@ -81,12 +81,13 @@ impl Broker {
         Ok(encode_response(&bounds.collect::<Vec<_>>()))
     }
 
-    /// A replica outside the ISR may lack most of the log, so it does not count.
+    /// A replica outside the ISR may lack most of the log, so it does not count. The follower of a tiered
+    /// partition takes no record for deleted.
     fn local_bounds(&self, image: &MetadataImage, (topic, id): Key) -> Option<Bounds> {
         let state = image.topic_by_id(topic)?.partition(id)?;
         let replica = self.replicas.get(topic, id).ok()?;
         let is_current = state.isr.contains(&self.config.node_id) && replica.check_online().is_ok();
-        is_current.then(|| replica.log_offsets().log_start..replica.high_watermark())
+        is_current.then(|| replica.known_start().unwrap_or_default()..replica.high_watermark())
     }
 
     fn remote_leader(&self, image: &MetadataImage, (topic, id): Key) -> Option<NodeId> {

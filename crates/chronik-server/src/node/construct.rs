@@ -15,6 +15,7 @@ use chronik_settings::{
     Endpoint, HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, NodeConfig, Voter, features,
 };
 use chronik_types::BrokerEpoch;
+use chronik_types::CollectBTree;
 use tokio::sync::watch;
 
 use super::adjustments::Derived;
@@ -372,7 +373,7 @@ fn broker(
         },
         schema_validation: SchemaValidation::new(env, budgets.validation),
         budgets: budgets.clients,
-        cold_reads,
+        cold_reads: Arc::new(cold_reads),
         data_dir: Arc::clone(&storage.data_dir),
         disk_space: Arc::clone(&storage.disk_space),
         replicas: Arc::clone(replicas),
@@ -491,5 +492,9 @@ fn controller_of(config: &NodeConfig) -> Controller {
         node: config.node_id,
         features: features::supported(),
         group_limits: config.group_protocols.numbers.clone(),
+        has_store: config.remote_url.is_some(),
+        topic_defaults: (chronik_controller::tiering::DEFAULTS.into_iter())
+            .filter_map(|name| Some((name.to_owned(), config.given(name)?.to_owned())))
+            .collect_btree(),
     })
 }

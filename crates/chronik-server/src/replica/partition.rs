@@ -12,6 +12,7 @@
 //! - `storage`: what other layers may know of the log, and retention.
 //! - `damage`: corrupt ranges and their repair.
 //! - `status`: a snapshot for the simulation's checks.
+//! - `tiering`: the records that are only in the store.
 //! - `transactions`: verification guards and markers.
 //!
 //! Absent: which partitions exist (`manager`), and the wire.
@@ -24,6 +25,7 @@ mod leader;
 mod read;
 mod status;
 mod storage;
+mod tiering;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -49,6 +51,7 @@ pub(crate) use leader::{FollowerHandle, ReplicaFetchError, registration};
 pub(crate) use read::{ReadRequest, Records};
 pub use status::{Replica, ReplicaStatus};
 pub(crate) use storage::{CleanupStatus, TimeQuery};
+pub(crate) use tiering::{Archived, other_store};
 
 use crate::replica::high_watermark_checkpoint::HighWatermarks;
 use crate::replica::replication::fetcher::Source;
@@ -138,6 +141,9 @@ impl From<PartitionError> for ProduceError {
 /// Positions that a client may see. All ends are exclusive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Positions {
+    /// The log start offset for clients. `None` if only a manifest says that this node has not read.
+    pub(crate) start: Option<Offset>,
+    /// Where the log on the disk starts.
     pub(crate) log_start: Offset,
     pub(crate) high_watermark: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
@@ -148,6 +154,11 @@ pub(crate) struct Positions {
 }
 
 impl Positions {
+    /// Whether the offset is below the log on the disk, and not known to be deleted.
+    pub(crate) fn is_evicted(&self, offset: Offset) -> bool {
+        (self.start.unwrap_or_default()..self.log_start).contains(&offset)
+    }
+
     /// Up to where a consumer reads.
     pub(crate) fn end(&self, isolation: IsolationLevel) -> Offset {
         let is_broken = BrokenVariant::ReadPastLastStableOffset.is_active();
@@ -224,6 +235,7 @@ struct State {
     /// Outlives roles, as the unsynced records do.
     backlog_sync: BacklogSync,
     cleanup: cleanup::Cleanup,
+    remote: tiering::Remote,
     /// See [`Leadership::since`]; of the past if this node does not lead.
     led_since: LeaderEpoch,
     /// Whether some replica may still have a history that an unclean election has ended; for who leads.
@@ -291,6 +303,7 @@ impl Partition {
                 throttled: ThrottledReplicas::default(),
                 backlog_sync: BacklogSync::default(),
                 cleanup: cleanup::Cleanup::default(),
+                remote: tiering::Remote::default(),
                 led_since: LeaderEpoch::new(-1),
                 has_other_histories: false,
                 checked_at: None,
@@ -355,6 +368,7 @@ impl Partition {
             state.fail_appends();
             state.led_since = epoch;
             state.cleanup.backup_hold = (Offset::ZERO, now);
+            state.remote = tiering::Remote::default();
         }
         state.end_epoch(self.key());
         self.log.start_epoch(epoch);
@@ -496,7 +510,8 @@ impl Partition {
         }
         leader.check_append(acks).map_err(ProduceError::Refused)?;
         let epoch = leader.epoch();
-        let appended = write(&self.log, Leadership { epoch, since }).map_err(ProduceError::Log)?;
+        let mut appended =
+            write(&self.log, Leadership { epoch, since }).map_err(ProduceError::Log)?;
         self.traffic.produced(&appended);
         let offsets = self.log.offsets();
         assert!(
@@ -516,6 +531,7 @@ impl Partition {
             handle.records.mark(handle.index);
         }
         self.watch_followers(&mut state);
+        appended.log_start = state.start(appended.log_start).unwrap_or(Offset::new(-1));
         let leader = state.leader()?;
         let target = appended.last_offset.next();
         let reached = match acks {
@@ -573,6 +589,7 @@ impl Partition {
         let (high_watermark, has_caught_up) = (leader.high_watermark(), leader.has_caught_up());
         let stable = self.log.stable_view(high_watermark);
         Ok(Positions {
+            start: state.start(stable.log_start),
             log_start: stable.log_start,
             stable,
             high_watermark,

@@ -37,6 +37,11 @@ pub(crate) fn reserve_of(set: Option<u64>, space: Space) -> u64 {
     set.unwrap_or_else(|| GIB.min(space.total / 20))
 }
 
+/// The usable bytes below which tiered partitions evict early.
+pub(crate) fn filling_margin(total: u64) -> u64 {
+    (total / 10).min(20 * GIB)
+}
+
 /// A write that may take space from the reserve. Each leaves a part of it to the more urgent ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReserveUse {

@@ -7,23 +7,28 @@
 //! are older than the records of every node, unless the clocks differ by more than the margin. Between
 //! rounds, a pass uploads full chunks while they are in the page cache, and the partitions of a new leader.
 //!
-//! The sweep runs beside the uploads, and learns from their claims what it must not delete.
+//! The sweep runs beside the uploads, and learns from their claims what it must not delete. So does the eviction of
+//! tiered topics, which learns what is stored (decision 0044).
 //!
-//! Keeps: nothing else waits for this task, except the removal of tombstones, for a limited time.
+//! Keeps: nothing else waits for this task, except the removal of tombstones, for a limited time, and all deletion
+//! from tiered topics.
 
 mod catalog;
 mod chunks;
 mod claims;
+mod eviction;
 mod index;
 mod offsets;
+mod store_marks;
 mod sweep;
 mod upload;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_io::store::{Store, StoreUrl};
+use chronik_io::sync::Mutex;
 use chronik_remote::{Archive, ArchiveError, Horizon, Place, Sizes, Version};
 use chronik_settings::broker::BrokerSettings;
 use chronik_types::{ChronikVersion, CollectBTree, LeaderEpoch, Timestamp, Uuid};
@@ -56,6 +61,8 @@ struct Context {
     uploads_max: usize,
     sizes: Sizes,
     claims: Claims,
+    /// As of this round.
+    store_ids: Mutex<BTreeSet<Uuid>>,
 }
 
 impl Context {
@@ -69,6 +76,11 @@ impl Context {
         let (config, image) = (&self.node.config, &*self.node.image());
         let window = BrokerSettings { image, config }.restore_window()?;
         Some(Horizon::new(self.node.env.clock.trusted_wall()?, window))
+    }
+
+    /// The pause between two looks at the partitions.
+    fn tick(&self) -> Duration {
+        (self.node.config.upload_interval / 4).min(TICK_MAX)
     }
 
     fn retry_pause(&self) -> Duration {
@@ -108,10 +120,22 @@ pub(crate) async fn run(node: Arc<Broker>, store: Store) {
             },
         ),
         claims: Claims::default(),
+        store_ids: Mutex::default(),
     };
+    let (tier, pool) = (
+        &node.replicas.replication().tier,
+        node.config.memory_budget() as u64 / 4,
+    );
+    tier.open(context.archive.clone(), pool, Arc::clone(&node.cold_reads));
     node.backup.facts.lock().started = Some(context.now());
     tracing::info!(event = "remote_backup_started", url = %store.url, "backing up topics and group offsets");
-    tokio::join!(Box::pin(upload(&context)), Box::pin(sweep::run(&context)));
+    tokio::join!(
+        Box::pin(upload(&context)),
+        Box::pin(sweep::run(&context)),
+        Box::pin(store_marks::run(&context)),
+        Box::pin(eviction::run(&context)),
+        Box::pin(eviction::free_segments(&context)),
+    );
 }
 
 async fn upload(context: &Context) {
@@ -123,7 +147,7 @@ async fn upload(context: &Context) {
         report(node, error.or_else(|| uploader.error()));
         let pause = match pass {
             Ok(true) => continue,
-            Ok(false) => (interval / 4).min(TICK_MAX),
+            Ok(false) => context.tick(),
             Err(_) => context.retry_pause(),
         };
         tokio::time::sleep(pause.min(round_at(context.now(), interval).1)).await;
@@ -226,7 +250,12 @@ impl Uploader {
 
     /// Forgets everything if the store was emptied or replaced.
     async fn check_store(&mut self, context: &Context) -> Result<(), ArchiveError> {
-        let read_id = || context.archive.store_id(context.node.env.rng.uuid());
+        let read_id = async || {
+            let ids = (context.archive.ensure_id(context.node.env.rng.uuid())).await?;
+            let least = ids.first().copied().unwrap_or_default();
+            *context.store_ids.lock() = ids;
+            Ok::<_, ArchiveError>(least)
+        };
         if self.store_id == Some(read_id().await?) {
             return Ok(());
         }
@@ -257,7 +286,7 @@ impl Uploader {
             let known = before.remove(&partition.key());
             let known = known.filter(|upload| upload.is_of(&partition, since));
             let mut upload = known.unwrap_or_else(|| Upload::new(context, partition, since, now));
-            upload.observe(now, is_round);
+            upload.observe(context, now, is_round);
             self.uploads.insert(upload.place(), upload);
         }
         context

@@ -3,6 +3,7 @@
 //!
 //! Absent: what exactly may go, which is the log's (`chronik-log`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::broker::Broker;
@@ -41,21 +42,25 @@ pub(crate) async fn run(node: &Broker) {
             _ = ticks.tick() => false,
             () = node.disk_space.shortage() => true,
         };
-        let mut waiting = Vec::new();
-        for partition in node.replicas.all() {
-            if apply(node, &partition).await {
-                waiting.push(partition);
-            }
-            tokio::task::coop::consume_budget().await;
-        }
-        // One checkpoint for all of them; without it what goes unwritten to would stay for ever.
-        if !waiting.is_empty() && node.replicas.logs().checkpoint().await.is_ok() {
-            for partition in waiting {
-                apply(node, &partition).await;
-            }
-        }
+        apply_all(node, node.replicas.all()).await;
         if is_short {
             tokio::time::sleep(SHORTAGE_PAUSE).await;
+        }
+    }
+}
+
+pub(crate) async fn apply_all(node: &Broker, partitions: Vec<Arc<Partition>>) {
+    let mut waiting = Vec::new();
+    for partition in partitions {
+        if apply(node, &partition).await {
+            waiting.push(partition);
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+    // One checkpoint for all of them; without it what goes unwritten to would stay for ever.
+    if !waiting.is_empty() && node.replicas.logs().checkpoint().await.is_ok() {
+        for partition in waiting {
+            apply(node, &partition).await;
         }
     }
 }

@@ -28,6 +28,8 @@ pub(crate) struct BackupFacts {
     pub(crate) error: Option<String>,
     /// Why the last two sweeps have failed.
     pub(crate) sweep_error: Option<String>,
+    /// Why tiered records that are due cannot be evicted.
+    pub(crate) eviction_error: Option<String>,
     /// The partition counts in the newest catalog that this node has written.
     pub(crate) cataloged: BTreeMap<TopicId, usize>,
     pub(crate) partitions: BTreeMap<Place, Coverage>,

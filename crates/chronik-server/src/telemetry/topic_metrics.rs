@@ -19,7 +19,7 @@ use super::scrape::Scrape;
 const TOPICS_MAX: usize = 2_500;
 
 /// Each topic's series, in the order of [`TopicTraffic::values`].
-const SERIES: [(MetricType, &str, &str); 4] = [
+const SERIES: [(MetricType, &str, &str); 5] = [
     (
         MetricType::Counter,
         "topic_produced_records",
@@ -39,6 +39,11 @@ const SERIES: [(MetricType, &str, &str); 4] = [
         MetricType::Gauge,
         "topic_size_bytes",
         "Bytes of a topic's logs on this node.",
+    ),
+    (
+        MetricType::Gauge,
+        "topic_remote_bytes",
+        "Bytes in the store of the partitions of a tiered topic that this node leads.",
     ),
 ];
 
@@ -71,14 +76,14 @@ impl Traffic {
         self.lock().remove(&topic);
     }
 
-    /// Adds each topic's series, with the `sizes` of its logs in bytes. Of too many topics the first
+    /// Adds each topic's series, with the `sizes` of its logs and in the store, in bytes. Of too many topics the first
     /// by name are kept, so that a series does not come and go.
-    pub(crate) fn add_metrics(&self, scrape: &mut Scrape, sizes: &BTreeMap<TopicId, u64>) {
+    pub(crate) fn add_metrics(&self, scrape: &mut Scrape, sizes: &BTreeMap<TopicId, [u64; 2]>) {
         let mut topics: Vec<_> = self
             .lock()
             .iter()
             .map(|(id, (name, traffic))| {
-                let size = sizes.get(id).copied().unwrap_or(0);
+                let size = sizes.get(id).copied().unwrap_or_default();
                 (name.clone(), traffic.values(size))
             })
             .collect();
@@ -124,13 +129,14 @@ impl TopicTraffic {
             .fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    fn values(&self, size: u64) -> [u64; SERIES.len()] {
+    fn values(&self, [size, remote]: [u64; 2]) -> [u64; SERIES.len()] {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         [
             count(&self.produced_records),
             count(&self.produced_bytes),
             count(&self.fetched_bytes),
             size,
+            remote,
         ]
     }
 }
@@ -165,7 +171,8 @@ mod tests {
         traffic.of(id, &name).produced(&batch);
         traffic.of(id, &name).produced(&batch);
         traffic.of(id, &name).fetched(50);
-        let page = scraped(|scrape| traffic.add_metrics(scrape, &BTreeMap::from([(id, 300)])));
+        let page =
+            scraped(|scrape| traffic.add_metrics(scrape, &BTreeMap::from([(id, [300, 900])])));
         for line in [
             "# TYPE chronik_topic_produced_records counter",
             "chronik_topic_produced_records_total{topic=\"t00001\"} 6",
@@ -173,11 +180,13 @@ mod tests {
             "chronik_topic_fetched_bytes_total{topic=\"t00001\"} 50",
             "# TYPE chronik_topic_size_bytes gauge",
             "chronik_topic_size_bytes{topic=\"t00001\"} 300",
+            "chronik_topic_remote_bytes{topic=\"t00001\"} 900",
         ] {
             assert!(page.lines().any(|told| told == line), "{line}\n{page}");
         }
         traffic.forget(id);
-        let page = scraped(|scrape| traffic.add_metrics(scrape, &BTreeMap::from([(id, 300)])));
+        let page =
+            scraped(|scrape| traffic.add_metrics(scrape, &BTreeMap::from([(id, [300, 900])])));
         assert!(!page.contains("t00001"), "{page}");
     }
 

@@ -3,7 +3,7 @@
 //! A manifest is *in force* from its landing, unless a greater one is there, until a greater one lands. While
 //! the run lasts, nothing is missing that a manifest in force since the horizon names, and a restore of any
 //! time since then finds its objects. At the end, each manifest had the committed records, the newest has
-//! the log's, and nothing else is left.
+//! the log's, and nothing else is left. I20: no replica of a tiered partition starts beyond its greatest manifest.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::pin::pin;
@@ -101,7 +101,14 @@ impl Checker {
             let key = replica.log.key();
             if !key.topic.is_internal() {
                 let partition = self.partitions.entry((key.topic_id, key.partition));
-                partition.or_default().committed.look(&replica);
+                let partition = partition.or_default();
+                partition.committed.look(&replica);
+                if let Some(text) = partition.lacks_evicted(&replica)
+                    && !std::mem::replace(&mut self.has_failed, true)
+                {
+                    (self.recorder)
+                        .violation(format_args!("I20: {}-{}: {text}", key.topic, key.partition));
+                }
             }
         }
         for (key, object) in self.store.settle(now) {
@@ -229,7 +236,11 @@ impl Checker {
                     // The log has lost records, and nothing is deleted until it has new ones.
                     continue;
                 }
-                if start < log.log_start || end < log.log_end {
+                let is_tiered = newest.is_some_and(|it| it.manifest.may_have_evicted);
+                if (start < log.log_start && !is_tiered)
+                    || start > log.log_start
+                    || end < log.log_end
+                {
                     return Some(format!(
                         "{place:?} has {log:?}, and its backup {start} to {end}"
                     ));
@@ -291,6 +302,14 @@ impl Checker {
 }
 
 impl Partition {
+    /// After a loss of records, a replica of the earlier history may have evicted more.
+    fn lacks_evicted(&self, replica: &Replica) -> Option<String> {
+        let newest = &self.manifests.last_key_value()?.1.manifest;
+        let (start, end) = (replica.log.offsets().log_start, newest.end());
+        (newest.may_have_evicted && newest.earlier.is_empty() && start > end)
+            .then(|| format!("a replica starts at {start}, and its manifest ends at {end}"))
+    }
+
     async fn add(
         &mut self,
         all: &Archive,
@@ -357,7 +376,7 @@ impl Partition {
                 vacant.insert(chunk);
             }
         }
-        let compare = |version: &Version, landed: &Landed, log: &[&Row]| {
+        let compare = |version: &Version, landed: &Landed, log: &[&Row], from: Offset| {
             let (manifest, parts) = (
                 &landed.manifest,
                 landed.chunks.iter().map(|it| &chunks[&it.suffix]),
@@ -368,19 +387,26 @@ impl Partition {
                 (aborted.iter())
                     .any(|it| it.producer_id.get() == producer && it.last_offset >= manifest.end())
             };
-            let stored = contents::visible(parts.flat_map(|it| &it.rows), is_aborted);
+            let mut stored = contents::visible(parts.flat_map(|it| &it.rows), is_aborted);
+            stored.retain(|row| row.offset >= from.get());
             let state = |rows| contents::state(rows, manifest, committed.was_compacted);
             contents::difference(&state(&stored), &state(log))
                 .map_err(|text| format!("manifest {version}: {text}"))
         };
         if let Some(visible) = &visible {
-            (self.manifests.iter())
-                .try_for_each(|(version, landed)| compare(version, landed, visible))?;
+            (self.manifests.iter()).try_for_each(|(version, landed)| {
+                compare(version, landed, visible, Offset::ZERO)
+            })?;
         }
         if let Some((leader, (version, newest))) = leader.zip(self.manifests.last_key_value()) {
             let (rows, end) = contents::read(leader, Offset::ZERO, leader.log.offsets().log_end);
             if newest.manifest.end() <= end {
-                compare(version, newest, &contents::visible(rows.iter(), |_| true))?;
+                let (mut local, start) = (
+                    contents::visible(rows.iter(), |_| true),
+                    leader.log.offsets().log_start,
+                );
+                local.retain(|row| row.offset >= start.get());
+                compare(version, newest, &local, start)?;
             }
         }
         Ok(())

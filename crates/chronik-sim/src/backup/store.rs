@@ -152,9 +152,9 @@ impl SimStore {
         Self::open(View(self.clone(), has_deleted))
     }
 
-    /// No further request fails.
-    pub(crate) fn heal(&self) {
-        self.lock().is_healed = true;
+    /// No request fails while it is healed.
+    pub(crate) fn set_healed(&self, is_healed: bool) {
+        self.lock().is_healed = is_healed;
     }
 
     pub(super) fn keys(&self) -> Vec<String> {

@@ -11,7 +11,7 @@ use chronik_import::{CopyProgress, Observer, Restore, RestoreOptions, SecurityPl
 use chronik_types::{IsolationLevel, Timestamp};
 use tokio::time::{Instant, sleep};
 
-use super::{Clients, TOPIC, partitions, read_all};
+use super::{Clients, TOPIC, partitions, read_all, tiering};
 use crate::backup::SimStore;
 use crate::machine::wall_millis;
 use crate::trouble::{coin, millis};
@@ -169,12 +169,13 @@ impl BackupClients {
     }
 
     /// Creates the topic [`LOSSY`], and produces a record every 40 ms while [`Self::set_writing`] is on.
-    pub(crate) async fn write_lossy(mut self) -> turmoil::Result {
+    pub(crate) async fn write_lossy(mut self, is_tiered: bool) -> turmoil::Result {
         self.clients.replicas = 2;
-        let configs = [
+        let mut configs = vec![
             ("unclean.leader.election.enable", "true"),
             ("min.insync.replicas", "1"),
         ];
+        configs.extend(tiering::EAGER.iter().filter(|_| is_tiered));
         self.clients.make_topic(LOSSY, 1, &configs).await;
         loop {
             let options = ProducerOptions {

@@ -3,7 +3,7 @@
 //! I19: a promoted topic has the source's records and its groups' offsets, and a second run rewinds no group. After
 //! a forced promotion it has a prefix of the records, no open transaction, and no group beyond its end.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::task::Poll;
 use std::time::Duration;
 
-use chronik_client::{Client, ClientError, Commits, FetchedRecord, OffsetSpec};
+use chronik_client::{Client, ClientError, Commit, Commits, FetchedRecord, OffsetSpec};
 use chronik_import::{
     CopyOptions, CopyProgress, CopyRun, Migration, Observer, PromoteOptions, QuietOptions,
     Selection, Standby, TopicState, Until,
@@ -106,9 +106,14 @@ async fn end_of(side: &Clients, (topic, id): (&str, PartitionId), level: Isolati
 
 async fn group_offsets(side: &Clients) -> Commits {
     let read = async |client: &Client| {
-        let (groups, topics) = (client.list_groups().await?, BTreeSet::from([TOPIC]));
-        let mut commits = client.commits_of(&groups, &topics, true).await;
-        commits.remove(GROUP).unwrap_or_else(|| Ok(Commits::new()))
+        let offsets = client.group_offsets(GROUP).await?.into_iter();
+        let commit = |offset| Commit {
+            offset,
+            metadata: String::new(),
+        };
+        Ok(offsets
+            .map(|(place, it)| (place, commit(it)))
+            .collect_btree())
     };
     ask(side, read).await
 }

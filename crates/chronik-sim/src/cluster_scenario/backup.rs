@@ -1,24 +1,25 @@
 //! The `cluster` scenario (odd seeds) or the `transactions` scenario (even seeds), with a backup to a store
-//! that has faults of its own, a restore window of seconds, and restores meanwhile.
+//! that has faults of its own, a restore window of seconds, and restores meanwhile. In two of three seeds, topics
+//! are tiered, and a client reads their evicted records.
 //!
 //! ```text
 //! the other scenario ─► an unclean election loses backed-up records ─► the store heals
 //!      ─► the clocks jump beyond all windows ─► uploads and sweeps end ─► a last restore ─► the checker
 //! ```
-//! Checked: I18 (`crate::backup`). Absent: quorum recoveries, and the restore of groups and users.
+//! Checked: I18 and I20 (`crate::backup`, `TieringClients`). Absent: quorum recoveries, and the restore of groups and users.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_remote::Place;
 use chronik_server::Replica;
-use chronik_types::{CollectBTree, PartitionId};
+use chronik_types::{CollectBTree, Offset, PartitionId};
 use tracing::Level;
 
 use super::schedule::{Schedule, Shape};
 use super::{FOUNDERS, Kind, is_whole, replicas, transactions};
 use crate::backup::{Checker, SimStore};
-use crate::clients::{BackupClients, LOSSY};
+use crate::clients::{BackupClients, LOSSY, TieringClients};
 use crate::machine::{Plan, Variant, place};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
@@ -66,6 +67,15 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
         let own = BackupClients::new(clients, &store);
         let restorer = own.clone();
         world.start_in_background("restorer", move || restorer.clone().restore_repeatedly());
+        let is_tiered = seed / 2 % 3 != 2;
+        if is_tiered {
+            let tiering = TieringClients {
+                clients: clients.clone(),
+                store: store.clone(),
+                has_deletions: seed.is_multiple_of(2),
+            };
+            world.start_in_background("cold-reader", move || tiering.clone().run());
+        }
         if seed.is_multiple_of(2) {
             transactions::all(world, clients, only, shape)?;
         } else {
@@ -73,16 +83,23 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
             super::all(world, clients, only, schedule.as_ref())?;
         }
         if !shape.has_operations {
-            lose_records(world, &own)?;
+            store.set_healed(false);
+            lose_records(world, &own, is_tiered)?;
         }
         finish(world, &store, own)
     })
 }
 
 /// The follower of a partition is down while the backup advances, and is then its only replica.
-fn lose_records(world: &mut World<'_>, clients: &BackupClients) -> Result<(), Stuck> {
+fn lose_records(
+    world: &mut World<'_>,
+    clients: &BackupClients,
+    is_tiered: bool,
+) -> Result<(), Stuck> {
     let writer = clients.clone();
-    world.start_in_background("lossy-writer", move || writer.clone().write_lossy());
+    world.start_in_background("lossy-writer", move || {
+        writer.clone().write_lossy(is_tiered)
+    });
     clients.set_writing(true);
     let state = |world: &World<'_>| {
         let (topic, id) = (world.watch.newest()?.topic(LOSSY)?, PartitionId::new(0));
@@ -94,6 +111,13 @@ fn lose_records(world: &mut World<'_>, clients: &BackupClients) -> Result<(), St
     };
     world.until("the lossy topic is not backed up", |world| {
         last_chunk(world).is_some() && is_whole(world)
+    })?;
+    world.until("the lossy topic is not evicted", |world| {
+        let mut own = replicas(world).into_iter().flatten();
+        let has_all = |it: Replica| {
+            it.log.key().topic.as_str() == LOSSY && it.log.offsets().log_start == Offset::ZERO
+        };
+        !is_tiered || (!own.any(has_all) && is_whole(world))
     })?;
     let (lossy, before) = state(world).expect("it is backed up");
     let leader = before.leader.map(place).expect("the cluster is whole");
@@ -133,6 +157,14 @@ fn lose_records(world: &mut World<'_>, clients: &BackupClients) -> Result<(), St
         let text = format!("I18: no generation has the lost records below {}", lost.end);
         world.recorder.violation(text);
     }
+    let newest = world.backup.as_ref().and_then(|it| it.newest(lossy));
+    if let Some(start) = newest
+        .map(|it| it.log_start)
+        .filter(|it| *it > Offset::ZERO)
+    {
+        let text = format!("I20: the new generation has dropped the records below {start}");
+        world.recorder.violation(text);
+    }
     Ok(())
 }
 
@@ -144,7 +176,7 @@ fn leaders(world: &World<'_>) -> BTreeMap<Place, Replica> {
 }
 
 fn finish(world: &mut World<'_>, store: &SimStore, clients: BackupClients) -> Result<(), Stuck> {
-    store.heal();
+    store.set_healed(true);
     world.until_ready()?;
     world.until("late writes do not land", |world| {
         !store.has_late_writes(world.sim.elapsed()) && is_whole(world)

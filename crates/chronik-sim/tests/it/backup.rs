@@ -14,6 +14,7 @@ fn the_backup_stays_whole_and_bounded_through_every_fault_seeds_1_to_20() {
     let mut unseen = vec![
         "deleted topics/",
         "/pages/",
+        "chronik.remote.store.id",
         "the restored records are compared",
     ];
     for seed in seeds(2, 1..=20) {

@@ -4,6 +4,7 @@
 
 mod secured;
 mod stores;
+mod tiering;
 mod window;
 
 use std::path::{Path, PathBuf};

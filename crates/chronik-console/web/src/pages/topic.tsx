@@ -83,6 +83,10 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
   );
 }
 
+function isTiered(partitions: Partition[]): boolean {
+  return partitions.some((partition) => partition.remote_bytes !== null);
+}
+
 function summary({ partitions, replication_factor }: Topic): string {
   const hasSizes = partitions.some((partition) => partition.bytes !== null);
   const parts = [
@@ -93,6 +97,11 @@ function summary({ partitions, replication_factor }: Topic): string {
       atLeast(
         partitions.map((partition) => partition.bytes),
         size,
+      ),
+    isTiered(partitions) &&
+      atLeast(
+        partitions.map((partition) => partition.remote_bytes),
+        (total) => `${size(total)} remote`,
       ),
   ];
   return parts.filter(Boolean).join(" · ");
@@ -139,6 +148,14 @@ function Partitions({ topic, reload }: { topic: Topic; reload: () => void }): JS
     { label: "Records", kind: "number", value: records },
     { label: "Size", kind: "number", value: (row) => row.bytes, cell: (row) => size(row.bytes) },
   ];
+  if (isTiered(topic.partitions)) {
+    columns.push({
+      label: "Remote size",
+      kind: "number",
+      value: (row) => row.remote_bytes,
+      cell: (row) => size(row.remote_bytes),
+    });
+  }
   const add = async (fields: Fields): Promise<string> => {
     await call("PATCH /topics/{topic}", { topic: topic.name, body: { partitions: fields.number("partitions") } });
     reload();

@@ -13,7 +13,7 @@ fn importing(name: &str) -> CreatableTopic {
     }
 }
 
-fn alter(
+pub(super) fn alter(
     world: &mut World,
     topic: &str,
     replace: bool,

@@ -41,8 +41,9 @@ impl<'a> Wanted<'a> {
     }
 
     fn has(&self, name: &str) -> bool {
-        // Tools that copy all configurations of a topic would be refused for this one.
-        let is_listed = name != topic_import::PROMOTED;
+        // Tools that copy all configurations of a topic would be refused for these.
+        let is_listed =
+            ![topic_import::PROMOTED, chronik_controller::tiering::STORE].contains(&name);
         (self.0.as_ref()).map_or(is_listed, |names| names.contains(name))
     }
 }

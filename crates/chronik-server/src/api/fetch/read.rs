@@ -7,7 +7,7 @@ use bytes::Bytes;
 use chronik_controller::MetadataImage;
 use chronik_controller::acl::Acls;
 use chronik_io::WaitCause;
-use chronik_log::FileRegion;
+use chronik_log::{self as log, FileRegion};
 use chronik_protocol::Str;
 use chronik_protocol::generated::fetch_request::FetchPartition;
 use chronik_protocol::generated::fetch_response::{
@@ -21,7 +21,7 @@ use crate::broker::fetch_session::{FetchKey, PartitionAnswer, Wanted};
 use crate::net::REGION_READ_BYTES;
 use crate::replica::error_code::{may_be_outdated, of_partition};
 use crate::replica::partition::{
-    CurrentLeader, Partition, PartitionError, Positions, ReadRequest, Records,
+    Archived, CurrentLeader, Partition, PartitionError, Positions, ReadRequest, Records,
 };
 use crate::resources::memory_budget::Reservation;
 
@@ -90,6 +90,8 @@ pub(super) struct Outcome {
     pub(super) held: Option<Reservation>,
     /// An error, or another place to read from.
     has_error: bool,
+    /// Records from the store, of which a later look would find no more.
+    has_evicted: bool,
     /// The limit for `bytes`, if a lack of memory has lowered it.
     share: Option<usize>,
     /// A partition was refused, and a newer image may have another answer.
@@ -99,7 +101,8 @@ pub(super) struct Outcome {
 impl Outcome {
     /// Whether the client is to be answered now.
     pub(super) fn is_enough(&self, min_bytes: usize) -> bool {
-        self.has_error || self.bytes >= min_bytes || (self.share.is_some() && self.bytes > 0)
+        let is_short = self.has_evicted || (self.share.is_some() && self.bytes > 0);
+        self.has_error || self.bytes >= min_bytes || is_short
     }
 
     /// Bytes of records that are in memory, and not sent from their file.
@@ -350,11 +353,12 @@ impl Plan {
             partition_index: request.partition,
             high_watermark: positions.high_watermark.get(),
             last_stable_offset: positions.stable.last_stable_offset.get(),
-            log_start_offset: positions.log_start.get(),
+            log_start_offset: positions.start.map_or(-1, Offset::get),
             aborted_transactions: is_committed.then(Vec::new),
             records: Some(Bytes::new()),
             ..PartitionData::default()
         };
+        let is_evicted = positions.is_evicted(Offset::new(request.fetch_offset));
         match diverging(held, request, positions) {
             Ok(None) => {}
             Ok(Some(diverging)) => {
@@ -367,7 +371,7 @@ impl Plan {
                 return answer(failed(request.partition, code));
             }
         }
-        if let Some(nearer) = self.nearer(context, held) {
+        if !is_evicted && let Some(nearer) = self.nearer(context, held) {
             outcome.has_error = true;
             data.preferred_read_replica = nearer.get();
             return answer(data);
@@ -384,6 +388,7 @@ impl Plan {
         };
         match read_records(context, held, read, positions, &mut data).await {
             Ok(Records::Copied(records)) => {
+                outcome.has_evicted |= is_evicted && !records.is_empty();
                 data.records = Some(records);
                 answer(data)
             }
@@ -420,27 +425,49 @@ impl Plan {
 /// Reads a partition's records, and adds the aborted transactions among them to `data`.
 async fn read_records(
     context: &Context,
-    partition: &Partition,
+    partition: &Arc<Partition>,
     request: ReadRequest,
     positions: Positions,
     data: &mut PartitionData,
 ) -> Result<Records, ErrorCode> {
+    let (records, aborted) = match partition.read_archived(request, positions)? {
+        Archived::Read(batches, aborted) => (Records::Copied(batches), aborted),
+        Archived::Local(from) => {
+            read_local(
+                context,
+                partition,
+                ReadRequest { from, ..request },
+                positions,
+            )
+            .await?
+        }
+    };
+    if request.isolation == IsolationLevel::ReadCommitted {
+        let listed = aborted.iter().map(|aborted| AbortedTransaction {
+            producer_id: aborted.producer_id.get(),
+            first_offset: aborted.first_offset.get(),
+        });
+        data.aborted_transactions = Some(listed.collect());
+    }
+    Ok(records)
+}
+
+async fn read_local(
+    context: &Context,
+    partition: &Partition,
+    request: ReadRequest,
+    positions: Positions,
+) -> Result<(Records, Vec<log::AbortedTransaction>), ErrorCode> {
     let (node, from) = (&context.node, request.from);
     let mut records = partition.read(request, positions, &node.cold_reads).await?;
     // A copy stays in memory until the client has read it, and a file region does not.
     if node.budgets.replies.used() > node.budgets.replies.total() / 2 {
         records = partition.prefer_zero_copy(records, from..positions.end(request.isolation));
     }
-    if request.isolation == IsolationLevel::ReadUncommitted {
-        return Ok(records);
+    match request.isolation {
+        IsolationLevel::ReadUncommitted => Ok((records, Vec::new())),
+        IsolationLevel::ReadCommitted => partition.with_aborted(records, from, positions).await,
     }
-    let (records, aborted) = partition.with_aborted(records, from, positions).await?;
-    let listed = aborted.iter().map(|aborted| AbortedTransaction {
-        producer_id: aborted.producer_id.get(),
-        first_offset: aborted.first_offset.get(),
-    });
-    data.aborted_transactions = Some(listed.collect());
-    Ok(records)
 }
 
 fn find(
@@ -465,6 +492,10 @@ fn diverging(
     let Some(last_fetched) = epoch(request.last_fetched_epoch) else {
         return Ok(None);
     };
+    // The epochs of evicted records are not in the log, and every leader has the same records there.
+    if positions.is_evicted(Offset::new(request.fetch_offset)) {
+        return Ok(None);
+    }
     if request.fetch_offset < positions.log_start.get() {
         return Err(ErrorCode::OffsetOutOfRange);
     }

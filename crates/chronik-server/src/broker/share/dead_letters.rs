@@ -113,7 +113,7 @@ impl Broker {
         self: &Arc<Self>,
         group: &str,
         config: &ShareConfig,
-        source: &Partition,
+        source: &Arc<Partition>,
         letters: &[DeadLetter],
     ) -> Result<usize, Unwritten> {
         let name = config.dead_letter_topic.as_deref();
@@ -229,13 +229,14 @@ impl Broker {
     /// The letters that one read covers, with those of their records that the log still has.
     async fn read_originals<'a>(
         &self,
-        source: &Partition,
+        source: &Arc<Partition>,
         letters: &'a [DeadLetter],
     ) -> Result<(&'a [DeadLetter], BTreeMap<i64, Record>), ErrorCode> {
         let positions = source
             .positions(None)
             .map_err(|error| of_partition(&error))?;
-        let deleted = letters.partition_point(|it| it.offset < positions.log_start.get());
+        let start = positions.start.unwrap_or_default();
+        let deleted = letters.partition_point(|it| it.offset < start.get());
         if deleted > 0 {
             return Ok((&letters[..deleted], BTreeMap::new()));
         }
@@ -243,10 +244,10 @@ impl Broker {
             Offset::new(letters[0].offset),
             IsolationLevel::ReadUncommitted,
         );
-        let read = source
+        let (read, _) = source
             .read_copy(from, READ_BYTES, isolation, positions, &self.cold_reads)
             .await?;
-        if read.is_empty() && !positions.has_caught_up {
+        if read.is_empty() && (!positions.has_caught_up || from < source.log_offsets().log_start) {
             return Err(ErrorCode::OffsetNotAvailable);
         }
         let offsets: Vec<i64> = letters.iter().map(|it| it.offset).collect();
@@ -356,7 +357,7 @@ fn header_bytes(headers: &[RecordHeader]) -> usize {
     headers.iter().map(size).sum()
 }
 
-fn headers(group: &str, source: &Partition, letter: &DeadLetter) -> Vec<RecordHeader> {
+fn headers(group: &str, source: &Arc<Partition>, letter: &DeadLetter) -> Vec<RecordHeader> {
     let message = match letter.cause {
         DeadLetterCause::Rejected => "Offset rejected by client.",
         DeadLetterCause::Exhausted => "Offset delivery count exceeded the threshold.",

@@ -15,12 +15,12 @@ use chronik_io::WaitCause;
 use chronik_io::sync::Mutex;
 use chronik_log::AbortedTransaction;
 use chronik_protocol::{BatchHeader, BatchIter, Str};
-use chronik_types::{ErrorCode, Instant, IsolationLevel, LeaderEpoch, Offset};
+use chronik_types::{ErrorCode, Instant, LeaderEpoch, Offset};
 
 use super::{PartitionKey, ShareConfig, Shares, count};
 use crate::broker::Broker;
 use crate::replica::error_code::of_partition;
-use crate::replica::partition::{FetchWaiter, Partition, Positions};
+use crate::replica::partition::{FetchWaiter, Partition};
 use crate::resources::memory_budget::{Budget, Reservation};
 
 /// What a loaded partition takes besides its window, in bytes.
@@ -248,14 +248,14 @@ impl SharePartition {
     /// Does what time and retention bring about. Returns whether it has changes that no request has tried
     /// to save for `pause`.
     pub(crate) fn maintain(&self, node: &Broker, config: &ShareConfig, pause: Duration) -> bool {
-        let (now, log_start) = (node.env.clock.now(), self.log.log_offsets().log_start);
+        let (now, start) = (node.env.clock.now(), self.log.known_start());
         self.state.lock().settings = config.delivery;
         self.change(&node.shares, |delivery, settings| {
             count(
                 &node.shares.counters.timed_out,
                 delivery.expire(now, settings),
             );
-            delivery.skip_to(log_start);
+            delivery.skip_to(start.unwrap_or_default());
         });
         let mut state = self.state.lock();
         state.charge(&node.budgets.connections);
@@ -310,7 +310,7 @@ impl SharePartition {
                     &shares.counters.timed_out,
                     delivery.expire(clock.now(), settings),
                 );
-                delivery.skip_to(positions.log_start);
+                delivery.skip_to(positions.start.unwrap_or_default());
                 delivery.next_offset(settings)
             });
             let from = from.filter(|from| *from < positions.end(config.isolation));
@@ -338,8 +338,8 @@ impl SharePartition {
                 continue;
             };
             let bytes = bytes.min(memory.bytes());
-            let (read, aborted) = match self
-                .read(node, from, bytes, positions, config.isolation)
+            let (read, aborted) = match (self.log)
+                .read_copy(from, bytes, config.isolation, positions, &node.cold_reads)
                 .await
             {
                 // Retention has deleted them meanwhile.
@@ -373,24 +373,6 @@ impl SharePartition {
             previous = Some(from);
             tokio::task::yield_now().await;
         }
-    }
-
-    async fn read(
-        &self,
-        node: &Broker,
-        from: Offset,
-        bytes: usize,
-        positions: Positions,
-        isolation: IsolationLevel,
-    ) -> Result<(Bytes, Vec<AbortedTransaction>), ErrorCode> {
-        let log = &self.log;
-        let records = log
-            .read_copy(from, bytes, isolation, positions, &node.cold_reads)
-            .await?;
-        if isolation == IsolationLevel::ReadUncommitted {
-            return Ok((records, Vec::new()));
-        }
-        log.copy_with_aborted(records, from, positions).await
     }
 }
 

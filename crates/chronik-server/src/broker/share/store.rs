@@ -117,14 +117,15 @@ impl Broker {
         }
     }
 
-    /// Where a group without state starts; `None` until this leader knows the end of the log.
-    async fn first_offset(&self, log: &Partition, config: &ShareConfig) -> Option<Offset> {
+    /// Where a group without state starts; `None` until this leader knows it.
+    async fn first_offset(&self, log: &Arc<Partition>, config: &ShareConfig) -> Option<Offset> {
         let positions = log.positions(None).ok()?;
         let end = positions
             .has_caught_up
             .then(|| positions.end(config.isolation));
+        let deadline = Partition::search_deadline(self.env.clock.now());
         match config.reset {
-            OffsetReset::Earliest => Some(positions.log_start),
+            OffsetReset::Earliest => log.await_start(positions, deadline).await.ok(),
             OffsetReset::Latest => end,
             OffsetReset::Ago(duration) => {
                 let duration = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
@@ -136,10 +137,11 @@ impl Broker {
                     .saturating_sub(duration)
                     .max(0);
                 let query = TimeQuery::AtOrAfter(Timestamp::from_millis(time));
-                match log.find_by_time(query, end?).await {
+                match Box::pin(log.search(query, end?, deadline)).await {
                     Ok(found) => found.map(|(offset, ..)| offset).or(end),
+                    Err(_) if log.store().is_some() => None,
                     // A damaged segment must not keep the group from the others.
-                    Err(_) => log.positions(None).ok().map(|it| it.log_start),
+                    Err(_) => log.positions(None).ok().and_then(|it| it.start),
                 }
             }
         }

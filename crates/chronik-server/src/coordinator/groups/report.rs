@@ -295,7 +295,7 @@ impl GroupCoordinator {
         (is_in_sync && held.check_online().is_ok()).then(|| {
             let offsets = held.log_offsets();
             Reach {
-                log_start: offsets.log_start,
+                log_start: held.known_start().unwrap_or_default(),
                 high_watermark: held.high_watermark(),
                 log_end: offsets.log_end,
             }

@@ -76,15 +76,17 @@ fn add_partitions(scrape: &mut Scrape, node: &Broker) {
     let draining = controlled.map(|image| image.draining_nodes().count());
     scrape.gauge("nodes_draining", help, draining.unwrap_or(0));
 
-    let mut sizes: BTreeMap<TopicId, u64> = BTreeMap::new();
+    let mut sizes: BTreeMap<TopicId, [u64; 2]> = BTreeMap::new();
     for partition in &partitions {
         let (topic, _) = partition.key();
-        *sizes.entry(topic).or_default() += partition.size_bytes();
+        let [local, remote] = sizes.entry(topic).or_default();
+        *local += partition.size_bytes();
+        *remote += partition.manifest().map_or(0, |it| it.bytes());
     }
     scrape.gauge(
         "log_size_bytes",
         "Bytes of all partition logs.",
-        sizes.values().sum::<u64>(),
+        sizes.values().map(|[local, _]| local).sum::<u64>(),
     );
     node.replicas.traffic().add_metrics(scrape, &sizes);
 }

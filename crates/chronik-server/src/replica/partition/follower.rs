@@ -150,6 +150,7 @@ impl Partition {
                 let log_start = stable.log_start;
                 Ok(Positions {
                     stable,
+                    start: state.follower_start(log_start),
                     log_start,
                     high_watermark: follower.high_watermark().max(log_start),
                     leader_epoch: leader.epoch,

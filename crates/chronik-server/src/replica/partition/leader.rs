@@ -205,8 +205,13 @@ impl Partition {
     }
 
     /// Deletes the records below `start` on this node, and says whether there were any. Readers and
-    /// followers hear of it at once; it is durable after a flush of the logs.
+    /// followers hear of it at once; it is durable after a flush of the logs. A tiered partition deletes them some
+    /// seconds later, with its next manifest.
     pub(crate) fn delete_records(&self, start: Offset) -> Result<bool, ErrorCode> {
+        if self.store().is_some() {
+            let log_start = self.log.offsets().log_start;
+            return Ok(self.lock().request_trim(start, log_start));
+        }
         let moved = self.log.begin_log_start(start);
         let moved = moved.map_err(|error| of_log(&error))?;
         if moved {
@@ -222,15 +227,17 @@ impl Partition {
         loop {
             // Hears of everything from here on, though it is awaited later.
             let changed = deletions.notified();
-            let low = {
+            let (low, shown) = {
                 let mut state = self.lock();
                 let live = self.replication.all_live_brokers();
                 let leader = state.leader().map_err(|error| of_partition(&error))?;
                 let own = self.log.offsets().log_start;
-                leader.low_watermark(own, &|node| live.get(&node).copied())
+                let low = leader.low_watermark(own, &|node| live.get(&node).copied());
+                let shown = state.start(own).unwrap_or(start);
+                (low, (!state.awaits_trim(start)).then_some(shown))
             };
-            if low >= start {
-                return Ok(low);
+            if let Some(shown) = shown.filter(|_| low >= start) {
+                return Ok(low.min(shown));
             }
             changed.await;
         }

@@ -11,7 +11,7 @@ use chronik_protocol::BatchIter;
 use chronik_types::{ErrorCode, IsolationLevel, LeaderEpoch, Offset};
 use chronik_variants::BrokenVariant;
 
-use super::{Partition, Positions};
+use super::{Archived, Partition, Positions};
 use crate::replica::error_code::of_read;
 use crate::resources::cold_read_throttle::ColdReadThrottle;
 
@@ -106,7 +106,15 @@ impl Partition {
             Err(error) if is_damage(&error) => self.read_past_damage(request, upto).await,
             read => read,
         };
-        read.map_err(|error| self.read_failed(&error))
+        match read {
+            // It was evicted or deleted since `positions`, and the next look says which.
+            Err(ReadError::OutOfRange { log_start, .. })
+                if from < log_start && self.tiering().is_some() =>
+            {
+                Ok(Records::Copied(Bytes::new()))
+            }
+            read => read.map_err(|error| self.read_failed(&error)),
+        }
     }
 
     /// Adds the aborted transactions to records that were read at `from` for `read_committed`. If the
@@ -125,30 +133,44 @@ impl Partition {
         match Box::pin(search).await {
             Ok(Some(aborted)) => Ok((records, aborted)),
             Ok(None) => Ok((Records::Copied(Bytes::new()), Vec::new())),
+            Err(ReadError::OutOfRange { .. }) if self.tiering().is_some() => {
+                Ok((Records::Copied(Bytes::new()), Vec::new()))
+            }
             Err(error) => Err(self.read_failed(&error)),
         }
     }
 
-    /// As [`Self::read`], for at least one batch, in memory.
+    /// At least one batch in memory, unless evicted ones must be loaded first, and for `read_committed` the aborted
+    /// transactions among them.
     pub(crate) async fn read_copy(
-        &self,
+        self: &Arc<Self>,
         from: Offset,
         max_bytes: usize,
         isolation: IsolationLevel,
         positions: Positions,
         throttle: &ColdReadThrottle,
-    ) -> Result<Bytes, ErrorCode> {
-        let request = ReadRequest {
+    ) -> Result<(Bytes, Vec<AbortedTransaction>), ErrorCode> {
+        let mut request = ReadRequest {
             from,
             max_bytes,
             at_least_one: true,
             isolation,
             is_copied: true,
         };
-        Ok(self.read(request, positions, throttle).await?.into_copy())
+        let is_committed = isolation == IsolationLevel::ReadCommitted;
+        match self.read_archived(request, positions)? {
+            Archived::Read(batches, aborted) if is_committed => return Ok((batches, aborted)),
+            Archived::Read(batches, _) => return Ok((batches, Vec::new())),
+            Archived::Local(from) => request.from = from,
+        }
+        let batches = self.read(request, positions, throttle).await?.into_copy();
+        match is_committed {
+            true => (self.copy_with_aborted(batches, request.from, positions)).await,
+            false => Ok((batches, Vec::new())),
+        }
     }
 
-    /// As [`Self::with_aborted`], for the result of [`Self::read_copy`].
+    /// As [`Self::with_aborted`], for batches in memory.
     pub(crate) async fn copy_with_aborted(
         &self,
         batches: Bytes,

@@ -17,6 +17,8 @@ pub(crate) struct CleanupStatus {
     /// `None` unless the topic is compacted.
     pub(crate) compaction: Option<Compaction>,
     pub(crate) next_deletion: Option<NextDeletion>,
+    /// On the leader of a tiered topic: the size of its records in the store, and where its own log starts.
+    pub(crate) remote: Option<(u64, Offset)>,
 }
 
 /// Which record a search by time finds.
@@ -43,11 +45,18 @@ impl Partition {
         self.log.config().cleanup_compact
     }
 
+    /// `retention.ms` and `retention.bytes`, where they apply.
+    pub(crate) fn retention(&self) -> (Option<u64>, Option<u64>) {
+        let config = self.log.config();
+        match config.cleanup_delete {
+            true => (config.retention_ms, config.retention_bytes),
+            false => (None, None),
+        }
+    }
+
     /// Retention deletes the records from before this time.
     pub(crate) fn expired_before(&self, now: Timestamp) -> Timestamp {
-        let config = self.log.config();
-        let retention = config.retention_ms.filter(|_| config.cleanup_delete);
-        let retention = retention.and_then(|ms| i64::try_from(ms).ok());
+        let retention = self.retention().0.and_then(|ms| i64::try_from(ms).ok());
         retention.map_or_else(Timestamp::default, |ms| {
             Timestamp::from_millis(now.as_millis().saturating_sub(ms))
         })
@@ -104,7 +113,8 @@ impl Partition {
     pub(crate) fn cleanup_status(&self) -> CleanupStatus {
         CleanupStatus {
             compaction: self.is_compacted().then(|| self.log.compaction()),
-            next_deletion: self.log.next_deletion(),
+            next_deletion: self.log.next_deletion().filter(|_| self.store().is_none()),
+            remote: (self.manifest()).map(|it| (it.bytes(), self.log.offsets().log_start)),
         }
     }
 
@@ -121,14 +131,18 @@ impl Partition {
     }
 
     /// Deletes committed segments that retention does not keep. A follower deletes only those below
-    /// its log start offset, which the leader sets.
+    /// its log start offset, which the leader sets, and so does every replica of a tiered partition.
     pub(crate) async fn apply_retention(&self, now: Timestamp) -> Result<Retained, LogError> {
         self.log.note_committed(self.high_watermark());
+        let is_tiered = self.store().is_some();
         let upto = match self.positions(None) {
-            Ok(positions) => positions.high_watermark,
-            Err(_) => self.log.offsets().log_start,
+            Ok(positions) if !is_tiered => positions.high_watermark,
+            Ok(_) | Err(_) => self.log.offsets().log_start,
         };
         let retained = self.log.apply_retention(now, upto).await?;
+        if is_tiered {
+            (self.log).roll_if_partly_evicted(self.replication.clock.wall())?;
+        }
         if retained.freed > 0 {
             self.on_deleted();
         }

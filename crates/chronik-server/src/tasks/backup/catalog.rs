@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_controller::topic_config::TOPIC_CONFIGS;
-use chronik_controller::{MetadataImage, TopicImage, topic_import};
+use chronik_controller::{MetadataImage, TopicImage, tiering, topic_import};
 use chronik_io::task;
 use chronik_remote::{ArchiveError, Catalog, CatalogTopic, Cause, Folder, Setting, Version};
 use chronik_settings::NodeConfig;
@@ -141,8 +141,9 @@ fn describe(image: &MetadataImage, config: &NodeConfig, topic: &TopicImage) -> C
     let settings = TOPIC_CONFIGS.iter().filter_map(|row| {
         let found = effective(image, config, &topic.name, row.name)?;
         let is_own = found.origin == Origin::Topic;
-        let is_of_import = [topic_import::SOURCE, topic_import::PROMOTED].contains(&row.name);
-        (row.applies_to_all_topics() || (is_own && !is_of_import)).then(|| Setting {
+        let is_state =
+            [topic_import::SOURCE, topic_import::PROMOTED, tiering::STORE].contains(&row.name);
+        (row.applies_to_all_topics() || (is_own && !is_state)).then(|| Setting {
             name: row.name.to_owned(),
             value: found.value.to_owned(),
             is_own,

@@ -32,6 +32,7 @@ pub(super) fn view(partition: &Partition) -> LogView {
         is_compacted: partition.is_compacted(),
         cleaned: compacted.cleaned,
         removal: compacted.removal,
+        awaits_trim: partition.unapplied_trim().is_some() && partition.trim_wanted() > Offset::ZERO,
     }
 }
 
@@ -121,7 +122,7 @@ pub(super) async fn merge(
     partition: &Partition,
     draft: &mut Draft,
 ) -> Option<Offset> {
-    let run = draft.small_run(context.sizes)?;
+    let run = draft.small_run(context.sizes, partition.retention().0)?;
     let bytes: u64 = run.iter().map(|chunk| chunk.bytes).sum();
     let _large = match bytes > context.sizes.chunk_bytes / READS_PER_CHUNK {
         true => context.large_chunk.acquire().await.ok(),
@@ -149,6 +150,10 @@ async fn put(
     chunk: ChunkBuilder,
     suffix: u64,
 ) -> Result<Entry, ArchiveError> {
+    if partition.tiering().is_some() {
+        let node = &context.node;
+        (node.replicas.replication().tier.uploads).spend(node.env.clock.now(), chunk.bytes());
+    }
     let put = context.archive.put_chunk(partition.key(), chunk);
     context.claims.protect((partition.key(), suffix), put).await
 }

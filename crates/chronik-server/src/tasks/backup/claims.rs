@@ -1,10 +1,10 @@
-//! What the upload and the sweep of each led partition tell each other.
+//! What the upload, the sweep and the eviction of each led partition tell each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_io::sync::Mutex;
-use chronik_remote::{Place, Version};
+use chronik_remote::{Manifest, Place, Version};
 use chronik_types::{Instant, LeaderEpoch, Offset, Timestamp};
 
 use crate::replica::partition::Partition;
@@ -28,6 +28,10 @@ pub(super) struct Claim {
     /// The suffixes of the chunks and pages that it has begun to store since then.
     pub(super) unpublished: BTreeSet<u64>,
     pub(super) request: Option<Request>,
+    /// The last manifest of a tiered partition that the upload has stored, and when it had.
+    pub(super) published: Option<(Arc<Manifest>, Instant)>,
+    /// Whether the eviction waits for the next one.
+    pub(super) is_awaited: bool,
     /// The horizon of the last complete sweep, and the one at which the next is due.
     pub(super) swept: Option<(Timestamp, Timestamp)>,
 }
@@ -52,6 +56,8 @@ impl Claims {
             own: None,
             unpublished: BTreeSet::new(),
             request: None,
+            published: None,
+            is_awaited: false,
             swept: None,
         };
         self.0.lock().insert(partition.key(), claim);

@@ -104,10 +104,13 @@ async fn topics(context: &Context, sweep: &Sweep) -> Result<(), ArchiveError> {
 }
 
 async fn partition(context: &Context, sweep: &Sweep, place: Place) -> Result<(), ArchiveError> {
-    let (node, listing) = (&context.node, sweep.list(place).await?);
+    let (node, mut listing) = (&context.node, sweep.list(place).await?);
     let Some(claim) = context.claims.with(place, |claim| claim.clone()) else {
         return Ok(());
     };
+    if claim.partition.store().is_some() {
+        listing.evicted_end = claim.partition.log_offsets().log_start;
+    }
     let claimed = node.env.clock.now();
     let found = sweep
         .examine(listing, (claim.own, &claim.unpublished))
@@ -146,6 +149,10 @@ async fn partition(context: &Context, sweep: &Sweep, place: Place) -> Result<(),
     }
     sweep.delete(found.garbage).await?;
     sweep.clean(place, false).await?;
-    finish();
+    match found.lost {
+        // The next pass looks again, so the alert lasts as long as its cause.
+        Some(offset) => claim.partition.note_lost(offset),
+        None => finish(),
+    }
     Ok(())
 }

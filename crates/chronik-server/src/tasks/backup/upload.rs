@@ -3,6 +3,8 @@
 //! Keeps: a chunk has only records below the last stable offset, and a compacted topic's manifest reaches
 //! the cleaner's offset, because a shorter one would lack keys. Absent: what a manifest lists (`chronik-remote`).
 
+mod tiered;
+
 use std::sync::Arc;
 
 use chronik_remote::{Cause, Draft, Folder, IndexedPartition, Manifest, Place, Resumed, Version};
@@ -12,7 +14,7 @@ use chronik_variants::BrokenVariant;
 use super::chunks::{self, Stop, view};
 use super::claims::{Claim, Request};
 use super::{Attempt, Context};
-use crate::replica::partition::{Partition, Positions};
+use crate::replica::partition::{Partition, Positions, other_store};
 use crate::telemetry::backup::Coverage;
 
 /// How long a loss of records is reported after the partition has gone on.
@@ -121,7 +123,8 @@ impl Upload {
     }
 
     /// Called in every pass; makes no request.
-    pub(super) fn observe(&mut self, now: Timestamp, is_round: bool) {
+    pub(super) fn observe(&mut self, context: &Context, now: Timestamp, is_round: bool) {
+        let is_round = is_round | self.is_awaited(context);
         let size = self.partition.size_bytes();
         self.grown += size.saturating_sub(std::mem::replace(&mut self.size, size));
         self.needs_sample |= is_round;
@@ -159,6 +162,7 @@ impl Upload {
         let is_reachable = || self.goals.first().is_some_and(|goal| !self.is_held(goal));
         (self.wants_manifest || self.grown >= context.sizes.chunk_bytes || is_reachable())
             && !self.attempt.is_paused(context)
+            && !self.is_throttled(context)
     }
 
     pub(super) fn coverage(&self, now: Timestamp) -> Coverage {
@@ -203,8 +207,12 @@ impl Upload {
     async fn try_step(&mut self, context: &Context) -> Result<(), Stop> {
         let offline = |_| Stop::Failed("its log is offline".to_owned());
         self.partition.check_online().map_err(offline)?;
+        let is_absent = |id: &_| !context.store_ids.lock().contains(id);
+        if let Some(id) = self.partition.store().filter(is_absent) {
+            return Err(Stop::Failed(other_store(id)));
+        }
         self.resume(context).await?;
-        self.follow_log(context);
+        Box::pin(self.follow_log(context)).await?;
         let (time, mut positions) = (context.now(), self.positions().ok_or(Stop::Overtaken)?);
         if BrokenVariant::UploadPastLastStableOffset.is_active() {
             positions.stable.last_stable_offset = positions.high_watermark;
@@ -220,6 +228,7 @@ impl Upload {
             return Ok(());
         };
         let (partition, upto) = (&self.partition, positions.stable.last_stable_offset);
+        let stored = draft.manifest().bytes();
         if draft.position() < upto {
             let is_backlog = draft.position() < self.backlog_end;
             chunks::upload(context, partition, draft, positions, is_backlog).await?;
@@ -238,7 +247,7 @@ impl Upload {
         self.grown = if is_at_end {
             0
         } else {
-            self.grown.saturating_sub(context.sizes.chunk_bytes)
+            (self.grown).saturating_sub(draft.manifest().bytes().saturating_sub(stored))
         };
         let reached = (self.goals.iter().copied().chain(present)).rfind(|it| it.offset <= position);
         let has_goal = self
@@ -262,7 +271,7 @@ impl Upload {
             if let (State::Drafting(draft), Some(_)) = (&mut self.state, context.horizon())
                 && let Some(offset) = chunks::merge(context, &self.partition, draft).await
             {
-                self.repair(offset);
+                Box::pin(self.repair(context, offset)).await?;
             }
         } else if is_at_end && !is_valid {
             return Err(Stop::Overtaken);
@@ -272,18 +281,27 @@ impl Upload {
 
     /// The store has lost the records from `offset` on. They are uploaded as in a first backup, so the status
     /// and a restore say that it is not finished, and a new leader continues it.
-    fn repair(&mut self, offset: Offset) {
+    async fn repair(&mut self, context: &Context, offset: Offset) -> Result<(), Stop> {
         let (State::Drafting(draft), partition) = (&mut self.state, &self.partition) else {
-            return;
+            return Ok(());
         };
+        let is_tiered = draft.manifest().may_have_evicted;
+        if is_tiered && !tiered::discard_from(context, partition, draft, offset).await? {
+            return Ok(());
+        }
         tracing::warn!(event = "remote_backup_damaged", partition = %partition.name(), %offset, "an object of the backup is missing or corrupt; uploading its records again");
-        draft.discard_from(offset, &view(partition));
-        (self.end, self.backlog_end) = (draft.position(), partition.high_watermark());
+        // Another replica may have evicted more than this one, so a tiered partition's manifest never gets shorter.
+        if !is_tiered {
+            draft.discard_from(offset, &view(partition));
+            self.end = draft.position();
+        }
+        self.backlog_end = partition.high_watermark();
         (self.covered, self.wants_manifest) = (None, true);
+        Ok(())
     }
 
     /// Applies the sweep's request and retention to the draft.
-    fn follow_log(&mut self, context: &Context) {
+    async fn follow_log(&mut self, context: &Context) -> Result<(), Stop> {
         // The sweep waits until the request's manifest is published.
         let take = |claim: &mut Claim| {
             claim
@@ -293,10 +311,11 @@ impl Upload {
         };
         let request = context.claims.with(self.place(), take).flatten();
         if let Some(Request::Repair(offset)) = request {
-            self.repair(offset);
+            self.repair(context, offset).await?;
         }
+        self.follow_tiering(context).await?;
         let (State::Drafting(draft), partition) = (&mut self.state, &self.partition) else {
-            return;
+            return Ok(());
         };
         if request.is_some() {
             draft.touch();
@@ -307,27 +326,33 @@ impl Upload {
             draft.expire_generations(&log, partition.expired_before(horizon.now));
         }
         partition.lower_removal_hold(draft.position());
+        Ok(())
     }
 
     /// Reads the newest manifest once, and compares it with the log until that has records of its own.
     async fn resume(&mut self, context: &Context) -> Result<(), Stop> {
+        let log = view(&self.partition);
         let (version, manifest) = match &self.state {
             State::Drafting(_) => return Ok(()),
-            State::Shorter(_, _, end) if *end == self.partition.log_offsets().log_end => {
+            State::Shorter(_, _, end) if *end == log.end && !log.awaits_trim => {
                 return Ok(());
             }
             State::Shorter(version, manifest, _) => (*version, Manifest::clone(manifest)),
             State::Unread => match self.read_newest(context).await? {
                 Some(stored) => stored,
                 None => {
-                    self.state = State::Drafting(Box::new(Draft::new(&view(&self.partition))));
+                    self.state = State::Drafting(Box::new(tiered::first_draft(&self.partition)));
                     return Ok(());
                 }
             },
         };
         let (log, now) = (view(&self.partition), context.now());
+        self.partition.set_manifest(self.since, &manifest);
         let epoch_at = |offset| self.partition.epoch_at(offset);
-        let resumed = Draft::resume((version, &manifest), &log, epoch_at, now);
+        let mut resumed = Draft::resume((version, &manifest), &log, epoch_at, now);
+        if let Resumed::Uncut(draft, offset) = &mut resumed {
+            tiered::cut(context, self.place(), draft, *offset).await?;
+        }
         if !matches!(resumed, Resumed::Continued(_)) && !self.newest_is_read() {
             tracing::warn!(event = "remote_backup_longer", partition = %self.partition.name(), log_end = %log.end, backup_end = %manifest.end(), "the log has lost records that the backup has; they stay there, and `chronik remote restore --as` returns them");
         }
@@ -339,7 +364,7 @@ impl Upload {
                 self.end = log.end;
                 State::Shorter(version, Box::new(manifest), log.end)
             }
-            Resumed::Continued(draft) | Resumed::Diverged(draft) => {
+            Resumed::Continued(draft) | Resumed::Diverged(draft) | Resumed::Uncut(draft, _) => {
                 self.end = draft.position();
                 self.lost_at = draft.manifest().earlier.last().map(|it| it.ended);
                 State::Drafting(Box::new(draft))
@@ -376,6 +401,7 @@ impl Upload {
             }
         }
         if version != newest {
+            tiered::check_fallback(&self.partition, &manifest, newest)?;
             self.attempted = Some(version);
             archive.put(folder, version, &manifest).await?;
         }
@@ -422,9 +448,13 @@ impl Upload {
             let version = context.next_version(self.newest.max(self.attempted), epoch);
             self.attempted = Some(version);
             archive.put(folder, version, manifest).await?;
+            self.partition.set_manifest(self.since, manifest);
+            let published = (manifest.may_have_evicted)
+                .then(|| (Arc::new(manifest.clone()), context.node.env.clock.now()));
             draft.on_published();
             self.newest = Some(version);
             context.claims.with(self.partition.key(), |claim| {
+                (claim.published, claim.is_awaited) = (published, false);
                 claim.own = Some(version);
                 claim.unpublished.clear();
                 claim.request.take_if(|it| *it == Request::Manifest);

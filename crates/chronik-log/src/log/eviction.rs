@@ -1,0 +1,80 @@
+//! Which records of a tiered log exceed its local retention.
+//!
+//! Absent: whether the store has them. The leader moves the log's start once it knows that, and `retention` then
+//! frees the segments.
+
+use std::sync::Arc;
+
+use chronik_types::{Offset, Timestamp};
+
+use super::retention::newest;
+use super::segment::Segment;
+use super::{Gate, PartitionLog};
+use crate::error::LogError;
+
+/// `local.retention.ms` and `local.retention.bytes`; `None` is unlimited.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct LocalRetention {
+    /// The age of a segment's newest record, but at least the time since its last append.
+    pub ms: Option<u64>,
+    /// What remains without the segment.
+    pub bytes: Option<u64>,
+}
+
+impl PartitionLog {
+    /// The end of the segments that `keep` does not keep, committed or not. With `is_short_of_space`, also those with the oldest
+    /// quarter of the log.
+    #[must_use]
+    pub fn evictable(
+        &self,
+        now: Timestamp,
+        keep: LocalRetention,
+        is_short_of_space: bool,
+    ) -> Offset {
+        let mut state = self.lock();
+        let total = state.size_bytes();
+        let (mut end, mut bytes) = (state.log_start, 0);
+        for (at, segment) in state.segments.iter().enumerate() {
+            let next = (state.segments.get(at + 1)).map_or(state.log_end, |next| next.base);
+            let time = newest(segment).min(segment.written_at);
+            let age = u64::try_from(now.as_millis().saturating_sub(time)).unwrap_or(0);
+            let rest = total.saturating_sub(bytes + segment.size);
+            let goes = next <= state.log_start
+                || keep.ms.is_some_and(|most| age > most)
+                || keep.bytes.is_some_and(|most| rest >= most)
+                || (is_short_of_space && (bytes < total / 4 || end == state.log_start));
+            if !goes {
+                break;
+            }
+            (end, bytes) = (end.max(next), bytes + segment.size);
+        }
+        end
+    }
+
+    /// About the size of the records from the log's start to `end`. A segment counts by its share of these offsets.
+    #[must_use]
+    pub fn bytes_below(&self, end: Offset) -> u64 {
+        let state = self.lock();
+        let segments = state.segments.iter().enumerate();
+        let share = |(at, segment): (usize, &Segment)| {
+            let next = (state.segments.get(at + 1)).map_or(state.log_end, |next| next.base);
+            let counted = next.min(end).get() - segment.base.max(state.log_start).get();
+            let all = (next.get() - segment.base.get()).max(1);
+            u64::try_from(i128::from(segment.size) * i128::from(counted) / i128::from(all))
+        };
+        segments.map(share).map(Result::unwrap_or_default).sum()
+    }
+
+    /// Closes the active segment if the log starts inside it, as on a follower whose segments end at other offsets
+    /// than its leader's. The next eviction can then free it.
+    pub fn roll_if_partly_evicted(self: &Arc<Self>, now: Timestamp) -> Result<(), LogError> {
+        let mut state = self.lock();
+        let (start, end) = (state.log_start, state.log_end);
+        let is_inside = (state.segments.back()).is_some_and(|it| it.base < start && start < end);
+        if state.gate == Gate::Open && is_inside {
+            self.roll(&mut state, end, now)?;
+            self.list_dirty(&mut state);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,197 @@
+//! Reads parts of a chunk, and checks each block.
+//!
+//! Keeps: no batch is returned that begins at or beyond the end of the chunk's entry.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use chronik_controller::codec::DecodeError;
+use chronik_protocol::BatchIter;
+use chronik_types::{Offset, Timestamp};
+
+use crate::archive::{Archive, ArchiveError, CHUNKS};
+use crate::chunk::{Aborted, Block, Footer};
+use crate::manifest::Entry;
+use crate::object::{Place, checksum, unseal};
+
+/// What [`ChunkReader::next`] reads with one request, about.
+const READ_BYTES: u64 = 1 << 20;
+
+/// The footer of a stored chunk.
+#[derive(Debug)]
+pub struct ChunkIndex {
+    key: String,
+    entry: Entry,
+    footer: Footer,
+}
+
+/// Consecutive blocks of a chunk.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Span {
+    blocks: Range<usize>,
+    positions: Range<u64>,
+    /// The offset with which the next span or chunk begins.
+    pub end: Offset,
+}
+
+impl Span {
+    /// Of its batches.
+    #[must_use]
+    pub const fn bytes(&self) -> u64 {
+        self.positions.end - self.positions.start
+    }
+}
+
+fn bytes_of(blocks: &[Block]) -> u64 {
+    blocks.iter().map(|block| u64::from(block.bytes)).sum()
+}
+
+impl ChunkIndex {
+    fn block_of(&self, offset: Offset) -> usize {
+        let later = (self.footer.blocks).partition_point(|it| it.first_offset <= offset);
+        later.saturating_sub(1)
+    }
+
+    fn span_of(&self, blocks: Range<usize>) -> Span {
+        let all = &self.footer.blocks;
+        let (start, next) = (bytes_of(&all[..blocks.start]), all.get(blocks.end));
+        Span {
+            positions: start..start + bytes_of(&all[blocks.clone()]),
+            end: next.map_or(self.entry.end, |it| it.first_offset.min(self.entry.end)),
+            blocks,
+        }
+    }
+
+    /// About `bytes` from the block with `from` on. A small rest of the chunk is included, which saves a request.
+    #[must_use]
+    pub fn span(&self, from: Offset, bytes: u64) -> Span {
+        let (first, all) = (self.block_of(from), &self.footer.blocks);
+        let (mut end, mut taken, rest) = (first, 0, bytes_of(&all[first..]));
+        while let Some(block) = all.get(end)
+            && (taken < bytes.max(1) || rest < bytes + bytes / 2)
+        {
+            (end, taken) = (end + 1, taken + u64::from(block.bytes));
+        }
+        self.span_of(first..end)
+    }
+
+    /// The blocks from the one with `from` on that have a timestamp of at least `time`, one by one.
+    pub fn spans_since(&self, from: Offset, time: Timestamp) -> impl Iterator<Item = Span> {
+        let blocks = self.footer.blocks.iter().enumerate();
+        (blocks.skip(self.block_of(from)))
+            .filter(move |(_, block)| block.max_timestamp >= time)
+            .map(|(at, _)| self.span_of(at..at + 1))
+    }
+
+    /// The aborted transactions that overlap the chunk.
+    #[must_use]
+    pub fn aborted(&self) -> &[Aborted] {
+        &self.footer.aborted
+    }
+
+    fn checked(&self, span: &Span, mut bytes: Bytes) -> Result<Bytes, DecodeError> {
+        let mut rest = &bytes[..];
+        for block in &self.footer.blocks[span.blocks.clone()] {
+            let batches = rest.split_off(..block.bytes as usize).unwrap_or_default();
+            if checksum([batches]) != block.crc {
+                return Err(DecodeError::Invalid { what: "checksum" });
+            }
+        }
+        if span.end == self.entry.end {
+            let mut headers = BatchIter::new(&bytes).map_while(Result::ok);
+            let beyond = headers.find(|(_, it)| it.base_offset >= span.end.get());
+            bytes.truncate(beyond.map_or(usize::MAX, |(at, _)| at));
+        }
+        Ok(bytes)
+    }
+}
+
+impl Archive {
+    /// Reads a chunk from the position `start` on, and splits the footer off.
+    async fn read_index(
+        &self,
+        place: Place,
+        entry: &Entry,
+        start: u64,
+    ) -> Result<(Bytes, ChunkIndex), ArchiveError> {
+        let key = self.entry_key(place, CHUNKS, entry);
+        let end = entry.bytes.saturating_add(entry.footer_bytes.into());
+        let mut batches = self.get_exact(&key, start..end).await?;
+        let footer = batches.split_off(batches.len() - entry.footer_bytes as usize);
+        let footer: Footer = unseal(&key, &footer).map_err(|it| self.undecodable(&key, it))?;
+        if bytes_of(&footer.blocks) != entry.bytes {
+            return Err(self.undecodable(&key, DecodeError::Invalid { what: "size" }));
+        }
+        let entry = *entry;
+        Ok((batches, ChunkIndex { key, entry, footer }))
+    }
+
+    /// Reads and checks a chunk's footer.
+    pub async fn chunk_index(
+        &self,
+        place: Place,
+        entry: &Entry,
+    ) -> Result<ChunkIndex, ArchiveError> {
+        Ok(self.read_index(place, entry, entry.bytes).await?.1)
+    }
+
+    /// The whole batches of a span, checked.
+    pub async fn read_span(&self, index: &ChunkIndex, span: &Span) -> Result<Bytes, ArchiveError> {
+        let bytes = self.get_exact(&index.key, span.positions.clone()).await?;
+        (index.checked(span, bytes)).map_err(|error| self.undecodable(&index.key, error))
+    }
+
+    /// Reads a chunk's footer. The reader begins with the block that has `from`.
+    pub async fn open_chunk(
+        &self,
+        place: Place,
+        entry: &Entry,
+        from: Offset,
+    ) -> Result<ChunkReader<'_>, ArchiveError> {
+        let is_small = entry.bytes.saturating_add(entry.footer_bytes.into()) <= READ_BYTES;
+        let start = if is_small { 0 } else { entry.bytes };
+        let (batches, index) = self.read_index(place, entry, start).await?;
+        Ok(ChunkReader {
+            archive: self,
+            whole: is_small.then_some(batches),
+            next: Some(from),
+            index,
+        })
+    }
+}
+
+/// Reads the batches of one chunk in their order.
+#[derive(Debug)]
+pub struct ChunkReader<'a> {
+    archive: &'a Archive,
+    index: ChunkIndex,
+    /// A small chunk is read with its footer.
+    whole: Option<Bytes>,
+    /// An offset of the next block.
+    next: Option<Offset>,
+}
+
+impl ChunkReader<'_> {
+    /// See [`ChunkIndex::aborted`].
+    #[must_use]
+    pub fn aborted(&self) -> &[Aborted] {
+        self.index.aborted()
+    }
+
+    /// The next whole batches, checked; `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, ArchiveError> {
+        let (archive, index) = (self.archive, &self.index);
+        let Some(span) = self.next.map(|from| index.span(from, READ_BYTES)) else {
+            return Ok(None);
+        };
+        let batches = match &self.whole {
+            Some(whole) => {
+                let bytes = whole.slice(usize::try_from(span.positions.start).unwrap_or(0)..);
+                (index.checked(&span, bytes)).map_err(|it| archive.undecodable(&index.key, it))?
+            }
+            None => archive.read_span(index, &span).await?,
+        };
+        self.next = (span.end < index.entry.end).then_some(span.end);
+        Ok(Some(batches))
+    }
+}

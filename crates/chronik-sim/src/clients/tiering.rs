@@ -1,0 +1,126 @@
+//! The client that tiers topics in the `backup` scenario, and reads their evicted records again and again.
+//!
+//! I20: the writers' topic always starts at offset 0, and every read of it gives the same records.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chronik_client::{Client, ClientError, ConfigChange, FetchedRecord, OffsetSpec};
+use chronik_types::{IsolationLevel, Offset, PartitionId};
+use tokio::time::sleep;
+
+use super::{Clients, RESTLESS, TOPIC, partitions, read_all};
+use crate::backup::SimStore;
+use crate::trouble::{coin, millis, pick};
+
+/// Closed segments leave the disks at once.
+pub(super) const EAGER: [(&str, &str); 3] = [
+    ("remote.storage.enable", "true"),
+    ("local.retention.bytes", "1"),
+    ("segment.ms", "400"),
+];
+
+/// Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct TieringClients {
+    pub(crate) clients: Clients,
+    pub(crate) store: SimStore,
+    /// Whether the topic with retention and DeleteRecords is tiered too, which must not be compacted.
+    pub(crate) has_deletions: bool,
+}
+
+impl TieringClients {
+    /// Until the other clients stop. Their last reads then meet a store without faults.
+    pub(crate) async fn run(self) -> turmoil::Result {
+        let stopping = async {
+            while !self.clients.is_stopping() {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stopping => {}
+            () = Box::pin(self.tier_and_read()) => {}
+        }
+        self.store.set_healed(true);
+        Ok(())
+    }
+
+    async fn tier_and_read(&self) {
+        let (rng, mut known) = (self.clients.rng(97), BTreeMap::new());
+        // Half of the topics have records and a backup before.
+        sleep(millis(&rng, 0, 6_000) * u32::from(coin(&rng))).await;
+        self.enable(TOPIC).await;
+        if self.has_deletions {
+            self.enable(RESTLESS).await;
+        }
+        loop {
+            sleep(millis(&rng, 300, 2_000)).await;
+            let id = pick(&rng, &partitions().collect::<Vec<_>>()).expect("it has partitions");
+            let client = self.clients.connect().await;
+            match self.read(&client, id, known.entry(id).or_default()).await {
+                Ok(()) => {}
+                Err(error) if matches!(error.root(), ClientError::OffsetOutOfRange { .. }) => {
+                    self.violation(id, &error.to_string());
+                }
+                Err(error) => (self.clients.recorder).note(format_args!("no cold read: {error}")),
+            }
+        }
+    }
+
+    async fn enable(&self, topic: &str) {
+        let set = |(name, value): (&str, &str)| ConfigChange::Set(name.into(), value.into());
+        // The topic or the feature level may still be missing.
+        while (self.clients.connect().await)
+            .alter_topic_configs(topic, &EAGER.map(set))
+            .await
+            .is_err()
+        {
+            sleep(Duration::from_millis(200)).await;
+        }
+    }
+
+    fn violation(&self, id: PartitionId, text: &str) {
+        (self.clients.recorder).violation(format_args!("I20: {TOPIC}-{id}: {text}"));
+    }
+
+    /// `known` has the records of the longest read so far.
+    async fn read(
+        &self,
+        client: &Client,
+        id: PartitionId,
+        known: &mut Vec<FetchedRecord>,
+    ) -> Result<(), ClientError> {
+        let mut listed = client
+            .list_offsets(TOPIC, &[(id, OffsetSpec::Earliest)])
+            .await?;
+        let start = listed.remove(&id).flatten().map(|it| it.offset);
+        if start != Some(Offset::ZERO) {
+            self.violation(id, &format!("it starts at {start:?}"));
+        }
+        let records = read_all(client, TOPIC, id, IsolationLevel::ReadCommitted).await?;
+        if let Some((now, before)) = records.iter().zip(&*known).find(|(a, b)| a != b) {
+            let (now, before) = (now.offset, before.offset);
+            self.violation(
+                id,
+                &format!("a read gives offset {now} in place of {before}"),
+            );
+        }
+        if let Some(record) = records.get(records.len() / 2) {
+            let since = [(id, OffsetSpec::At(record.timestamp))];
+            let found = client
+                .list_offsets(TOPIC, &since)
+                .await?
+                .remove(&id)
+                .flatten();
+            // A marker or an aborted record may be the first.
+            if found.is_some_and(|found| found.offset > record.offset) {
+                self.violation(id, &format!("a search skips offset {}", record.offset));
+            }
+        }
+        if records.len() > known.len() {
+            *known = records;
+        }
+        Ok(())
+    }
+}
