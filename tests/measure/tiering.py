@@ -23,6 +23,8 @@ from groups import CHRONIK, TARGET, chronik
 
 MINIO, PROXY, HTTP = ("127.0.0.1", 19700), ("127.0.0.1", 19701), "127.0.0.1:19702"
 DELAY, RECORDS, RECORD_BYTES, SEGMENT_BYTES, ROUNDS = 0.05, 2 << 20, 1024, 64 << 20, 3
+# The store, its delay and the cold consumer stand for other machines.
+NICE = ["nice", "-n", "19"]
 
 
 def forward(client: socket.socket) -> None:
@@ -43,6 +45,7 @@ def forward(client: socket.socket) -> None:
 
 
 def serve_delayed() -> None:
+    os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), 19)
     listener = socket.create_server(PROXY)
     while True:
         threading.Thread(target=forward, args=[listener.accept()[0]], daemon=True).start()
@@ -73,7 +76,7 @@ def seconds_to_read(binary: str, topic: str, offset: int, count: int) -> float:
 
 
 def hot_p99(binary: str, cold: list[str] | None) -> float:
-    with subprocess.Popen(cold or ["true"], stdout=subprocess.DEVNULL) as reader:
+    with subprocess.Popen([*NICE, *(cold or ["true"])], stdout=subprocess.DEVNULL) as reader:
         load = "bench e2e --rate 2000 --duration 6s --warmup 1s --partitions 2 --replication-factor 1 --quiet"
         result = run(binary, CHRONIK, load)
         assert not cold or reader.poll() is None, "the cold reader has ended early"
@@ -96,9 +99,12 @@ def measure(binary: str, folder: str) -> None:
     evicted = partition()["local_start_offset"]
     firsts = [seconds_to_read(binary, topic, evicted // 9 * part, 1) * 1000 for part in range(1, 9)]
     print(f"first cold record, ms: {spread(firsts)}", flush=True)
-    before, size = gets(), evicted * RECORD_BYTES
-    rates = [size / 1e6 / seconds_to_read(binary, topic, 0, evicted) for _ in range(ROUNDS)]
-    print(f"catch-up, MB/s: {spread(rates)}; GETs per GiB: {(gets() - before) / ROUNDS / (size / 2**30):.0f}")
+    size, rates, requests = evicted * RECORD_BYTES, [], []
+    for _ in range(ROUNDS):
+        before = gets()
+        rates.append(size / 1e6 / seconds_to_read(binary, topic, 0, evicted))
+        requests.append((gets() - before) / (size / 2**30))
+    print(f"catch-up, MB/s: {spread(rates)}; GETs per GiB: {spread(requests)}")
     cold = consume(binary, topic, 0, evicted)
     pairs = [(hot_p99(binary, None), hot_p99(binary, cold)) for _ in range(ROUNDS)]
     print(f"hot p99 in ms, alone and beside a cold reader: {pairs}; ratio {spread([b / a for a, b in pairs])}")
@@ -113,7 +119,7 @@ def main() -> None:
         os.makedirs(f"{folder}/minio/backups")
         server = [TARGET / "tools/minio/bin/minio", "server", f"{folder}/minio", "--address", f"{MINIO[0]}:{MINIO[1]}"]
         options = os.environ | keys | {"MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
-        running.callback(subprocess.Popen(server, env=options, stdout=subprocess.DEVNULL).kill)
+        running.callback(subprocess.Popen([*NICE, *server], env=options, stderr=subprocess.DEVNULL).kill)
         until(lambda: socket.create_connection(MINIO).close() is None)
         flags = ["--set", "chronik.remote.url=s3://backups", "--voters", "1@127.0.0.1:19703,2@127.0.0.1:19704"]
         running.enter_context(chronik(binary, folder, CHRONIK, *flags, "--node-id", "1", "--http", HTTP))

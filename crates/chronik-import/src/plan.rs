@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use chronik_client::{Client, ClientError, Connection, OffsetSpec, Topic};
 use chronik_controller::registry_topic;
+use chronik_controller::registry_topic::is_true;
+use chronik_controller::tiering;
 use chronik_protocol::{BatchError, BatchIter};
 use chronik_types::IsolationLevel::ReadUncommitted;
 use chronik_types::{CollectBTree, PartitionId};
@@ -205,6 +207,14 @@ impl Planner {
             options.replication_factor,
         );
         let (topics, remarks) = new_topics(copies.await?);
+        let is_tiered =
+            |(name, value): &(String, String)| name == tiering::ENABLED && is_true(value);
+        let tiered = topics.iter().filter(|it| it.configs.iter().any(is_tiered));
+        let tiered: Vec<_> = tiered.map(|topic| topic.name.clone()).collect();
+        if !tiered.is_empty() {
+            let text = "tiered on both sides: all records are copied and uploaded again, but the sizes and the time count only the source's local ones";
+            self.note("disk", text, tiered);
+        }
         for (remark, names) in remarks {
             if remark.starts_with("remote.storage.enable=true") {
                 let text = "tiered at the source: the copy keeps all records on its disks, but the sizes count only the source's local ones";

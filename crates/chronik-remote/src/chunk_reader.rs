@@ -47,6 +47,12 @@ fn bytes_of(blocks: &[Block]) -> u64 {
 }
 
 impl ChunkIndex {
+    /// That of its chunk.
+    #[must_use]
+    pub const fn entry(&self) -> &Entry {
+        &self.entry
+    }
+
     fn block_of(&self, offset: Offset) -> usize {
         let later = (self.footer.blocks).partition_point(|it| it.first_offset <= offset);
         later.saturating_sub(1)

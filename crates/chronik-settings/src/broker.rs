@@ -95,6 +95,7 @@ impl<'a> BrokerSettings<'a> {
     pub fn default(self, name: &str) -> Option<Effective<'a>> {
         let derived = match name {
             "default.replication.factor" => Some(self.automatic_replication_factor()),
+            "remote.log.storage.system.enable" if self.config.remote_url.is_some() => Some("true"),
             ADMIN_USER if self.config.given(name).is_none() => {
                 self.config.sasl.admin_user.as_deref()
             }

@@ -85,7 +85,7 @@ pub const CASES: &[Case] = &[
     case("tiered-manifest-follows-log", BrokenVariant::TieredManifestFollowsLog, Backup, 40),
     case("unread-manifest-means-deleted", BrokenVariant::UnreadManifestMeansDeleted, Backup, 40),
     case("archive-omits-aborts", BrokenVariant::ArchiveOmitsAborts, Backup, 40),
-    case("new-generation-drops-evicted", BrokenVariant::NewGenerationDropsEvicted, Backup, 40),
+    case("new-generation-drops-evicted", BrokenVariant::NewGenerationDropsEvicted, Backup, 120),
     case("promoted-before-offsets", BrokenVariant::PromotedBeforeOffsets, Migration, 20),
     case("promotion-rewinds-groups", BrokenVariant::PromotionRewindsGroups, Migration, 20),
     case("promoted-without-last-records", BrokenVariant::PromotedWithoutLastRecords, Migration, 20),

@@ -28,7 +28,7 @@ CLIENT = {"reconnect.backoff.max.ms": 200, "log_level": 0}
 # Each with a part of its refusal.
 REFUSED = [
     ({"cleanup.policy": "compact"}, "only supports topics with cleanup.policy=delete or cleanup.policy being an empty"),
-    ({"retention.bytes": "5"}, "local.retention.bytes: Value must not be more than retention.bytes property value: 5"),
+    ({"retention.bytes": "0"}, "local.retention.bytes: Value must not be more than retention.bytes property value: 0"),
     ({"local.retention.ms": "-1"}, "Value must not be -1 as retention.ms value is set as 604800000."),
     ({"remote.log.copy.disable": "true"}, "`local.retention.bytes` and `retention.bytes` must be set to the identical"),
     ({"remote.storage.enable": "false"}, "It is invalid to disable remote storage without deleting remote data."),

@@ -3,6 +3,7 @@
 //! Absent where a node cannot be asked: offsets of a partition without a leader, and sizes.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use chronik_client::{
     Client, CompactionState, ConfigEntry, ConfigSource, IfMissing, NextDeletion, OffsetSpec,
@@ -97,8 +98,21 @@ async fn offsets(
 ) -> Result<BTreeMap<PartitionId, Offset>, Failure> {
     let asked: Vec<_> = partitions.iter().map(|id| (*id, spec)).collect();
     let found = match client.list_offsets(topic, &asked).await {
-        // The start of a tiered partition is in its store, which may be down.
-        Err(error) if error.root().code() == Some(ErrorCode::KafkaStorageError) => BTreeMap::new(),
+        // The start of a tiered partition is in its store, which its leader may not reach.
+        Err(error)
+            if spec == OffsetSpec::Earliest
+                && error.root().code() == Some(ErrorCode::KafkaStorageError) =>
+        {
+            crate::output::note(&format!(
+                "some start offsets are unknown ({error}); see `chronik cluster status`"
+            ));
+            let places = partitions.iter().map(|id| (topic.to_owned(), *id));
+            let bounds = client.log_bounds(places.collect_btree(), Duration::from_secs(1));
+            let bounds = bounds.await.into_iter();
+            return Ok(bounds
+                .filter_map(|((_, id), it)| Some((id, it.start?)))
+                .collect_btree());
+        }
         found => found.map_err(explain)?,
     };
     let known = found

@@ -14,9 +14,6 @@ use super::super::load_test::{failure, flag, option, usage};
 use super::super::output::{self, table};
 use super::super::{Failure, Outcome, partitions};
 
-/// Each on its own connection, because a tiered partition takes some seconds.
-const AT_ONCE: usize = 16;
-
 pub(super) fn command() -> Command {
     let command = Command::new("trim")
         .about("Delete the records of a topic before an offset or a time")
@@ -69,8 +66,26 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
     let client = cluster::connect(args).await?;
     let mut trims = plan(&client, &topic, args, before).await?;
     let is_dry_run = args.get_flag("dry-run");
-    if !is_dry_run {
-        delete(&client, &topic, &mut trims).await?;
+    let mut due: Vec<_> = (trims.iter_mut().filter(|t| !is_dry_run && t.to > t.from)).collect();
+    // Together, because a tiered partition takes some seconds. Those that fail are repeated one by one.
+    let wanted: Vec<_> = due.iter().map(|trim| (trim.partition, trim.to)).collect();
+    let starts = client.try_delete_records(&topic, &wanted).await;
+    let mut trimmed: Vec<String> = starts.keys().map(ToString::to_string).collect();
+    for trim in &mut due {
+        if let Some(start) = starts.get(&trim.partition) {
+            trim.to = *start;
+            continue;
+        }
+        let deleted = client.delete_records(&topic, trim.partition, Some(trim.to));
+        trim.to = deleted.await.map_err(|error| {
+            let done = match trimmed.is_empty() {
+                true => String::new(),
+                false => format!("; already trimmed: partitions {}", trimmed.join(",")),
+            };
+            let (partition, why) = (trim.partition, cluster::words(&error));
+            failure(format!("cannot trim {topic}-{partition}: {why}{done}"))
+        })?;
+        trimmed.push(trim.partition.to_string());
     }
     let cells = |t: &Trim| {
         [
@@ -94,46 +109,6 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
         text += "\ndry run: nothing was deleted";
     }
     output::result(args, &json, &text)
-}
-
-/// Sets the new starts that the leaders report. After a failure, no further partition is begun.
-async fn delete(client: &Client, topic: &str, trims: &mut [Trim]) -> Outcome {
-    let mut trims: Vec<_> = trims.iter_mut().filter(|it| it.to > it.from).collect();
-    let mut clients = vec![client.clone()];
-    clients.resize_with(trims.len().clamp(1, AT_ONCE), || {
-        client.with_own_connections()
-    });
-    let mut trimmed: Vec<String> = Vec::new();
-    for trims in trims.chunks_mut(AT_ONCE) {
-        let deletions = trims.iter().zip(&clients).map(|(trim, client)| {
-            let (client, topic, id, to) =
-                (client.clone(), topic.to_owned(), trim.partition, trim.to);
-            chronik_io::task::spawn(
-                async move { client.delete_records(&topic, id, Some(to)).await },
-            )
-        });
-        let (deletions, mut failed): (Vec<_>, _) = (deletions.collect(), None);
-        for (trim, deletion) in trims.iter_mut().zip(deletions) {
-            match deletion.await.expect("a request does not panic") {
-                Ok(start) => {
-                    trim.to = start;
-                    trimmed.push(trim.partition.to_string());
-                }
-                Err(error) => drop(failed.get_or_insert((trim.partition, error))),
-            }
-        }
-        if let Some((partition, error)) = failed {
-            let done = match trimmed.is_empty() {
-                true => String::new(),
-                false => format!("; already trimmed: partitions {}", trimmed.join(",")),
-            };
-            let why = cluster::words(&error);
-            return Err(failure(format!(
-                "cannot trim {topic}-{partition}: {why}{done}"
-            )));
-        }
-    }
-    Ok(())
 }
 
 async fn plan(

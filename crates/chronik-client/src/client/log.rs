@@ -352,6 +352,46 @@ impl Client {
         })
     }
 
+    /// Deletes the records of partitions before these offsets, with one request to each leader at the same time.
+    /// Returns the first offsets that are left of the partitions for which that succeeded.
+    pub fn try_delete_records<'a>(
+        &'a self,
+        topic: &'a str,
+        offsets: &'a [(PartitionId, Offset)],
+    ) -> BoxFuture<'a, BTreeMap<PartitionId, Offset>> {
+        Box::pin(async move {
+            let (cluster, mut by_leader) = (self.cluster(), BTreeMap::<String, Vec<_>>::new());
+            for (id, offset) in offsets {
+                if let Ok(leader) = cluster.leader(topic, *id) {
+                    (by_leader.entry(leader.addr).or_default()).push(DeleteRecordsPartition {
+                        partition_index: id.get(),
+                        offset: offset.get(),
+                    });
+                }
+            }
+            let mut responses = tokio::task::JoinSet::new();
+            for (addr, partitions) in by_leader {
+                let (client, name) = (self.clone(), topic.into());
+                let request = DeleteRecordsRequest {
+                    topics: vec![DeleteRecordsTopic { name, partitions }],
+                    timeout_ms: self.server_timeout_ms(),
+                };
+                responses.spawn(async move { client.connection(&addr).await?.ask(&request).await });
+            }
+            let responses = responses.join_all().await.into_iter().flatten();
+            let results = responses
+                .flat_map(|it| it.topics)
+                .flat_map(|it| it.partitions);
+            let starts = results.filter(|it| it.error_code == 0).map(|it| {
+                (
+                    PartitionId::new(it.partition_index),
+                    Offset::new(it.low_watermark),
+                )
+            });
+            chronik_types::CollectBTree::collect_btree(starts)
+        })
+    }
+
     async fn delete_records_once(
         &self,
         topic: &str,

@@ -387,7 +387,11 @@ impl Partition {
                 (aborted.iter())
                     .any(|it| it.producer_id.get() == producer && it.last_offset >= manifest.end())
             };
-            let mut stored = contents::visible(parts.flat_map(|it| &it.rows), is_aborted);
+            // A new generation may have cut a chunk short.
+            let rows = (parts.zip(&landed.chunks)).flat_map(|(chunk, entry)| {
+                (chunk.rows.iter()).filter(|row| row.offset < entry.end.get())
+            });
+            let mut stored = contents::visible(rows, is_aborted);
             stored.retain(|row| row.offset >= from.get());
             let state = |rows| contents::state(rows, manifest, committed.was_compacted);
             contents::difference(&state(&stored), &state(log))

@@ -9,7 +9,7 @@ use std::time::Duration;
 use chronik_client::{Producer, ProducerOptions, ProducerRecord};
 use chronik_import::{CopyProgress, Observer, Restore, RestoreOptions, SecurityPlan, Selection};
 use chronik_types::{IsolationLevel, Timestamp};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::{Clients, TOPIC, partitions, read_all, tiering};
 use crate::backup::SimStore;
@@ -64,11 +64,11 @@ impl BackupClients {
                 sleep(millis(&rng, 1_000, 4_000)).await;
                 let back = rng.below(3_000).cast_signed();
                 let at = coin(&rng).then(|| Timestamp::from_millis(wall_millis() - back));
-                let began = Instant::now();
+                let began = wall_millis();
                 let _ = Box::pin(self.restore_and_compare(at, false)).await;
                 // A restore fills slow links, and the other topics' followers need time to rejoin their ISRs.
                 if clients.settings.link_bytes_per_second.is_some() {
-                    sleep(began.elapsed() * 3).await;
+                    sleep(Duration::from_millis(wall_millis().abs_diff(began) * 3)).await;
                 }
             };
             tokio::select! {

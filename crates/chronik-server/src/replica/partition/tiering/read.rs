@@ -10,7 +10,7 @@ use bytes::Bytes;
 use chronik_io::task;
 use chronik_log::AbortedTransaction;
 use chronik_protocol::BatchIter;
-use chronik_remote::{ArchiveError, ChunkIndex, Span};
+use chronik_remote::{ArchiveError, ChunkIndex, Entry, Span};
 use chronik_types::{ErrorCode, Offset};
 use chronik_variants::BrokenVariant;
 
@@ -49,6 +49,11 @@ fn select(batches: &[u8], request: ReadRequest, upto: Offset) -> (&[u8], Offset,
         (taken, end) = (start..at + header.size(), Offset::new(header.next_offset()));
     }
     (&batches[taken], end, true)
+}
+
+/// With the offset that an operator trims to if the chunk is lost.
+fn unreadable(chunk: &Entry, error: &ArchiveError) -> String {
+    format!("the records before offset {}: {error}", chunk.end)
 }
 
 fn aborted_within(index: &ChunkIndex, from: Offset, end: Offset) -> Vec<AbortedTransaction> {
@@ -178,7 +183,8 @@ impl Partition {
         let chunk = reader.find_chunk((self.key(), &manifest), from, |_| true);
         let chunk = chunk.await.map_err(failed)?;
         let chunk = chunk.ok_or_else(|| format!("the store has no manifest with offset {from}"))?;
-        let index = reader.index(self.key(), &chunk).await.map_err(failed)?;
+        let index = reader.index(self.key(), &chunk).await;
+        let index = index.map_err(|error| unreadable(&chunk, &error))?;
         let span = index.span(from, reader.cache.lock().part_bytes());
         Ok(Some((index, span)))
     }
@@ -212,7 +218,9 @@ impl Partition {
         }
         self.read_ahead(reader, (key.0, span.end), ahead);
         let read = self.patiently((reader, key), reader.archive.read_span(&index, &span));
-        let batches = read.await.map_err(|error| error.to_string())?;
+        let batches = read
+            .await
+            .map_err(|error| unreadable(index.entry(), &error))?;
         Ok(Some(Loaded { batches, index }))
     }
 }
