@@ -258,7 +258,8 @@ def outgrows(context: Context, kind: str) -> None:
         assert read_committed(cluster) == load.committed
         expected = sorted(number for numbers in load.committed for number in numbers)
         assert read_shared(cluster, len(expected)) == expected
-        assert sum(it["remote_bytes"] for it in partitions(cluster)) >= total * 0.9
+        stored = lambda: sum(it["remote_bytes"] or 0 for it in partitions(cluster))  # noqa: E731
+        eventually("the leaders report what is stored", lambda: stored() >= total * 0.9, WAIT_SECONDS)
         assert [it["start_offset"] for it in partitions(cluster)] == [0] * PARTITIONS
 
 

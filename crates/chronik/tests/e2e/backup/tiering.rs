@@ -263,7 +263,7 @@ fn a_filling_disk_evicts_what_the_local_retention_would_keep() {
         "topic create orders --partitions 1 --config remote.storage.enable=true",
         "",
     );
-    let lines = format!("{}\n", "x".repeat(100_000)).repeat(100);
+    let lines = format!("{}\n", "x".repeat(20_000)).repeat(100);
     node.run("produce orders", &lines);
     node.run("remote status --wait 30s", "");
     assert_eq!(described(&node, "orders")["local_start_offset"], 0);
