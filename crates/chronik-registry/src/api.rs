@@ -84,7 +84,7 @@ pub struct Environment<'a> {
     pub validates_payloads: &'a dyn Fn(&str, &str) -> bool,
 }
 
-/// Handles a request whose [`access`](crate::access) the caller has granted. Parsing can take long, so the
+/// Handles a request whose [`access`](crate::access()) the caller has granted. Parsing can take long, so the
 /// caller uses a blocking thread.
 pub fn respond(state: &State, request: &Request, environment: Environment<'_>) -> Outcome {
     let outcome = Route::parse(request).and_then(|route| {

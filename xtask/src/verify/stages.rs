@@ -480,7 +480,7 @@ fn with_clients(run: &Run, stage: impl FnOnce() -> Result<(), String>) -> Result
 
 fn doc(run: &Run) -> Result<(), String> {
     let mut doc = beside_tests("doc", &PACKAGES);
-    doc.args(["--no-deps", "--document-private-items"]);
+    doc.args(["--no-deps", "--document-private-items", "--keep-going"]);
     doc.env("RUSTDOCFLAGS", "-D warnings");
     run.cargo(doc)
 }
