@@ -3,8 +3,11 @@
 //! Stable Rust has the counters but no sanitizer; the fuzzed crates have no `unsafe`. The corpus and
 //! the failing inputs stay in `target/fuzz`.
 
-use crate::process::{cargo, command, create_dir, root, run_shown_to_end, target};
+use crate::process::{cargo, command, create_dir, root, run_logged, run_shown_to_end, target};
 use clap::builder::PossibleValuesParser;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
 
 const TARGETS: [&str; 10] = [
     "frames",
@@ -48,18 +51,26 @@ pub(crate) struct Args {
     seconds: u32,
 }
 
+/// The stage of `verify --full`: the targets compile, and each runs for a few seconds.
+pub(crate) fn run_stage(log: &Path, deadline: Duration) -> Result<(), String> {
+    let args = Args {
+        target: None,
+        seconds: 3,
+    };
+    fuzz(&args, |command| run_logged(command, log, deadline))
+}
+
 pub(crate) fn run(args: &Args) -> Result<(), String> {
+    fuzz(args, run_shown_to_end)
+}
+
+fn fuzz(args: &Args, run: impl Fn(&mut Command) -> Result<(), String>) -> Result<(), String> {
     let (folder, host) = (target().join("fuzz"), host()?);
     // With an explicit target, build scripts are compiled without the flags.
-    let mut build = cargo([
-        "build",
-        "--manifest-path=fuzz/Cargo.toml",
-        "--target",
-        &host,
-    ]);
-    build.arg("--target-dir").arg(&folder);
+    let mut build = cargo(["build", "--locked", "--manifest-path=fuzz/Cargo.toml"]);
+    build.args(["--target", &host, "--target-dir"]).arg(&folder);
     build.args(args.target.iter().map(|only| format!("--bin={only}")));
-    run_shown_to_end(build.env("RUSTFLAGS", RUSTFLAGS))?;
+    run(build.env("RUSTFLAGS", RUSTFLAGS))?;
     let is_chosen = |name: &&str| args.target.as_deref().is_none_or(|only| only == *name);
     for name in TARGETS.into_iter().filter(is_chosen) {
         let corpus = folder.join("corpus").join(name);
@@ -82,7 +93,7 @@ pub(crate) fn run(args: &Args) -> Result<(), String> {
             fuzzer.arg(root().join(seeds));
         }
         println!("fuzzing {name} for {} s", args.seconds);
-        run_shown_to_end(&mut fuzzer).map_err(|why| {
+        run(&mut fuzzer).map_err(|why| {
             let program = program.display();
             format!("{why}\nto repeat it, run {program} with the input file named above")
         })?;

@@ -6,7 +6,7 @@ use crate::process::{
     PACKAGES, build_tested, cargo, cargo_in_background, command, in_ci, installed, on_simulator,
     on_tested, run_logged,
 };
-use crate::{accept, chaos, codegen, console, dist, lint, rdkafka, setup, tidy};
+use crate::{accept, chaos, codegen, console, dist, fuzz, lint, rdkafka, setup, tidy};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -260,6 +260,14 @@ pub(super) const STAGES: &[Stage] = &[
         is_long: true,
         minutes_max: 45,
         run: |run| dist::run_stage(&run.log, run.deadline),
+    },
+    Stage {
+        name: "fuzz",
+        about: "the fuzz targets compile, and each runs for a few seconds",
+        after: &["dist"],
+        is_long: true,
+        minutes_max: 20,
+        run: |run| fuzz::run_stage(&run.log, run.deadline),
     },
 ];
 
