@@ -10,8 +10,8 @@ use std::fmt;
 
 use bytes::Bytes;
 use chronik_types::LogIndex;
+use chronik_types::codec::{DecodeError, Reader, Writer};
 
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::record::MetadataRecord;
 
 const VERSION: u8 = 0;

@@ -7,9 +7,8 @@
 //! ```
 //! Both exist from level 2 of `chronik.version`.
 
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{DirectoryId, NodeId};
-
-use crate::codec::{DecodeError, Reader, Writer};
 
 /// What operators have asked of a node. It outlasts the node's restarts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -12,7 +12,6 @@ mod advice;
 pub mod backup;
 mod batch;
 pub mod broker_config;
-pub mod codec;
 mod config_def;
 mod controller;
 mod credentials;
@@ -42,7 +41,6 @@ pub mod topic_config;
 pub mod topic_import;
 
 pub use batch::{BatchFull, DecisionBatch};
-pub use codec::DecodeError;
 pub use controller::recovery::{PartitionRisk, RecoveryPlan};
 pub use controller::{
     Controller, ControllerSettings, Decision, KAFKA_REASSIGNMENT, MAX_RECORDS_PER_USER_REQUEST,

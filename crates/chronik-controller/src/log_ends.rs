@@ -9,9 +9,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{CollectBTree, LeaderEpoch, NodeId, Offset, PartitionId, TopicId};
 
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::controller::MAX_RECORDS_PER_USER_REQUEST;
 use crate::image::{MetadataImage, TopicImage};
 use crate::record::PartitionRegistration;

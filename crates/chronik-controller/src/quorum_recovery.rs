@@ -7,9 +7,8 @@
 
 use std::collections::BTreeSet;
 
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{CollectBTree, DirectoryId, LogIndex, NodeId, Timestamp};
-
-use crate::codec::{DecodeError, Reader, Writer};
 
 /// One recovery from a lost majority of the voters. The metadata keeps it for ever.
 #[derive(Clone, PartialEq, Eq, Debug)]

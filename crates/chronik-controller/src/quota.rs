@@ -15,12 +15,12 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use imbl::OrdMap;
 
 pub(crate) use self::alteration::parse_address;
 pub use self::alteration::{AlterClientQuotas, QuotaAlteration};
 pub use self::filter::QuotaFilter;
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::record::MetadataRecord;
 
 const USER: &str = "user";

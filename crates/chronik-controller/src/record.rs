@@ -13,13 +13,13 @@ pub(crate) mod tests;
 
 use std::fmt;
 
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{
     BrokerEpoch, ChronikVersion, ClusterId, DirectoryId, Durability, LeaderEpoch, NodeId,
     PartitionEpoch, PartitionId, ProducerId, TopicId, TopicName, Uuid,
 };
 
 use crate::acl::Acl;
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::credentials::CredentialRecord;
 use crate::intent::{NodeIntent, PlannedMove};
 use crate::quorum_recovery::QuorumRecovery;

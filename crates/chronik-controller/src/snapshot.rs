@@ -13,9 +13,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{BrokerEpoch, ClusterId, LogIndex, ProducerId, TopicId};
 
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::delta::MetadataDelta;
 use crate::image::{BrokerRegistration, MetadataImage, TopicImage, has_collision_characters};
 use crate::record::{

@@ -12,7 +12,7 @@
 //! Absent: the way to the disk, which begins when the image is whole.
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_types::codec::{DecodeError, Reader, Writer};
 
 use crate::error::RpcError;
 use crate::log::crc32c;

@@ -5,8 +5,8 @@ use std::io;
 use std::path::PathBuf;
 
 use chronik_controller::EntryTooLarge;
-use chronik_controller::codec::DecodeError;
 use chronik_io::MOVE_ASIDE;
+use chronik_types::codec::DecodeError;
 
 use crate::types::Member;
 

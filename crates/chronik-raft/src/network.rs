@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_controller::codec::DecodeError;
 use chronik_io::sync::Mutex;
 use chronik_types::ClusterId;
+use chronik_types::codec::DecodeError;
 use futures_util::future::{BoxFuture, Either, select};
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt as _};

@@ -9,7 +9,7 @@
 //! another life of this node, or for another cluster, is refused.
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{ClusterId, Uuid};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,

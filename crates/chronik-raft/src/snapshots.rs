@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_io::Env;
 use chronik_io::fs::{OpenMode, read_up_to};
+use chronik_types::codec::{DecodeError, Reader, Writer};
 
 use crate::error::{RaftStartError, is_transient};
 use crate::log::{crc32c, io_error};

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_controller::MetadataEntry;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{CollectBTree, DirectoryId};
 use openraft::vote::{RaftLeaderIdExt as _, RaftVote as _};
 use openraft::{EntryPayload, Membership};

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::{fmt, io};
 
 use bytes::Bytes;
-use chronik_controller::codec::DecodeError;
 use chronik_io::store::{ObjectStore, Store};
 use chronik_protocol::BatchIter;
+use chronik_types::codec::DecodeError;
 use chronik_types::{
     ClusterId, CollectBTree, NodeId, Offset, PartitionId, Timestamp, TopicId, Uuid,
 };

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{NodeId, Timestamp, TopicId, Uuid};
 
 use crate::horizon::Horizon;

@@ -8,8 +8,8 @@
 //! The blocks are whole batches and follow each other from position 0, so a reader can fetch and check a part.
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_protocol::BatchIter;
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{LeaderEpoch, Offset, ProducerId, Timestamp};
 
 use crate::manifest::Entry;

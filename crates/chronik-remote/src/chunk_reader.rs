@@ -5,8 +5,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use chronik_controller::codec::DecodeError;
 use chronik_protocol::BatchIter;
+use chronik_types::codec::DecodeError;
 use chronik_types::{Offset, Timestamp};
 
 use crate::archive::{Archive, ArchiveError, CHUNKS};

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_types::Timestamp;
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_variants::BrokenVariant;
 
 use crate::object::{Object, Version};

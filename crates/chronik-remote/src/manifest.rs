@@ -12,7 +12,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{LeaderEpoch, Offset, Timestamp};
 
 use crate::object::{Object, Version, read_time, write_time};

@@ -7,7 +7,7 @@
 //! ```
 //! A node writes one in each interval, also when nothing has changed, because the covered times grow.
 
-use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{PartitionId, Timestamp};
 
 use crate::object::{Object, Place, Version, read_place, read_time, write_place, write_time};

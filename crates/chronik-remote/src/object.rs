@@ -9,7 +9,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{NodeId, PartitionId, Timestamp, TopicId};
 use crc_fast::{CrcAlgorithm, Digest};
 

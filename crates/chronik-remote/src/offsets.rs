@@ -7,8 +7,8 @@
 //! ```
 //! The time in a snapshot's version is taken after the offsets were read.
 
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_types::Offset;
+use chronik_types::codec::{DecodeError, Reader, Writer};
 
 use crate::object::{Object, Place, Version, read_place, write_place};
 

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_controller::codec::DecodeError;
 use chronik_protocol::{BatchBuilder, Codec};
+use chronik_types::codec::DecodeError;
 use chronik_types::{
     ClusterId, LeaderEpoch, NodeId, Offset, PartitionId, ProducerId, Timestamp, TopicId, Uuid,
 };

@@ -1,10 +1,11 @@
-//! Chronik's vocabulary: ids, positions, epochs, time and Kafka's error codes.
+//! Chronik's vocabulary: ids, positions, epochs, time, Kafka's error codes, and the primitives of its own formats.
 //!
 //! Depends on nothing of ours, so every crate can speak it. The sentinels of the wire
 //! (`-1`, the empty string, the zero uuid) do not exist here: inside they are `Option`.
 //! Absent on purpose: no I/O, no clock, no `From<i64>` that would let one id become another.
 
 mod chronik_version;
+pub mod codec;
 mod collect;
 mod debug;
 mod error_code;

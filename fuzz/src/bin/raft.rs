@@ -25,7 +25,7 @@ mod log {
     }
 }
 
-use chronik_controller::codec::DecodeError;
+use chronik_types::codec::DecodeError;
 use chronik_types::{ClusterId, DirectoryId, NodeId, Uuid};
 
 use self::chunks::{Assembly, Chunk};

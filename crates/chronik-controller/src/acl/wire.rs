@@ -5,8 +5,9 @@
 //! filter: the same fields, each but the pattern type as an option
 //! ```
 
+use chronik_types::codec::{DecodeError, Reader, Writer};
+
 use super::{Acl, AclFilter, AclOperation, PatternFilter, PatternType, Permission, ResourceType};
-use crate::codec::{DecodeError, Reader, Writer};
 
 impl Acl {
     pub(crate) fn write(&self, w: &mut Writer) {

@@ -12,13 +12,13 @@
 
 use std::sync::Arc;
 
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{Principal, Timestamp};
 
 use super::{
     AlterScramCredentials, AlterToken, CreateAdmin, CredentialRecord, DelegationToken,
     ScramAlteration, ScramCredential, ScramCredentials, ScramMechanism, SecretBytes, TokenChange,
 };
-use crate::codec::{DecodeError, Reader, Writer};
 
 const SCRAM_CHANGED: u8 = 35;
 const DECOY_KEY_SET: u8 = 36;

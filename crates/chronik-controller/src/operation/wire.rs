@@ -1,10 +1,10 @@
 //! Operations and plans as bytes, between a broker and the active controller. Fields are written in the
 //! order of their declaration; an operation starts with its number.
 
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{CollectBTree, NodeId, PartitionId, TopicId};
 
 use super::{Advanced, Disk, Load, Move, NodeChange, Operate, Operation, Plan, Unplaced, Usage};
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::response::ApiError;
 
 fn write_nodes(w: &mut Writer, nodes: &[NodeId]) {

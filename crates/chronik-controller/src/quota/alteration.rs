@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use chronik_types::ErrorCode;
+use chronik_types::codec::{DecodeError, Reader, Writer};
 
 use super::{CLIENT_ID, IP, QuotaEntity, QuotaKey, QuotaName, QuotaValue, USER};
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::response::{ApiError, ItemResult};
 
 /// The longest user or client id in an entity.

@@ -5,7 +5,7 @@
 //! ```
 //! One table gives the kinds, so that a new one is missed by no `match` on them.
 
-use crate::codec::{DecodeError, Reader, Writer};
+use chronik_types::codec::{DecodeError, Reader, Writer};
 
 /// The version each kind is written with, and the newest that is read.
 const VERSION: u8 = 0;

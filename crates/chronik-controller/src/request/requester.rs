@@ -5,12 +5,12 @@
 //! ```
 //! Sent from level 3 of `chronik.version`. A request of the node itself has no envelope.
 
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use core::net::SocketAddr;
 
 use chronik_types::Principal;
 
 use super::ControllerRequest;
-use crate::codec::{DecodeError, Reader, Writer};
 
 /// No `RequestKind` has this number.
 const ENVELOPE: [u8; 2] = [30, 0];

@@ -9,6 +9,7 @@
 #[cfg(test)]
 mod tests;
 
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{
     BrokerEpoch, ClusterId, CollectBTree, DirectoryId, LeaderEpoch, PartitionEpoch, PartitionId,
     TopicId,
@@ -22,7 +23,6 @@ use super::{
     TopicRef, UpdateBrokerStatus, UpdateFeatures, UpgradeType, WantedReplicas, WantedStatus,
 };
 use crate::acl::{Acl, AclFilter};
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::credentials::{AlterScramCredentials, AlterToken, CreateAdmin};
 use crate::log_ends;
 use crate::operation::Operate;

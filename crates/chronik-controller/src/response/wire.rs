@@ -11,6 +11,7 @@
 #[cfg(test)]
 mod tests;
 
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{
     BrokerEpoch, CollectBTree, ErrorCode, PartitionId, ProducerId, Timestamp, TopicId,
 };
@@ -20,7 +21,6 @@ use super::{
     DeletedTopic, ItemResult, PartitionResults, ProducerIdBlock,
 };
 use crate::acl::Acl;
-use crate::codec::{DecodeError, Reader, Writer};
 use crate::operation::{Advanced, Plan};
 use crate::record::{ConfigResource, PartitionRegistration, read_topic_name};
 use crate::request::{RequestKind, TopicRef};

@@ -11,7 +11,7 @@
 //! torn tail if no later number follows, and damage if one does.
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use crc_fast::{CrcAlgorithm, checksum};
 
 use crate::types::{Entry, LogId, Vote};

@@ -6,10 +6,10 @@ use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use chronik_controller::codec::Writer;
 use chronik_io::Env;
 use chronik_io::fs::Disk;
 use chronik_io::sync::{Mutex, MutexGuard};
+use chronik_types::codec::Writer;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use tokio::sync::{mpsc, oneshot};

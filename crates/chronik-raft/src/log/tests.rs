@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use chronik_controller::codec::Writer;
 use chronik_controller::{MetadataEntry, MetadataRecord};
 use chronik_io::fs::SimDisk;
 use chronik_io::{Exit, Rng};
+use chronik_types::codec::Writer;
 use chronik_types::{LogIndex, ProducerId};
 use openraft::storage::{IOFlushed, RaftLogStorage as _, RaftLogStorageExt as _};
 use openraft::testing::log::{StoreBuilder, Suite};

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use chronik_controller::codec::Writer;
 use chronik_io::fs::OpenMode;
 use chronik_io::{Env, ExitCode};
+use chronik_types::codec::Writer;
 use chronik_variants::BrokenVariant;
 use openraft::storage::IOFlushed;
 use tokio::sync::{mpsc, oneshot, watch};

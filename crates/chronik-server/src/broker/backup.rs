@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_controller::{Capability, MetadataImage};
 use chronik_protocol::Str;
 use chronik_protocol::generated::describe_operations_response::NodeBackup;
 use chronik_settings::broker::BrokerSettings;
 use chronik_types::Timestamp;
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use prometheus_client::metrics::MetricType;
 
 use super::Broker;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
-use chronik_controller::codec::DecodeError;
+use chronik_types::codec::DecodeError;
 use chronik_types::{ChronikVersion, NodeId, Offset, PartitionId, TopicId};
 
 use super::Broker;

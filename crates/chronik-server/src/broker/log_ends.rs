@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_controller::codec::DecodeError;
 use chronik_controller::{LogEnd, LogEnds};
+use chronik_types::codec::DecodeError;
 use chronik_types::{ChronikVersion, Offset, PartitionId, TopicId};
 
 use super::Broker;

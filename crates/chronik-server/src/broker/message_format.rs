@@ -1,7 +1,7 @@
 //! Peer messages that begin with a version byte, and have one version so far.
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{PartitionId, TopicId};
 
 /// The version of a family of messages, and its name in errors.

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_controller::{BrokerRegistration, Disk, MetadataImage, Usage};
 use chronik_protocol::generated::describe_operations_response::NodeBackup;
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{ChronikVersion, CollectBTree, NodeId};
 
 use super::{Broker, backup};

@@ -15,10 +15,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_io::task;
 use chronik_settings::INTERNAL_LISTENER;
 use chronik_tls::rustls::pki_types::CertificateDer;
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{ChronikVersion, NodeId};
 
 use super::Broker;

@@ -16,8 +16,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_io::sync::Mutex;
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{ChronikVersion, NodeId, Principal, SecurityProtocol, Uuid};
 
 use crate::api::{self, Answer, ConnectionInfo};

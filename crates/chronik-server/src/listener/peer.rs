@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_controller::codec::Reader;
 use chronik_io::net::{TcpListener, TcpStream};
 use chronik_io::{Rng, task};
 use chronik_raft::{Member, RaftNode};
 use chronik_tls::{ReadHalf, TlsContext, WriteHalf};
+use chronik_types::codec::Reader;
 use chronik_types::{BrokerEpoch, ClusterId};
 use tokio::io::BufReader;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};

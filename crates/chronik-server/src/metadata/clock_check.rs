@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_controller::codec::{Reader, Writer};
 use chronik_io::{Clock, WallReference};
 use chronik_raft::RaftNode;
+use chronik_types::codec::{Reader, Writer};
 use chronik_types::{ChronikVersion, CollectBTree, NodeId, Timestamp};
 
 use super::quorum::address_of;

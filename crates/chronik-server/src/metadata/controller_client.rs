@@ -11,9 +11,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_controller::{ControllerRequest, ControllerResponse, Requester};
 use chronik_raft::RaftNode;
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{LogIndex, NodeId};
 
 use crate::metadata::controller_error::ControllerError;

@@ -28,11 +28,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_controller::codec::DecodeError;
 use chronik_io::Env;
 use chronik_raft::{Address, Member, QuorumState, RaftNode, TransportFuture};
 use chronik_settings::NodeConfig;
 use chronik_settings::{ANY_NODE, Voter};
+use chronik_types::codec::DecodeError;
 use chronik_types::{BrokerEpoch, ClusterId, CollectBTree, DirectoryId, Instant, NodeId, Uuid};
 use tokio::sync::watch;
 

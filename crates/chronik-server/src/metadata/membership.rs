@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_io::Clock;
 use chronik_raft::{
     Address, Member, MembershipError, QuorumState, RaftNode, read_member, write_member,
 };
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{BrokerEpoch, CollectBTree, DirectoryId, Instant, NodeId};
 use tokio::sync::watch;
 

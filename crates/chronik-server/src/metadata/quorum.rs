@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_raft::{Member, MemberProgress, QuorumState, RaftNode, read_member, write_member};
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{CollectBTree, LogIndex, NodeId};
 
 use crate::peer::{Channel, PeerApiKey, Peers};

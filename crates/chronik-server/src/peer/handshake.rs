@@ -18,10 +18,10 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_io::Rng;
 use chronik_raft::{Member, read_member, write_member};
 use chronik_settings::ANY_NODE;
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{ClusterId, NodeId, Uuid};
 use hmac::Mac as _;
 use tokio::io::{AsyncRead, AsyncWrite};

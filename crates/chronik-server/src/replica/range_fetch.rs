@@ -15,11 +15,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_io::task;
 use chronik_log::{LogRead, ReadError};
 use chronik_protocol::BatchIter;
 use chronik_replication::Compacted;
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 
 use crate::replica::manager::ReplicaManager;

@@ -11,12 +11,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_controller::codec::Writer;
 use chronik_controller::{BrokerRegistration, MetadataImage};
 use chronik_io::Rng;
 use chronik_io::net::{self, TcpStream};
 use chronik_raft::{Member, write_member};
 use chronik_server::Inspector;
+use chronik_types::codec::Writer;
 use chronik_types::{ClusterId, DirectoryId, NodeId, Uuid};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{sleep, timeout};

@@ -1,9 +1,9 @@
 //! Recovery from a lost majority.
 
 use chronik_types::Timestamp;
+use chronik_types::codec::{Reader, Writer};
 
 use super::*;
-use crate::codec::{Reader, Writer};
 use crate::{NodeIntent, QuorumRecovery, RecoveryPlan};
 
 fn member(world: &World, id: i32) -> (NodeId, DirectoryId) {

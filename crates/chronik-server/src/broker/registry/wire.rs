@@ -15,9 +15,9 @@
 //! ```
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_controller::schema_validation::SubjectStrategy;
 use chronik_settings::REGISTRY_LISTENER;
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{LeaderEpoch, Offset, Principal, TopicId};
 
 use super::RegistryCall;

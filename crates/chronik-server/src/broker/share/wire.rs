@@ -11,11 +11,11 @@
 //! ```
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_coordinator::{
     ShareOperation, ShareOwner, ShareResult, ShareSnapshot, StoredRange, StoredState,
 };
 use chronik_protocol::Str;
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
 use super::PartitionKey;

@@ -9,7 +9,7 @@
 //! ```
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{
     ErrorCode, PartitionId, ProducerEpoch, ProducerId, TopicName, TopicPartition,
     TransactionMarker, TransactionResult, TransactionVersion,

@@ -14,8 +14,8 @@
 //! ```
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_controller::{ScramMechanism, SecretBytes};
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{LogIndex, Principal, Timestamp};
 
 use crate::broker::message_format::MessageFormat;

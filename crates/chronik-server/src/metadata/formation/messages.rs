@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_raft::{Address, Member, read_member, write_member};
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{ClusterId, CollectBTree};
 
 use super::Voter;

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_raft::{LogPosition, Member, TransportError, read_member, write_member};
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{LogIndex, NodeId};
 
 /// One member's state.

@@ -25,10 +25,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chronik_controller::codec::{DecodeError, Reader, Writer};
 use chronik_replication::{
     CleanupNotice, CleanupReport, Compacted, Diverging, FetchAnswer, FetchPosition,
 };
+use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, Offset, PartitionId, TopicId};
 
 /// What a follower wants and has.

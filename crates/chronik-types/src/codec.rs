@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use chronik_types::{NodeId, Uuid};
+use crate::{NodeId, Uuid};
 
 /// Bytes that are not what they should be.
 #[derive(Debug, Clone, PartialEq, Eq)]
