@@ -25,14 +25,16 @@ use chronik_protocol::generated::{
 use chronik_protocol::{Decoder, Limits, Message, Str};
 use chronik_types::{CollectBTree, ErrorCode, Instant, Timestamp};
 
-use crate::classic::member::{MEMBER_EXTRA, Member, Parked, truncated};
+use crate::classic::member::{MEMBER_EXTRA, Member, Parked};
+use crate::clock::Now;
 use crate::deadlines::Kind;
-use crate::events::Events;
-use crate::group::GroupState;
-use crate::reply::{After, Reply, Ticket};
-use crate::request::not_empty;
-use crate::shared::Shared;
-use crate::{Now, encoding};
+use crate::decision::{After, Ticket};
+use crate::encoding;
+use crate::group::events::Events;
+use crate::group::reply::Reply;
+use crate::group::request::{not_empty, truncated};
+use crate::group::shared::Shared;
+use crate::group::view::GroupState;
 
 mod invariants;
 mod join;

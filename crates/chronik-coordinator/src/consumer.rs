@@ -22,14 +22,14 @@ use chronik_protocol::{EncodeError, Str};
 use chronik_types::{GroupProtocol, Instant, Timestamp};
 
 use self::state::State;
-use crate::Now;
+use crate::clock::Now;
 use crate::deadlines::{Kind, Timer};
-use crate::decision::{AppendFailed, Step};
+use crate::decision::{AppendFailed, Ticket};
 use crate::encoding::Record;
-use crate::events::Events;
-use crate::group::GroupState;
-use crate::reply::{Reply, Ticket};
-use crate::shared::Shared;
+use crate::group::events::Events;
+use crate::group::reply::Reply;
+use crate::group::shared::Shared;
+use crate::group::view::GroupState;
 
 mod classic_members;
 mod commit;
@@ -46,7 +46,6 @@ mod target;
 mod view;
 
 pub(crate) use record::read as read_record;
-pub(crate) use request::ID_BYTES_MAX;
 pub use request::{ConsumerHeartbeat, PatternMatch};
 pub(crate) use share_record::read as read_share_record;
 pub(crate) use state::Change;
@@ -96,18 +95,6 @@ enum RebalanceTimer {
     Keep,
     Restart,
     Stop,
-}
-
-impl From<Outcome> for Step {
-    fn from(outcome: Outcome) -> Self {
-        Self::Consumer(Box::new(outcome))
-    }
-}
-
-impl From<Option<Outcome>> for Step {
-    fn from(outcome: Option<Outcome>) -> Self {
-        outcome.map_or(Self::Nothing, Self::from)
-    }
 }
 
 impl ConsumerGroup {

@@ -14,11 +14,10 @@ use bytes::Bytes;
 use chronik_protocol::Str;
 use chronik_types::{Instant, ProducerId, TopicId, TransactionResult};
 
-use crate::Now;
+use crate::clock::Now;
 use crate::cluster::ClusterMetadata;
-use crate::decision::{AppendFailed, BatchKind, Decision};
+use crate::decision::{Answer, AppendFailed, BatchKind, Decision, Ticket};
 use crate::encoding::ReplayError;
-use crate::reply::{Answer, Ticket};
 
 /// The state of one partition of the topic in which a coordinator keeps its records.
 pub trait CoordinatorShard: Sized + Send + 'static {

@@ -1,19 +1,11 @@
-//! A decision: the records to append, and what follows from the append.
+//! A decision: the records to append, how the append can fail, and the responses that follow it.
 
-use chronik_protocol::Str;
-use chronik_protocol::generated::delete_groups_response::DeletableGroupResult;
-use chronik_protocol::generated::{OffsetCommitResponse, OffsetDeleteResponse};
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TransactionMarker};
 
-use crate::classic::Replacement;
-use crate::consumer::Outcome;
 use crate::encoding::Record;
-use crate::reply::{Answer, Reply, Ticket};
-use crate::request::JoinGroup;
-use crate::streams;
 
 /// What a shard decided. The shell appends [`Self::records`] as one batch, if there are any, and
-/// hands the decision back to [`crate::CoordinatorShard::finish`] with the outcome, always.
+/// hands the decision back to [`crate::coordinator_shard::CoordinatorShard::finish`] with the outcome, always.
 #[must_use = "the shard waits for `finish`"]
 #[derive(Debug)]
 pub struct Decision<F> {
@@ -32,58 +24,6 @@ pub enum BatchKind {
     Transactional(ProducerId, ProducerEpoch),
     /// A control batch; the decision has no records.
     Marker(TransactionMarker),
-}
-
-/// What the groups of a shard keep in a decision.
-#[derive(Debug)]
-pub struct FollowUp {
-    pub(crate) answers: Vec<Answer<Reply>>,
-    pub(crate) step: Step,
-    /// A record that its format cannot say: nothing is appended, and the append counts as failed.
-    pub(crate) unwritable: bool,
-}
-
-/// What follows.
-#[derive(Debug)]
-pub(crate) enum Step {
-    /// Nothing that depends on the append.
-    Nothing,
-    /// The group exists now: join it.
-    Join(Box<JoinGroup>, Ticket),
-    /// A static member takes over an instance.
-    Replace(Box<Replacement>),
-    /// The leader's assignment is stored: hand it out.
-    Sync { group: Str },
-    /// A consumer group changes, or responds.
-    Consumer(Box<Outcome>),
-    /// A Streams group changes, or responds.
-    Streams(Box<streams::Outcome>),
-    /// The state of a share group changes, or is read.
-    Share(Str, Ticket, Box<Reply>),
-    /// Offsets are committed.
-    Commit {
-        group: Str,
-        ticket: Ticket,
-        response: OffsetCommitResponse,
-        /// The producer in whose transaction they are.
-        producer: Option<(ProducerId, ProducerEpoch)>,
-    },
-    /// A transaction ends.
-    Marker(TransactionMarker, Ticket),
-    /// Offsets are deleted.
-    DeleteOffsets {
-        ticket: Ticket,
-        response: OffsetDeleteResponse,
-    },
-    /// Groups are deleted.
-    DeleteGroups {
-        ticket: Ticket,
-        results: Vec<DeletableGroupResult>,
-    },
-    /// Offsets of a group have outlived their retention.
-    Expire { group: Str },
-    /// Offsets of deleted topics are gone.
-    Expunge,
 }
 
 /// Why an append failed, as far as clients are told.
@@ -145,4 +85,28 @@ impl AppendFailed {
             | Self::Other => self.coordinator_error(),
         }
     }
+}
+
+/// A request that waits for its answer. The shell chooses numbers that do not repeat.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Ticket(pub u64);
+
+/// From when on an answer may be sent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum After {
+    /// At once.
+    Now,
+    /// Once everything that was appended to the log so far is committed: the answer tells of it.
+    AfterAppended,
+}
+
+/// An answer to a request. A ticket is answered exactly once, unless it was cancelled.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Answer<R> {
+    /// Whom.
+    pub ticket: Ticket,
+    /// What.
+    pub reply: R,
+    /// When.
+    pub after: After,
 }

@@ -1,25 +1,17 @@
-//! Records of `__consumer_offsets`: bytes to facts and back.
+//! The records that coordinators store, as Kafka 4.4 writes them.
 //!
 //! ```text
-//! key:   i16 type, message   type 0, 1 an offset; 2 a classic group;
-//!                            3, 5 to 8 and 16 a consumer group; 10 to 14 and 10000 a share group;
-//!                            17 and 19 to 23 a Streams group
+//! key:   i16 type, message
 //! value: i16 version, message; none is a tombstone
 //! ```
-//!
-//! Written as Kafka 4.4 writes them, read in all versions that it reads.
 
 use std::fmt;
 
 use bytes::Bytes;
 use chronik_protocol::generated::{
-    GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, OffsetCommitKey, OffsetCommitValue,
+    GroupMetadataKey, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue,
 };
-use chronik_protocol::{DecodeError, Decoder, EncodeError, Encoder, Limits, Message, Str};
-
-use crate::assignor::Partition;
-use crate::consumer::{self, Change};
-use crate::{share, streams};
+use chronik_protocol::{DecodeError, Decoder, EncodeError, Encoder, Limits, Message};
 
 /// A record to append. Its timestamp is the time of the call that made it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -76,72 +68,12 @@ impl From<DecodeError> for ReplayError {
     }
 }
 
-/// The newest type of record of any kind of group.
-const NEWEST_TYPE: i16 = 23;
 /// The type of a share group's state of a partition, which is Chronik's own.
 pub(crate) const SHARE_STATE_TYPE: i16 = 10_000;
 /// The version in which offsets are written.
 const OFFSET_VERSION: i16 = 4;
 /// The version in which group metadata is written: the newest without tagged fields.
 const GROUP_VERSION: i16 = 3;
-
-/// A record of the log, read.
-#[derive(Debug)]
-pub(crate) enum GroupRecord {
-    Offset(OffsetCommitKey, Option<OffsetCommitValue>),
-    Group(GroupMetadataKey, Option<GroupMetadataValue>),
-    /// The id of a consumer group, and the new value of one of its keys.
-    Consumer(Str, Change),
-    /// The same for the members of a share group.
-    ShareMembers(Str, Change),
-    ShareState(Str, Partition, Option<share::Stored>),
-    Streams(Str, streams::Change),
-    /// Of a type that only Kafka needs.
-    Other,
-}
-
-pub(crate) fn read(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<GroupRecord, ReplayError> {
-    let mut d = Decoder::new(key.ok_or(ReplayError::NoKey)?.clone(), Limits::default());
-    let record_type: i16 = d.read()?;
-    match record_type {
-        LegacyOffsetCommitKey::RECORD_TYPE => {
-            let key = LegacyOffsetCommitKey::decode(&mut d, 0)?;
-            let key = OffsetCommitKey {
-                group: key.group,
-                topic: key.topic,
-                partition: key.partition,
-            };
-            Ok(GroupRecord::Offset(key, read_value(record_type, value)?))
-        }
-        OffsetCommitKey::RECORD_TYPE => {
-            let key = OffsetCommitKey::decode(&mut d, 0)?;
-            Ok(GroupRecord::Offset(key, read_value(record_type, value)?))
-        }
-        GroupMetadataKey::RECORD_TYPE => {
-            let key = GroupMetadataKey::decode(&mut d, 0)?;
-            Ok(GroupRecord::Group(key, read_value(record_type, value)?))
-        }
-        SHARE_STATE_TYPE => {
-            let (group, partition, value) = share::read_record(&mut d, value)?;
-            Ok(GroupRecord::ShareState(group, partition, value))
-        }
-        3..=NEWEST_TYPE => Ok(
-            if let Some((group, change)) = consumer::read_record(record_type, &mut d, value)? {
-                GroupRecord::Consumer(group, change)
-            } else if let Some((group, change)) =
-                consumer::read_share_record(record_type, &mut d, value)?
-            {
-                GroupRecord::ShareMembers(group, change)
-            } else if let Some((group, change)) = streams::read_record(record_type, &mut d, value)?
-            {
-                GroupRecord::Streams(group, change)
-            } else {
-                GroupRecord::Other
-            },
-        ),
-        _ => Err(ReplayError::UnknownType(record_type)),
-    }
-}
 
 pub(crate) fn read_value<M: Message>(
     record_type: i16,

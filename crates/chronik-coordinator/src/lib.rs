@@ -22,79 +22,47 @@
 
 mod assignor;
 mod classic;
+mod clock;
 mod cluster;
 mod consumer;
 mod coordinator_shard;
 mod deadlines;
 mod decision;
 mod encoding;
-mod events;
 mod group;
-mod names;
-mod offsets;
-mod pending_offsets;
+mod memory;
 mod placement;
-mod refusal;
-mod reply;
-mod request;
-mod room;
-mod settings;
 mod shard;
 mod share;
-mod shared;
 mod streams;
 pub mod transaction;
 
-use chronik_types::{Instant, Timestamp};
-
 pub use assignor::Assignor;
+pub use clock::Now;
 pub use cluster::{ClusterMetadata, GroupTiming, StreamsConfig};
 pub use consumer::{ConsumerHeartbeat, PatternMatch};
 pub use coordinator_shard::CoordinatorShard;
-pub use decision::{AppendFailed, BatchKind, Decision, FollowUp};
+pub use decision::{After, Answer, AppendFailed, BatchKind, Decision, Ticket};
 pub use encoding::{Record, ReplayError};
-pub use events::GroupEvent;
-pub use group::GroupState;
-pub use offsets::Committed;
-pub use placement::partition_of;
-pub use refusal::Refusal;
-pub use reply::{After, Answer, Reply, Ticket};
-pub use request::{
+pub use group::events::GroupEvent;
+pub use group::offsets::Committed;
+pub use group::refusal::Refusal;
+pub use group::reply::{InternalTopic, Reply};
+pub use group::request::{
     Client, CommitPartition, CommitTopic, DeleteTopic, FetchTopic, Heartbeat, JoinGroup,
-    LeaveGroup, Leaver, ListGroups, OffsetCommit, OffsetDelete, OffsetFetch, Protocol, Request,
+    LeaveGroup, Leaver, ListGroups, OffsetCommit, OffsetDelete, OffsetFetch, Protocol,
     ShareRequest, SyncGroup, TxnOffsetCommit,
 };
-pub use room::CoordinatorMemory;
-pub use settings::Settings;
-pub use shard::{Facts, GroupShard, GroupView, MemberView};
+pub use group::settings::Settings;
+pub use group::share_state::{
+    ShareOffset, ShareOperation, ShareOwner, ShareResult, ShareSnapshot, StoredRange, StoredState,
+};
+pub use group::view::{GroupState, GroupView, MemberView};
+pub use memory::CoordinatorMemory;
+pub use placement::partition_of;
+pub use shard::{Facts, FollowUp, GroupShard, Request};
 pub use share::{
     Acknowledgement, AcquireLimit, Acquired, BatchSpan, DeadLetter, DeadLetterCause, Delivery,
-    DeliverySettings, ShareOffset, ShareOperation, ShareOwner, ShareResult, ShareSnapshot,
-    StoredRange, StoredState,
+    DeliverySettings,
 };
-pub use streams::{InternalTopic, StreamsHeartbeat};
-
-/// The moment of a call: sessions run on the monotonic clock, retention on the wall's.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Now {
-    /// The monotonic clock.
-    pub instant: Instant,
-    /// The wall clock.
-    pub wall: Timestamp,
-    /// Whether the wall clock may be far off, so that nothing may be deleted for its age.
-    pub is_expiry_suspended: bool,
-    /// When this process loaded its first shard of this kind; `None` stands for long ago.
-    pub serving_since: Option<Instant>,
-}
-
-impl Now {
-    /// How long a shard that is loaded now waits for its first check of what has expired. After a start,
-    /// clients get the whole `interval` to return. Later there is no wait, because leadership may move
-    /// more often than that.
-    fn grace(self, interval: std::time::Duration) -> std::time::Duration {
-        match self.serving_since {
-            Some(since) if self.instant.since(since) < interval => interval,
-            _ => std::time::Duration::ZERO,
-        }
-    }
-}
+pub use streams::StreamsHeartbeat;

@@ -18,27 +18,35 @@ use chronik_types::{
 use chronik_variants::BrokenVariant;
 use indexmap::IndexMap;
 
-use crate::Now;
+use self::group::{Group, GroupKind};
+use self::record::GroupRecord;
+pub use self::request::Request;
+pub use self::step::FollowUp;
+use self::step::Step;
+use crate::clock::Now;
 use crate::cluster::ClusterMetadata;
 use crate::coordinator_shard::CoordinatorShard;
 use crate::deadlines::{Kind, Timer};
-use crate::decision::{AppendFailed, BatchKind, Decision, FollowUp, Step};
-use crate::encoding::{self, GroupRecord, Record, ReplayError};
-use crate::events::GroupEvent;
-use crate::group::{Group, GroupKind, GroupState};
-use crate::names::{Names, Seeded};
-use crate::offsets::Committed;
-use crate::pending_offsets::OffsetKey;
-use crate::reply::{After, Answer, Reply, Ticket};
-use crate::request::{Client, Request};
-use crate::settings::Settings;
-use crate::shared::Shared;
+use crate::decision::{After, Answer, AppendFailed, BatchKind, Decision, Ticket};
+use crate::encoding::{Record, ReplayError};
+use crate::group::events::GroupEvent;
+use crate::group::names::{Names, Seeded};
+use crate::group::offsets::Committed;
+use crate::group::pending_offsets::OffsetKey;
+use crate::group::reply::Reply;
+use crate::group::settings::Settings;
+use crate::group::shared::Shared;
+use crate::group::view::{GroupState, GroupView};
 
 mod admin;
+mod classic;
 mod commit;
 mod consumer;
-mod membership;
+pub(crate) mod group;
+mod record;
+mod request;
 mod share;
+mod step;
 mod streams;
 mod transactions;
 
@@ -71,48 +79,6 @@ pub struct Facts {
     pub pending_offsets: usize,
     /// Bytes that members and pending ids hold, as charged against `held_bytes_max`.
     pub held_bytes: usize,
-}
-
-/// A group as plain data.
-#[derive(Clone, PartialEq, Debug)]
-pub struct GroupView {
-    /// Its id.
-    pub id: Str,
-    /// `classic`, or the name of its [`GroupProtocol`].
-    pub group_type: &'static str,
-    /// Its state.
-    pub state: GroupState,
-    /// Its generation, 0 before the first; or the group epoch.
-    pub generation: i32,
-    /// What it is about.
-    pub protocol_type: Option<Str>,
-    /// The protocol of the generation, or the server-side assignor.
-    pub protocol: Option<Str>,
-    /// The member that assigns.
-    pub leader: Option<Str>,
-    /// Its members, by id.
-    pub members: Vec<MemberView>,
-    /// Ids that were given out and not used yet.
-    pub pending_members: usize,
-    /// Committed offsets, by topic and partition.
-    pub offsets: Vec<(String, PartitionId, Committed)>,
-    /// How many more there are.
-    pub offsets_left_out: usize,
-    /// The last events, the oldest first.
-    pub events: Vec<GroupEvent>,
-}
-
-/// A member as plain data.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct MemberView {
-    /// Its id.
-    pub id: Str,
-    /// The instance of a static member.
-    pub instance: Option<Str>,
-    /// Its client.
-    pub client: Client,
-    /// What it was assigned; opaque.
-    pub assignment: Bytes,
 }
 
 /// Offsets of a deleted topic that still have to go.
@@ -277,7 +243,7 @@ impl CoordinatorShard for GroupShard {
                 }
                 (GroupKind::Consumer(group), kind) => group.timer_is_due(sh, now, kind).into(),
                 (GroupKind::Share(group), kind) => group.members.timer_is_due(sh, now, kind).into(),
-                (GroupKind::Streams(group), kind) => group.timer_is_due(sh, now, kind),
+                (GroupKind::Streams(group), kind) => group.timer_is_due(sh, now, kind).into(),
             };
             self.remove_if_gone(&id);
             let sh = &self.shared;
@@ -594,7 +560,7 @@ impl GroupShard {
         key: Option<&Bytes>,
         value: Option<&Bytes>,
     ) -> Result<Option<Str>, ReplayError> {
-        match encoding::read(key, value)? {
+        match record::read(key, value)? {
             GroupRecord::Offset(key, value) => {
                 let key = OffsetKey {
                     group: key.group,

@@ -13,13 +13,12 @@
 
 mod delivery;
 mod record;
-mod snapshot;
 
 use std::collections::BTreeMap;
 
 use chronik_protocol::{EncodeError, Str};
 use chronik_types::{
-    ChronikVersion, ErrorCode, GroupProtocol, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId,
+    ChronikVersion, ErrorCode, GroupProtocol, Offset, PartitionId, Timestamp, TopicId,
 };
 use chronik_variants::BrokenVariant;
 
@@ -28,45 +27,15 @@ pub use self::delivery::{
     DeliverySettings,
 };
 pub(crate) use self::record::read as read_record;
-pub use self::snapshot::{ShareOwner, ShareSnapshot, StoredRange, StoredState};
-use crate::Now;
 use crate::assignor::Partition;
+use crate::clock::Now;
 use crate::consumer::ConsumerGroup;
 use crate::encoding::Record;
-use crate::events::Events;
-use crate::shared::Shared;
-
-/// What the leader of a partition requests for a group's state of it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum ShareOperation {
-    /// Become the owner, and read the state.
-    Load {
-        /// The leader epoch since which the sender leads.
-        leader_epoch: LeaderEpoch,
-        /// The start offset if there is no state yet.
-        start: Offset,
-    },
-    /// Store a snapshot.
-    Write(ShareSnapshot),
-}
-
-/// The result of a [`ShareOperation`]; a load returns the state.
-pub type ShareResult = Result<Option<ShareSnapshot>, ErrorCode>;
-
-/// The progress of a share group in one partition.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ShareOffset {
-    /// The topic.
-    pub topic: TopicId,
-    /// The partition.
-    pub partition: PartitionId,
-    /// All records before it are finished.
-    pub start: Offset,
-    /// How many later records are finished too.
-    pub finished: i64,
-    /// The leader epoch of the last owner; 0 after a reset.
-    pub leader_epoch: i32,
-}
+use crate::group::events::Events;
+use crate::group::share_state::{
+    ShareOffset, ShareOperation, ShareOwner, ShareResult, ShareSnapshot, StoredRange,
+};
+use crate::group::shared::Shared;
 
 /// A snapshot with the time at which it was stored.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -26,21 +26,19 @@ use std::time::Duration;
 use chronik_protocol::{EncodeError, Str};
 use chronik_types::{GroupProtocol, Instant, Timestamp};
 
-pub use self::layout::InternalTopic;
 use self::layout::Layout;
 use self::offsets::Reports;
 pub(crate) use self::record::read as read_record;
 pub use self::request::StreamsHeartbeat;
 pub(crate) use self::state::Change;
 use self::state::State;
-use crate::Now;
+use crate::clock::Now;
 use crate::deadlines::{Kind, Timer};
-use crate::decision::Step;
+use crate::decision::Ticket;
 use crate::encoding::Record;
-use crate::events::Events;
-use crate::group::GroupState;
-use crate::reply::Ticket;
-use crate::shared::Shared;
+use crate::group::events::Events;
+use crate::group::shared::Shared;
+use crate::group::view::GroupState;
 
 /// The wait after a timer's records could not be appended.
 const RETRY: Duration = Duration::from_secs(1);
@@ -75,12 +73,6 @@ pub(crate) struct Outcome {
     is_reconciled: bool,
     /// The timer to arm again if the append fails.
     retry: Option<Kind>,
-}
-
-impl From<Outcome> for Step {
-    fn from(outcome: Outcome) -> Self {
-        Self::Streams(Box::new(outcome))
-    }
 }
 
 impl StreamsGroup {
@@ -162,12 +154,12 @@ impl StreamsGroup {
         sh.disarm(&self.id, Kind::Rebalance(id.clone()));
         let member = self.state.members.get(id);
         if let Some(member) = member.filter(|_| !self.state.current(id).revoking.is_empty()) {
-            let ends = now.instant + crate::request::millis(member.rebalance_timeout_ms);
+            let ends = now.instant + crate::group::request::millis(member.rebalance_timeout_ms);
             sh.arm(&self.id, Kind::Rebalance(id.clone()), ends);
         }
     }
 
-    pub(crate) fn timer_is_due(&mut self, sh: &mut Shared, now: Now, kind: Kind) -> Step {
+    pub(crate) fn timer_is_due(&mut self, sh: &mut Shared, now: Now, kind: Kind) -> Outcome {
         let mut outcome = Outcome {
             group: self.id.clone(),
             retry: Some(kind.clone()),
@@ -182,11 +174,7 @@ impl StreamsGroup {
             Kind::Assign => self.assign(sh, now, &mut outcome),
             Kind::Join | Kind::Sync | Kind::Pending(_) | Kind::Downgrade | Kind::Expiry => {}
         }
-        // A decision without records is dropped.
-        match sh.records.is_empty() && !sh.unwritable {
-            true => Step::Nothing,
-            false => outcome.into(),
-        }
+        outcome
     }
 
     /// Sets the timers and logs the events of a decision whose records were appended, or were not.
@@ -240,7 +228,7 @@ impl StreamsGroup {
             }
             Some(reason) => {
                 let was_rebalancing = std::mem::replace(&mut self.is_rebalancing, true);
-                events.push(crate::events::rebalance(was_rebalancing, reason));
+                events.push(crate::group::events::rebalance(was_rebalancing, reason));
             }
             None if outcome.is_reconciled && self.state() == GroupState::Stable => {
                 self.is_rebalancing = false;

@@ -33,7 +33,7 @@ pub use request::{
 };
 pub use shard::{FollowUp, TransactionShard};
 
-use crate::CoordinatorMemory;
+use crate::memory::CoordinatorMemory;
 
 /// What the shards of a node share.
 #[derive(Clone, Debug)]

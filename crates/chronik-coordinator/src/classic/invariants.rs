@@ -1,7 +1,7 @@
 //! What is true of a group between any two calls.
 
 use super::{ClassicGroup, ClassicState};
-use crate::shared::Shared;
+use crate::group::shared::Shared;
 
 impl ClassicGroup {
     /// Panics if an invariant of the group does not hold. Gives what its members hold, in bytes.

@@ -16,13 +16,14 @@ use super::{
     ClassicGroup, ClassicState, Pending, answer_join, answer_sync, join_error, sync_error, words,
 };
 use crate::classic::member::{
-    MEMBER_EXTRA, Member, Parked, detached, join_weight, new_id, pending_weight, truncated,
+    MEMBER_EXTRA, Member, Parked, detached, join_weight, new_id, pending_weight,
 };
+use crate::clock::Now;
 use crate::deadlines::Kind;
-use crate::reply::{After, Reply, Ticket};
-use crate::request::{JoinGroup, PROTOCOLS_MAX, Protocol};
-use crate::shared::Shared;
-use crate::{AppendFailed, Now};
+use crate::decision::{After, AppendFailed, Ticket};
+use crate::group::reply::Reply;
+use crate::group::request::{JoinGroup, PROTOCOLS_MAX, Protocol, truncated};
+use crate::group::shared::Shared;
 
 /// How long a member's first JoinGroup may wait: without an id it can send no heartbeat.
 const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);

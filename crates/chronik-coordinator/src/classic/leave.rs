@@ -6,10 +6,10 @@ use chronik_protocol::generated::leave_group_response::MemberResponse;
 use chronik_types::ErrorCode;
 
 use super::{ClassicGroup, words};
-use crate::Now;
+use crate::clock::Now;
 use crate::deadlines::Kind;
-use crate::request::{LeaveGroup, Leaver};
-use crate::shared::Shared;
+use crate::group::request::{LeaveGroup, Leaver};
+use crate::group::shared::Shared;
 
 impl ClassicGroup {
     /// Each leaver is judged for itself; the group rebalances once.

@@ -8,8 +8,8 @@ use chronik_protocol::Str;
 use chronik_protocol::generated::group_metadata_value::MemberMetadata;
 use chronik_types::{Instant, Uuid};
 
-use crate::reply::Ticket;
-use crate::request::{Client, JoinGroup, Protocol, millis};
+use crate::decision::Ticket;
+use crate::group::request::{Client, JoinGroup, Protocol, as_millis, millis, truncated};
 
 /// What a member costs beside its texts, in bytes.
 const OVERHEAD: usize = 256;
@@ -181,15 +181,6 @@ pub(crate) fn new_id(join: &JoinGroup) -> Str {
     format!("{prefix}-{}", hyphenated(join.new_member)).into()
 }
 
-/// The start of a text, at most `max` bytes.
-pub(crate) fn truncated(text: &str, max: usize) -> &str {
-    let mut end = max.min(text.len());
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    &text[..end]
-}
-
 /// As Java writes a UUID.
 fn hyphenated(uuid: Uuid) -> String {
     let hex: String = uuid
@@ -205,8 +196,4 @@ fn hyphenated(uuid: Uuid) -> String {
         &hex[20..],
     ];
     parts.join("-")
-}
-
-pub(crate) fn as_millis(timeout: Duration) -> i32 {
-    i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
 }

@@ -8,11 +8,11 @@ use chronik_protocol::Str;
 use chronik_types::{CollectBTree, ErrorCode, REBALANCE_STARTED};
 
 use super::{ClassicGroup, ClassicState, JoinPhase, answer_join, answer_sync, sync_error};
-use crate::Now;
+use crate::clock::Now;
 use crate::deadlines::Kind;
-use crate::reply::After;
-use crate::request::Protocol;
-use crate::shared::Shared;
+use crate::decision::After;
+use crate::group::request::Protocol;
+use crate::group::shared::Shared;
 
 /// The least to wait for static members of which none has joined.
 const NOBODY_JOINED_WAIT: Duration = Duration::from_secs(1);

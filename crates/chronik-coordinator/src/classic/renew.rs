@@ -10,7 +10,7 @@ use chronik_protocol::generated::group_metadata_value::MemberMetadata;
 
 use super::{ClassicGroup, release};
 use crate::classic::member::timeouts;
-use crate::request::Protocol;
+use crate::group::request::Protocol;
 
 impl ClassicGroup {
     /// Takes over what the log says of a member. The caller charges what it holds then.

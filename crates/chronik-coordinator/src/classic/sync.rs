@@ -8,11 +8,12 @@ use chronik_types::{CollectBTree, ErrorCode};
 
 use super::join::park;
 use super::{ClassicGroup, ClassicState, answer_sync, sync_error};
+use crate::clock::Now;
 use crate::deadlines::Kind;
-use crate::reply::{After, Reply, Ticket};
-use crate::request::{Heartbeat, SyncGroup};
-use crate::shared::Shared;
-use crate::{AppendFailed, Now};
+use crate::decision::{After, AppendFailed, Ticket};
+use crate::group::reply::Reply;
+use crate::group::request::{Heartbeat, SyncGroup};
+use crate::group::shared::Shared;
 
 impl ClassicGroup {
     /// A member syncs. True if it is the leader, whose assignment has to be stored first; the

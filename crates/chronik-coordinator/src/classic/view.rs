@@ -6,11 +6,10 @@ use chronik_variants::BrokenVariant;
 
 use super::member::Member;
 use super::{ClassicGroup, ClassicState, GROUP_TYPE};
-use crate::Now;
-use crate::group::GroupState;
-use crate::request::OffsetCommit;
-use crate::shard::{GroupView, MemberView};
-use crate::shared::Shared;
+use crate::clock::Now;
+use crate::group::request::OffsetCommit;
+use crate::group::shared::Shared;
+use crate::group::view::{GroupState, GroupView, MemberView};
 
 impl ClassicGroup {
     /// Metadata and assignments are shown of a stable group only.

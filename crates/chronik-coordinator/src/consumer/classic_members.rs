@@ -18,18 +18,19 @@ use super::draft::Draft;
 use super::member::{ClassicMember, Member, topic_list};
 use super::state::{Change, State};
 use super::{ConsumerGroup, Outcome, RebalanceTimer};
-use crate::Now;
 use crate::assignor::by_topic;
 use crate::classic::member::{detached, new_id};
 use crate::classic::{CONSUMER, join_error, left, subscription, sync_error, words};
+use crate::clock::Now;
 use crate::cluster::ClusterMetadata;
 use crate::deadlines::Kind;
-use crate::refusal::Refusal;
-use crate::reply::{Reply, Ticket};
-use crate::request::{
+use crate::decision::Ticket;
+use crate::group::refusal::Refusal;
+use crate::group::reply::Reply;
+use crate::group::request::{
     Heartbeat, JoinGroup, LeaveGroup, Leaver, PROTOCOLS_MAX, Protocol, SyncGroup, not_empty,
 };
-use crate::shared::Shared;
+use crate::group::shared::Shared;
 
 impl ConsumerGroup {
     pub(crate) fn classic_join(

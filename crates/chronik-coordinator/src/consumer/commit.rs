@@ -8,7 +8,7 @@ use chronik_types::ErrorCode;
 
 use super::ConsumerGroup;
 use crate::assignor::Partition;
-use crate::request::{CommitTopic, OffsetCommit};
+use crate::group::request::{CommitTopic, OffsetCommit};
 
 impl ConsumerGroup {
     pub(crate) fn check_commit(

@@ -10,11 +10,12 @@ use super::member::{Member, STATIC_LEAVE_EPOCH, topic_list};
 use super::request::PatternMatch;
 use super::state::{Change, GroupEpoch, Matches, State, TargetEpoch};
 use super::{ConsumerGroup, Outcome, encode};
-use crate::Now;
-use crate::classic::member::truncated;
-use crate::group::{GroupState, group_weight};
-use crate::refusal::Refusal;
-use crate::shared::Shared;
+use crate::clock::Now;
+use crate::group::group_weight;
+use crate::group::refusal::Refusal;
+use crate::group::request::truncated;
+use crate::group::shared::Shared;
+use crate::group::view::GroupState;
 
 /// The most regular expressions in one group.
 const PATTERNS_MAX: usize = 1_000;
@@ -273,7 +274,7 @@ impl Draft<'_> {
             self.write(Change::TargetEpoch(Some(TargetEpoch { epoch, at })));
             self.outcome.events.push("the group is empty".to_owned());
         } else {
-            let event = crate::events::rebalance(self.was_rebalancing, &reason);
+            let event = crate::group::events::rebalance(self.was_rebalancing, &reason);
             self.outcome.events.push(event);
         }
     }

@@ -12,14 +12,14 @@ use super::member::{Current, Member, STATIC_LEAVE_EPOCH};
 use super::request::ConsumerHeartbeat;
 use super::state::{Change, State};
 use super::{ConsumerGroup, Outcome, RebalanceTimer};
-use crate::Now;
 use crate::assignor::{by_topic, of_topic};
-use crate::classic::member::as_millis;
-use crate::group::Group;
-use crate::refusal::Refusal;
-use crate::reply::{Reply, Ticket};
-use crate::request::not_empty;
-use crate::shared::Shared;
+use crate::clock::Now;
+use crate::decision::Ticket;
+use crate::group::refusal::Refusal;
+use crate::group::reply::Reply;
+use crate::group::request::{as_millis, not_empty};
+use crate::group::shared::Shared;
+use crate::shard::group::Group;
 
 /// The least time between two matches of a regular expression, when topics or ACLs have changed.
 const MATCH_INTERVAL_MIN: Duration = Duration::from_secs(10);

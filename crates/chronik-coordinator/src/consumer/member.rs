@@ -9,7 +9,7 @@ use chronik_types::CollectBTree;
 
 use crate::assignor::Partition;
 use crate::classic::member::protocols_weight;
-use crate::request::{Client, Protocol};
+use crate::group::request::{Client, Protocol};
 
 /// The epoch of a static member that has left and whose instance may come back.
 pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;

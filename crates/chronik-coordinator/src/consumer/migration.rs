@@ -15,13 +15,14 @@ use super::member::{ClassicMember, Current, Held, Member};
 use super::state::{Change, GroupEpoch, TargetEpoch};
 use super::{ConsumerGroup, Outcome};
 use crate::assignor::{Partitions, of_topic};
-use crate::classic::member::{self as classic, as_millis};
-use crate::classic::{CONSUMER, ClassicGroup, subscription};
+use crate::classic::{CONSUMER, ClassicGroup, member as classic, subscription};
+use crate::clock::Now;
 use crate::deadlines::Kind;
-use crate::group::{Group, GroupKind};
-use crate::refusal::Refusal;
-use crate::shared::Shared;
-use crate::{Now, encoding};
+use crate::encoding;
+use crate::group::refusal::Refusal;
+use crate::group::request::as_millis;
+use crate::group::shared::Shared;
+use crate::shard::group::{Group, GroupKind};
 
 impl Draft<'_> {
     /// Replaces a classic group with this one, which is new.

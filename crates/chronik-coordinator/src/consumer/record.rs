@@ -35,9 +35,8 @@ use chronik_types::{CollectBTree, Timestamp, TopicId};
 use super::member::{ClassicMember, Current, Held, Member, topic_list};
 use super::state::{Change, GroupEpoch, Matches, TargetEpoch};
 use crate::assignor::{Partitions, by_topic, of_topic};
-use crate::classic::member::as_millis;
 use crate::encoding::{Record, ReplayError, read_value, record};
-use crate::request::{Client, Protocol, millis, not_empty};
+use crate::group::request::{Client, Protocol, as_millis, millis, not_empty};
 
 /// Kafka's member states.
 const STABLE: i8 = 0;

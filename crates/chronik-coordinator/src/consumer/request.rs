@@ -10,11 +10,8 @@ use chronik_protocol::generated::{
 use chronik_types::{ErrorCode, GroupProtocol, TopicId, Uuid};
 
 use super::member::{STATIC_LEAVE_EPOCH, topic_list};
-use crate::refusal::Refusal;
-use crate::request::{Client, millis};
-
-/// The longest member, instance or rack id, in bytes. Ids are part of keys and of timers.
-pub(crate) const ID_BYTES_MAX: usize = 1024;
+use crate::group::refusal::Refusal;
+use crate::group::request::{Client, ID_BYTES_MAX, millis};
 
 /// ConsumerGroupHeartbeat v0-1 or ShareGroupHeartbeat v1. A field that is `None` has not changed since
 /// the last heartbeat.

@@ -30,7 +30,7 @@ use super::member::{Current, Member, topic_list};
 use super::state::{Change, GroupEpoch, TargetEpoch};
 use crate::assignor::{Partitions, by_topic, of_topic};
 use crate::encoding::{Record, ReplayError, read_value, record};
-use crate::request::Client;
+use crate::group::request::Client;
 
 /// Decodes a record whose type has been read from `key`. `None` if it is not one of these.
 pub(crate) fn read(

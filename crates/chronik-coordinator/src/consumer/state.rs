@@ -11,7 +11,7 @@ use chronik_types::{CollectBTree, Timestamp};
 
 use super::member::{Current, Held, Member};
 use crate::assignor::{Partition, Partitions};
-use crate::group::GroupState;
+use crate::group::view::GroupState;
 
 /// The epoch of a new group and of its empty target assignment.
 const FIRST_EPOCH: i32 = 1;

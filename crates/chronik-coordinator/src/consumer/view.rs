@@ -8,7 +8,7 @@ use chronik_types::{CollectBTree, GroupProtocol};
 use super::ConsumerGroup;
 use crate::assignor::{Partitions, by_topic};
 use crate::cluster::ClusterMetadata;
-use crate::shared::Shared;
+use crate::group::shared::Shared;
 
 impl ConsumerGroup {
     pub(crate) fn describe(&self, sh: &Shared) -> DescribedGroup {

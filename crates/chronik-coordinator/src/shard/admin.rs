@@ -7,14 +7,17 @@ use chronik_protocol::generated::delete_groups_response::DeletableGroupResult;
 use chronik_protocol::generated::describe_groups_response::DescribedGroup;
 use chronik_types::{CollectBTree, ErrorCode, GroupProtocol, PartitionId, TopicId};
 
+use super::group::{Group, GroupKind, TOMBSTONES_MAX};
+use super::step::Step;
 use super::{Expunge, GroupShard};
-use crate::classic;
-use crate::decision::{AppendFailed, Step};
-use crate::group::{Group, GroupKind, GroupState, TOMBSTONES_MAX};
-use crate::pending_offsets::OffsetKey;
-use crate::reply::{After, Reply, Ticket};
-use crate::request::ListGroups;
-use crate::{Now, encoding, offsets};
+use crate::clock::Now;
+use crate::decision::{After, AppendFailed, Ticket};
+use crate::group::offsets;
+use crate::group::pending_offsets::OffsetKey;
+use crate::group::reply::Reply;
+use crate::group::request::ListGroups;
+use crate::group::view::GroupState;
+use crate::{classic, encoding};
 
 impl GroupShard {
     /// Offsets of topics that are not `known` go, if they tell the topic's id: those of a topic

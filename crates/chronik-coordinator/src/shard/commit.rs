@@ -20,15 +20,17 @@ use chronik_types::{
 use chronik_variants::BrokenVariant;
 
 use super::GroupShard;
-use crate::decision::{AppendFailed, Step};
+use super::step::Step;
+use crate::clock::Now;
+use crate::decision::{After, AppendFailed, Ticket};
+use crate::encoding;
 use crate::group::group_weight;
-use crate::offsets::{self, Committed, GroupOffsets};
-use crate::pending_offsets::pending_weight;
-use crate::reply::{After, Reply, Ticket};
-use crate::request::{
+use crate::group::offsets::{self, Committed, GroupOffsets};
+use crate::group::pending_offsets::pending_weight;
+use crate::group::reply::Reply;
+use crate::group::request::{
     CommitPartition, CommitTopic, FetchTopic, OffsetCommit, OffsetDelete, OffsetFetch,
 };
-use crate::{Now, encoding};
 
 impl GroupShard {
     /// With a `producer`, the offsets are part of its transaction.

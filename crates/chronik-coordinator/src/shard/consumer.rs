@@ -8,14 +8,15 @@ use chronik_protocol::generated::consumer_group_describe_response::DescribedGrou
 use chronik_types::{ErrorCode, GroupProtocol};
 
 use super::GroupShard;
-use crate::Now;
+use super::group::{Group, GroupKind};
+use super::step::Step;
 use crate::classic::join_error;
+use crate::clock::Now;
 use crate::consumer::{ConsumerGroup, ConsumerHeartbeat, Outcome};
-use crate::decision::{AppendFailed, Step};
-use crate::events::Events;
-use crate::group::{Group, GroupKind};
-use crate::refusal::Refusal;
-use crate::reply::{After, Reply, Ticket};
+use crate::decision::{After, AppendFailed, Ticket};
+use crate::group::events::Events;
+use crate::group::refusal::Refusal;
+use crate::group::reply::Reply;
 
 impl GroupShard {
     pub(super) fn consumer_heartbeat(

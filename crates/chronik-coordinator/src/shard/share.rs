@@ -4,16 +4,19 @@ use chronik_protocol::Str;
 use chronik_types::{ErrorCode, Offset, PartitionId, TopicId};
 
 use super::GroupShard;
-use crate::Now;
+use super::group::GroupKind;
+use super::step::Step;
 use crate::assignor::Partition;
-use crate::decision::{AppendFailed, Step};
-use crate::events::Events;
-use crate::group::{GroupKind, group_weight};
-use crate::refusal::Refusal;
-use crate::reply::{After, Reply, Ticket};
-use crate::request::ShareRequest;
-use crate::share::{ShareGroup, ShareOffset};
-use crate::shared::Shared;
+use crate::clock::Now;
+use crate::decision::{After, AppendFailed, Ticket};
+use crate::group::events::Events;
+use crate::group::group_weight;
+use crate::group::refusal::Refusal;
+use crate::group::reply::Reply;
+use crate::group::request::ShareRequest;
+use crate::group::share_state::ShareOffset;
+use crate::group::shared::Shared;
+use crate::share::ShareGroup;
 
 impl GroupShard {
     pub(super) fn share(

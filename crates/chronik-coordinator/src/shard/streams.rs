@@ -7,12 +7,13 @@ use chronik_protocol::generated::streams_group_describe_response::DescribedGroup
 use chronik_types::ErrorCode;
 
 use super::GroupShard;
-use crate::Now;
-use crate::decision::{AppendFailed, Step};
-use crate::events::Events;
-use crate::group::{Group, GroupKind};
-use crate::refusal::Refusal;
-use crate::reply::{After, Reply, Ticket};
+use super::group::{Group, GroupKind};
+use super::step::Step;
+use crate::clock::Now;
+use crate::decision::{After, AppendFailed, Ticket};
+use crate::group::events::Events;
+use crate::group::refusal::Refusal;
+use crate::group::reply::Reply;
 use crate::streams::{Outcome, StreamsGroup, StreamsHeartbeat};
 
 impl GroupShard {

@@ -15,10 +15,11 @@ use chronik_protocol::generated::offset_fetch_response::{
 };
 use chronik_types::{ErrorCode, PartitionId, ProducerId, TransactionResult};
 
-use super::GroupShard;
-use crate::encoding::{self, GroupRecord, ReplayError};
-use crate::offsets::Committed;
-use crate::pending_offsets::{OffsetKey, PendingOffsets};
+use super::record::GroupRecord;
+use super::{GroupShard, record};
+use crate::encoding::ReplayError;
+use crate::group::offsets::Committed;
+use crate::group::pending_offsets::{OffsetKey, PendingOffsets};
 
 impl GroupShard {
     /// Only offsets are written in transactions; any other record is ignored.
@@ -28,7 +29,7 @@ impl GroupShard {
         key: Option<&Bytes>,
         value: Option<&Bytes>,
     ) -> Result<(), ReplayError> {
-        if let GroupRecord::Offset(key, Some(value)) = encoding::read(key, value)? {
+        if let GroupRecord::Offset(key, Some(value)) = record::read(key, value)? {
             self.group_or_new(&key.group);
             let key = OffsetKey::new(&key.group, &key.topic, PartitionId::new(key.partition));
             let offset = Committed::from_value(&value);

@@ -25,7 +25,7 @@ use chronik_variants::BrokenVariant;
 
 pub use self::acknowledge::Acknowledgement;
 pub use self::acquire::{AcquireLimit, Acquired, BatchSpan};
-use super::snapshot::{ShareSnapshot, StoredRange, StoredState};
+use crate::group::share_state::{ShareSnapshot, StoredRange, StoredState};
 
 /// The group's configuration that delivery depends on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

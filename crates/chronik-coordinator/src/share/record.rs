@@ -11,9 +11,9 @@ use chronik_protocol::{Decoder, EncodeError, Message, Str};
 use chronik_types::{Offset, Timestamp, TopicId};
 
 use super::Stored;
-use super::snapshot::{ShareOwner, ShareSnapshot, StoredRange, StoredState};
 use crate::assignor::Partition;
 use crate::encoding::{Record, ReplayError, SHARE_STATE_TYPE, read_value, record};
+use crate::group::share_state::{ShareOwner, ShareSnapshot, StoredRange, StoredState};
 
 /// Decodes a record whose type has been read from `key`.
 pub(crate) fn read(

@@ -8,7 +8,7 @@ use chronik_types::ErrorCode;
 
 use super::StreamsGroup;
 use super::state::{Current, Role, Task};
-use crate::request::{CommitTopic, OffsetCommit};
+use crate::group::request::{CommitTopic, OffsetCommit};
 
 impl StreamsGroup {
     pub(crate) fn check_commit(

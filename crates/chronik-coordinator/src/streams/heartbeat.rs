@@ -13,11 +13,11 @@ use super::state::{
     Change, Current, Member, Role, STATIC_LEAVE_EPOCH, TargetEpoch, Tasks, Topology,
 };
 use super::{Outcome, StreamsGroup};
-use crate::Now;
-use crate::classic::member::truncated;
+use crate::clock::Now;
 use crate::group::group_weight;
-use crate::refusal::Refusal;
-use crate::shared::Shared;
+use crate::group::refusal::Refusal;
+use crate::group::request::truncated;
+use crate::group::shared::Shared;
 
 impl StreamsGroup {
     /// Gathers the records of a heartbeat. After an error there are none.

@@ -11,24 +11,12 @@ use chronik_types::CollectBTree;
 
 use super::state::Topology;
 use crate::cluster::ClusterMetadata;
+use crate::group::reply::InternalTopic;
 
 /// The most tasks of a group.
 const TASKS_MAX: usize = 100_000;
 /// The most topics that a status names.
 const NAMED_MAX: usize = 10;
-
-/// An internal topic that a Streams group needs and that does not exist.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct InternalTopic {
-    /// Its name.
-    pub name: Str,
-    /// Its partition count.
-    pub partitions: usize,
-    /// `None` for the cluster's default.
-    pub replication_factor: Option<i16>,
-    /// Its configuration.
-    pub configs: Vec<(Str, Str)>,
-}
 
 /// Why a topology has no tasks to assign.
 #[derive(Clone, PartialEq, Eq, Debug)]

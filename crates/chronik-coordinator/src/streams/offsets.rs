@@ -11,8 +11,8 @@ use chronik_types::ErrorCode;
 
 use super::request::StreamsHeartbeat;
 use super::state::Task;
-use crate::refusal::Refusal;
-use crate::shared::Shared;
+use crate::group::refusal::Refusal;
+use crate::group::shared::Shared;
 
 /// For each task, the sum of the offsets of its changelogs.
 pub(super) type TaskOffsets = BTreeMap<Task, i64>;

@@ -13,9 +13,8 @@ use chronik_types::ErrorCode;
 use super::offsets::{self, TaskOffsets};
 use super::record::of_subtopology;
 use super::state::{Member, Role, STATIC_LEAVE_EPOCH, Tasks, Topology};
-use crate::consumer::ID_BYTES_MAX;
-use crate::refusal::Refusal;
-use crate::request::Client;
+use crate::group::refusal::Refusal;
+use crate::group::request::{Client, ID_BYTES_MAX};
 
 /// A valid StreamsGroupHeartbeat, v0-1.
 #[derive(Clone, PartialEq, Debug)]

@@ -9,15 +9,16 @@ use chronik_protocol::generated::streams_group_heartbeat_response::{
 };
 use chronik_types::{CollectBTree, GroupProtocol};
 
-use super::layout::{InternalTopic, Layout, Problem, sources};
+use super::layout::{Layout, Problem, sources};
 use super::record::by_subtopology;
 use super::request::StreamsHeartbeat;
 use super::state::{Held, Role};
 use super::{Outcome, StreamsGroup};
-use crate::Now;
-use crate::classic::member::{as_millis, truncated};
-use crate::refusal::Refusal;
-use crate::shared::Shared;
+use crate::clock::Now;
+use crate::group::refusal::Refusal;
+use crate::group::reply::InternalTopic;
+use crate::group::request::{as_millis, truncated};
+use crate::group::shared::Shared;
 
 /// Kafka's status codes.
 const STALE_TOPOLOGY: i8 = 0;

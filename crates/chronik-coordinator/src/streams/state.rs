@@ -11,8 +11,8 @@ pub(super) use chronik_protocol::generated::StreamsGroupMemberMetadataValue as M
 use chronik_protocol::generated::StreamsGroupTopologyValue;
 use chronik_types::{CollectBTree, Timestamp};
 
-use crate::group::GroupState;
-use crate::names::Seeded;
+use crate::group::names::Seeded;
+use crate::group::view::GroupState;
 
 /// The epoch of a new group and of its empty target assignment.
 const FIRST_EPOCH: i32 = 1;

@@ -9,10 +9,10 @@ use super::assignor::{self, Assignee};
 use super::layout::Layout;
 use super::state::{Change, GroupEpoch, TargetEpoch};
 use super::{Outcome, RETRY, StreamsGroup};
-use crate::Now;
+use crate::clock::Now;
 use crate::deadlines::Kind;
-use crate::names::Seeded;
-use crate::shared::Shared;
+use crate::group::names::Seeded;
+use crate::group::shared::Shared;
 
 impl StreamsGroup {
     /// A new group epoch, if `outcome` has a reason for one or the tasks have changed. `topology` is the

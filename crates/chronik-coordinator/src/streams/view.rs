@@ -15,7 +15,7 @@ use super::offsets::TaskOffsets;
 use super::record::by_subtopology;
 use super::response::source_partitions;
 use super::state::{Role, Tasks};
-use crate::shared::Shared;
+use crate::group::shared::Shared;
 
 const ASSIGNOR: &str = "sticky";
 

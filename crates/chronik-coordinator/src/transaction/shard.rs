@@ -23,9 +23,12 @@ use self::timers::Timer;
 use super::metadata::{TransactionMetadata, TransactionState, elapsed};
 use super::request::{EndCause, ListFilter, ListedTransaction, Reply, Request};
 use super::{Settings, record};
+use crate::clock::Now;
+use crate::coordinator_shard::CoordinatorShard;
 use crate::deadlines::Deadlines;
-use crate::room::Charge;
-use crate::{After, Answer, AppendFailed, CoordinatorShard, Decision, Now, ReplayError, Ticket};
+use crate::decision::{After, Answer, AppendFailed, Decision, Ticket};
+use crate::encoding::ReplayError;
+use crate::memory::Charge;
 
 /// See the module's documentation.
 #[derive(Debug)]

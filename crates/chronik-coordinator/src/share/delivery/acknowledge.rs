@@ -4,7 +4,7 @@ use chronik_protocol::Str;
 use chronik_types::{ErrorCode, Instant};
 
 use super::{DeadLetterCause, Delivery, DeliverySettings, State};
-use crate::refusal::Refusal;
+use crate::group::refusal::Refusal;
 
 const GAP: i8 = 0;
 const ACCEPT: i8 = 1;

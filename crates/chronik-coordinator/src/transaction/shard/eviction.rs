@@ -7,10 +7,11 @@ use chronik_types::Timestamp;
 
 use super::timers::{EXPIRY_BYTES_MAX, EXPIRY_IDS_MAX};
 use super::{FollowUp, TransactionShard};
+use crate::clock::Now;
+use crate::decision::{After, Ticket};
 use crate::transaction::eviction::{EvictionPlan, Holdings};
 use crate::transaction::metadata::{TransactionMetadata, elapsed};
 use crate::transaction::request::Reply;
-use crate::{After, Now, Ticket};
 
 /// An id stays at least this long after its last use, and as long as `transaction.max.timeout.ms`: after a
 /// restart Flink commits the transactions of its last checkpoint again.

@@ -7,10 +7,11 @@ use chronik_variants::BrokenVariant;
 
 use super::timers::Timer;
 use super::{FollowUp, TransactionShard};
+use crate::clock::Now;
+use crate::decision::{After, Answer, Decision, Ticket};
 use crate::transaction::metadata::TransactionState;
 use crate::transaction::request::{EndCause, PreparedTransaction, Reply};
 use crate::transaction::transitions;
-use crate::{After, Answer, Decision, Now, Ticket};
 
 /// Transactions in one response to the marker sender.
 const TRANSACTIONS_MAX: usize = 1024;

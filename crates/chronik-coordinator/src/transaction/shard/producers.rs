@@ -7,10 +7,11 @@ use chronik_types::{ErrorCode, Instant};
 
 use super::timers::Timer;
 use super::{FollowUp, TransactionShard};
+use crate::clock::Now;
+use crate::decision::{After, Decision, Ticket};
 use crate::transaction::metadata::{Producer, TransactionMetadata, TransactionState};
 use crate::transaction::request::{EndCause, Operation, ProducerRequest, Reply};
 use crate::transaction::transitions::{Rules, Transition};
-use crate::{After, Decision, Now, Ticket};
 
 /// How long a request waits for markers before it fails with CONCURRENT_TRANSACTIONS.
 const WAIT_MAX: Duration = Duration::from_secs(1);

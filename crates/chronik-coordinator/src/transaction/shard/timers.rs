@@ -7,10 +7,11 @@ use chronik_protocol::Str;
 use chronik_variants::BrokenVariant;
 
 use super::{FollowUp, TransactionShard};
+use crate::clock::Now;
+use crate::decision::Decision;
 use crate::transaction::metadata::elapsed;
 use crate::transaction::request::EndCause;
 use crate::transaction::transitions;
-use crate::{Decision, Now};
 
 /// The first check for expired ids comes early: leadership may move more often than the interval.
 const FIRST_EXPIRY_CHECK: Duration = Duration::from_secs(60);

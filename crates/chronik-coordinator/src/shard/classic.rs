@@ -6,13 +6,16 @@ use chronik_protocol::generated::{
 use chronik_types::{ErrorCode, GroupProtocol, debug_check};
 
 use super::GroupShard;
+use super::group::{Group, GroupKind};
+use super::step::Step;
 use crate::classic::member::join_weight;
 use crate::classic::{ClassicGroup, left};
-use crate::decision::{AppendFailed, Step};
-use crate::group::{Group, GroupKind, group_weight};
-use crate::reply::{After, Reply, Ticket};
-use crate::request::{Heartbeat, JoinGroup, LeaveGroup, PROTOCOLS_MAX, SyncGroup};
-use crate::{Now, encoding};
+use crate::clock::Now;
+use crate::decision::{After, AppendFailed, Ticket};
+use crate::encoding;
+use crate::group::group_weight;
+use crate::group::reply::Reply;
+use crate::group::request::{Heartbeat, JoinGroup, LeaveGroup, PROTOCOLS_MAX, SyncGroup};
 
 /// A group keeps its protocol type without members, and is charged a flat rate for such things (I14).
 const PROTOCOL_TYPE_BYTES_MAX: usize = 255;

@@ -10,57 +10,9 @@ use chronik_protocol::generated::{
     HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest,
     OffsetDeleteRequest, SyncGroupRequest,
 };
-use chronik_types::{
-    LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId, TransactionMarker, Uuid,
-};
+use chronik_types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId, Uuid};
 
-use crate::consumer::ConsumerHeartbeat;
-use crate::share::ShareOperation;
-use crate::streams::StreamsHeartbeat;
-
-/// A request to the groups of one shard. One that names several groups comes once per shard, with
-/// the groups that hash there.
-#[derive(Clone, PartialEq, Debug)]
-pub enum Request {
-    /// Join a group.
-    JoinGroup(JoinGroup),
-    /// Fetch, or as leader hand in, the assignment.
-    SyncGroup(SyncGroup),
-    /// Keep a member's session.
-    Heartbeat(Heartbeat),
-    /// Remove members.
-    LeaveGroup(LeaveGroup),
-    /// Join, stay in or leave a consumer or share group.
-    ConsumerHeartbeat(ConsumerHeartbeat),
-    /// Describe consumer groups by id.
-    DescribeConsumerGroups(Vec<Str>),
-    /// Describe share groups by id, in the form of consumer groups.
-    DescribeShareGroups(Vec<Str>),
-    /// Describe groups of any protocol but the classic one, in the form of consumer groups.
-    DescribeAnyGroups(Vec<Str>),
-    /// Read or change the state of a share group.
-    Share(Str, ShareRequest),
-    /// Join, stay in or leave a Streams group.
-    StreamsHeartbeat(StreamsHeartbeat),
-    /// Describe Streams groups by id.
-    DescribeStreamsGroups(Vec<Str>),
-    /// Commit offsets.
-    OffsetCommit(OffsetCommit),
-    /// Commit offsets in a transaction.
-    TxnOffsetCommit(TxnOffsetCommit),
-    /// End a producer's transaction in this shard.
-    WriteMarker(TransactionMarker),
-    /// Fetch a group's offsets.
-    OffsetFetch(OffsetFetch),
-    /// Delete some offsets of a group.
-    OffsetDelete(OffsetDelete),
-    /// Describe groups by id.
-    DescribeGroups(Vec<Str>),
-    /// List groups.
-    ListGroups(ListGroups),
-    /// Delete groups by id.
-    DeleteGroups(Vec<Str>),
-}
+use crate::group::share_state::ShareOperation;
 
 /// A request about the state of a share group's partitions.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -439,6 +391,22 @@ pub(crate) fn topic_id(id: Uuid) -> Option<TopicId> {
 pub(crate) fn not_empty(text: Str) -> Option<Str> {
     (!text.is_empty()).then_some(text)
 }
+
+pub(crate) fn as_millis(timeout: Duration) -> i32 {
+    i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
+}
+
+/// The start of a text, at most `max` bytes.
+pub(crate) fn truncated(text: &str, max: usize) -> &str {
+    let mut end = max.min(text.len());
+    while !text.is_char_boundary(end) {
+        end -= 1;
+    }
+    &text[..end]
+}
+
+/// The longest member, instance or rack id, in bytes. Ids are part of keys and of timers.
+pub(crate) const ID_BYTES_MAX: usize = 1024;
 
 #[cfg(test)]
 mod tests;

@@ -3,8 +3,8 @@
 use chronik_protocol::Str;
 use chronik_types::ErrorCode;
 
-use crate::classic::member::truncated;
 use crate::decision::AppendFailed;
+use crate::group::request::truncated;
 
 /// An error code with its cause.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -12,8 +12,8 @@ use super::{Group, GroupKind};
 use crate::assignor::Partition;
 use crate::classic::ClassicGroup;
 use crate::consumer::{self, ConsumerGroup};
+use crate::group::shared::Shared;
 use crate::share::{ShareGroup, Stored};
-use crate::shared::Shared;
 use crate::streams::{self, StreamsGroup};
 
 impl Group {

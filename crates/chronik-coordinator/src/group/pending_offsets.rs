@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_protocol::Str;
 use chronik_types::{PartitionId, ProducerId, TransactionResult};
 
-use crate::offsets::Committed;
+use crate::group::offsets::Committed;
 
 /// The key of an offset's record.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

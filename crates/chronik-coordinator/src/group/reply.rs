@@ -13,13 +13,8 @@ use chronik_protocol::generated::{
 };
 use chronik_types::{ErrorCode, GroupProtocol};
 
-use crate::refusal::Refusal;
-use crate::share::{ShareOffset, ShareResult};
-use crate::streams::InternalTopic;
-
-/// A request that waits for its answer. The shell chooses numbers that do not repeat.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Ticket(pub u64);
+use crate::group::refusal::Refusal;
+use crate::group::share_state::{ShareOffset, ShareResult};
 
 /// The answer of each kind of request, as the newest version says it. What older versions say
 /// otherwise is the shell's: a null protocol name as an empty one (JoinGroup before v7), the only
@@ -73,22 +68,15 @@ pub enum Reply {
     DeleteGroups(Vec<DeletableGroupResult>),
 }
 
-/// From when on an answer may be sent.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum After {
-    /// At once.
-    Now,
-    /// Once everything that was appended to the log so far is committed: the answer tells of it.
-    AfterAppended,
-}
-
-/// An answer to a request. A ticket is answered exactly once, unless it was cancelled.
-#[derive(Clone, PartialEq, Debug)]
-pub struct Answer<R> {
-    /// Whom.
-    pub ticket: Ticket,
-    /// What.
-    pub reply: R,
-    /// When.
-    pub after: After,
+/// An internal topic that a Streams group needs and that does not exist.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct InternalTopic {
+    /// Its name.
+    pub name: Str,
+    /// Its partition count.
+    pub partitions: usize,
+    /// `None` for the cluster's default.
+    pub replication_factor: Option<i16>,
+    /// Its configuration.
+    pub configs: Vec<(Str, Str)>,
 }

@@ -6,15 +6,16 @@ use std::sync::Arc;
 use chronik_protocol::{BatchBuilder, BatchHeader, EncodeError, Str};
 use chronik_types::{ErrorCode, Instant};
 
-use crate::Now;
+use crate::clock::Now;
 use crate::cluster::{ClusterMetadata, NoMetadata};
 use crate::deadlines::{Deadlines, Kind, Timer};
+use crate::decision::{After, Answer, Ticket};
 use crate::encoding::Record;
-use crate::pending_offsets::PendingOffsets;
-use crate::refusal::Refusal;
-use crate::reply::{After, Answer, Reply, Ticket};
-use crate::room::Charge;
-use crate::settings::Settings;
+use crate::group::pending_offsets::PendingOffsets;
+use crate::group::refusal::Refusal;
+use crate::group::reply::Reply;
+use crate::group::settings::Settings;
+use crate::memory::Charge;
 
 /// Handed to a group with everything that is asked of it.
 #[derive(Debug)]

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use chronik_types::{REBALANCE_STARTED, Timestamp};
 
-use crate::Now;
-use crate::classic::member::truncated;
-use crate::shared::Shared;
+use crate::clock::Now;
+use crate::group::request::truncated;
+use crate::group::shared::Shared;
 
 /// Events kept per group.
 const EVENTS_MAX: usize = 64;

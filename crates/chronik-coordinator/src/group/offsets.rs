@@ -10,8 +10,8 @@ use chronik_protocol::Str;
 use chronik_protocol::generated::{OffsetCommitKey, OffsetCommitValue};
 use chronik_types::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, Uuid};
 
-use crate::names::Names;
-use crate::request::{leader_epoch, topic_id};
+use crate::group::names::Names;
+use crate::group::request::{leader_epoch, topic_id};
 
 /// A committed offset.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -268,7 +268,7 @@ pub(crate) fn key(group: &Str, topic: &str, partition: PartitionId) -> OffsetCom
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::names::Seeded;
+    use crate::group::names::Seeded;
 
     #[test]
     fn an_offset_is_small_and_comes_back_as_it_was() {

@@ -1,6 +1,6 @@
 //! The delivery state of one partition for one share group, as it is stored.
 
-use chronik_types::{Offset, Timestamp};
+use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
 /// Identifies one load of a state. Only its holder may write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -14,7 +14,7 @@ pub struct ShareOwner {
 }
 
 impl ShareOwner {
-    pub(super) const fn first(now: Timestamp) -> Self {
+    pub(crate) const fn first(now: Timestamp) -> Self {
         Self {
             leader_epoch: 0,
             state_epoch: 0,
@@ -22,7 +22,7 @@ impl ShareOwner {
         }
     }
 
-    pub(super) const fn successor(self, leader_epoch: i32) -> Self {
+    pub(crate) const fn successor(self, leader_epoch: i32) -> Self {
         Self {
             leader_epoch,
             state_epoch: self.state_epoch.wrapping_add(1),
@@ -45,7 +45,7 @@ pub struct ShareSnapshot {
 }
 
 impl ShareSnapshot {
-    pub(super) const fn at(owner: ShareOwner, start: Offset) -> Self {
+    pub(crate) const fn at(owner: ShareOwner, start: Offset) -> Self {
         Self {
             owner,
             sequence: 0,
@@ -105,4 +105,36 @@ impl StoredState {
             _ => Self::Available,
         }
     }
+}
+
+/// What the leader of a partition requests for a group's state of it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ShareOperation {
+    /// Become the owner, and read the state.
+    Load {
+        /// The leader epoch since which the sender leads.
+        leader_epoch: LeaderEpoch,
+        /// The start offset if there is no state yet.
+        start: Offset,
+    },
+    /// Store a snapshot.
+    Write(ShareSnapshot),
+}
+
+/// The result of a [`ShareOperation`]; a load returns the state.
+pub type ShareResult = Result<Option<ShareSnapshot>, ErrorCode>;
+
+/// The progress of a share group in one partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ShareOffset {
+    /// The topic.
+    pub topic: TopicId,
+    /// The partition.
+    pub partition: PartitionId,
+    /// All records before it are finished.
+    pub start: Offset,
+    /// How many later records are finished too.
+    pub finished: i64,
+    /// The leader epoch of the last owner; 0 after a reset.
+    pub leader_epoch: i32,
 }

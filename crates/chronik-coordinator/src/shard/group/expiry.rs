@@ -12,13 +12,15 @@ use std::time::Duration;
 use chronik_protocol::EncodeError;
 use chronik_types::{PartitionId, Timestamp};
 
-use super::{Group, GroupKind, GroupState};
+use super::{Group, GroupKind};
 use crate::classic::{ClassicGroup, ClassicState};
+use crate::clock::Now;
 use crate::deadlines::Kind;
+use crate::encoding;
 use crate::encoding::Record;
-use crate::offsets::{self, Committed};
-use crate::shared::Shared;
-use crate::{Now, encoding};
+use crate::group::offsets::{self, Committed};
+use crate::group::shared::Shared;
+use crate::group::view::GroupState;
 
 /// The most tombstones in one batch of expired offsets or of a deleted topic.
 pub(crate) const TOMBSTONES_MAX: usize = 1000;

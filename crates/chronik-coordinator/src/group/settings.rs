@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::assignor::Assignor;
-use crate::room::CoordinatorMemory;
+use crate::memory::CoordinatorMemory;
 
 /// Kafka's broker settings, and our own bounds.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,0 +1,115 @@
+//! A group of any protocol as ListGroups, the metrics and the node's pages show it.
+
+use chronik_protocol::as_classic_description;
+use chronik_protocol::generated::consumer_group_describe_response::DescribedGroup;
+use chronik_protocol::generated::list_groups_response::ListedGroup;
+use chronik_types::{GroupProtocol, PartitionId, Timestamp};
+
+use super::{Group, GroupKind};
+use crate::group::offsets::Committed;
+use crate::group::request::Client;
+use crate::group::shared::Shared;
+use crate::group::view::{GroupView, MemberView};
+
+impl Group {
+    pub(crate) fn list(&self) -> ListedGroup {
+        ListedGroup {
+            group_id: self.id.clone(),
+            protocol_type: match &self.kind {
+                GroupKind::Classic(group) => group.protocol_type.clone().unwrap_or_default(),
+                _ => self.group_type().into(),
+            },
+            group_state: self.state().as_str().into(),
+            group_type: self.group_type().into(),
+        }
+    }
+
+    /// The group in the form of a consumer group, unless it is a classic one.
+    pub(crate) fn describe_as_consumers(
+        &self,
+        sh: &Shared,
+    ) -> Option<(GroupProtocol, DescribedGroup)> {
+        let described = match &self.kind {
+            GroupKind::Classic(_) => return None,
+            GroupKind::Consumer(group) => group.describe(sh),
+            GroupKind::Share(group) => group.members.describe(sh),
+            GroupKind::Streams(group) => group.describe_as_consumers(sh),
+        };
+        Some((self.protocol()?, described))
+    }
+
+    /// The committed offsets. For a share group they are the offsets that give its lag: the start offset
+    /// plus the finished records after it.
+    pub(crate) fn positions<'a>(
+        &'a self,
+        sh: &'a Shared,
+    ) -> impl Iterator<Item = (&'a str, PartitionId, Committed)> {
+        let share = match &self.kind {
+            GroupKind::Share(group) => Some(group),
+            _ => None,
+        };
+        let shared = share
+            .into_iter()
+            .flat_map(|group| group.offsets(sh))
+            .filter_map(|it| {
+                let position = Committed {
+                    offset: it.start.plus(it.finished),
+                    leader_epoch: None,
+                    metadata: None,
+                    committed_at: Timestamp::from_millis(0),
+                    expires_at: None,
+                    topic_id: Some(it.topic),
+                };
+                Some((sh.cluster.topic_name(it.topic)?, it.partition, position))
+            });
+        self.offsets.iter().chain(shared)
+    }
+
+    /// The group with at most `offsets_max` of its offsets; there may be a million.
+    pub(crate) fn view(&self, sh: &Shared, offsets_max: usize) -> GroupView {
+        let (view, count) = match &self.kind {
+            GroupKind::Classic(group) => (group.view(), self.offsets.len()),
+            GroupKind::Share(_) => (self.members_view(sh), self.positions(sh).count()),
+            _ => (self.members_view(sh), self.offsets.len()),
+        };
+        let offsets = self.positions(sh).take(offsets_max);
+        let offsets = offsets.map(|(topic, index, offset)| (topic.to_owned(), index, offset));
+        GroupView {
+            offsets: offsets.collect(),
+            offsets_left_out: count.saturating_sub(offsets_max),
+            events: self.events().iter().cloned().collect(),
+            ..view
+        }
+    }
+
+    fn members_view(&self, sh: &Shared) -> GroupView {
+        let (protocol, described) = self
+            .describe_as_consumers(sh)
+            .expect("it is not a classic group");
+        let generation = described.group_epoch;
+        let described = as_classic_description(protocol, described, |_| true);
+        let members = described.members.into_iter().map(|member| MemberView {
+            id: member.member_id,
+            instance: member.group_instance_id,
+            client: Client {
+                id: member.client_id,
+                host: member.client_host,
+            },
+            assignment: member.member_assignment,
+        });
+        GroupView {
+            id: self.id.clone(),
+            group_type: protocol.name(),
+            state: self.state(),
+            generation,
+            protocol_type: Some(described.protocol_type),
+            protocol: Some(described.protocol_data),
+            leader: None,
+            members: members.collect(),
+            pending_members: 0,
+            offsets: Vec::new(),
+            offsets_left_out: 0,
+            events: Vec::new(),
+        }
+    }
+}
