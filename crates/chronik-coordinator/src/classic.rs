@@ -22,7 +22,7 @@ use chronik_protocol::generated::{
     ConsumerProtocolSubscription, GroupMetadataKey, GroupMetadataValue, JoinGroupResponse,
     SyncGroupResponse,
 };
-use chronik_protocol::{Decoder, Limits, Message, Str};
+use chronik_protocol::{Decoder, EncodeError, Limits, Message, Str};
 use chronik_types::{CollectBTree, ErrorCode, Instant, Timestamp};
 
 use crate::classic::member::{MEMBER_EXTRA, Member, Parked};
@@ -30,6 +30,7 @@ use crate::clock::Now;
 use crate::deadlines::Kind;
 use crate::decision::{After, Ticket};
 use crate::encoding;
+use crate::encoding::Record;
 use crate::group::events::Events;
 use crate::group::reply::Reply;
 use crate::group::request::{not_empty, truncated};
@@ -171,17 +172,6 @@ impl ClassicGroup {
         let pending = self.pending.values().map(|p| p.charged);
         let each = members.chain(pending).map(|bytes| bytes + MEMBER_EXTRA);
         each.sum()
-    }
-
-    /// The record that makes a new group known.
-    pub(crate) fn first_record(id: &Str, now: Now) -> (GroupMetadataKey, GroupMetadataValue) {
-        let value = GroupMetadataValue {
-            protocol: None,
-            leader: None,
-            current_state_timestamp: now.wall.as_millis(),
-            ..GroupMetadataValue::default()
-        };
-        (GroupMetadataKey { group: id.clone() }, value)
     }
 
     /// What the log has to hold of the group, with these assignments instead of the members' own.
@@ -459,6 +449,22 @@ impl ClassicGroup {
 
     pub(crate) fn is_of_consumers(&self) -> bool {
         self.protocol_type.as_ref().is_some_and(|t| *t == *CONSUMER)
+    }
+
+    /// The record that makes a new group known.
+    pub(crate) fn first_record(id: &Str, now: Now) -> (GroupMetadataKey, GroupMetadataValue) {
+        let value = GroupMetadataValue {
+            protocol: None,
+            leader: None,
+            current_state_timestamp: now.wall.as_millis(),
+            ..GroupMetadataValue::default()
+        };
+        (GroupMetadataKey { group: id.clone() }, value)
+    }
+
+    pub(crate) fn tombstone(&self) -> Result<Record, EncodeError> {
+        let group = self.id.clone();
+        encoding::group(&GroupMetadataKey { group }, None)
     }
 }
 

@@ -30,6 +30,7 @@ mod deadlines;
 mod decision;
 mod encoding;
 mod group;
+mod membership;
 mod memory;
 mod placement;
 mod shard;

@@ -42,7 +42,7 @@ mod admin;
 mod classic;
 mod commit;
 mod consumer;
-pub(crate) mod group;
+mod group;
 mod record;
 mod request;
 mod share;

@@ -12,6 +12,7 @@
 //! skipped. The others get their state with their first fetch, and follow `share.auto.offset.reset`.
 
 mod delivery;
+mod member_record;
 mod record;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ pub use self::delivery::{
     Acknowledgement, AcquireLimit, Acquired, BatchSpan, DeadLetter, DeadLetterCause, Delivery,
     DeliverySettings,
 };
+pub(crate) use self::member_record::read as read_member_record;
 pub(crate) use self::record::read as read_record;
 use crate::assignor::Partition;
 use crate::clock::Now;
@@ -64,7 +66,12 @@ impl ShareGroup {
     pub(crate) fn new(id: &Str, events: Events) -> Self {
         Self {
             id: id.clone(),
-            members: ConsumerGroup::new(id, GroupProtocol::Share, events),
+            members: ConsumerGroup::with_format(
+                id,
+                GroupProtocol::Share,
+                member_record::write,
+                events,
+            ),
             states: BTreeMap::new(),
             state_bytes: 0,
         }

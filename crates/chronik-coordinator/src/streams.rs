@@ -2,13 +2,11 @@
 //! each to one active member and its standby replicas to others.
 //!
 //! A heartbeat changes one member and the group epoch. A timer computes the target assignment, and members
-//! reconcile towards it with later heartbeats. Decisions only read the state, which changes when their
-//! records are replayed (I9); the response is built after that.
+//! reconcile towards it with later heartbeats. The response is built after the records are replayed.
 //! Keeps I10: a task is active on one member at most, and is never twice in one process.
 //! Absent, as in Kafka 4.4: warm-up tasks, and source topics by regular expression.
 
 mod assignor;
-mod commit;
 mod heartbeat;
 mod layout;
 mod offsets;
@@ -23,30 +21,30 @@ mod view;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_protocol::{EncodeError, Str};
-use chronik_types::{GroupProtocol, Instant, Timestamp};
+use chronik_protocol::Str;
+use chronik_types::{GroupProtocol, Instant};
 
 use self::layout::Layout;
 use self::offsets::Reports;
 pub(crate) use self::record::read as read_record;
 pub use self::request::StreamsHeartbeat;
 pub(crate) use self::state::Change;
-use self::state::State;
+use self::state::{Current, Index, Inputs, Member, Role, State, Task, Tasks, Topology};
 use crate::clock::Now;
-use crate::deadlines::{Kind, Timer};
+use crate::deadlines::Kind;
 use crate::decision::Ticket;
-use crate::encoding::Record;
 use crate::group::events::Events;
+use crate::group::request::{CommitTopic, millis};
 use crate::group::shared::Shared;
-use crate::group::view::GroupState;
+use crate::membership::{self, GroupType, Membership, RETRY};
 
-/// The wait after a timer's records could not be appended.
-const RETRY: Duration = Duration::from_secs(1);
+pub(crate) type StreamsGroup = Membership<Streams>;
+pub(crate) type Outcome = membership::Outcome<StreamsOutcome>;
+type Draft<'a> = membership::draft::Draft<'a, Streams>;
 
-#[derive(Debug)]
-pub(crate) struct StreamsGroup {
-    id: Str,
-    state: State,
+/// What a Streams group knows besides its records.
+#[derive(Debug, Default)]
+pub(crate) struct Streams {
     reports: Reports,
     /// The layout of the stored topology, with the version of the metadata that it is of.
     layout: Option<(u64, Arc<Layout>)>,
@@ -54,130 +52,128 @@ pub(crate) struct StreamsGroup {
     assigns_from: Instant,
     /// The member that requested the application's shutdown, until all members have stopped.
     shutdown_by: Option<Str>,
-    /// Whether its events tell of a rebalance that has not ended.
-    is_rebalancing: bool,
-    pub(crate) events: Events,
 }
 
-/// What follows once the records of a heartbeat or timer are appended.
 #[derive(Debug, Default)]
-pub(crate) struct Outcome {
-    pub(crate) group: Str,
+pub(crate) struct StreamsOutcome {
     pub(crate) heartbeat: Option<(Ticket, StreamsHeartbeat)>,
-    events: Vec<String>,
-    /// The reason for a new group epoch.
-    rebalance: Option<String>,
     /// Whether it adds the first member.
     is_first: bool,
-    /// Whether the member's epoch or tasks change.
-    is_reconciled: bool,
-    /// The timer to arm again if the append fails.
-    retry: Option<Kind>,
+}
+
+impl GroupType for Streams {
+    type Member = Member;
+    type Unit = Task;
+    type Grant = (Role, i32);
+    type Target = Tasks;
+    type Inputs = Inputs;
+    type ExtraKey = ();
+    type Extra = Arc<Topology>;
+    type Index = Index;
+    type Outcome = StreamsOutcome;
+
+    const UNITS: &'static str = "tasks";
+    const NO_TARGET: &'static Tasks = &Tasks::new();
+    const IS_EXTRA_DELETED_LAST: bool = true;
+
+    fn instance(member: &Member) -> Option<&Str> {
+        member.instance_id.as_ref()
+    }
+
+    fn rebalance_timeout(member: &Member) -> Duration {
+        millis(member.rebalance_timeout_ms)
+    }
+
+    fn is_ready(inputs: Option<Inputs>) -> bool {
+        inputs.is_some_and(|it| it.validated.is_some())
+    }
+
+    fn weight(change: &Change) -> usize {
+        match change {
+            Change::Member(id, Some(member)) => state::member_weight(id, member),
+            Change::Current(id, Some(current)) => 512 + id.len() + 256 * current.held().count(),
+            Change::Target(id, Some(target)) => 384 + id.len() + 96 * target.len(),
+            Change::Extra((), Some(topology)) => topology.weight(),
+            _ => 0,
+        }
+    }
+
+    fn reindex(state: &mut State, old: &Change) {
+        state.reindex(old);
+    }
+
+    fn consumed_since(
+        state: &State,
+        current: &Current,
+        topic: &CommitTopic,
+        partition: i32,
+    ) -> Option<i32> {
+        let subtopology = state.topology()?.readers.get(&topic.name)?.clone();
+        let task = Task {
+            subtopology,
+            partition,
+        };
+        let held = current.revoking.get(&task);
+        let (role, since) = held.or_else(|| current.assigned.get(&task))?;
+        (*role == Role::Active).then_some(*since)
+    }
+
+    fn forget(&mut self, sh: &mut Shared, change: &Change) {
+        match change {
+            Change::Member(id, None) => drop(self.reports.remove(sh, id)),
+            Change::Extra(..) => self.layout = None,
+            _ => {}
+        }
+    }
+
+    fn schedule(group: &StreamsGroup, sh: &mut Shared, now: Now) {
+        if group.state.is_target_stale() {
+            sh.arm(&group.id, Kind::Assign, group.assignment_time(sh, now));
+        }
+    }
+
+    fn check_invariants(&self, state: &State) {
+        (self.reports).check_invariants(|id| state.members.contains_key(id));
+    }
 }
 
 impl StreamsGroup {
     pub(crate) fn new(id: &Str, events: Events) -> Self {
-        Self {
-            id: id.clone(),
-            state: State::default(),
-            reports: Reports::default(),
-            layout: None,
-            assigns_from: Instant::default(),
-            shutdown_by: None,
-            is_rebalancing: false,
-            events,
-        }
-    }
-
-    /// Applies a record of the log.
-    pub(crate) fn replay(&mut self, sh: &mut Shared, change: Change) {
-        match &change {
-            Change::Member(id, None) => {
-                sh.disarm(&self.id, Kind::Session(id.clone()));
-                sh.disarm(&self.id, Kind::Rebalance(id.clone()));
-                self.reports.remove(sh, id);
-            }
-            Change::Topology(_) => self.layout = None,
-            _ => {}
-        }
-        let before = self.state.bytes();
-        self.state.apply(change);
-        sh.hold(before, self.state.bytes());
-    }
-
-    /// Drops all members, with their memory and timers.
-    pub(crate) fn clear(&mut self, sh: &mut Shared) {
-        for tombstone in self.state.tombstones() {
-            self.replay(sh, tombstone);
-        }
-        sh.disarm(&self.id, Kind::Assign);
-    }
-
-    pub(crate) fn tombstones(&self) -> Vec<Result<Record, EncodeError>> {
-        let tombstones = self.state.tombstones().into_iter();
-        tombstones.map(|it| record::write(&self.id, &it)).collect()
-    }
-
-    fn write(&self, sh: &mut Shared, change: &Change) {
-        sh.record(record::write(&self.id, change));
+        Self::with_format(id, GroupProtocol::Streams, record::write, events)
     }
 
     /// The layout of the stored topology with the current metadata.
     fn layout(&mut self, sh: &Shared) -> Arc<Layout> {
         let version = sh.cluster.version();
-        let cached = self.layout.take().filter(|(of, _)| *of == version);
-        let compute = || Arc::new(Layout::of(self.state.topology.as_deref(), &*sh.cluster));
+        let cached = self.soft.layout.take().filter(|(of, _)| *of == version);
+        let compute = || Arc::new(Layout::of(self.state.topology(), &*sh.cluster));
         let layout = cached.map_or_else(compute, |(_, layout)| layout);
-        self.layout = Some((version, Arc::clone(&layout)));
+        self.soft.layout = Some((version, Arc::clone(&layout)));
         layout
     }
 
-    /// Gives every member a whole session, after a load.
-    pub(crate) fn start_timers(&self, sh: &mut Shared, now: Now) {
-        // A log with a corrupt range may have an assignment without its member. It times out too.
-        for id in self.state.member_ids() {
-            self.restart_session(sh, now, id);
-            self.restart_rebalance_timer(sh, now, id);
-        }
-        self.schedule_assignment(sh, now);
-    }
-
-    fn restart_session(&self, sh: &mut Shared, now: Now, id: &Str) {
-        let timeout = sh
-            .cluster
-            .timing(GroupProtocol::Streams, &self.id)
-            .session_timeout;
-        sh.rearm(&self.id, Kind::Session(id.clone()), now.instant + timeout);
-    }
-
-    fn restart_rebalance_timer(&self, sh: &mut Shared, now: Now, id: &Str) {
-        sh.disarm(&self.id, Kind::Rebalance(id.clone()));
-        let member = self.state.members.get(id);
-        if let Some(member) = member.filter(|_| !self.state.current(id).revoking.is_empty()) {
-            let ends = now.instant + crate::group::request::millis(member.rebalance_timeout_ms);
-            sh.arm(&self.id, Kind::Rebalance(id.clone()), ends);
-        }
-    }
-
     pub(crate) fn timer_is_due(&mut self, sh: &mut Shared, now: Now, kind: Kind) -> Outcome {
-        let mut outcome = Outcome {
-            group: self.id.clone(),
-            retry: Some(kind.clone()),
-            ..Outcome::default()
-        };
-        match &kind {
-            Kind::Session(id) => self.remove_member(sh, now, id, "timed out", &mut outcome),
-            Kind::Rebalance(id) => {
-                let what = "did not revoke its tasks within the rebalance timeout";
-                self.remove_member(sh, now, id, what, &mut outcome);
+        let layout = self.layout(sh);
+        let (result, mut outcome) = self.draft(sh, now, |draft| {
+            match &kind {
+                Kind::Session(id) => draft.remove_member(id, "timed out", &layout),
+                Kind::Rebalance(id) => {
+                    let what = "did not revoke its tasks within the rebalance timeout";
+                    draft.remove_member(id, what, &layout);
+                }
+                Kind::Assign => draft.assign(&layout)?,
+                Kind::Join | Kind::Sync | Kind::Pending(_) | Kind::Downgrade | Kind::Expiry => {}
             }
-            Kind::Assign => self.assign(sh, now, &mut outcome),
-            Kind::Join | Kind::Sync | Kind::Pending(_) | Kind::Downgrade | Kind::Expiry => {}
+            Ok(())
+        });
+        match result {
+            Ok(()) => outcome.retry = Some(kind),
+            Err(_) => sh.arm(&self.id, kind, now.instant + RETRY),
         }
         outcome
     }
 
-    /// Sets the timers and logs the events of a decision whose records were appended, or were not.
+    /// Completes a decision whose records were appended, or were not.
     pub(crate) fn finish(
         &mut self,
         sh: &mut Shared,
@@ -185,101 +181,36 @@ impl StreamsGroup {
         outcome: &Outcome,
         is_appended: bool,
     ) {
-        let beat = outcome.heartbeat.as_ref().map(|(_, beat)| beat);
-        let member = beat.and_then(|beat| self.state.members.get_key_value(beat.member()));
-        let member = member.map(|(id, _)| id.clone());
-        if let Some(id) = &member {
-            self.restart_session(sh, now, id);
-        }
+        let member = self.conclude(sh, now, outcome, is_appended);
         if !is_appended {
-            if let Some(kind) = outcome.retry.clone() {
-                sh.arm(&self.id, kind, now.instant + RETRY);
-            }
             return;
         }
+        let soft = &mut self.soft;
+        let beat = outcome.extra.heartbeat.as_ref().map(|(_, beat)| beat);
         if let Some((id, beat)) = member.as_ref().zip(beat) {
-            self.reports.update(sh, id, beat);
+            soft.reports.update(sh, id, beat);
         }
-        if let Some(id) = member.filter(|_| outcome.is_reconciled) {
-            self.restart_rebalance_timer(sh, now, &id);
-        }
-        if outcome.is_first {
-            self.assigns_from = now.instant + sh.cluster.streams_config(&self.id).initial_delay;
+        if outcome.extra.is_first {
+            soft.assigns_from = now.instant + sh.cluster.streams_config(&self.id).initial_delay;
         }
         if let Some(beat) = beat.filter(|beat| beat.requests_shutdown()) {
-            self.shutdown_by
+            soft.shutdown_by
                 .get_or_insert_with(|| beat.member().detached());
         }
         if (self.state.members.keys()).all(|id| self.state.is_stopped(id)) {
-            self.shutdown_by = None;
+            soft.shutdown_by = None;
         }
-        self.log_events(sh, now, outcome);
-        self.schedule_assignment(sh, now);
+        Streams::schedule(self, sh, now);
         sh.schedule_retention_check(&self.id, now);
     }
 
-    fn log_events(&mut self, sh: &mut Shared, now: Now, outcome: &Outcome) {
-        let mut events = outcome.events.clone();
-        let members = self.members();
-        match &outcome.rebalance {
-            Some(_) if members == 0 => {
-                self.is_rebalancing = false;
-                events.push("the group is empty".to_owned());
-            }
-            Some(reason) => {
-                let was_rebalancing = std::mem::replace(&mut self.is_rebalancing, true);
-                events.push(crate::group::events::rebalance(was_rebalancing, reason));
-            }
-            None if outcome.is_reconciled && self.state() == GroupState::Stable => {
-                self.is_rebalancing = false;
-                events.push(format!(
-                    "stable: all {members} members have their assignment"
-                ));
-            }
-            None => {}
-        }
-        for event in events {
-            self.events.push(sh, now, self.state.epoch(), event);
-        }
-    }
-
-    pub(crate) fn is_stored(&self) -> bool {
-        !self.state.is_empty()
-    }
-
-    pub(crate) fn members(&self) -> usize {
-        self.state.members.len()
-    }
-
-    pub(crate) fn state(&self) -> GroupState {
-        self.state.group_state()
-    }
-
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
-        let topology = self.state.topology.as_ref().filter(|_| self.members() > 0);
+        let topology = self.state.topology().filter(|_| self.members() > 0);
         topology.is_some_and(|topology| topology.readers.contains_key(topic))
     }
 
-    /// When the last member left, if the group has none.
-    pub(crate) fn empty_since(&self) -> Option<Timestamp> {
-        let target = self.state.target_epoch.filter(|_| self.members() == 0);
-        target.map(|target| target.at)
-    }
-
     /// The bytes that its topology, members, assignments and task offsets hold.
-    pub(crate) fn weight(&self) -> usize {
-        self.state.bytes() + self.reports.bytes()
-    }
-
-    /// Panics if an invariant does not hold. Returns [`Self::weight`].
-    pub(crate) fn check_invariants(&self, sh: &Shared) -> usize {
-        self.state.check_invariants();
-        (self.reports).check_invariants(|id| self.state.members.contains_key(id));
-        for id in self.state.members.keys() {
-            let (group, kind) = (self.id.clone(), Kind::Session(id.clone()));
-            let has_session = sh.deadlines.is_armed(&Timer { group, kind });
-            assert!(has_session, "{}: member {id} has no session", self.id);
-        }
-        self.weight()
+    pub(crate) const fn weight(&self) -> usize {
+        self.state.bytes + self.soft.reports.bytes()
     }
 }

@@ -1,5 +1,5 @@
-//! The layers of `chronik-server` and `chronik-log`: which of their modules may import which. Tests
-//! are exempt.
+//! The layers of `chronik-server`, `chronik-log` and `chronik-coordinator`: which of their modules may import
+//! which. Tests are exempt.
 
 use super::code::product_code;
 use super::{Finding, SourceFile};
@@ -12,6 +12,7 @@ type Module = (&'static str, u8, &'static [&'static str]);
 const CRATES: &[(&str, &[Module])] = &[
     ("crates/chronik-server/src/", SERVER),
     ("crates/chronik-log/src/", LOG),
+    ("crates/chronik-coordinator/src/", COORDINATOR),
 ];
 
 const SERVER: &[Module] = &[
@@ -46,6 +47,26 @@ const LOG: &[Module] = &[
     ("log", 5, &[]),
     ("inspect", 6, &["shared"]),
     ("manager", 6, &[]),
+];
+
+const COORDINATOR: &[Module] = &[
+    ("assignor", 1, &[]),
+    ("clock", 1, &[]),
+    ("cluster", 1, &[]),
+    ("deadlines", 1, &[]),
+    ("encoding", 1, &[]),
+    ("memory", 1, &[]),
+    ("placement", 1, &[]),
+    ("decision", 2, &[]),
+    ("coordinator_shard", 3, &[]),
+    ("group", 3, &[]),
+    ("classic", 4, &[]),
+    ("membership", 4, &[]),
+    ("transaction", 4, &["group"]),
+    ("consumer", 5, &[]),
+    ("streams", 5, &["classic"]),
+    ("share", 6, &[]),
+    ("shard", 7, &[]),
 ];
 
 pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {

@@ -300,6 +300,22 @@ fn a_module_of_the_server_imports_only_from_lower_layers() {
 }
 
 #[test]
+fn a_cycle_in_the_coordinator_is_a_finding() {
+    let path = |file: &str| format!("crates/chronik-coordinator/src/{file}");
+    let import = |module: &str| format!("//! A.\nuse crate::{module};\n");
+    for (lower, higher) in [
+        ("group", "classic"),
+        ("membership", "streams"),
+        ("consumer", "share"),
+        ("decision", "shard"),
+    ] {
+        silent(&path(&format!("{higher}/a.rs")), &import(lower));
+        let finding = format!("2: {lower} must not import {higher}");
+        says(&path(&format!("{lower}.rs")), &import(higher), &finding);
+    }
+}
+
+#[test]
 fn a_cycle_in_the_log_crate_is_a_finding_also_through_the_crate_root() {
     let code = |line: &str| format!("//! A.\n{line}\n");
     let path = |file: &str| format!("crates/chronik-log/src/{file}");

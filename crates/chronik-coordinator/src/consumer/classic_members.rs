@@ -17,7 +17,7 @@ use chronik_types::{CollectBTree, ErrorCode, GroupProtocol, TopicId};
 use super::draft::Draft;
 use super::member::{ClassicMember, Member, topic_list};
 use super::state::{Change, State};
-use super::{ConsumerGroup, Outcome, RebalanceTimer};
+use super::{ConsumerGroup, Outcome};
 use crate::assignor::by_topic;
 use crate::classic::member::{detached, new_id};
 use crate::classic::{CONSUMER, join_error, left, subscription, sync_error, words};
@@ -31,6 +31,7 @@ use crate::group::request::{
     Heartbeat, JoinGroup, LeaveGroup, Leaver, PROTOCOLS_MAX, Protocol, SyncGroup, not_empty,
 };
 use crate::group::shared::Shared;
+use crate::membership::RebalanceTimer;
 
 impl ConsumerGroup {
     pub(crate) fn classic_join(
@@ -42,7 +43,7 @@ impl ConsumerGroup {
     ) -> Outcome {
         let (response, mut outcome) = self.draft(sh, now, |draft| draft.classic_join(join));
         let response = response.unwrap_or_else(|it| join_error(it.code, join.member.as_ref()));
-        outcome.response = Some((ticket, Reply::JoinGroup(response)));
+        outcome.extra.response = Some((ticket, Reply::JoinGroup(response)));
         outcome
     }
 
@@ -110,12 +111,12 @@ impl ConsumerGroup {
 
     /// The group has no leader that would notice new partitions.
     fn have_topics_changed(&mut self, cluster: &dyn ClusterMetadata) -> bool {
-        let stored = self.state.group_epoch.map(|it| it.topics_hash);
+        let stored = self.state.inputs();
         let version = Some(cluster.version());
-        if self.topics_checked != version && stored == Some(self.state.topics_hash(cluster)) {
-            self.topics_checked = version;
+        if self.soft.topics_checked != version && stored == Some(self.state.topics_hash(cluster)) {
+            self.soft.topics_checked = version;
         }
-        self.topics_checked != version
+        self.soft.topics_checked != version
     }
 
     /// Admin clients remove members of either protocol with LeaveGroup.
@@ -140,7 +141,7 @@ impl ConsumerGroup {
             members: members.unwrap_or_default(),
             ..LeaveGroupResponse::default()
         };
-        outcome.response = Some((ticket, Reply::LeaveGroup(response)));
+        outcome.extra.response = Some((ticket, Reply::LeaveGroup(response)));
         outcome
     }
 }

@@ -2,24 +2,24 @@
 
 use std::time::Duration;
 
-use chronik_protocol::Str;
 use chronik_protocol::generated::ConsumerGroupHeartbeatResponse as Response;
 use chronik_protocol::generated::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use chronik_types::{ErrorCode, GroupProtocol};
 
 use super::draft::Draft;
-use super::member::{Current, Member, STATIC_LEAVE_EPOCH};
+use super::member::{Current, Member};
 use super::request::ConsumerHeartbeat;
-use super::state::{Change, State};
-use super::{ConsumerGroup, Outcome, RebalanceTimer};
+use super::{ConsumerGroup, Outcome};
 use crate::assignor::{by_topic, of_topic};
+use crate::classic::ClassicGroup;
 use crate::clock::Now;
 use crate::decision::Ticket;
 use crate::group::refusal::Refusal;
 use crate::group::reply::Reply;
 use crate::group::request::{as_millis, not_empty};
 use crate::group::shared::Shared;
-use crate::shard::group::Group;
+use crate::membership::RebalanceTimer;
+use crate::membership::current::STATIC_LEAVE_EPOCH;
 
 /// The least time between two matches of a regular expression, when topics or ACLs have changed.
 const MATCH_INTERVAL_MIN: Duration = Duration::from_secs(10);
@@ -33,7 +33,7 @@ impl ConsumerGroup {
         sh: &mut Shared,
         now: Now,
         beat: &ConsumerHeartbeat,
-        replaced: Option<&Group>,
+        replaced: Option<&ClassicGroup>,
         ticket: Ticket,
     ) -> Outcome {
         let (reply, mut outcome) = match self.pattern_to_match(sh, now, beat) {
@@ -56,7 +56,7 @@ impl ConsumerGroup {
                 (Reply::ConsumerHeartbeat(response), outcome)
             }
         };
-        outcome.response = Some((ticket, reply));
+        outcome.extra.response = Some((ticket, reply));
         outcome
     }
 
@@ -73,13 +73,13 @@ impl ConsumerGroup {
         }
         let pattern = beat.pattern.as_ref().or_else(|| member?.pattern.as_ref());
         let pattern = not_empty(pattern?.clone())?;
-        let Some((stored, _)) = self.state.patterns.get_key_value(&pattern) else {
+        let Some((stored, _)) = self.state.patterns().get_key_value(&pattern) else {
             return Some(Reply::MatchPattern {
                 pattern,
                 is_new: true,
             });
         };
-        let last = self.matched.get(&pattern).copied();
+        let last = self.soft.matched.get(&pattern).copied();
         let is_due = last.is_none_or(|(at, version)| {
             let is_outdated = version < sh.cluster.version();
             let interval = if is_outdated {
@@ -92,7 +92,9 @@ impl ConsumerGroup {
         is_due.then(|| {
             // Other members of the same expression need not match it too.
             let version = last.map_or(0, |(_, version)| version);
-            self.matched.insert(stored.clone(), (now.instant, version));
+            self.soft
+                .matched
+                .insert(stored.clone(), (now.instant, version));
             Reply::MatchPattern {
                 pattern,
                 is_new: false,
@@ -109,8 +111,8 @@ impl Draft<'_> {
             false
         } else {
             self.check_member(id, beat.instance.as_ref())?;
-            check_epoch(self.state.current(id), beat)?;
-            beat.epoch != self.state.current(id).epoch
+            let current = self.state.current(id);
+            current.check_epoch(self.protocol, beat.epoch, || owns_subset(current, beat))?
         };
         let before = self.state.members.get(id).cloned().unwrap_or_default();
         if before.classic.is_some() {
@@ -134,11 +136,7 @@ impl Draft<'_> {
         };
         if let Some(next) = next {
             has_changed = next.assigned != self.state.current(id).assigned;
-            self.outcome.rebalance_timer = match next.revoking.is_empty() {
-                true => RebalanceTimer::Stop,
-                false => RebalanceTimer::Restart,
-            };
-            self.write(Change::Current(id.clone(), Some(next)));
+            self.reconcile_to(id, next);
         }
         self.outcome.member = Some(id.clone());
         let current = self.state.current(id);
@@ -157,13 +155,7 @@ impl Draft<'_> {
         let id = &beat.member;
         self.check_member(id, beat.instance.as_ref())?;
         if beat.epoch == STATIC_LEAVE_EPOCH {
-            let current = self.state.current(id).released(STATIC_LEAVE_EPOCH);
-            self.write(Change::Current(id.clone(), Some(current)));
-            self.outcome.member = Some(id.clone());
-            self.outcome.rebalance_timer = RebalanceTimer::Stop;
-            let event =
-                format!("static member {id} left, and keeps its partitions for its session");
-            self.outcome.events.push(event);
+            self.stop_member(id);
         } else {
             self.remove_member(id, "left");
             self.advance_epoch();
@@ -174,49 +166,14 @@ impl Draft<'_> {
             ..Response::default()
         })
     }
-
-    fn check_member(&self, id: &Str, instance: Option<&Str>) -> Result<(), Refusal> {
-        self.state.check_member(id, instance).map_err(|code| {
-            let group = &self.outcome.group;
-            let message = match code {
-                ErrorCode::FencedInstanceId => {
-                    format!("Static member {id} was fenced by another member with its instance id.")
-                }
-                _ => format!("Member {id} is not a member of group {group}."),
-            };
-            Refusal::new(code, message)
-        })
-    }
 }
 
-impl State {
-    /// Checks that a member is in the group, and that it still has its instance.
-    pub(super) fn check_member(&self, id: &Str, instance: Option<&Str>) -> Result<(), ErrorCode> {
-        match instance.map(|instance| self.static_member(instance)) {
-            Some(Some(owner)) if owner != id => Err(ErrorCode::FencedInstanceId),
-            Some(Some(_)) | None if self.members.contains_key(id) => Ok(()),
-            _ => Err(ErrorCode::UnknownMemberId),
-        }
-    }
-}
-
-fn check_epoch(current: &Current, beat: &ConsumerHeartbeat) -> Result<(), Refusal> {
-    let owns_subset = || {
-        beat.owned.as_ref().is_some_and(|owned| {
-            let mut owned = (owned.iter()).flat_map(|(topic, indexes)| of_topic(*topic, indexes));
-            owned.all(|partition| current.assigned.contains_key(&partition))
-        })
-    };
-    let (sent, known) = (beat.epoch, current.epoch);
-    if sent == known || (sent < known && sent == current.previous_epoch && owns_subset()) {
-        return Ok(());
-    }
-    let kind = beat.protocol.name();
-    let relation = if sent > known { "greater" } else { "smaller" };
-    let message = format!(
-        "The {kind} group member has a {relation} member epoch ({sent}) than the one known by the group coordinator ({known}). The member must abandon all its partitions and rejoin."
-    );
-    Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
+/// Whether the member reports only partitions that are assigned to it.
+fn owns_subset(current: &Current, beat: &ConsumerHeartbeat) -> bool {
+    beat.owned.as_ref().is_some_and(|owned| {
+        let mut owned = (owned.iter()).flat_map(|(topic, indexes)| of_topic(*topic, indexes));
+        owned.all(|partition| current.assigned.contains_key(&partition))
+    })
 }
 
 fn updated(mut member: Member, beat: &ConsumerHeartbeat) -> Member {

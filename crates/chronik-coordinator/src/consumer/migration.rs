@@ -12,7 +12,7 @@ use chronik_types::{CollectBTree, ErrorCode, Timestamp, TopicId};
 use super::classic_members::{owned_partitions, subscriber};
 use super::draft::Draft;
 use super::member::{ClassicMember, Current, Held, Member};
-use super::state::{Change, GroupEpoch, TargetEpoch};
+use super::state::Change;
 use super::{ConsumerGroup, Outcome};
 use crate::assignor::{Partitions, of_topic};
 use crate::classic::{CONSUMER, ClassicGroup, member as classic, subscription};
@@ -22,20 +22,16 @@ use crate::encoding;
 use crate::group::refusal::Refusal;
 use crate::group::request::as_millis;
 use crate::group::shared::Shared;
-use crate::shard::group::{Group, GroupKind};
+use crate::membership::state::{GroupEpoch, TargetEpoch};
 
 impl Draft<'_> {
     /// Replaces a classic group with this one, which is new.
-    pub(super) fn upgrade(&mut self, group: &Group) -> Result<(), Refusal> {
-        if group.is_stored() {
-            for tombstone in group.tombstones() {
-                self.sh.record(tombstone);
-            }
+    pub(super) fn upgrade(&mut self, group: &ClassicGroup) -> Result<(), Refusal> {
+        if group.stored {
+            self.sh.record(group.tombstone());
         }
-        if let GroupKind::Classic(classic) = &group.kind
-            && classic.members().len() > 0
-        {
-            self.import(classic).map_err(|why| {
+        if group.members().len() > 0 {
+            self.import(group).map_err(|why| {
                 let id = &group.id;
                 let message =
                     format!("Cannot upgrade classic group {id} to consumer group because {why}.");
@@ -56,10 +52,7 @@ impl Draft<'_> {
             return Err("the group size exceeds the consumer group maximum size");
         }
         let (epoch, at) = (group.generation.max(1), Timestamp::from_millis(0));
-        self.write(Change::GroupEpoch(Some(GroupEpoch {
-            epoch,
-            topics_hash: 0,
-        })));
+        self.write(Change::GroupEpoch(Some(GroupEpoch { epoch, inputs: 0 })));
         self.write(Change::TargetEpoch(Some(TargetEpoch { epoch, at })));
         let (mut taken, mut members) = (Partitions::new(), Vec::new());
         for member in group.members() {
@@ -84,7 +77,7 @@ impl Draft<'_> {
         if self.sh.unwritable {
             return Err("its members do not fit into one batch of __consumer_offsets");
         }
-        self.outcome.is_conversion = true;
+        self.outcome.extra.is_conversion = true;
         self.needs_rebalance(|| "the group was converted to the consumer protocol".to_owned());
         Ok(())
     }
@@ -186,13 +179,14 @@ impl ConsumerGroup {
         }
         let group = self.id.clone();
         sh.record(encoding::group(&GroupMetadataKey { group }, Some(&value)));
-        Some(Outcome {
+        let mut outcome = Outcome {
             group: self.id.clone(),
-            is_conversion: true,
             events: vec!["the group was converted to the classic protocol".to_owned()],
             retry: Some(Kind::Downgrade),
             ..Outcome::default()
-        })
+        };
+        outcome.extra.is_conversion = true;
+        Some(outcome)
     }
 
     fn export(

@@ -45,13 +45,7 @@ impl State {
             };
         }
         if owns_any(owned, &revoking) {
-            return Some(Current {
-                epoch: current.epoch,
-                previous_epoch: current.epoch,
-                is_waiting: false,
-                assigned,
-                revoking,
-            });
+            return Some(current.begin_revoking(assigned, revoking));
         }
         for partition in &target {
             if !self.is_held_by_other(current, partition)
@@ -60,19 +54,9 @@ impl State {
                 assigned.entry(*partition).or_insert(epoch);
             }
         }
-        let mut next = Current {
-            epoch,
-            previous_epoch: current.previous_epoch,
-            is_waiting: assigned.len() < target.len()
-                && !BrokenVariant::WaitingMemberForgotten.is_active(),
-            assigned,
-            revoking: Held::new(),
-        };
-        if next == *current {
-            return None;
-        }
-        next.previous_epoch = current.epoch;
-        Some(next)
+        let is_waiting =
+            assigned.len() < target.len() && !BrokenVariant::WaitingMemberForgotten.is_active();
+        current.advance(epoch, is_waiting, assigned)
     }
 
     /// The next assignment of a member of a share group, if it changes.
@@ -82,13 +66,8 @@ impl State {
             return None;
         }
         let target = self.subscribed_target(cluster, id).into_iter();
-        let assigned: Held = target.map(|partition| (partition, 0)).collect_btree();
-        (current.epoch != epoch || current.assigned != assigned).then(|| Current {
-            epoch,
-            previous_epoch: current.epoch,
-            assigned,
-            ..Current::default()
-        })
+        let assigned = target.map(|partition| (partition, 0)).collect_btree();
+        current.advance(epoch, false, assigned)
     }
 
     /// The member's target without topics that it no longer subscribes to (KAFKA-19431).

@@ -33,10 +33,11 @@ use chronik_protocol::{Decoder, EncodeError, Message, Str};
 use chronik_types::{CollectBTree, Timestamp, TopicId};
 
 use super::member::{ClassicMember, Current, Held, Member, topic_list};
-use super::state::{Change, GroupEpoch, Matches, TargetEpoch};
+use super::state::{Change, Matches};
 use crate::assignor::{Partitions, by_topic, of_topic};
 use crate::encoding::{Record, ReplayError, read_value, record};
 use crate::group::request::{Client, Protocol, as_millis, millis, not_empty};
+use crate::membership::state::{GroupEpoch, TargetEpoch};
 
 /// Kafka's member states.
 const STABLE: i8 = 0;
@@ -54,7 +55,7 @@ pub(crate) fn read(
             let key = GroupKey::decode(key, 0)?;
             let value = read_value(record_type, value)?.map(|value: GroupValue| GroupEpoch {
                 epoch: value.epoch,
-                topics_hash: value.metadata_hash,
+                inputs: value.metadata_hash,
             });
             (key.group_id, Change::GroupEpoch(value))
         }
@@ -89,7 +90,10 @@ pub(crate) fn read(
                 metadata_version: value.version,
                 at: Timestamp::from_millis(value.timestamp),
             });
-            (key.group_id, Change::Pattern(key.regular_expression, value))
+            (
+                key.group_id,
+                Change::Extra(key.regular_expression.detached(), value),
+            )
         }
         _ => return Ok(None),
     }))
@@ -101,7 +105,7 @@ pub(super) fn write(group: &Str, change: &Change) -> Result<Record, EncodeError>
         Change::GroupEpoch(value) => {
             let value = value.map(|value| GroupValue {
                 epoch: value.epoch,
-                metadata_hash: value.topics_hash,
+                metadata_hash: value.inputs,
             });
             record(
                 GroupKey::RECORD_TYPE,
@@ -150,7 +154,7 @@ pub(super) fn write(group: &Str, change: &Change) -> Result<Record, EncodeError>
                 value.as_ref().map(write_target).as_ref(),
             )
         }
-        Change::Pattern(pattern, value) => {
+        Change::Extra(pattern, value) => {
             let key = PatternKey {
                 group_id,
                 regular_expression: pattern.clone(),

@@ -9,9 +9,10 @@ use chronik_protocol::generated::{
 };
 use chronik_types::{ErrorCode, GroupProtocol, TopicId, Uuid};
 
-use super::member::{STATIC_LEAVE_EPOCH, topic_list};
+use super::member::topic_list;
 use crate::group::refusal::Refusal;
 use crate::group::request::{Client, ID_BYTES_MAX, millis};
+use crate::membership::current::STATIC_LEAVE_EPOCH;
 
 /// ConsumerGroupHeartbeat v0-1 or ShareGroupHeartbeat v1. A field that is `None` has not changed since
 /// the last heartbeat.

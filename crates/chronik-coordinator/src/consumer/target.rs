@@ -8,9 +8,10 @@ use chronik_types::{CollectBTree, GroupProtocol, Timestamp};
 
 use super::draft::Draft;
 use super::member::Member;
-use super::state::{Change, State, TargetEpoch};
+use super::state::State;
 use crate::assignor::{Assignor, Input, Partitions, Subscriber, Topic, simple};
 use crate::cluster::ClusterMetadata;
+use crate::membership::state::TargetEpoch;
 
 impl Draft<'_> {
     /// Computes the target assignment if it is stale and `consumer.assignment.interval.ms` has passed.
@@ -24,16 +25,9 @@ impl Draft<'_> {
             false => assignor.assign(input),
         };
         let changed = self.state.assign(&assign, &*self.sh.cluster);
-        for (written, (id, target)) in changed.into_iter().enumerate() {
-            // The epoch stays stale, so the next heartbeat writes more. Until then two targets may
-            // overlap, which is safe: a member takes only partitions that are free.
-            if written > 0 && self.sh.is_batch_half_full() {
-                return;
-            }
-            self.write(Change::Target(id, Some(target)));
+        if self.write_targets(changed) {
+            self.write_target_epoch();
         }
-        let (epoch, at) = (self.state.epoch(), self.now.wall);
-        self.write(Change::TargetEpoch(Some(TargetEpoch { epoch, at })));
     }
 
     fn may_assign(&self) -> bool {

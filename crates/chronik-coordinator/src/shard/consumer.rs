@@ -17,6 +17,7 @@ use crate::decision::{After, AppendFailed, Ticket};
 use crate::group::events::Events;
 use crate::group::refusal::Refusal;
 use crate::group::reply::Reply;
+use crate::share::ShareGroup;
 
 impl GroupShard {
     pub(super) fn consumer_heartbeat(
@@ -36,9 +37,14 @@ impl GroupShard {
             return group.heartbeat(sh, now, beat, None, ticket).into();
         }
         // The group comes into being when its records are replayed.
-        let mut group = ConsumerGroup::new(&beat.group, beat.protocol, Events::default());
-        let replaced = self.groups.get(&beat.group);
-        group.heartbeat(sh, now, beat, replaced, ticket).into()
+        let mut group = match beat.protocol == GroupProtocol::Share {
+            true => ShareGroup::new(&beat.group, Events::default()).members,
+            false => ConsumerGroup::new(&beat.group, Events::default()),
+        };
+        let replaced = self.groups.get_mut(&beat.group).and_then(Group::classic);
+        group
+            .heartbeat(sh, now, beat, replaced.as_deref(), ticket)
+            .into()
     }
 
     fn check_heartbeat(&self, beat: &ConsumerHeartbeat) -> Result<(), Refusal> {
@@ -69,7 +75,7 @@ impl GroupShard {
 
     /// Before an upgrade is replayed, makes the members with a pending request join again.
     pub(super) fn prepare_conversion(&mut self, outcome: &Outcome) {
-        if outcome.is_conversion
+        if outcome.extra.is_conversion
             && let Some(group) = self.groups.get_mut(&outcome.group).and_then(Group::classic)
         {
             group.turn_away(&mut self.shared, ErrorCode::RebalanceInProgress);
@@ -83,7 +89,7 @@ impl GroupShard {
         appended: Result<(), AppendFailed>,
     ) {
         let sh = &mut self.shared;
-        if let Some((ticket, reply)) = outcome.response.take() {
+        if let Some((ticket, reply)) = outcome.extra.response.take() {
             let (reply, after) = match (appended, reply) {
                 (Ok(()), reply @ Reply::MatchPattern { .. }) => (reply, After::Now),
                 (Ok(()), reply) => (reply, After::AfterAppended),
@@ -98,7 +104,7 @@ impl GroupShard {
         {
             Some(GroupKind::Consumer(group)) => group.finish(sh, now, outcome, appended),
             Some(GroupKind::Share(group)) => group.members.finish(sh, now, outcome, appended),
-            Some(GroupKind::Classic(group)) if outcome.is_conversion && appended.is_ok() => {
+            Some(GroupKind::Classic(group)) if outcome.extra.is_conversion && appended.is_ok() => {
                 for event in outcome.events {
                     group.events.push(sh, now, group.generation, event);
                 }

@@ -6,7 +6,6 @@
 use std::hash::BuildHasher;
 use std::time::Duration;
 
-use chronik_protocol::generated::GroupMetadataKey;
 use chronik_protocol::{EncodeError, Str};
 use chronik_types::{ErrorCode, GroupProtocol};
 
@@ -14,7 +13,6 @@ use crate::classic::{self, ClassicGroup};
 use crate::clock::Now;
 use crate::consumer::ConsumerGroup;
 use crate::deadlines::{Kind, Timer};
-use crate::encoding;
 use crate::encoding::Record;
 use crate::group::events::Events;
 use crate::group::group_weight;
@@ -126,10 +124,7 @@ impl Group {
     /// The tombstones of the group, without those of its offsets.
     pub(crate) fn tombstones(&self) -> Vec<Result<Record, EncodeError>> {
         match &self.kind {
-            GroupKind::Classic(_) => {
-                let group = self.id.clone();
-                vec![encoding::group(&GroupMetadataKey { group }, None)]
-            }
+            GroupKind::Classic(group) => vec![group.tombstone()],
             GroupKind::Consumer(group) => group.tombstones(),
             GroupKind::Share(group) => group.tombstones(),
             GroupKind::Streams(group) => group.tombstones(),
@@ -266,9 +261,14 @@ impl Group {
         );
         match &self.kind {
             GroupKind::Classic(group) => group.check_invariants(sh),
-            GroupKind::Consumer(group) => group.check_invariants(sh),
-            GroupKind::Share(group) => group.members.check_invariants(sh),
-            GroupKind::Streams(group) => group.check_invariants(sh),
+            GroupKind::Consumer(members) | GroupKind::Share(ShareGroup { members, .. }) => {
+                members.check_invariants(sh);
+                members.weight()
+            }
+            GroupKind::Streams(group) => {
+                group.check_invariants(sh);
+                group.weight()
+            }
         }
     }
 }

@@ -61,7 +61,7 @@ pub(crate) fn read(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<GroupRe
             if let Some((group, change)) = consumer::read_record(record_type, &mut d, value)? {
                 GroupRecord::Consumer(group, change)
             } else if let Some((group, change)) =
-                consumer::read_share_record(record_type, &mut d, value)?
+                share::read_member_record(record_type, &mut d, value)?
             {
                 GroupRecord::ShareMembers(group, change)
             } else if let Some((group, change)) = streams::read_record(record_type, &mut d, value)?

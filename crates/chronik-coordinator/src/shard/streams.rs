@@ -25,7 +25,7 @@ impl GroupShard {
     ) -> Step {
         match self.decide_streams_heartbeat(now, &beat) {
             Ok(mut outcome) => {
-                outcome.heartbeat = Some((ticket, beat));
+                outcome.extra.heartbeat = Some((ticket, beat));
                 outcome.into()
             }
             Err(refusal) => {
@@ -80,7 +80,7 @@ impl GroupShard {
         if let Some(group) = &mut group {
             group.finish(sh, now, outcome, appended.is_ok());
         }
-        let Some((ticket, beat)) = &outcome.heartbeat else {
+        let Some((ticket, beat)) = &outcome.extra.heartbeat else {
             return;
         };
         let ((response, missing), after) = match appended {

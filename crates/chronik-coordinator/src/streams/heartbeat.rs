@@ -9,15 +9,12 @@ use chronik_types::{CollectBTree, ErrorCode};
 use super::layout::{Layout, Problem};
 use super::reconcile::Position;
 use super::request::StreamsHeartbeat;
-use super::state::{
-    Change, Current, Member, Role, STATIC_LEAVE_EPOCH, TargetEpoch, Tasks, Topology,
-};
-use super::{Outcome, StreamsGroup};
+use super::state::{Change, Current, Member, Role, Task, Tasks, Topology};
+use super::{Draft, Outcome, StreamsGroup};
 use crate::clock::Now;
-use crate::group::group_weight;
 use crate::group::refusal::Refusal;
-use crate::group::request::truncated;
 use crate::group::shared::Shared;
+use crate::membership::current::STATIC_LEAVE_EPOCH;
 
 impl StreamsGroup {
     /// Gathers the records of a heartbeat. After an error there are none.
@@ -27,102 +24,108 @@ impl StreamsGroup {
         now: Now,
         beat: &StreamsHeartbeat,
     ) -> Result<Outcome, Refusal> {
-        let mut outcome = Outcome {
-            group: self.id.clone(),
-            ..Outcome::default()
-        };
-        let (id, epoch) = (beat.member(), beat.request.member_epoch);
-        if !beat.is_join() {
-            self.check_member(beat)?;
-        }
-        match epoch {
-            0.. => self.update(sh, beat, &mut outcome)?,
-            STATIC_LEAVE_EPOCH => {
-                let current = self.state.current(id).released(epoch);
-                self.write(sh, &Change::Current(id.clone(), Some(current)));
-                outcome.is_reconciled = true;
-                outcome.events.push(format!(
-                    "static member {id} left, and keeps its tasks for its session"
-                ));
+        let (id, layout) = (beat.member(), self.layout(sh));
+        let (result, mut outcome) = self.draft(sh, now, |draft| {
+            if !beat.is_join() {
+                draft.check_member(id, beat.request.instance_id.as_ref())?;
             }
-            _ => self.remove_member(sh, now, id, "left", &mut outcome),
-        }
-        Ok(outcome)
+            match beat.request.member_epoch {
+                0.. => draft.update(beat, &layout)?,
+                STATIC_LEAVE_EPOCH => draft.stop_member(id),
+                _ => draft.remove_member(id, "left", &layout),
+            }
+            Ok(())
+        });
+        outcome.member = Some(id.clone());
+        result.map(|()| outcome)
     }
+}
 
-    fn update(
-        &mut self,
-        sh: &mut Shared,
-        beat: &StreamsHeartbeat,
-        outcome: &mut Outcome,
-    ) -> Result<(), Refusal> {
+impl Draft<'_> {
+    /// `layout` is that of the stored topology.
+    fn update(&mut self, beat: &StreamsHeartbeat, layout: &Layout) -> Result<(), Refusal> {
         let id = beat.member();
         // The id under which the member's state is stored until now.
         let old = match beat.is_join() {
-            true => self.admit(sh, beat)?,
+            true => self.admit(beat)?,
             false => id.clone(),
         };
-        let mut changes = Vec::new();
-        let layout = match self.new_topology(beat, &old)? {
-            Some(topology) => {
-                outcome.rebalance = Some("the topology changed".to_owned());
-                changes.push(Change::Topology(Some(Arc::clone(topology))));
-                Arc::new(Layout::of(Some(topology), &*sh.cluster))
-            }
-            None => self.layout(sh),
-        };
+        let topology = self.new_topology(beat, &old)?;
+        let new_layout = topology.map(|it| Layout::of(Some(it), &*self.sh.cluster));
+        let layout = new_layout.as_ref().unwrap_or(layout);
         if let Some(Problem::Invalid(message)) = &layout.problem {
             return Err(Refusal::new(ErrorCode::StreamsInvalidTopology, message));
         }
-        let has_new_topology = !changes.is_empty();
-        let topology = beat.topology.as_ref().filter(|_| has_new_topology);
-        let topology = topology
-            .or(self.state.topology.as_ref())
-            .map(|it| it.value.epoch);
         let before = self.state.members.get(&old);
         let member = beat.declared(before);
-        note_change(id, before, &member, outcome);
-        outcome.is_first = self.state.members.is_empty();
-        let (next, target) = match has_new_topology {
-            true => {
-                changes.extend(self.tasks_dropped_by_others(&old));
-                let epoch = self.state.assignment_epoch();
-                (
-                    Some(Current {
-                        epoch,
-                        ..Current::default()
-                    }),
-                    &Tasks::new(),
-                )
+        match before.map(|before| affects_assignment(before, &member)) {
+            None => self.note_new_member(id, &member.client_id, &member.client_host),
+            Some(true) => {
+                self.needs_rebalance(|| format!("member {id} changed its process id or its tags"))
             }
-            false => (
+            Some(false) => {}
+        }
+        self.outcome.extra.is_first = self.state.members.is_empty();
+        let (next, target) = match topology {
+            Some(topology) => (
+                Some(self.replace_topology(topology, &old)),
+                Some(Tasks::new()),
+            ),
+            None => (
                 self.next_current(beat, &old, &member)?,
-                self.state.target(&old),
+                (old != *id).then(|| self.state.target(&old).clone()),
             ),
         };
         if old != *id {
-            changes.extend(self.member_tombstones(&old));
-            outcome
-                .events
-                .push(format!("static member {old} replaced by {id}"));
+            self.delete_replaced(&old, id);
         }
-        if target != self.state.target(id) {
-            changes.push(Change::Target(id.clone(), Some(target.clone())));
+        if let Some(target) = target.filter(|it| it != self.state.target(id)) {
+            self.write(Change::Target(id.clone(), Some(target)));
         }
         if self.state.members.get(id) != Some(&member) {
-            changes.push(Change::Member(id.clone(), Some(Box::new(member))));
+            self.write(Change::Member(id.clone(), Some(Box::new(member))));
         }
-        changes.extend(
-            self.next_epoch(sh, &layout, topology, outcome)
-                .map(|it| Change::GroupEpoch(Some(it))),
-        );
-        outcome.is_reconciled = next.is_some();
-        changes.extend(next.map(|next| Change::Current(id.clone(), Some(next))));
-        self.check_memory(sh, &changes, before.is_none())?;
-        for change in &changes {
-            self.write(sh, change);
+        self.advance_epoch(layout);
+        if let Some(next) = next {
+            self.reconcile_to(id, next);
         }
         Ok(())
+    }
+
+    /// Takes all tasks from the stopped static members, because a new topology may not have them.
+    /// Returns the assignment of the joining member.
+    fn replace_topology(&mut self, topology: &Arc<Topology>, joining: &Str) -> Current {
+        self.needs_rebalance(|| "the topology changed".to_owned());
+        self.write(Change::Extra((), Some(Arc::clone(topology))));
+        let others = self.state.members.keys().filter(|id| *id != joining);
+        for id in Vec::from_iter(others.cloned()) {
+            let stopped = Current::NONE.released(STATIC_LEAVE_EPOCH);
+            self.write(Change::Target(id.clone(), Some(Tasks::new())));
+            self.write(Change::Current(id, Some(stopped)));
+        }
+        Current {
+            epoch: self.state.assignment_epoch(),
+            ..Current::default()
+        }
+    }
+
+    /// Returns the id of the member whose place the joining member takes, or else its own.
+    fn admit(&self, beat: &StreamsHeartbeat) -> Result<Str, Refusal> {
+        let (id, instance) = (beat.member(), beat.request.instance_id.as_ref());
+        let previous = instance.and_then(|instance| self.state.static_member(instance));
+        let is_known = self.state.members.contains_key(id);
+        match previous.filter(|old| *old != id) {
+            Some(old) if self.state.is_stopped(old) && !is_known => return Ok(old.clone()),
+            Some(old) => {
+                let message = format!(
+                    "Static member {id} cannot join the group because its instance id is owned by {old} member."
+                );
+                return Err(Refusal::new(ErrorCode::UnreleasedInstanceId, message));
+            }
+            None if !is_known => self.check_capacity(self.sh.settings.streams_group_size_max)?,
+            None => {}
+        }
+        Ok(id.clone())
     }
 
     /// The member's next assignment, if it changes. `old` is the id under which it is stored.
@@ -141,7 +144,11 @@ impl StreamsGroup {
         };
         let current = released.as_ref().unwrap_or(stored);
         // A request of the previous epoch may be a late duplicate, whose owned tasks are outdated.
-        if !beat.is_join() && check_epoch(current, beat)? {
+        if !beat.is_join()
+            && current.check_epoch(self.protocol, beat.request.member_epoch, || {
+                owns_subset(current, beat)
+            })?
+        {
             return Ok(None);
         }
         let position = Position {
@@ -153,42 +160,6 @@ impl StreamsGroup {
         Ok(self.state.reconcile(&position).or(released))
     }
 
-    /// Takes all tasks from the stopped static members, because a new topology may not have them.
-    fn tasks_dropped_by_others(&self, joining: &Str) -> impl Iterator<Item = Change> {
-        let others = self.state.members.keys().filter(move |id| *id != joining);
-        others.flat_map(|id| {
-            let current = Current::default().released(STATIC_LEAVE_EPOCH);
-            [
-                Change::Target(id.clone(), Some(Tasks::new())),
-                Change::Current(id.clone(), Some(current)),
-            ]
-        })
-    }
-
-    /// Returns the id of the member whose place the joining member takes, or else its own.
-    fn admit(&self, sh: &Shared, beat: &StreamsHeartbeat) -> Result<Str, Refusal> {
-        let (id, instance) = (beat.member(), &beat.request.instance_id);
-        let mut members = self.state.members.iter();
-        let previous = members.find(|(_, it)| instance.is_some() && it.instance_id == *instance);
-        let is_known = self.state.members.contains_key(id);
-        let max = sh.settings.streams_group_size_max;
-        match previous.map(|(old, _)| old).filter(|old| *old != id) {
-            Some(old) if self.state.is_stopped(old) && !is_known => Ok(old.clone()),
-            Some(old) => {
-                let message = format!(
-                    "Static member {id} cannot join the group because its instance id is owned by {old} member."
-                );
-                Err(Refusal::new(ErrorCode::UnreleasedInstanceId, message))
-            }
-            None if !is_known && self.members() >= max => {
-                let message =
-                    format!("The streams group has reached its maximum capacity of {max} members.");
-                Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message))
-            }
-            None => Ok(id.clone()),
-        }
-    }
-
     /// The topology of a joining member, if it replaces the group's. Unlike in Kafka, that is allowed
     /// while no other member runs, so that a stopped application can be changed.
     fn new_topology<'a>(
@@ -196,7 +167,7 @@ impl StreamsGroup {
         beat: &'a StreamsHeartbeat,
         old: &Str,
     ) -> Result<Option<&'a Arc<Topology>>, Refusal> {
-        let (Some(new), Some(stored)) = (&beat.topology, &self.state.topology) else {
+        let (Some(new), Some(stored)) = (&beat.topology, self.state.topology()) else {
             return Ok(beat.topology.as_ref());
         };
         let is_stopped = |id: &Str| id == old || self.state.is_stopped(id);
@@ -212,140 +183,32 @@ impl StreamsGroup {
         }
     }
 
-    fn check_member(&self, beat: &StreamsHeartbeat) -> Result<(), Refusal> {
-        let (id, instance) = (beat.member(), &beat.request.instance_id);
-        let member = self.state.members.get(id);
-        if member.is_some_and(|it| instance.is_none() || it.instance_id == *instance) {
-            return Ok(());
-        }
-        let mut members = self.state.members.values();
-        Err(
-            match instance.is_some() && members.any(|it| it.instance_id == *instance) {
-                true => Refusal::new(
-                    ErrorCode::FencedInstanceId,
-                    format!(
-                        "Static member {id} was fenced by another member with its instance id."
-                    ),
-                ),
-                false => Refusal::new(
-                    ErrorCode::UnknownMemberId,
-                    format!("Member {id} is not a member of group {}.", self.id),
-                ),
-            },
-        )
-    }
-
-    /// Refuses growth beyond the budget (I14). Existing members get the larger allowance.
-    pub(super) fn check_memory(
-        &self,
-        sh: &Shared,
-        changes: &[Change],
-        is_new_member: bool,
-    ) -> Result<(), Refusal> {
-        let own = usize::from(!self.is_stored()) * group_weight(&self.id);
-        sh.check_growth(self.state.growth(changes), is_new_member.then_some(own))
-    }
-
-    fn member_tombstones(&self, id: &Str) -> Vec<Change> {
-        let mut all = Vec::new();
-        all.extend(
-            self.state
-                .currents
-                .get(id)
-                .map(|_| Change::Current(id.clone(), None)),
-        );
-        all.extend(
-            self.state
-                .targets
-                .get(id)
-                .map(|_| Change::Target(id.clone(), None)),
-        );
-        all.extend(
-            self.state
-                .members
-                .get(id)
-                .map(|_| Change::Member(id.clone(), None)),
-        );
-        all
-    }
-
     /// Removes a member, which releases its tasks. `what` completes "member X ...".
-    pub(super) fn remove_member(
-        &mut self,
-        sh: &mut Shared,
-        now: Now,
-        id: &Str,
-        what: &str,
-        outcome: &mut Outcome,
-    ) {
-        let mut changes = self.member_tombstones(id);
-        if changes.is_empty() {
-            return;
-        }
-        let event = format!("member {id} {what}");
-        outcome.rebalance = Some(event.clone());
-        outcome.events.push(event);
-        let (layout, topology) = (self.layout(sh), self.state.topology.as_ref());
-        if let Some(next) = self.next_epoch(sh, &layout, topology.map(|it| it.value.epoch), outcome)
-        {
-            changes.push(Change::GroupEpoch(Some(next)));
-            if self.state.members.keys().all(|other| other == id) {
-                // The retention of the offsets counts from this time.
-                let (epoch, at) = (next.epoch, now.wall);
-                changes.push(Change::TargetEpoch(Some(TargetEpoch { epoch, at })));
-            }
-        }
-        for change in &changes {
-            self.write(sh, change);
+    pub(super) fn remove_member(&mut self, id: &Str, what: &str, layout: &Layout) {
+        if self.delete_member(id, what) {
+            self.advance_epoch(layout);
         }
     }
 }
 
-/// Notes a change of a member that the assignment depends on.
-fn note_change(id: &Str, before: Option<&Member>, member: &Member, outcome: &mut Outcome) {
+/// Whether a member has changed what the assignment depends on.
+fn affects_assignment(old: &Member, new: &Member) -> bool {
     let tags = |it: &Member| -> BTreeSet<(Str, Str)> {
-        it.client_tags
-            .iter()
-            .map(|tag| (tag.key.clone(), tag.value.clone()))
+        let tags = it.client_tags.iter();
+        tags.map(|tag| (tag.key.clone(), tag.value.clone()))
             .collect_btree()
     };
-    match before {
-        None => {
-            let (client, host) = (truncated(&member.client_id, 256), &member.client_host);
-            outcome
-                .events
-                .push(format!("member {id} (client {client} at {host}) joined"));
-            outcome.rebalance = Some(format!("new member {id}"));
-        }
-        Some(old) if old == member => {}
-        Some(old) if old.process_id != member.process_id || tags(old) != tags(member) => {
-            outcome.rebalance = Some(format!("member {id} changed its process id or its tags"));
-        }
-        Some(_) => {}
-    }
+    old != new && (old.process_id != new.process_id || tags(old) != tags(new))
 }
 
-/// Returns whether the member has missed the last response.
-fn check_epoch(current: &Current, beat: &StreamsHeartbeat) -> Result<bool, Refusal> {
-    let owns_subset = || {
+/// Whether the member reports only tasks that are assigned to it.
+fn owns_subset(current: &Current, beat: &StreamsHeartbeat) -> bool {
+    let has = |(task, role): (&Task, &Role)| {
         // The lost response may have made a standby active.
-        let is_allowed = |role, assigned| role == assigned || role == Role::Standby;
-        let has = |(task, role)| {
-            current
-                .assigned
-                .get(task)
-                .is_some_and(|it| is_allowed(role, it.0))
-        };
-        let owned = beat.owned.as_ref();
-        owned.is_some_and(|owned| owned.iter().map(|(task, role)| (task, *role)).all(has))
+        let assigned = current.assigned.get(task);
+        assigned.is_some_and(|(assigned, _)| role == assigned || *role == Role::Standby)
     };
-    let (sent, known) = (beat.request.member_epoch, current.epoch);
-    if sent == known || (sent < known && sent == current.previous_epoch && owns_subset()) {
-        return Ok(sent != known);
-    }
-    let relation = if sent > known { "greater" } else { "smaller" };
-    let message = format!(
-        "The streams group member has a {relation} member epoch ({sent}) than the one known by the group coordinator ({known}). The member must abandon all its partitions and rejoin."
-    );
-    Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
+    beat.owned
+        .as_ref()
+        .is_some_and(|owned| owned.iter().all(has))
 }

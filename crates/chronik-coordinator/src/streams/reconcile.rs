@@ -41,33 +41,16 @@ impl State {
             };
         }
         if owns_any(member.owned, &revoking, &assigned) {
-            return Some(Current {
-                epoch: current.epoch,
-                previous_epoch: current.epoch,
-                is_waiting: false,
-                assigned,
-                revoking,
-            });
+            return Some(current.begin_revoking(assigned, revoking));
         }
         for (task, role) in target {
             if role_of(&assigned, task) != Some(*role) && self.is_free(member, task, *role) {
                 assigned.insert(task.clone(), (*role, epoch));
             }
         }
-        let mut next = Current {
-            epoch,
-            previous_epoch: current.previous_epoch,
-            is_waiting: target
-                .iter()
-                .any(|(task, role)| role_of(&assigned, task) != Some(*role)),
-            assigned,
-            revoking: Held::new(),
-        };
-        if next == *current {
-            return None;
-        }
-        next.previous_epoch = current.epoch;
-        Some(next)
+        let is_missing = |(task, role): (&Task, &Role)| role_of(&assigned, task) != Some(*role);
+        let is_waiting = target.iter().any(is_missing);
+        current.advance(epoch, is_waiting, assigned)
     }
 
     fn is_free(&self, member: &Position<'_>, task: &Task, role: Role) -> bool {

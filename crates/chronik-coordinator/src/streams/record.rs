@@ -27,8 +27,9 @@ use chronik_protocol::generated::{
 use chronik_protocol::{Decoder, EncodeError, Message, Str};
 use chronik_types::Timestamp;
 
-use super::state::{Change, Current, GroupEpoch, Held, Role, TargetEpoch, Task, Tasks, Topology};
+use super::state::{Change, Current, Held, Inputs, Role, Task, Tasks, Topology};
 use crate::encoding::{Record, ReplayError, read_value, record};
+use crate::membership::state::{GroupEpoch, TargetEpoch};
 
 /// Kafka's member states.
 const STABLE: i8 = 1;
@@ -49,8 +50,10 @@ pub(crate) fn read(
             let key = GroupKey::decode(key, 0)?;
             let value = read_value(record_type, value)?.map(|value: GroupValue| GroupEpoch {
                 epoch: value.epoch,
-                hash: value.metadata_hash,
-                validated: Some(value.validated_topology_epoch).filter(|epoch| *epoch >= 0),
+                inputs: Inputs {
+                    hash: value.metadata_hash,
+                    validated: Some(value.validated_topology_epoch).filter(|epoch| *epoch >= 0),
+                },
             });
             (key.group_id, Change::GroupEpoch(value))
         }
@@ -65,31 +68,22 @@ pub(crate) fn read(
         TopologyKey::RECORD_TYPE => {
             let key = TopologyKey::decode(key, 0)?;
             let value = read_value(record_type, value)?.map(|it| Arc::new(Topology::new(it)));
-            (key.group_id, Change::Topology(value))
+            (key.group_id, Change::Extra((), value))
         }
         MemberKey::RECORD_TYPE => {
             let key = MemberKey::decode(key, 0)?;
             let value = read_value(record_type, value)?.map(Box::new);
-            (
-                key.group_id,
-                Change::Member(key.member_id.detached(), value),
-            )
+            (key.group_id, Change::Member(key.member_id, value))
         }
         CurrentKey::RECORD_TYPE => {
             let key = CurrentKey::decode(key, 0)?;
             let value = read_value(record_type, value)?.map(read_current);
-            (
-                key.group_id,
-                Change::Current(key.member_id.detached(), value),
-            )
+            (key.group_id, Change::Current(key.member_id, value))
         }
         TargetKey::RECORD_TYPE => {
             let key = TargetKey::decode(key, 0)?;
             let value = read_value(record_type, value)?.map(read_target);
-            (
-                key.group_id,
-                Change::Target(key.member_id.detached(), value),
-            )
+            (key.group_id, Change::Target(key.member_id, value))
         }
         _ => return Ok(None),
     }))
@@ -101,8 +95,8 @@ pub(super) fn write(group: &Str, change: &Change) -> Result<Record, EncodeError>
         Change::GroupEpoch(value) => {
             let value = value.map(|value| GroupValue {
                 epoch: value.epoch,
-                metadata_hash: value.hash,
-                validated_topology_epoch: value.validated.unwrap_or(-1),
+                metadata_hash: value.inputs.hash,
+                validated_topology_epoch: value.inputs.validated.unwrap_or(-1),
                 ..GroupValue::default()
             });
             record(
@@ -119,7 +113,7 @@ pub(super) fn write(group: &Str, change: &Change) -> Result<Record, EncodeError>
             let key = TargetEpochKey { group_id };
             record(TargetEpochKey::RECORD_TYPE, &key, value.as_ref())
         }
-        Change::Topology(value) => {
+        Change::Extra((), value) => {
             let value = value.as_ref().map(|topology| &topology.value);
             record(TopologyKey::RECORD_TYPE, &TopologyKey { group_id }, value)
         }

@@ -12,9 +12,10 @@ use chronik_types::ErrorCode;
 
 use super::offsets::{self, TaskOffsets};
 use super::record::of_subtopology;
-use super::state::{Member, Role, STATIC_LEAVE_EPOCH, Tasks, Topology};
+use super::state::{Member, Role, Tasks, Topology};
 use crate::group::refusal::Refusal;
 use crate::group::request::{Client, ID_BYTES_MAX};
+use crate::membership::current::STATIC_LEAVE_EPOCH;
 
 /// A valid StreamsGroupHeartbeat, v0-1.
 #[derive(Clone, PartialEq, Debug)]

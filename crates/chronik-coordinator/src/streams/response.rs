@@ -103,7 +103,7 @@ impl StreamsGroup {
         let member = self.state.members.get(beat.member());
         let epochs = member
             .map(|it| it.topology_epoch)
-            .zip(self.state.topology.as_ref());
+            .zip(self.state.topology());
         if let Some((own, topology)) = epochs.filter(|(own, it)| *own < it.value.epoch) {
             let group = topology.value.epoch;
             let text = format!(
@@ -112,7 +112,7 @@ impl StreamsGroup {
             all.push((STALE_TOPOLOGY, text));
         }
         if self.state.is_target_stale() && self.assignment_time(sh, now) > now.instant {
-            let cause = match self.assigns_from > now.instant {
+            let cause = match self.soft.assigns_from > now.instant {
                 true => "initial rebalance delay",
                 false => "assignment interval",
             };
@@ -121,7 +121,7 @@ impl StreamsGroup {
                 format!("Assignment delayed due to the configured {cause}."),
             ));
         }
-        if let Some(id) = &self.shutdown_by {
+        if let Some(id) = &self.soft.shutdown_by {
             let text = format!(
                 "Streams group member {id} encountered a fatal error and requested a shutdown for the entire application."
             );
@@ -182,8 +182,8 @@ impl StreamsGroup {
     pub(super) fn sources_by_subtopology(&self) -> BTreeMap<&Str, Vec<&Str>> {
         let all = self
             .state
-            .topology
-            .iter()
+            .topology()
+            .into_iter()
             .flat_map(|it| &it.value.subtopologies);
         all.map(|it| (&it.subtopology_id, sources(it).collect()))
             .collect_btree()

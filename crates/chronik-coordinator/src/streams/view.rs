@@ -26,7 +26,7 @@ impl StreamsGroup {
             let current = self.state.current(id);
             let held: Tasks = current
                 .held()
-                .map(|(task, role)| (task.clone(), role))
+                .map(|(task, (role, _))| (task.clone(), *role))
                 .collect_btree();
             let tags = member.client_tags.iter().cloned();
             let endpoint = member.user_endpoint.clone();
@@ -49,14 +49,14 @@ impl StreamsGroup {
                         value: it.value,
                     })
                     .collect(),
-                task_offsets: task_offsets(&self.reports.of(id).offsets),
-                task_end_offsets: task_offsets(&self.reports.of(id).end_offsets),
+                task_offsets: task_offsets(&self.soft.reports.of(id).offsets),
+                task_end_offsets: task_offsets(&self.soft.reports.of(id).end_offsets),
                 assignment: assignment(&held),
                 target_assignment: assignment(self.state.target(id)),
                 ..Member::default()
             }
         });
-        let topology = self.state.topology.as_ref().map(|topology| {
+        let topology = self.state.topology().map(|topology| {
             let subtopologies = topology.value.subtopologies.iter();
             Topology {
                 epoch: topology.value.epoch,

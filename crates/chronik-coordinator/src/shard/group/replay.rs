@@ -101,9 +101,7 @@ impl Group {
                 group.events = events;
                 GroupKind::Classic(group)
             }
-            Some(it @ GroupProtocol::Consumer) => {
-                GroupKind::Consumer(ConsumerGroup::new(id, it, events))
-            }
+            Some(GroupProtocol::Consumer) => GroupKind::Consumer(ConsumerGroup::new(id, events)),
             Some(GroupProtocol::Share) => GroupKind::Share(ShareGroup::new(id, events)),
             Some(GroupProtocol::Streams) => GroupKind::Streams(StreamsGroup::new(id, events)),
         };

@@ -1,16 +1,15 @@
-//! Which members of a consumer group may commit and fetch offsets.
+//! Which members may commit and fetch offsets.
 //!
 //! Keeps I10: a commit with an older member epoch is accepted only for partitions that the member has
-//! held without interruption since that epoch (KIP-1251).
+//! consumed without interruption since that epoch (KIP-1251).
 
 use chronik_protocol::Str;
 use chronik_types::ErrorCode;
 
-use super::ConsumerGroup;
-use crate::assignor::Partition;
+use super::{GroupType, Membership};
 use crate::group::request::{CommitTopic, OffsetCommit};
 
-impl ConsumerGroup {
+impl<T: GroupType> Membership<T> {
     pub(crate) fn check_commit(
         &self,
         commit: &OffsetCommit,
@@ -30,9 +29,7 @@ impl ConsumerGroup {
         let current = self.state.current(id);
         let was_held = |topic: &CommitTopic, epoch: i32| {
             topic.partitions.iter().all(|part| {
-                let index = part.partition.get();
-                let partition = topic.topic_id.map(|topic| Partition { topic, index });
-                let since = partition.and_then(|partition| current.held_since(&partition));
+                let since = T::consumed_since(&self.state, current, topic, part.partition.get());
                 since.is_some_and(|since| since <= epoch)
             })
         };

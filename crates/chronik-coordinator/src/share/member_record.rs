@@ -26,11 +26,12 @@ use chronik_protocol::generated::{
 use chronik_protocol::{Decoder, EncodeError, Message, Str};
 use chronik_types::{CollectBTree, Timestamp, TopicId};
 
-use super::member::{Current, Member, topic_list};
-use super::state::{Change, GroupEpoch, TargetEpoch};
 use crate::assignor::{Partitions, by_topic, of_topic};
+use crate::consumer::Change;
+use crate::consumer::member::{Current, Member, topic_list};
 use crate::encoding::{Record, ReplayError, read_value, record};
 use crate::group::request::Client;
+use crate::membership::state::{GroupEpoch, TargetEpoch};
 
 /// Decodes a record whose type has been read from `key`. `None` if it is not one of these.
 pub(crate) fn read(
@@ -43,7 +44,7 @@ pub(crate) fn read(
             let key = GroupKey::decode(key, 0)?;
             let value = read_value(record_type, value)?.map(|value: GroupValue| GroupEpoch {
                 epoch: value.epoch,
-                topics_hash: value.metadata_hash,
+                inputs: value.metadata_hash,
             });
             (key.group_id, Change::GroupEpoch(value))
         }
@@ -80,7 +81,7 @@ pub(super) fn write(group: &Str, change: &Change) -> Result<Record, EncodeError>
         Change::GroupEpoch(value) => {
             let value = value.map(|value| GroupValue {
                 epoch: value.epoch,
-                metadata_hash: value.topics_hash,
+                metadata_hash: value.inputs,
             });
             record(
                 GroupKey::RECORD_TYPE,
@@ -128,7 +129,7 @@ pub(super) fn write(group: &Str, change: &Change) -> Result<Record, EncodeError>
             let value = value.as_ref().map(write_target);
             record(TargetKey::RECORD_TYPE, &key, value.as_ref())
         }
-        Change::Pattern(..) => unreachable!("members of share groups subscribe only by name"),
+        Change::Extra(..) => unreachable!("members of share groups subscribe only by name"),
     }
 }
 

@@ -1,0 +1,277 @@
+//! The members of a group whose coordinator assigns: a consumer, share or Streams group.
+//!
+//! ```text
+//!        a member joins               the target is computed          all members have their target
+//! Empty ───────────────► Assigning ─────────────────────► Reconciling ─────────────────────► Stable
+//!   ▲                      ▲   │                               │                               │
+//!   └── the last leaves ───┼───┘                               │                               │
+//!                          └── members, subscriptions or subscribed topics change ◄────────────┘
+//! ```
+//!
+//! Everything but timers is stored ([`state`]). A request works on a [`draft`], which is rolled back; the state
+//! changes when the appended records are replayed (I9). A [`GroupType`] adds its requests, assignor and records.
+
+mod commit;
+pub(crate) mod current;
+pub(crate) mod draft;
+pub(crate) mod state;
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use chronik_protocol::{EncodeError, Str};
+use chronik_types::{GroupProtocol, Timestamp};
+
+use self::current::{CurrentOf, Grant};
+use self::state::{Change, State};
+use crate::clock::Now;
+use crate::deadlines::{Kind, Timer};
+use crate::encoding::Record;
+use crate::group::events::Events;
+use crate::group::request::CommitTopic;
+use crate::group::shared::Shared;
+use crate::group::view::GroupState;
+
+/// The wait after the records of a timer could not be appended.
+pub(crate) const RETRY: Duration = Duration::from_secs(1);
+
+/// What differs between the types of groups. A value holds what a group knows besides its records.
+pub(crate) trait GroupType: Debug + Default + Sized + 'static {
+    /// What a member has declared.
+    type Member: Clone + Debug;
+    /// What is assigned: a partition or a task.
+    type Unit: Clone + Ord + Debug;
+    type Grant: Grant;
+    type Target: Clone + Debug;
+    /// What a group epoch depends on besides the members.
+    type Inputs: Copy + PartialEq + Debug;
+    /// The key and the value of the record that only this type has.
+    type ExtraKey: Clone + Ord + Debug;
+    type Extra: Clone + Debug;
+    type Index: Default + PartialEq + Debug;
+    type Outcome: Default + Debug;
+
+    /// The plural of [`Self::Unit`], for events.
+    const UNITS: &'static str;
+    const NO_TARGET: &'static Self::Target;
+    /// Whether Kafka deletes the extra records after the group epoch.
+    const IS_EXTRA_DELETED_LAST: bool;
+
+    fn instance(member: &Self::Member) -> Option<&Str>;
+
+    fn rebalance_timeout(member: &Self::Member) -> Duration;
+
+    /// The session timeout of a member that uses the classic protocol.
+    fn classic_session(_: &Self::Member) -> Option<Duration> {
+        None
+    }
+
+    /// Whether the group's topics allow an assignment.
+    fn is_ready(_: Option<Self::Inputs>) -> bool {
+        true
+    }
+
+    /// The bytes that the value of a change holds.
+    fn weight(change: &Change<Self>) -> usize;
+
+    /// Updates the index, after the state has replaced the value that `old` has.
+    fn reindex(state: &mut State<Self>, old: &Change<Self>);
+
+    /// The member epoch since which a member has consumed a partition without interruption.
+    fn consumed_since(
+        state: &State<Self>,
+        current: &CurrentOf<Self>,
+        topic: &CommitTopic,
+        partition: i32,
+    ) -> Option<i32>;
+
+    /// Drops what a replayed record makes obsolete.
+    fn forget(&mut self, sh: &mut Shared, change: &Change<Self>);
+
+    /// Arms the group's own timer, if the state needs it.
+    fn schedule(group: &Membership<Self>, sh: &mut Shared, now: Now);
+
+    /// Panics unless it agrees with the state.
+    fn check_invariants(&self, state: &State<Self>);
+}
+
+/// Encodes a change of the group with this id.
+pub(crate) type Format<T> = fn(&Str, &Change<T>) -> Result<Record, EncodeError>;
+
+#[derive(Debug)]
+pub(crate) struct Membership<T: GroupType> {
+    pub(crate) id: Str,
+    pub(crate) protocol: GroupProtocol,
+    format: Format<T>,
+    pub(crate) state: State<T>,
+    /// State that is not stored.
+    pub(crate) soft: T,
+    /// Whether its events show a rebalance that has not ended.
+    is_rebalancing: bool,
+    pub(crate) events: Events,
+}
+
+/// What follows once the records of a request or timer are appended.
+#[derive(Debug, Default)]
+pub(crate) struct Outcome<X> {
+    pub(crate) group: Str,
+    pub(crate) has_records: bool,
+    pub(crate) events: Vec<String>,
+    /// The member whose session starts again.
+    pub(crate) member: Option<Str>,
+    /// Whether the member's epoch or assignment changes.
+    pub(crate) is_reconciled: bool,
+    pub(crate) rebalance_timer: RebalanceTimer,
+    pub(crate) is_rebalancing: Option<bool>,
+    /// The timer to arm again if the append fails.
+    pub(crate) retry: Option<Kind>,
+    pub(crate) extra: X,
+}
+
+/// What happens to the member's [`Kind::Rebalance`] timer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum RebalanceTimer {
+    #[default]
+    Keep,
+    Restart,
+    Stop,
+}
+
+impl<T: GroupType> Membership<T> {
+    pub(crate) fn with_format(
+        id: &Str,
+        protocol: GroupProtocol,
+        format: Format<T>,
+        events: Events,
+    ) -> Self {
+        Self {
+            id: id.clone(),
+            protocol,
+            format,
+            state: State::new(),
+            soft: T::default(),
+            is_rebalancing: false,
+            events,
+        }
+    }
+
+    /// Applies a record of the log.
+    pub(crate) fn replay(&mut self, sh: &mut Shared, change: Change<T>) {
+        if let Change::Member(id, None) = &change {
+            sh.disarm(&self.id, Kind::Session(id.clone()));
+            sh.disarm(&self.id, Kind::Rebalance(id.clone()));
+        }
+        self.soft.forget(sh, &change);
+        let before = self.state.bytes;
+        self.state.apply(change);
+        sh.hold(before, self.state.bytes);
+    }
+
+    /// Drops all members, with their memory and timers.
+    pub(crate) fn clear(&mut self, sh: &mut Shared) {
+        for tombstone in self.state.tombstones() {
+            self.replay(sh, tombstone);
+        }
+        sh.disarm(&self.id, Kind::Assign);
+    }
+
+    pub(crate) fn tombstones(&self) -> Vec<Result<Record, EncodeError>> {
+        let tombstones = self.state.tombstones().into_iter();
+        tombstones.map(|it| (self.format)(&self.id, &it)).collect()
+    }
+
+    /// Gives every member a whole session, after a load or a conversion.
+    pub(crate) fn start_timers(&self, sh: &mut Shared, now: Now) {
+        // A log with a corrupt range may have an assignment without its member. It times out too.
+        for id in self.state.member_ids() {
+            self.restart_session(sh, now, id);
+            if !self.state.is_classic(id) && !self.state.current(id).revoking.is_empty() {
+                self.start_rebalance_timer(sh, now, id);
+            }
+        }
+        T::schedule(self, sh, now);
+    }
+
+    pub(crate) fn restart_session(&self, sh: &mut Shared, now: Now, id: &Str) {
+        let own = self.state.members.get(id).and_then(T::classic_session);
+        let of_group = || sh.cluster.timing(self.protocol, &self.id).session_timeout;
+        let ends = now.instant + own.unwrap_or_else(of_group);
+        sh.rearm(&self.id, Kind::Session(id.clone()), ends);
+    }
+
+    /// A timer that already runs is not postponed.
+    pub(crate) fn start_rebalance_timer(&self, sh: &mut Shared, now: Now, id: &Str) {
+        if let Some((id, member)) = self.state.members.get_key_value(id) {
+            let ends = now.instant + T::rebalance_timeout(member);
+            sh.arm(&self.id, Kind::Rebalance(id.clone()), ends);
+        }
+    }
+
+    /// Sets the timers and logs the events of a decision whose records were appended, or were not.
+    /// Returns the stored id of the outcome's member.
+    pub(crate) fn conclude(
+        &mut self,
+        sh: &mut Shared,
+        now: Now,
+        outcome: &Outcome<T::Outcome>,
+        is_appended: bool,
+    ) -> Option<Str> {
+        let member = outcome.member.as_ref();
+        let member = member.and_then(|id| Some(self.state.members.get_key_value(id)?.0.clone()));
+        if let Some(id) = &member {
+            self.restart_session(sh, now, id);
+        }
+        if !is_appended {
+            if let Some(kind) = outcome.retry.clone() {
+                sh.arm(&self.id, kind, now.instant + RETRY);
+            }
+            return member;
+        }
+        if let Some(id) = &member {
+            if outcome.rebalance_timer != RebalanceTimer::Keep {
+                sh.disarm(&self.id, Kind::Rebalance(id.clone()));
+            }
+            if outcome.rebalance_timer == RebalanceTimer::Restart {
+                self.start_rebalance_timer(sh, now, id);
+            }
+        }
+        self.is_rebalancing = outcome.is_rebalancing.unwrap_or(self.is_rebalancing);
+        for event in &outcome.events {
+            self.events.push(sh, now, self.state.epoch(), event.clone());
+        }
+        member
+    }
+
+    pub(crate) fn is_stored(&self) -> bool {
+        !self.state.is_empty()
+    }
+
+    pub(crate) fn members(&self) -> usize {
+        self.state.members.len()
+    }
+
+    pub(crate) fn state(&self) -> GroupState {
+        match self.state.group_state() {
+            // Its members never wait for each other.
+            _ if self.protocol == GroupProtocol::Share && self.members() > 0 => GroupState::Stable,
+            state => state,
+        }
+    }
+
+    /// When the last member left, if the group has none.
+    pub(crate) fn empty_since(&self) -> Option<Timestamp> {
+        let target = self.state.target_epoch.filter(|_| self.members() == 0);
+        target.map(|target| target.at)
+    }
+
+    /// Panics if an invariant does not hold.
+    pub(crate) fn check_invariants(&self, sh: &Shared) {
+        self.state.check_invariants();
+        self.soft.check_invariants(&self.state);
+        for id in self.state.members.keys() {
+            let (group, kind) = (self.id.clone(), Kind::Session(id.clone()));
+            let has_session = sh.deadlines.is_armed(&Timer { group, kind });
+            assert!(has_session, "{}: member {id} has no session", self.id);
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! A member's epoch and current assignment, and its steps towards its target.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+
+use chronik_types::{CollectBTree, ErrorCode, GroupProtocol};
+
+use super::GroupType;
+use crate::group::refusal::Refusal;
+
+/// The epoch of a static member that has left and whose instance may come back.
+pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
+
+/// What is kept with an assigned partition or task, including the member epoch in which it was assigned.
+pub(crate) trait Grant: Copy + Eq + Debug + 'static {
+    /// The same as if it was assigned in epoch 0.
+    fn backdated(self) -> Self;
+}
+
+pub(crate) type CurrentOf<T> = Current<<T as GroupType>::Unit, <T as GroupType>::Grant>;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Current<U, G> {
+    pub(crate) epoch: i32,
+    /// The epoch before the last change. The member still has it if the response was lost.
+    pub(crate) previous_epoch: i32,
+    /// Whether another member still holds a part of its target.
+    pub(crate) is_waiting: bool,
+    pub(crate) assigned: BTreeMap<U, G>,
+    /// What it must give up before its epoch advances.
+    pub(crate) revoking: BTreeMap<U, G>,
+}
+
+impl<U: Clone + Ord + 'static, G: Grant> Default for Current<U, G> {
+    fn default() -> Self {
+        Self::NONE.clone()
+    }
+}
+
+impl<U: Clone + Ord + 'static, G: Grant> Current<U, G> {
+    pub(crate) const NONE: &'static Self = &Self {
+        epoch: 0,
+        previous_epoch: 0,
+        is_waiting: false,
+        assigned: BTreeMap::new(),
+        revoking: BTreeMap::new(),
+    };
+
+    pub(crate) fn held(&self) -> impl Iterator<Item = (&U, &G)> {
+        self.assigned.iter().chain(&self.revoking)
+    }
+
+    pub(crate) fn is_reconciled(&self, target_epoch: i32) -> bool {
+        self.epoch == target_epoch && !self.is_waiting && self.revoking.is_empty()
+    }
+
+    /// The assignment of a static member between two processes. The next one has an epoch of at
+    /// least 0, so it may commit for all of it.
+    pub(crate) fn released(&self, epoch: i32) -> Self {
+        let assigned = self.assigned.iter();
+        let assigned = assigned.map(|(unit, grant)| (unit.clone(), grant.backdated()));
+        Self {
+            epoch,
+            assigned: assigned.collect_btree(),
+            ..Self::default()
+        }
+    }
+
+    /// The member stays in its epoch until it has given up `revoking`.
+    pub(crate) fn begin_revoking(
+        &self,
+        assigned: BTreeMap<U, G>,
+        revoking: BTreeMap<U, G>,
+    ) -> Self {
+        Self {
+            epoch: self.epoch,
+            previous_epoch: self.epoch,
+            is_waiting: false,
+            assigned,
+            revoking,
+        }
+    }
+
+    /// The member in the target's epoch, unless that changes nothing.
+    pub(crate) fn advance(
+        &self,
+        epoch: i32,
+        is_waiting: bool,
+        assigned: BTreeMap<U, G>,
+    ) -> Option<Self> {
+        let is_same = (self.epoch, self.is_waiting) == (epoch, is_waiting)
+            && self.revoking.is_empty()
+            && self.assigned == assigned;
+        (!is_same).then(|| Self {
+            epoch,
+            previous_epoch: self.epoch,
+            is_waiting,
+            assigned,
+            revoking: BTreeMap::new(),
+        })
+    }
+
+    /// Checks the epoch of a heartbeat, and returns whether the member has missed the last response.
+    /// `owns_subset` is whether it reports only what is assigned to it.
+    pub(crate) fn check_epoch(
+        &self,
+        protocol: GroupProtocol,
+        sent: i32,
+        owns_subset: impl FnOnce() -> bool,
+    ) -> Result<bool, Refusal> {
+        let known = self.epoch;
+        if sent == known || (sent < known && sent == self.previous_epoch && owns_subset()) {
+            return Ok(sent != known);
+        }
+        let kind = protocol.name();
+        let relation = if sent > known { "greater" } else { "smaller" };
+        let message = format!(
+            "The {kind} group member has a {relation} member epoch ({sent}) than the one known by the group coordinator ({known}). The member must abandon all its partitions and rejoin."
+        );
+        Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
+    }
+}
