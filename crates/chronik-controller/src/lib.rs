@@ -39,6 +39,7 @@ mod snapshot;
 pub mod tiering;
 pub mod topic_config;
 pub mod topic_import;
+mod typed_request;
 
 pub use batch::{BatchFull, DecisionBatch};
 pub use controller::recovery::{PartitionRisk, RecoveryPlan};
@@ -80,3 +81,4 @@ pub use response::{
     AlterPartitionResults, ApiError, BalancedLeaders, ControllerResponse, CreatedTopic,
     DeletedTopic, ItemResult, PartitionResults, ProducerIdBlock,
 };
+pub use typed_request::{AllocateProducerIds, CreateAcls, DeleteAcls, RemoveBroker, TypedRequest};

@@ -26,8 +26,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::{
-    ApiError, Capability, ControllerRequest, ControllerResponse, CreateTopics, ItemResult,
-    MetadataImage, Requester, TopicImage,
+    ApiError, Capability, CreateTopics, ItemResult, MetadataImage, Requester, TopicImage,
+    TypedRequest,
 };
 use chronik_io::Env;
 use chronik_settings::advertised;
@@ -305,30 +305,33 @@ impl Broker {
 
     /// Submits a change of metadata and waits until it is in place here, so that the client
     /// reads its own write.
-    pub(crate) async fn submit(
+    pub(crate) async fn submit<R: TypedRequest>(
         &self,
-        request: ControllerRequest,
+        request: R,
         timeout_ms: i32,
-    ) -> Result<ControllerResponse, ApiError> {
+    ) -> Result<R::Response, ApiError> {
         self.submit_for(None, request, timeout_ms).await
     }
 
     /// As [`Self::submit`], on a client's behalf. Handlers use `Context::submit`.
-    pub(crate) async fn submit_for(
+    pub(crate) async fn submit_for<R: TypedRequest>(
         &self,
         requester: Option<Requester>,
-        request: ControllerRequest,
+        request: R,
         timeout_ms: i32,
-    ) -> Result<ControllerResponse, ApiError> {
+    ) -> Result<R::Response, ApiError> {
         let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
         let done = async {
             // A client that is early waits for the start rather than for its own next attempt.
             self.health.reached(Stage::Ready).await;
             // An older controller could not decode the envelope.
             let requester = requester.filter(|_| self.image().has_level(ChronikVersion::Security));
-            let (index, response) = self.controller.submit_for(requester, request).await?;
+            let (index, response) = self
+                .controller
+                .submit_for(requester, request.into_request())
+                .await?;
             self.published(index).await;
-            Ok(response)
+            Ok(R::response(response))
         };
         match tokio::time::timeout(timeout, done).await {
             Ok(result) => result.map_err(
@@ -352,13 +355,12 @@ impl Broker {
         /// Of one request.
         const LINES_MAX: usize = 10;
         let topics = names.iter().map(|name| creatable(name, &self.config));
-        let request = ControllerRequest::CreateTopics(CreateTopics {
+        let request = CreateTopics {
             topics: topics.collect(),
             validate_only: false,
-        });
+        };
         let results = match self.submit_for(requester, request, TIMEOUT_MS).await {
-            Ok(ControllerResponse::CreateTopics(results)) => results,
-            Ok(_) => unreachable!("the controller's response has the type of its request"),
+            Ok(results) => results,
             Err(error) => {
                 tracing::warn!(event = "auto_create_failed", %error, "automatic topic creation failed");
                 return Vec::new();

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use chronik_controller::{
     ApiError, ControllerRequest, ControllerResponse, ElectionType, ItemResult, Operation,
-    PartitionResults, Plan, Requester, TopicRef,
+    PartitionResults, Plan, Requester, TopicRef, TypedRequest,
 };
 use chronik_io::task;
 use chronik_types::{CollectBTree, ErrorCode, Principal};
@@ -17,17 +17,18 @@ use crate::metadata::change_log::names;
 
 impl Context {
     /// Submits a change on the client's behalf, and waits until this node has applied it.
-    pub(crate) async fn submit(
+    pub(crate) async fn submit<R: TypedRequest>(
         &self,
-        request: ControllerRequest,
+        request: R,
         timeout_ms: i32,
-    ) -> Result<ControllerResponse, ApiError> {
+    ) -> Result<R::Response, ApiError> {
         if !self.is_audited() {
             return self.node.submit_for(None, request, timeout_ms).await;
         }
         // The change itself may end the connection, by deleting the client's user.
-        let context = self.clone();
-        task::detached(async move { context.submit_audited(request, timeout_ms).await }).await
+        let (context, request) = (self.clone(), request.into_request());
+        let submitted = async move { context.submit_audited(request, timeout_ms).await };
+        task::detached(submitted).await.map(R::response)
     }
 
     async fn submit_audited(

@@ -7,10 +7,7 @@
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::AclOperation;
-use chronik_controller::{
-    ApiError, ControllerRequest, ControllerResponse, ItemResult, PartitionReassignment,
-    PartitionResults,
-};
+use chronik_controller::{ApiError, ItemResult, PartitionReassignment, PartitionResults};
 use chronik_protocol::generated::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignableTopic,
 };
@@ -36,17 +33,11 @@ impl Handler for AlterPartitionReassignments {
         request: AlterPartitionReassignmentsRequest,
     ) -> Handled<AlterPartitionReassignmentsResponse> {
         let may_change_factor = request.allow_replication_factor_change;
-        let asked = ControllerRequest::AlterPartitionReassignments(
-            chronik_controller::AlterPartitionReassignments {
-                topics: request.topics.iter().map(read).collect(),
-                may_change_factor,
-            },
-        );
-        let result = match context.submit(asked, request.timeout_ms).await {
-            Ok(ControllerResponse::AlterPartitionReassignments(result)) => result,
-            Ok(_) => unreachable!("the controller's response has the type of its request"),
-            Err(error) => Err(error),
+        let asked = chronik_controller::AlterPartitionReassignments {
+            topics: request.topics.iter().map(read).collect(),
+            may_change_factor,
         };
+        let result = context.submit(asked, request.timeout_ms).await.flatten();
         response(&request, result).into()
     }
 }

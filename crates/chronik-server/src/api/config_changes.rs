@@ -6,9 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_controller::{
-    AlterConfigOp, ApiError, Capability, ConfigAlteration, ConfigResource, ControllerRequest,
-    ControllerResponse, IncrementalAlterConfigs, MetadataImage, registry_topic, schema_validation,
-    tiering,
+    AlterConfigOp, ApiError, Capability, ConfigAlteration, ConfigResource, IncrementalAlterConfigs,
+    MetadataImage, registry_topic, schema_validation, tiering,
 };
 use chronik_protocol::Str;
 use chronik_settings::{INTERNAL_LISTENER, Setting, advertised, check_dynamic_restriction};
@@ -216,15 +215,12 @@ async fn decide(
         return BTreeMap::new();
     }
     let asked: Vec<ConfigResource> = resources.iter().map(|one| one.resource.clone()).collect();
-    let request = ControllerRequest::IncrementalAlterConfigs(IncrementalAlterConfigs {
+    let request = IncrementalAlterConfigs {
         resources,
         validate_only,
-    });
+    };
     match context.submit(request, TIMEOUT_MS).await {
-        Ok(ControllerResponse::IncrementalAlterConfigs(results)) => {
-            results.into_iter().collect_btree()
-        }
-        Ok(_) => unreachable!("the controller's response has the type of its request"),
+        Ok(results) => results.into_iter().collect_btree(),
         Err(error) => asked
             .into_iter()
             .map(|resource| (resource, Err(error.clone())))

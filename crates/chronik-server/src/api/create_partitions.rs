@@ -2,8 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::ItemResult;
 use chronik_controller::acl::AclOperation;
-use chronik_controller::{ControllerRequest, ControllerResponse, ItemResult};
 use chronik_protocol::generated::create_partitions_request::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
@@ -28,18 +28,16 @@ impl Handler for CreatePartitions {
     ) -> Handled<CreatePartitionsResponse> {
         let (allowed, mut results) = split_denied(&context, &request.topics, |topic| &topic.name);
         if !allowed.is_empty() {
-            let create =
-                ControllerRequest::CreatePartitions(chronik_controller::CreatePartitions {
-                    topics: allowed.iter().copied().map(read).collect(),
-                    validate_only: request.validate_only,
-                });
+            let create = chronik_controller::CreatePartitions {
+                topics: allowed.iter().copied().map(read).collect(),
+                validate_only: request.validate_only,
+            };
             results.extend(
                 match context
                     .submit_within_quota(create, request.timeout_ms)
                     .await
                 {
-                    Ok(ControllerResponse::CreatePartitions(results)) => results,
-                    Ok(_) => unreachable!("the controller's response has the type of its request"),
+                    Ok(results) => results,
                     Err(error) => all_failed(allowed.iter().map(|topic| &topic.name), &error),
                 },
             );

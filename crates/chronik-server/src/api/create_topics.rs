@@ -7,9 +7,7 @@
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::{AclOperation, Resource};
-use chronik_controller::{
-    ApiError, ControllerRequest, ControllerResponse, CreatedTopic, ItemResult, schema_validation,
-};
+use chronik_controller::{ApiError, CreatedTopic, ItemResult, schema_validation};
 use chronik_protocol::Str;
 use chronik_protocol::generated::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use chronik_protocol::generated::create_topics_response::{
@@ -57,17 +55,16 @@ impl Handler for CreateTopics {
             }
         }
         if !allowed.is_empty() {
-            let create = ControllerRequest::CreateTopics(chronik_controller::CreateTopics {
+            let create = chronik_controller::CreateTopics {
                 topics: allowed.iter().copied().map(read).collect(),
                 validate_only: request.validate_only,
-            });
+            };
             results.extend(
                 match context
                     .submit_within_quota(create, request.timeout_ms)
                     .await
                 {
-                    Ok(ControllerResponse::CreateTopics(results)) => results,
-                    Ok(_) => unreachable!("the controller's response has the type of its request"),
+                    Ok(results) => results,
                     Err(error) => all_failed(allowed.iter().map(|topic| &topic.name), &error),
                 },
             );

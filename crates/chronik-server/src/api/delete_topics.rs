@@ -3,9 +3,7 @@
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::{AclOperation, Resource};
-use chronik_controller::{
-    ApiError, ControllerRequest, ControllerResponse, DeletedTopic, ItemResult, TopicRef,
-};
+use chronik_controller::{ApiError, DeletedTopic, ItemResult, TopicRef};
 use chronik_protocol::generated::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use chronik_protocol::generated::delete_topics_response::{
     DeletableTopicResult, DeleteTopicsResponse,
@@ -107,12 +105,11 @@ async fn delete(
     if !context.node.config.delete_topic {
         return failed(ApiError::bare(ErrorCode::TopicDeletionDisabled));
     }
-    let request = ControllerRequest::DeleteTopics(chronik_controller::DeleteTopics {
+    let request = chronik_controller::DeleteTopics {
         topics: topics.clone(),
-    });
+    };
     match context.submit_within_quota(request, timeout_ms).await {
-        Ok(ControllerResponse::DeleteTopics(results)) => results,
-        Ok(_) => unreachable!("the controller's response has the type of its request"),
+        Ok(results) => results,
         Err(error) => failed(error),
     }
 }

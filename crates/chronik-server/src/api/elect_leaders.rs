@@ -8,9 +8,7 @@
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::AclOperation;
-use chronik_controller::{
-    ApiError, ControllerRequest, ControllerResponse, ElectionType, MAX_RECORDS_PER_USER_REQUEST,
-};
+use chronik_controller::{ApiError, ElectionType, MAX_RECORDS_PER_USER_REQUEST};
 use chronik_protocol::generated::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use chronik_protocol::generated::elect_leaders_response::{
     ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
@@ -81,13 +79,9 @@ async fn submit(
             topics,
             log_ends,
         };
-        let elections = ControllerRequest::ElectLeaders(elections);
         let spent_ms = i32::try_from(clock.now().since(began).as_millis()).unwrap_or(i32::MAX);
         let timeout_ms = request.timeout_ms.saturating_sub(spent_ms);
-        let part = match context.submit(elections, timeout_ms).await? {
-            ControllerResponse::ElectLeaders(part) => part?,
-            _ => unreachable!("the controller's response has the type of its request"),
-        };
+        let part = context.submit(elections, timeout_ms).await??;
         for (name, partitions) in part {
             let partitions = partitions.into_iter().map(|(id, result)| {
                 let error = result.err().unwrap_or(ApiError::bare(ErrorCode::None));

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use chronik_controller::{
     ApiError, ControllerRequest, ControllerResponse, ItemResult, MAX_RECORDS_PER_USER_REQUEST,
-    TopicRef,
+    TopicRef, TypedRequest,
 };
 use chronik_types::ErrorCode;
 
@@ -17,15 +17,16 @@ use crate::security::quota::RequestQuota;
 
 impl Context {
     /// As [`Self::submit`], within the client's quota.
-    pub(super) async fn submit_within_quota(
+    pub(super) async fn submit_within_quota<R: TypedRequest>(
         &self,
-        mut request: ControllerRequest,
+        request: R,
         timeout_ms: i32,
-    ) -> Result<ControllerResponse, ApiError> {
+    ) -> Result<R::Response, ApiError> {
         let quota = self.quota.as_deref();
         let Some(quota) = quota.filter(|quota| quota.limits_mutations()) else {
             return self.submit(request, timeout_ms).await;
         };
+        let mut request = request.into_request();
         let charges = charge(self, quota, &mut request);
         let mut response = self
             .submit(request, timeout_ms)
@@ -52,7 +53,7 @@ impl Context {
             }
             _ => {}
         }
-        Ok(response)
+        Ok(R::response(response))
     }
 
     /// Charges a topic that was created automatically, which the quota never refuses.

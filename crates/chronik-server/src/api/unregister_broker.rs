@@ -4,8 +4,8 @@
 
 use std::ops::RangeInclusive;
 
+use chronik_controller::RemoveBroker;
 use chronik_controller::acl::AclOperation;
-use chronik_controller::{ControllerRequest, ControllerResponse};
 use chronik_protocol::generated::unregister_broker_request::UnregisterBrokerRequest;
 use chronik_protocol::generated::unregister_broker_response::UnregisterBrokerResponse;
 use chronik_types::NodeId;
@@ -34,12 +34,8 @@ impl Handler for UnregisterBroker {
         request: UnregisterBrokerRequest,
     ) -> Handled<UnregisterBrokerResponse> {
         let node = NodeId::new(request.broker_id);
-        let request = ControllerRequest::RemoveBroker { node };
-        let result = match context.submit(request, TIMEOUT_MS).await {
-            Ok(ControllerResponse::RemoveBroker(result)) => result,
-            Ok(_) => unreachable!("the controller's response has the type of its request"),
-            Err(error) => Err(error),
-        };
+        let request = RemoveBroker(node);
+        let result = context.submit(request, TIMEOUT_MS).await.flatten();
         match result {
             Ok(()) => UnregisterBrokerResponse {
                 // As Kafka says that nothing is wrong.

@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::AclOperation;
-use chronik_controller::{ControllerRequest, ControllerResponse, FeatureUpdate, UpgradeType};
+use chronik_controller::{FeatureUpdate, UpgradeType};
 use chronik_protocol::generated::update_features_request::{
     FeatureUpdateKey, UpdateFeaturesRequest,
 };
@@ -33,17 +33,16 @@ impl Handler for UpdateFeatures {
         request: UpdateFeaturesRequest,
     ) -> Handled<UpdateFeaturesResponse> {
         let updates = request.feature_updates.iter();
-        let submitted = ControllerRequest::UpdateFeatures(chronik_controller::UpdateFeatures {
+        let submitted = chronik_controller::UpdateFeatures {
             updates: updates
                 .map(|update| read(context.version, update))
                 .collect(),
             validate_only: request.validate_only,
-        });
-        let result = match context.submit(submitted, request.timeout_ms).await {
-            Ok(ControllerResponse::UpdateFeatures(result)) => result,
-            Ok(_) => unreachable!("the controller's response has the type of its request"),
-            Err(error) => Err(error),
         };
+        let result = context
+            .submit(submitted, request.timeout_ms)
+            .await
+            .flatten();
         let mut response = UpdateFeaturesResponse {
             error_message: None,
             ..UpdateFeaturesResponse::default()

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::{
-    ApiError, Capability, ControllerRequest, ControllerResponse, MetadataImage, Operate, Operation,
-    Plan, Requester, Usage,
+    ApiError, Capability, MetadataImage, Operate, Operation, Plan, Requester, Usage,
 };
 use chronik_types::ErrorCode;
 
@@ -56,15 +55,12 @@ impl Broker {
                 Operation::RemoveVoter(node) => Some((node, false)),
                 _ => None,
             };
-            let request = ControllerRequest::Operate(Operate {
+            let request = Operate {
                 operation,
                 usage,
                 dry_run,
-            });
-            let response = self.submit_for(requester, request, i32::MAX).await?;
-            let ControllerResponse::Operate(plan) = response else {
-                unreachable!("the controller's response has the type of its request")
             };
+            let plan = self.submit_for(requester, request, i32::MAX).await?;
             if let Some((node, votes)) = vote.filter(|_| !dry_run && plan.refusal.is_none()) {
                 waits_for = "the change of voters is recorded but not complete; it needs the node \
                              to be caught up, and a majority of the new voters to be running";

@@ -3,7 +3,7 @@
 //! A block is allocated in the metadata log before its first id is given away, so no id is given
 //! twice, also not after a restart, which simply loses the rest of a block. Keeps I7's premise.
 
-use chronik_controller::{ControllerRequest, ControllerResponse};
+use chronik_controller::AllocateProducerIds;
 use chronik_types::{ErrorCode, ProducerId};
 use tokio::sync::Mutex;
 
@@ -27,20 +27,13 @@ impl ProducerIds {
             let broker_epoch = node
                 .broker_epoch()
                 .ok_or(ErrorCode::CoordinatorLoadInProgress)?;
-            let request = ControllerRequest::AllocateProducerIds {
-                node: node.config.node_id,
-                broker_epoch,
-            };
-            *block = match node.submit(request, TIMEOUT_MS).await {
-                Ok(ControllerResponse::AllocateProducerIds(Ok(granted))) => {
-                    let start = granted.start.get();
-                    start..start + i64::from(granted.len)
-                }
-                Ok(ControllerResponse::AllocateProducerIds(Err(error))) => return Err(error.code),
-                Ok(_) => unreachable!("the controller's response has the type of its request"),
-                // The id is a coordinator's to give in the client's eyes.
-                Err(_) => return Err(ErrorCode::CoordinatorLoadInProgress),
-            };
+            let request = AllocateProducerIds(node.config.node_id, broker_epoch);
+            let granted = node.submit(request, TIMEOUT_MS).await;
+            // The id is a coordinator's to give in the client's eyes.
+            let granted = granted.map_err(|_| ErrorCode::CoordinatorLoadInProgress)?;
+            let granted = granted.map_err(|error| error.code)?;
+            let start = granted.start.get();
+            *block = start..start + i64::from(granted.len);
         }
         let id = block.next().ok_or(ErrorCode::CoordinatorLoadInProgress)?;
         Ok(ProducerId::new(id))

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_controller::{ControllerRequest, ControllerResponse, Requester};
+use chronik_controller::{ControllerRequest, ControllerResponse, Requester, TypedRequest};
 use chronik_raft::RaftNode;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{LogIndex, NodeId};
@@ -44,8 +44,12 @@ impl ControllerClient {
 
     /// Submits a change and waits for the answer of the controller, with the index of the entry
     /// that carries it. While nobody leads it waits; callers have their own limits.
-    pub(crate) async fn submit(&self, request: ControllerRequest) -> Answer {
-        self.submit_for(None, request).await
+    pub(crate) async fn submit<R: TypedRequest>(
+        &self,
+        request: R,
+    ) -> Result<(LogIndex, R::Response), ControllerError> {
+        let (index, response) = self.submit_for(None, request.into_request()).await?;
+        Ok((index, R::response(response)))
     }
 
     /// As [`Self::submit`], on a client's behalf. A requester needs level 3 of `chronik.version`.

@@ -7,10 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_controller::{
-    AlterPartition, AlterPartitionItem, ControllerRequest, ControllerResponse,
-    PartitionRegistration,
-};
+use chronik_controller::{AlterPartition, AlterPartitionItem, PartitionRegistration};
 use chronik_types::{BrokerEpoch, CollectBTree, ErrorCode, TopicId};
 
 use crate::broker::Broker;
@@ -63,12 +60,12 @@ async fn propose(
             isr: proposal.isr.clone(),
         });
     }
-    let request = ControllerRequest::AlterPartition(AlterPartition {
+    let request = AlterPartition {
         node: node.config.node_id,
         broker_epoch,
         attempt,
         topics,
-    });
+    };
     let submitted = async {
         let (index, response) = node.controller.submit(request).await?;
         // More replicas may be needed from then on, which the leader has to know before it counts by the
@@ -80,16 +77,11 @@ async fn propose(
     let response = answered
         .map_err(|_| ErrorCode::RequestTimedOut)?
         .map_err(|error| error.code())?;
-    match response {
-        ControllerResponse::AlterPartition(Ok(topics)) => {
-            let partitions = topics.into_iter().flat_map(|(topic, answers)| {
-                answers.into_iter().map(move |(partition, answer)| {
-                    ((topic, partition), answer.map_err(|error| error.code))
-                })
-            });
-            Ok(partitions.collect_btree())
-        }
-        ControllerResponse::AlterPartition(Err(error)) => Err(error.code),
-        _ => unreachable!("the controller's response has the type of its request"),
-    }
+    let topics = response.map_err(|error| error.code)?;
+    let partitions = topics.into_iter().flat_map(|(topic, answers)| {
+        answers.into_iter().map(move |(partition, answer)| {
+            ((topic, partition), answer.map_err(|error| error.code))
+        })
+    });
+    Ok(partitions.collect_btree())
 }

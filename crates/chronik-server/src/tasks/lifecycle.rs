@@ -20,10 +20,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::{
-    AlterConfigOp, ApiError, BrokerRegistration, ConfigAlteration, ConfigResource,
-    ControllerRequest, ControllerResponse, CreatableTopic, CreateCluster, DirectoryState,
-    IncrementalAlterConfigs, Listener, MetadataImage, RegisterBroker, UpdateBrokerStatus,
-    WantedStatus,
+    AlterConfigOp, ApiError, BrokerRegistration, ConfigAlteration, ConfigResource, CreatableTopic,
+    CreateCluster, DirectoryState, IncrementalAlterConfigs, Listener, MetadataImage,
+    RegisterBroker, TypedRequest, UpdateBrokerStatus, WantedStatus,
 };
 use chronik_raft::RaftNode;
 use chronik_settings::features::{initial_levels, supported};
@@ -287,24 +286,21 @@ async fn set_status(
     broker_epoch: BrokerEpoch,
     status: WantedStatus,
 ) -> Result<(), Failed> {
-    let request = ControllerRequest::UpdateBrokerStatus(UpdateBrokerStatus {
+    let request = UpdateBrokerStatus {
         node: node.config.node_id,
         broker_epoch,
         status,
-    });
+    };
     let (index, response) = submit(node, request).await?;
-    match response {
-        ControllerResponse::UpdateBrokerStatus(result) => result.map_err(Failed::Answer)?,
-        _ => unreachable!("the controller's response has the type of its request"),
-    }
+    response.map_err(Failed::Answer)?;
     node.published(index).await;
     Ok(())
 }
 
-async fn submit(
+async fn submit<R: TypedRequest>(
     node: &Broker,
-    request: ControllerRequest,
-) -> Result<(LogIndex, ControllerResponse), Failed> {
+    request: R,
+) -> Result<(LogIndex, R::Response), Failed> {
     let answer = node.controller.submit(request);
     if let Ok(answer) = tokio::time::timeout(ANSWER_MAX, answer).await {
         return answer.map_err(Failed::Controller);
@@ -334,16 +330,13 @@ async fn form(node: &Broker, cluster_id: ClusterId) -> Result<(), Failed> {
     if node.image().cluster_id() == Some(cluster_id) {
         return Ok(());
     }
-    let request = ControllerRequest::CreateCluster(CreateCluster {
+    let request = CreateCluster {
         cluster_id,
         default_durability: node.config.durability,
         features: initial_levels(node.config.initial_level),
-    });
+    };
     let (index, response) = submit(node, request).await?;
-    match response {
-        ControllerResponse::CreateCluster(result) => result.map_err(Failed::Answer)?,
-        _ => unreachable!("the controller's response has the type of its request"),
-    }
+    response.map_err(Failed::Answer)?;
     node.published(index).await;
     Ok(())
 }
@@ -375,21 +368,17 @@ async fn share_min_isr(node: &Broker) -> Result<(), Failed> {
         ops: vec![(NAME.to_owned(), AlterConfigOp::Set(Some(own.to_owned())))],
         replace: false,
     };
-    let request = ControllerRequest::IncrementalAlterConfigs(IncrementalAlterConfigs {
+    let request = IncrementalAlterConfigs {
         resources: vec![alteration],
         validate_only: false,
-    });
+    };
     let (index, response) = submit(node, request).await?;
-    match response {
-        ControllerResponse::IncrementalAlterConfigs(results) => {
-            for (_, result) in results {
-                if let Err(error) = result {
-                    tracing::warn!(event = "min_isr_not_shared", value = own, %error, "min.insync.replicas in this node's settings was rejected as the cluster default and has no effect");
-                }
-            }
+    for (_, result) in response {
+        if let Err(error) = result {
+            tracing::warn!(event = "min_isr_not_shared", value = own, %error, "min.insync.replicas in this node's settings was rejected as the cluster default and has no effect");
         }
-        _ => unreachable!("the controller's response has the type of its request"),
     }
+
     node.published(index).await;
     Ok(())
 }
@@ -405,7 +394,7 @@ async fn register(
         .iter()
         .map(|e| (e.name.as_str(), e));
     let nodes = node.addresses.internal.iter().map(|e| (peer::LISTENER, e));
-    let request = ControllerRequest::RegisterBroker(RegisterBroker {
+    let request = RegisterBroker {
         node: node.config.node_id,
         cluster_id,
         incarnation_id: node.replicas.incarnation_id(),
@@ -428,12 +417,8 @@ async fn register(
             .collect(),
         rack: node.config.rack.clone(),
         features: supported(),
-    });
+    };
     previous.mark_reported();
     let (index, response) = submit(node, request).await?;
-    match response {
-        ControllerResponse::RegisterBroker(Ok(broker_epoch)) => Ok((index, broker_epoch)),
-        ControllerResponse::RegisterBroker(Err(error)) => Err(Failed::Answer(error)),
-        _ => unreachable!("the controller's response has the type of its request"),
-    }
+    Ok((index, response.map_err(Failed::Answer)?))
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::{AclOperation, Resource};
-use chronik_controller::{ControllerRequest, ControllerResponse, CreatableTopic, CreateTopics};
+use chronik_controller::{CreatableTopic, CreateTopics};
 use chronik_coordinator::{InternalTopic, Refusal, Reply, Request, StreamsHeartbeat};
 use chronik_protocol::Str;
 use chronik_protocol::generated::streams_group_heartbeat_request::Topology;
@@ -114,16 +114,15 @@ async fn create(context: &Context, missing: Vec<InternalTopic>) -> Result<(), St
             .map(|(name, value)| (name.to_string(), Some(value.to_string())))
             .collect(),
     });
-    let request = ControllerRequest::CreateTopics(CreateTopics {
+    let request = CreateTopics {
         topics: topics.collect(),
         validate_only: false,
-    });
+    };
     let results = match context
         .submit_within_quota(request, CREATE_TIMEOUT_MS)
         .await
     {
-        Ok(ControllerResponse::CreateTopics(results)) => results,
-        Ok(_) => unreachable!("the controller's response has the type of its request"),
+        Ok(results) => results,
         Err(error) => return Err(format!("Creation failed: {error}")),
     };
     let mut errors = results

@@ -1,7 +1,7 @@
 //! What the three ACL APIs share: their preconditions, and Kafka's codes in filters.
 
 use chronik_controller::acl::{AclFilter, AclOperation, PatternFilter, Permission, ResourceType};
-use chronik_controller::{ApiError, Capability, ControllerRequest, ControllerResponse};
+use chronik_controller::{ApiError, Capability, TypedRequest};
 use chronik_protocol::generated::delete_acls_request::DeleteAclsFilter;
 use chronik_types::ErrorCode;
 
@@ -18,10 +18,10 @@ pub(super) fn check_authorizer(context: &Context) -> Result<(), ApiError> {
         .ok_or_else(|| ApiError::new(ErrorCode::SecurityDisabled, text))
 }
 
-pub(super) async fn submit(
+pub(super) async fn submit<R: TypedRequest>(
     context: &Context,
-    request: ControllerRequest,
-) -> Result<ControllerResponse, ApiError> {
+    request: R,
+) -> Result<R::Response, ApiError> {
     check_authorizer(context)?;
     context.node.wait_for_level(Capability::Acls).await?;
     context.submit(request, TIMEOUT_MS).await

@@ -6,9 +6,7 @@
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::AclOperation;
-use chronik_controller::{
-    ApiError, Capability, ControllerRequest, ControllerResponse, ItemResult, QuotaAlteration,
-};
+use chronik_controller::{ApiError, Capability, ItemResult, QuotaAlteration};
 use chronik_protocol::generated::alter_client_quotas_request::{
     AlterClientQuotasRequest, EntryData,
 };
@@ -79,14 +77,11 @@ async fn decide(
         return Ok(Vec::new());
     }
     context.node.wait_for_level(Capability::Quotas).await?;
-    let request = ControllerRequest::AlterClientQuotas(chronik_controller::AlterClientQuotas {
+    let request = chronik_controller::AlterClientQuotas {
         entries,
         validate_only,
-    });
-    match context.submit(request, TIMEOUT_MS).await? {
-        ControllerResponse::AlterClientQuotas(results) => Ok(results),
-        _ => unreachable!("the controller's response has the type of its request"),
-    }
+    };
+    context.submit(request, TIMEOUT_MS).await
 }
 
 fn respond((entry, result): (&EntryData, ItemResult<()>)) -> response::EntryData {

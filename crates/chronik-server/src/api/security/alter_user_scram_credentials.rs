@@ -10,8 +10,8 @@ use std::ops::RangeInclusive;
 
 use chronik_controller::acl::AclOperation;
 use chronik_controller::{
-    AlterScramCredentials, ApiError, Capability, ControllerRequest, ControllerResponse, ItemResult,
-    MAX_RECORDS_PER_USER_REQUEST, ScramAlteration, ScramMechanism,
+    AlterScramCredentials, ApiError, Capability, ItemResult, MAX_RECORDS_PER_USER_REQUEST,
+    ScramAlteration, ScramMechanism,
 };
 use chronik_protocol::generated::AlterUserScramCredentialsRequest as Request;
 use chronik_protocol::generated::alter_user_scram_credentials_response::{
@@ -162,14 +162,11 @@ async fn submit(
     context: &Context,
     alterations: Vec<ScramAlteration>,
 ) -> ItemResult<Vec<(String, ItemResult<()>)>> {
-    let request = ControllerRequest::AlterScramCredentials(AlterScramCredentials {
+    let request = AlterScramCredentials {
         alterations,
         decoy_key: keys::new_decoy_key(),
-    });
-    match context.submit(request, TIMEOUT_MS).await? {
-        ControllerResponse::AlterScramCredentials(results) => Ok(results),
-        _ => unreachable!("the controller's response has the type of its request"),
-    }
+    };
+    context.submit(request, TIMEOUT_MS).await
 }
 
 fn failed(request: &Request, error: &ApiError) -> Response {

@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::{Acl, AclOperation, PatternType, Permission, ResourceType};
-use chronik_controller::{ApiError, ControllerRequest, ControllerResponse, ItemResult};
+use chronik_controller::{ApiError, ItemResult};
 use chronik_protocol::generated::create_acls_request::{AclCreation, CreateAclsRequest};
 use chronik_protocol::generated::create_acls_response::{AclCreationResult, CreateAclsResponse};
 
@@ -35,10 +35,7 @@ impl Handler for CreateAcls {
 async fn create(context: &Context, request: &CreateAclsRequest) -> ItemResult<Vec<ItemResult<()>>> {
     let acls = request.creations.iter().map(read);
     let acls = acls.collect::<Result<_, _>>()?;
-    match submit(context, ControllerRequest::CreateAcls(acls)).await? {
-        ControllerResponse::CreateAcls(results) => results,
-        _ => unreachable!("the controller's response has the type of its request"),
-    }
+    submit(context, chronik_controller::CreateAcls(acls)).await?
 }
 
 fn read(wire: &AclCreation) -> Result<Acl, ApiError> {

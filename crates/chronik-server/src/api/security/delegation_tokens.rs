@@ -10,9 +10,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use chronik_controller::acl::{AclOperation, Resource, ResourceType};
-use chronik_controller::{
-    AlterToken, Capability, ControllerRequest, ControllerResponse, DelegationToken, TokenChange,
-};
+use chronik_controller::{AlterToken, Capability, DelegationToken, TokenChange};
 use chronik_protocol::generated::describe_delegation_token_response::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
 };
@@ -288,11 +286,8 @@ async fn submit(
 ) -> Result<Timestamp, ErrorCode> {
     let submitted = async {
         context.node.wait_for_level(Capability::Credentials).await?;
-        let request = ControllerRequest::AlterToken(AlterToken { now, change });
-        match context.submit(request, TIMEOUT_MS).await? {
-            ControllerResponse::AlterToken(result) => result,
-            _ => unreachable!("the controller's response has the type of its request"),
-        }
+        let request = AlterToken { now, change };
+        context.submit(request, TIMEOUT_MS).await?
     };
     submitted.await.map_err(|error| error.code)
 }

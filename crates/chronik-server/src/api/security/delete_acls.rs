@@ -5,7 +5,7 @@
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::{Acl, AclOperation};
-use chronik_controller::{ApiError, ControllerRequest, ControllerResponse, ItemResult};
+use chronik_controller::{ApiError, ItemResult};
 use chronik_protocol::generated::delete_acls_request::DeleteAclsRequest;
 use chronik_protocol::generated::delete_acls_response::{
     DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsResponse,
@@ -40,10 +40,7 @@ impl Handler for DeleteAcls {
 async fn delete(context: &Context, request: &DeleteAclsRequest) -> ItemResult<Vec<Vec<Acl>>> {
     let filters = request.filters.iter().map(filter);
     let filters = filters.collect::<Result<_, _>>()?;
-    match submit(context, ControllerRequest::DeleteAcls(filters)).await? {
-        ControllerResponse::DeleteAcls(matches) => matches,
-        _ => unreachable!("the controller's response has the type of its request"),
-    }
+    submit(context, chronik_controller::DeleteAcls(filters)).await?
 }
 
 fn deleted(acl: Acl) -> DeleteAclsMatchingAcl {

@@ -5,10 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::registry_topic::{OWNED, TOPIC};
-use chronik_controller::{
-    ApiError, Capability, ControllerRequest, ControllerResponse, CreatableTopic, CreateTopics,
-    ItemResult,
-};
+use chronik_controller::{ApiError, Capability, CreatableTopic, CreateTopics, ItemResult};
 use chronik_coordinator::{Reply, Request};
 use chronik_types::{CONSUMER_OFFSETS, ChronikVersion, ErrorCode};
 
@@ -77,7 +74,7 @@ impl Broker {
     }
 
     async fn create_registry_topic(self: &Arc<Self>) -> ItemResult<()> {
-        let request = ControllerRequest::CreateTopics(CreateTopics {
+        let request = CreateTopics {
             topics: vec![CreatableTopic {
                 name: TOPIC.to_owned(),
                 partitions: 1,
@@ -86,11 +83,8 @@ impl Broker {
                 ..CreatableTopic::default()
             }],
             validate_only: false,
-        });
-        let response = self.submit(request, CREATE_TIMEOUT_MS).await?;
-        let ControllerResponse::CreateTopics(mut results) = response else {
-            unreachable!("the controller's response has the type of its request");
         };
+        let mut results = self.submit(request, CREATE_TIMEOUT_MS).await?;
         match results.pop().and_then(|(_, result)| result.err()) {
             // Another request was faster.
             Some(error) if error.code == ErrorCode::TopicAlreadyExists => {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_controller::{ControllerRequest, ControllerResponse, CreatableTopic, CreateTopics};
+use chronik_controller::{CreatableTopic, CreateTopics};
 use chronik_coordinator::{DeadLetter, DeadLetterCause};
 use chronik_io::task;
 use chronik_protocol::{BatchBuilder, BatchIter, Codec, Record, RecordHeader, RecordIter};
@@ -206,14 +206,8 @@ impl Broker {
             topics: vec![topic],
             validate_only: false,
         };
-        let submitted = self
-            .submit(ControllerRequest::CreateTopics(request), 5_000)
-            .await;
-        let error = match submitted {
-            Ok(ControllerResponse::CreateTopics(results)) => {
-                results.into_iter().find_map(|(_, result)| result.err())
-            }
-            Ok(other) => unreachable!("unexpected response to CreateTopics: {other:?}"),
+        let error = match self.submit(request, 5_000).await {
+            Ok(results) => results.into_iter().find_map(|(_, result)| result.err()),
             Err(error) => Some(error),
         };
         match error.map(|error| error.code) {

@@ -3,9 +3,7 @@
 //! They exist when the node becomes ready, except those with more replicas than there are brokers.
 //! Waiting for these would keep an orchestrator from starting the other brokers.
 
-use chronik_controller::{
-    ApiError, ControllerRequest, ControllerResponse, CreatableTopic, CreateTopics,
-};
+use chronik_controller::{ApiError, CreatableTopic, CreateTopics};
 use chronik_types::ErrorCode;
 
 use super::{Failed, RETRY_MAX, submit};
@@ -46,14 +44,11 @@ async fn create_missing(
         if node.image().topic(&topic.name).is_some() {
             continue;
         }
-        let request = ControllerRequest::CreateTopics(CreateTopics {
+        let request = CreateTopics {
             topics: vec![topic.clone()],
             validate_only: false,
-        });
-        let (index, ControllerResponse::CreateTopics(results)) = submit(node, request).await?
-        else {
-            unreachable!("the controller's response has the type of its request");
         };
+        let (index, results) = submit(node, request).await?;
         node.published(index).await;
         for (name, result) in results {
             match result {

@@ -1,0 +1,97 @@
+//! Requests that know the type of their response, so that callers need not match on its kind.
+
+use chronik_types::{BrokerEpoch, NodeId, Timestamp};
+
+use crate::acl::{Acl, AclFilter};
+use crate::{
+    AlterClientQuotas, AlterPartition, AlterPartitionReassignments, AlterPartitionResults,
+    AlterScramCredentials, AlterToken, ConfigResource, ControllerRequest, ControllerResponse,
+    CreateCluster, CreatePartitions, CreateTopics, CreatedTopic, DeleteTopics, DeletedTopic,
+    ElectLeaders, IncrementalAlterConfigs, ItemResult, Operate, PartitionResults, Plan,
+    ProducerIdBlock, RegisterBroker, TopicRef, UpdateBrokerStatus, UpdateFeatures,
+};
+
+/// The content of a [`ControllerRequest`].
+pub trait TypedRequest {
+    /// The content of its [`ControllerResponse`].
+    type Response;
+
+    /// The request to submit.
+    fn into_request(self) -> ControllerRequest;
+
+    /// The content of the response to such a request.
+    fn response(response: ControllerResponse) -> Self::Response;
+}
+
+/// [`ControllerRequest::CreateAcls`].
+#[derive(Debug)]
+pub struct CreateAcls(pub Vec<Acl>);
+
+/// [`ControllerRequest::DeleteAcls`].
+#[derive(Debug)]
+pub struct DeleteAcls(pub Vec<AclFilter>);
+
+/// [`ControllerRequest::RemoveBroker`].
+#[derive(Debug)]
+pub struct RemoveBroker(pub NodeId);
+
+/// [`ControllerRequest::AllocateProducerIds`].
+#[derive(Debug)]
+pub struct AllocateProducerIds(pub NodeId, pub BrokerEpoch);
+
+macro_rules! typed {
+    ($kind:ident -> $response:ty) => {
+        typed!($kind -> $response, it => ControllerRequest::$kind(it));
+    };
+    ($kind:ident -> $response:ty, $fields:pat => $request:expr) => {
+        impl TypedRequest for $kind {
+            type Response = $response;
+
+            fn into_request(self) -> ControllerRequest {
+                let $fields = self;
+                $request
+            }
+
+            fn response(response: ControllerResponse) -> $response {
+                match response {
+                    ControllerResponse::$kind(response) => response,
+                    _ => unreachable!("the controller's response has the type of its request"),
+                }
+            }
+        }
+    };
+}
+
+typed!(AlterClientQuotas -> Vec<ItemResult<()>>);
+typed!(AlterPartition -> ItemResult<AlterPartitionResults>);
+typed!(AlterPartitionReassignments -> ItemResult<PartitionResults>);
+typed!(AlterScramCredentials -> Vec<(String, ItemResult<()>)>);
+typed!(AlterToken -> ItemResult<Timestamp>);
+typed!(CreateCluster -> ItemResult<()>);
+typed!(CreatePartitions -> Vec<(String, ItemResult<()>)>);
+typed!(CreateTopics -> Vec<(String, ItemResult<CreatedTopic>)>);
+typed!(DeleteTopics -> Vec<(TopicRef, ItemResult<DeletedTopic>)>);
+typed!(ElectLeaders -> ItemResult<PartitionResults>);
+typed!(IncrementalAlterConfigs -> Vec<(ConfigResource, ItemResult<()>)>);
+typed!(Operate -> Plan);
+typed!(RegisterBroker -> ItemResult<BrokerEpoch>);
+typed!(UpdateBrokerStatus -> ItemResult<()>);
+typed!(UpdateFeatures -> ItemResult<()>);
+typed!(CreateAcls -> ItemResult<Vec<ItemResult<()>>>, Self(it) => ControllerRequest::CreateAcls(it));
+typed!(DeleteAcls -> ItemResult<Vec<Vec<Acl>>>, Self(it) => ControllerRequest::DeleteAcls(it));
+typed!(RemoveBroker -> ItemResult<()>, Self(node) => ControllerRequest::RemoveBroker { node });
+typed!(AllocateProducerIds -> ItemResult<ProducerIdBlock>,
+    Self(node, broker_epoch) => ControllerRequest::AllocateProducerIds { node, broker_epoch });
+
+/// For callers that handle several kinds.
+impl TypedRequest for ControllerRequest {
+    type Response = ControllerResponse;
+
+    fn into_request(self) -> Self {
+        self
+    }
+
+    fn response(response: ControllerResponse) -> ControllerResponse {
+        response
+    }
+}
