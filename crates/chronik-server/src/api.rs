@@ -75,6 +75,7 @@ use self::access::{Access, Needs};
 use self::allowed_topics::AllowedTopics;
 use self::throttle_time::ThrottleTime;
 use crate::broker::Broker;
+use crate::broker::services::Services;
 use crate::broker::share::ShareConnection;
 use crate::net::{Frame, Reply};
 use crate::resources::memory_budget::Reservation;
@@ -263,7 +264,7 @@ pub(crate) struct ConnectionInfo {
 /// What a handler is given besides the request.
 #[derive(Clone)]
 pub(crate) struct Context {
-    pub(crate) node: Arc<Broker>,
+    pub(crate) node: Arc<Services>,
     pub(crate) connection: Arc<ConnectionInfo>,
     /// The connection's principal when the request was admitted.
     pub(crate) principal: Principal,
@@ -392,7 +393,7 @@ pub(crate) fn is_pipelined(frame: &Frame) -> bool {
 /// Admits a request and runs its handler. When this returns the request has taken effect, and the
 /// connection may admit the next one.
 pub(crate) async fn admit(
-    node: Arc<Broker>,
+    node: Arc<Services>,
     connection: Arc<ConnectionInfo>,
     frame: Frame,
 ) -> Result<PendingAnswer, Refused> {
@@ -536,7 +537,7 @@ fn ready(answer: Result<Answer, Refused>) -> PendingAnswer {
 
 /// What is kept of a request until its response is complete.
 struct Responder {
-    node: Arc<Broker>,
+    node: Arc<Services>,
     _memory: Arc<RequestMemory>,
     correlation_id: i32,
     version: i16,

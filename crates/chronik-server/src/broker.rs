@@ -2,7 +2,7 @@
 //!
 //! Constructed once, in `node/construct.rs`; nothing in it is filled in later.
 
-mod append;
+pub(crate) mod append;
 pub(crate) mod authentication;
 mod authorization;
 mod backup;
@@ -17,6 +17,7 @@ mod peer_call;
 pub(crate) mod producer_ids;
 pub(crate) mod refused_batches;
 pub(crate) mod registry;
+pub(crate) mod services;
 pub(crate) mod share;
 pub(crate) mod survey;
 pub(crate) mod tls_reports;
@@ -36,16 +37,14 @@ use chronik_settings::in_force::{Adjustments, InForce};
 use chronik_settings::internal_topics::creatable;
 use chronik_settings::{Endpoint, NodeConfig};
 use chronik_types::{
-    BrokerEpoch, ChronikVersion, ClusterId, ErrorCode, LogIndex, NodeId, PartitionId, TopicId,
+    BrokerEpoch, ChronikVersion, ClusterId, ErrorCode, LogIndex, NodeId, PartitionId, Timestamp,
+    TopicId,
 };
 use tokio::sync::watch;
 
 use crate::broker::fetch_session::FetchSessions;
 use crate::broker::producer_ids::ProducerIds;
 use crate::broker::refused_batches::RefusedBatches;
-use crate::broker::registry::{RegistryMetrics, SchemaValidation};
-use crate::broker::share::Shares;
-use crate::coordinator::registry::RegistryCoordinator;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::metadata::controller_client::ControllerClient;
 use crate::metadata::quorum::{ImageAge, QuorumClient};
@@ -54,6 +53,7 @@ use crate::metadata::recovery::Recovery;
 use crate::peer::Peers;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{CurrentLeader, Partition, PartitionError};
+use crate::replica::validator::Rejected;
 use crate::resources::client_budgets::ClientBudgets;
 use crate::resources::cold_read_throttle::ColdReadThrottle;
 use crate::resources::data_dir::DataDir;
@@ -99,13 +99,9 @@ pub(crate) struct Broker {
     // Partitions and coordinators.
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) fetch_sessions: FetchSessions,
-    pub(crate) shares: Arc<Shares>,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) groups: Arc<GroupCoordinator>,
     pub(crate) transactions: Arc<TransactionCoordinator>,
-    /// `None` in tests and most simulations, which do not have the registry's code.
-    pub(crate) registry: Option<Arc<RegistryCoordinator>>,
-    pub(crate) schema_validation: SchemaValidation,
 
     // The cluster.
     /// The image whose effects on this node are in place.
@@ -122,7 +118,6 @@ pub(crate) struct Broker {
     // What operators see.
     pub(crate) health: Health,
     pub(crate) metrics: Metrics,
-    pub(crate) registry_metrics: RegistryMetrics,
     pub(crate) history: History,
     pub(crate) backup: BackupProgress,
     pub(crate) clients: Clients,
@@ -197,6 +192,19 @@ impl Broker {
         let told = topic.and_then(|topic| topic.partition(partition));
         let told = told.ok_or(PartitionError::Unknown)?;
         Err(PartitionError::NotLeader(CurrentLeader::of(told)))
+    }
+
+    /// Why the disks of the leader or of its followers cannot take so many bytes, if they cannot.
+    pub(crate) fn disk_refusal(
+        &self,
+        partition: &Partition,
+        bytes: usize,
+        now: Timestamp,
+    ) -> Option<Rejected> {
+        match self.disk_space.admits(now.as_millis(), bytes) {
+            true => (partition.needs_full_follower()).then_some(Rejected::FollowerDiskReserve),
+            false => Some(Rejected::DiskReserve),
+        }
     }
 
     /// Returns once this node's image has reached `index` and its effects are in place.

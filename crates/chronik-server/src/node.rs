@@ -35,6 +35,7 @@ use chronik_types::Principal;
 pub use self::start_error::StartError;
 use crate::broker::Broker;
 use crate::broker::registry::RegistryCall;
+use crate::broker::services::Services;
 use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse, SchemaRegistry};
 use crate::listener::http::gateway::Console;
 use crate::node::inspector::Inspector;
@@ -48,6 +49,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// A running node.
 pub struct Node {
     broker: Arc<Broker>,
+    services: Arc<Services>,
     raft: RaftNode,
     previous_run: Arc<PreviousRun>,
     kafka: Vec<SocketAddr>,
@@ -121,7 +123,7 @@ impl Node {
     /// Serves an anonymous request to the schema registry, for a simulation, which has no HTTP.
     #[must_use]
     pub fn call_registry(&self, request: RegistryRequest) -> BoxFuture<'_, RegistryResponse> {
-        Box::pin(self.broker.call_registry(RegistryCall {
+        Box::pin(self.services.registry.call(RegistryCall {
             principal: Principal::anonymous(),
             peer: SocketAddr::from(([127, 0, 0, 1], 0)),
             listener: REGISTRY_LISTENER,

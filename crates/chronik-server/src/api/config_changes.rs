@@ -55,13 +55,13 @@ pub(super) async fn carry_out(
         }
         if let Ok(Change::Stored(alteration)) = change
             && hands_over_schemas(alteration)
-            && let Err(error) = Box::pin(context.node.check_handover()).await
+            && let Err(error) = Box::pin(context.node.registry.check_handover()).await
         {
             *change = Err(error);
         }
         if let Ok(Change::Stored(alteration)) = change
             && turns_on_validation(alteration)
-            && let Err(error) = Box::pin(context.node.check_can_validate()).await
+            && let Err(error) = Box::pin(context.node.registry.check_can_validate()).await
         {
             *change = Err(error);
         }
@@ -135,6 +135,7 @@ async fn check_payload_subjects(
     }
     context
         .node
+        .registry
         .check_payload_subjects(context.caller(), topic.as_str(), config)
         .await
 }

@@ -32,7 +32,7 @@ impl Handler for CreateTopics {
         let (mut allowed, mut results) =
             split_denied(&context, &request.topics, |topic| &topic.name);
         if allowed.iter().any(|topic| validates_schemas(topic))
-            && let Err(error) = Box::pin(context.node.check_can_validate()).await
+            && let Err(error) = Box::pin(context.node.registry.check_can_validate()).await
         {
             let refused = allowed.extract_if(.., |topic| validates_schemas(topic));
             results.extend(all_failed(refused.map(|topic| &topic.name), &error));
@@ -46,9 +46,11 @@ impl Handler for CreateTopics {
                     .value
                     .as_deref()
             };
-            let check = context
-                .node
-                .check_payload_subjects(context.caller(), &topic.name, config);
+            let check =
+                context
+                    .node
+                    .registry
+                    .check_payload_subjects(context.caller(), &topic.name, config);
             match Box::pin(check).await {
                 Ok(()) => allowed.push(topic),
                 Err(error) => results.push((topic.name.to_string(), Err(error))),

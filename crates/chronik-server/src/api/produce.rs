@@ -28,6 +28,7 @@ use chronik_types::{ErrorCode, Instant, NodeId, PartitionId, TopicId};
 
 use super::access::TopicKey;
 use super::{Access, Completed, Context, Handled, Handler, message};
+use crate::broker::append::append_batch;
 use crate::broker::refused_batches::SequencedBatch;
 use crate::replica::error_code::{Failure, may_be_outdated};
 use crate::replica::partition::{Committed, CurrentLeader, LeadershipLost};
@@ -350,7 +351,10 @@ impl Writer<'_> {
             Ok(guard) => guard,
             Err(rejected) => return self.rejected(data.index, &rejected),
         };
-        let done = self.context.node.append_batch(
+        let node = &self.context.node;
+        let done = append_batch(
+            node,
+            &node.registry,
             &mut self.allowance,
             AppendRequest {
                 topic,

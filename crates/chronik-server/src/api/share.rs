@@ -107,7 +107,8 @@ impl<'a> Exchange<'a> {
         };
         self.context
             .node
-            .use_share_session(&self.context.connection.share, &request)
+            .shares
+            .use_session(&self.context.connection.share, &request)
     }
 
     /// False once the member has closed its session, or has moved it to another connection.
@@ -153,7 +154,7 @@ impl<'a> Exchange<'a> {
             };
             let partition = self.group.partition(key).ok_or_else(not_acquired)?;
             partition.touch(&self.config, node.env.clock.now());
-            partition.acknowledge(node, &self.member, all)?;
+            partition.acknowledge(&node.shares, &self.member, all)?;
             Ok(partition)
         });
         match applied {
@@ -191,7 +192,7 @@ impl<'a> Exchange<'a> {
             .values()
             .map(|it| Arc::clone(&it.partition))
             .collect();
-        let outcomes = node.save_shares(&self.group.id, &partitions).await;
+        let outcomes = node.shares.save(&self.group.id, &partitions).await;
         let has_session = self.has_session();
         for ((key, unsaved), outcome) in unsaved.into_iter().zip(outcomes) {
             let Some(result) = self.results.get_mut(&key) else {

@@ -89,7 +89,7 @@ impl Broker {
 
     fn connection_budgets(&self) -> [BudgetUsage; 5] {
         let (image, slots) = (self.image(), &self.budgets.connection_slots);
-        let pool = &self.budgets.connections;
+        let (pool, shares) = (&self.budgets.connections, &self.budgets.share_sessions);
         let max = self.in_force(&image).broker("max.connections");
         let max = max.and_then(|max| max.text.trim().parse().ok());
         let (open, sessions) = (
@@ -110,11 +110,7 @@ impl Broker {
                 "raise max.incremental.fetch.session.cache.slots",
             ),
             BudgetUsage::new(
-                (
-                    "share_sessions",
-                    self.shares.session_count(),
-                    self.share_sessions_max(),
-                ),
+                ("share_sessions", shares.used(), shares.total()),
                 "raise group.share.max.share.sessions",
             ),
             BudgetUsage::new(

@@ -16,14 +16,14 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Why a peer gave no result. The request may have taken effect all the same.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum CallFailed {
+pub(crate) enum CallFailed {
     /// The node is fenced or unreachable, or its response is malformed.
     Unavailable,
     TimedOut,
 }
 
 impl Broker {
-    pub(super) async fn call_peer(
+    pub(crate) async fn call_peer(
         &self,
         node: NodeId,
         (channel, key): (Channel, PeerApiKey),

@@ -22,10 +22,11 @@ use chronik_controller::acl::{AclOperation, Resource};
 use chronik_io::task;
 use chronik_types::{LeaderEpoch, NodeId, Principal};
 
-pub(crate) use self::metrics::RegistryMetrics;
-pub(crate) use self::validation::{SchemaValidation, ValidatedTopic};
+use self::metrics::RegistryMetrics;
+use self::validation::SchemaValidation;
+pub(crate) use self::validation::ValidatedTopic;
 use self::wire::Call;
-use super::Broker;
+use crate::broker::Broker;
 use crate::coordinator::registry::interface::{
     RegistryAccess, RegistryEnvironment, RegistryRequest, RegistryResponse, RegistryRight,
 };
@@ -60,43 +61,63 @@ impl RegistryCall {
     }
 }
 
-impl Broker {
+/// The schema registry on one node: the way of its requests, and the validation of produced records.
+pub(crate) struct Registry {
+    node: Arc<Broker>,
+    /// `None` in tests and most simulations, which do not have the registry's code.
+    coordinator: Option<Arc<RegistryCoordinator>>,
+    validation: SchemaValidation,
+    metrics: RegistryMetrics,
+}
+
+impl Registry {
+    /// The cache, the codecs and the waiting requests of validation each get `validation_bytes`.
+    pub(crate) fn new(
+        node: Arc<Broker>,
+        coordinator: Option<Arc<RegistryCoordinator>>,
+        validation_bytes: usize,
+    ) -> Self {
+        Self {
+            validation: SchemaValidation::new(&node.env, validation_bytes),
+            metrics: RegistryMetrics::default(),
+            node,
+            coordinator,
+        }
+    }
+
     /// Serves the request of a user that has logged in on this node.
-    pub(crate) async fn call_registry(self: &Arc<Self>, call: RegistryCall) -> RegistryResponse {
-        let response = self.admit_and_send_to_registry(call).await;
-        self.registry_metrics.count_response(response.status);
+    pub(crate) async fn call(self: &Arc<Self>, call: RegistryCall) -> RegistryResponse {
+        let response = self.admit_and_send(call).await;
+        self.metrics.count_response(response.status);
         response
     }
 
-    /// Like [`Self::call_registry`], but only while the registry is in use.
-    pub(crate) async fn call_registry_for_console(
-        self: &Arc<Self>,
-        call: RegistryCall,
-    ) -> RegistryResponse {
-        if !self.has_registry() {
+    /// Like [`Self::call`], but only while the registry is in use.
+    pub(crate) async fn call_for_console(self: &Arc<Self>, call: RegistryCall) -> RegistryResponse {
+        if !self.is_in_use() {
             return RegistryResponse::error(
                 503,
                 50301,
                 "The built-in schema registry is not in use",
             );
         }
-        self.call_registry(call).await
+        self.call(call).await
     }
 
-    async fn admit_and_send_to_registry(self: &Arc<Self>, call: RegistryCall) -> RegistryResponse {
-        let access = match self.admit_to_registry(&call).await {
+    async fn admit_and_send(self: &Arc<Self>, call: RegistryCall) -> RegistryResponse {
+        let access = match self.admit(&call).await {
             Ok((_, access)) => access,
             Err(refusal) => return refusal,
         };
         let is_audited =
-            self.config.authorizer.is_some() || call.principal != Principal::anonymous();
+            self.node.config.authorizer.is_some() || call.principal != Principal::anonymous();
         if !(access.writes && is_audited) {
-            return self.send_to_registry(&call, access.writes).await;
+            return self.send(&call, access.writes).await;
         }
         // The change is logged even if the client disconnects.
-        let node = Arc::clone(self);
+        let this = Arc::clone(self);
         task::detached(async move {
-            let response = node.send_to_registry(&call, true).await;
+            let response = this.send(&call, true).await;
             let RegistryRequest { path, query, .. } = &call.request;
             let change = format!("{} {path}?{query}", call.request.method);
             let outcome = match response.status {
@@ -104,7 +125,7 @@ impl Broker {
                 400..500 => "refused",
                 _ => "failed",
             };
-            let (audit, change) = (&node.security.audit, change.trim_end_matches('?'));
+            let (audit, change) = (&this.node.security.audit, change.trim_end_matches('?'));
             audit.change(call.caller(), access.action, change, outcome);
             response
         })
@@ -112,9 +133,9 @@ impl Broker {
     }
 
     /// Serves the request of another node.
-    pub(crate) async fn serve_registry(self: &Arc<Self>, body: &Bytes) -> Result<Bytes, String> {
+    pub(crate) async fn serve_peer(self: &Arc<Self>, body: &Bytes) -> Result<Bytes, String> {
         match wire::decode_call(body).map_err(|error| error.to_string())? {
-            Call::Http(call) => Ok(wire::encode_outcome(&self.lead_registry(&call).await)),
+            Call::Http(call) => Ok(wire::encode_outcome(&self.lead(&call).await)),
             Call::GroupCheck => self.serve_group_check().await,
             Call::RecordCheck => self.serve_record_check().await,
             Call::Lookup(usage) => Ok(wire::encode_found(self.lead_lookup(usage).await.as_ref())),
@@ -122,18 +143,19 @@ impl Broker {
     }
 
     /// Checks the user's permission. Both the receiving node and the leader do, since their settings may differ.
-    async fn admit_to_registry(
+    async fn admit(
         &self,
         call: &RegistryCall,
     ) -> Result<(&Arc<RegistryCoordinator>, RegistryAccess), RegistryResponse> {
         let unavailable = |text| RegistryResponse::error(503, 50301, text);
-        let registry = self.registry.as_ref();
+        let registry = self.coordinator.as_ref();
         let registry = registry.ok_or_else(|| unavailable("The node has no schema registry"))?;
-        if self.config.is_registry_login_required() && call.principal == Principal::anonymous() {
+        if self.node.config.is_registry_login_required() && call.principal == Principal::anonymous()
+        {
             let text = "The leader of _schemas requires a login";
             return Err(RegistryResponse::error(401, 40101, text));
         }
-        if !self.wait_for_acls(&call.principal).await {
+        if !self.node.wait_for_acls(&call.principal).await {
             return Err(unavailable("The node has not loaded the ACLs yet"));
         }
         let access = registry.access(&call.request);
@@ -147,6 +169,7 @@ impl Broker {
             RegistryRight::Cluster(operation) => (*operation, Resource::CLUSTER),
         };
         if self
+            .node
             .authorize(call.caller(), access.action, operation, resource)
             .is_ok()
         {
@@ -163,20 +186,22 @@ impl Broker {
     }
 
     fn may_read_subjects(&self, caller: Caller<'_>, topic: &str) -> bool {
-        let may = |operation| self.may(caller, operation, Resource::topic(topic));
+        let may = |operation| self.node.may(caller, operation, Resource::topic(topic));
         may(AclOperation::Read) || may(AclOperation::Write)
     }
 
-    fn registry_environment(self: &Arc<Self>, call: &RegistryCall) -> RegistryEnvironment {
-        let (node, user) = (Arc::clone(self), call.clone());
-        let may_read = Box::new(move |topic: &str| node.may_read_subjects(user.caller(), topic));
-        let (node, user) = (Arc::clone(self), call.clone());
+    fn environment(self: &Arc<Self>, call: &RegistryCall) -> RegistryEnvironment {
+        let (this, user) = (Arc::clone(self), call.clone());
+        let may_read = Box::new(move |topic: &str| this.may_read_subjects(user.caller(), topic));
+        let (this, user) = (Arc::clone(self), call.clone());
         let may_write = Box::new(move |topic: &str| {
-            node.may(user.caller(), AclOperation::Write, Resource::topic(topic))
+            this.node
+                .may(user.caller(), AclOperation::Write, Resource::topic(topic))
         });
-        let image = self.image();
+        let image = self.node.image();
         RegistryEnvironment {
             cluster_id: self
+                .node
                 .cluster_id()
                 .map(|id| id.to_string())
                 .unwrap_or_default(),
@@ -188,18 +213,14 @@ impl Broker {
         }
     }
 
-    async fn send_to_registry(
-        self: &Arc<Self>,
-        call: &RegistryCall,
-        writes: bool,
-    ) -> RegistryResponse {
-        let clock = &self.env.clock;
+    async fn send(self: &Arc<Self>, call: &RegistryCall, writes: bool) -> RegistryResponse {
+        let clock = &self.node.env.clock;
         let deadline = clock.now() + LEADER_WAIT_MAX;
         // A second DELETE of `latest` would remove another version; the other requests are idempotent.
         let may_repeat = call.request.method != "DELETE";
         let mut may_be_written = false;
         loop {
-            match self.attempt_registry(call).await {
+            match self.attempt(call).await {
                 Ok(response) => return response,
                 Err(Unserved::NotLeader) => {}
                 Err(Unserved::UnknownOutcome) => may_be_written = writes,
@@ -217,51 +238,45 @@ impl Broker {
         RegistryResponse::error(500, 50004, text)
     }
 
-    async fn attempt_registry(
-        self: &Arc<Self>,
-        call: &RegistryCall,
-    ) -> Result<RegistryResponse, Unserved> {
-        if self.image().registry_topic().is_none()
+    async fn attempt(self: &Arc<Self>, call: &RegistryCall) -> Result<RegistryResponse, Unserved> {
+        if self.node.image().registry_topic().is_none()
             && let Some(response) = Box::pin(self.serve_without_topic(call)).await?
         {
             return Ok(response);
         }
-        let (leader, _) = registry_leader(&self.image()).ok_or(Unserved::NotLeader)?;
-        if leader == self.config.node_id {
-            let served = tokio::time::timeout(ATTEMPT_MAX, self.lead_registry(call)).await;
+        let (leader, _) = registry_leader(&self.node.image()).ok_or(Unserved::NotLeader)?;
+        if leader == self.node.config.node_id {
+            let served = tokio::time::timeout(ATTEMPT_MAX, self.lead(call)).await;
             return served.unwrap_or(Err(Unserved::UnknownOutcome));
         }
-        let response = self.call_peer(leader, PEER, wire::encode_call(call)).await;
+        let response = self
+            .node
+            .call_peer(leader, PEER, wire::encode_call(call))
+            .await;
         wire::decode_outcome(&response.map_err(|_| Unserved::UnknownOutcome)?)
     }
 
-    async fn lead_registry(
-        self: &Arc<Self>,
-        call: &RegistryCall,
-    ) -> Result<RegistryResponse, Unserved> {
-        let registry = match self.admit_to_registry(call).await {
+    async fn lead(self: &Arc<Self>, call: &RegistryCall) -> Result<RegistryResponse, Unserved> {
+        let registry = match self.admit(call).await {
             Ok((registry, _)) => registry,
             Err(refusal) => return Ok(refusal),
         };
-        let (image, environment) = (self.image(), self.registry_environment(call));
+        let (image, environment) = (self.node.image(), self.environment(call));
         let leader = registry_leader(&image);
         let response = registry
             .serve(image, call.request.clone(), environment)
             .await?;
-        if response.status == 404 && !self.confirm_registry_leader(leader).await {
+        if response.status == 404 && !self.confirm_leader(leader).await {
             return Err(Unserved::NotLeader);
         }
         Ok(response)
     }
 
     /// A leader that was replaced unawares lacks the schemas that its successor has registered.
-    async fn confirm_registry_leader(
-        self: &Arc<Self>,
-        leader: Option<(NodeId, LeaderEpoch)>,
-    ) -> bool {
-        leader.is_some_and(|(node, _)| node == self.config.node_id)
-            && self.confirm_metadata().await
-            && registry_leader(&self.image()) == leader
+    async fn confirm_leader(self: &Arc<Self>, leader: Option<(NodeId, LeaderEpoch)>) -> bool {
+        leader.is_some_and(|(node, _)| node == self.node.config.node_id)
+            && self.node.confirm_metadata().await
+            && registry_leader(&self.node.image()) == leader
     }
 }
 

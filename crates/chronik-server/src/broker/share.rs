@@ -32,15 +32,18 @@ pub(crate) use self::config::ShareConfig;
 pub(crate) use self::partition::{Acquisition, SharePartition, Wanted};
 use self::sessions::Sessions;
 pub(crate) use self::sessions::{SessionRequest, ShareConnection};
-use super::Broker;
+use crate::broker::Broker;
+use crate::broker::registry::Registry;
 use crate::telemetry::log_once::LogOnce;
 use crate::telemetry::scrape::Scrape;
 
 pub(crate) type PartitionKey = (TopicId, PartitionId);
 
 /// The share groups that have members or state on this node.
-#[derive(Default)]
 pub(crate) struct Shares {
+    pub(crate) node: Arc<Broker>,
+    /// Validates dead letters.
+    registry: Arc<Registry>,
     groups: Mutex<BTreeMap<Str, Arc<ShareGroup>>>,
     sessions: Mutex<Sessions>,
     /// Notified when a group is added.
@@ -110,6 +113,21 @@ impl ShareGroup {
 }
 
 impl Shares {
+    pub(crate) fn new(node: Arc<Broker>, registry: Arc<Registry>) -> Self {
+        Self {
+            node,
+            registry,
+            groups: Mutex::default(),
+            sessions: Mutex::default(),
+            in_use: Notify::new(),
+            dead_letters_waiting: Notify::new(),
+            counters: Counters::default(),
+            activities: Mutex::default(),
+            turns: AtomicU64::new(0),
+            warnings: LogOnce::default(),
+        }
+    }
+
     pub(crate) fn group(&self, id: &str) -> Arc<ShareGroup> {
         let mut groups = self.groups.lock();
         if let Some(group) = groups.get(id) {
@@ -139,7 +157,7 @@ impl Shares {
         scrape.gauge(
             "share_sessions",
             "Open share sessions.",
-            self.session_count(),
+            self.node.budgets.share_sessions.used(),
         );
         let help = "Pairs of a share group and a partition whose state this node has loaded as the leader.";
         scrape.gauge("share_partitions", help, partitions.len());

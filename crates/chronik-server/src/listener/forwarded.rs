@@ -21,8 +21,9 @@ use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{ChronikVersion, NodeId, Principal, SecurityProtocol, Uuid};
 
 use crate::api::{self, Answer, ConnectionInfo};
+use crate::broker::CONSOLE_LISTENER;
 use crate::broker::node_reports::level_max;
-use crate::broker::{Broker, CONSOLE_LISTENER};
+use crate::broker::services::Services;
 use crate::net::Frame;
 use crate::peer::{Channel, PeerApiKey};
 use crate::security::audit::Caller;
@@ -65,7 +66,7 @@ pub(super) struct Forwarded {
 
 impl Forwarded {
     /// Has a node serve the request. The error is the reason why there is no response.
-    pub(super) async fn send(self, node: &Arc<Broker>, to: NodeId) -> Result<Bytes, String> {
+    pub(super) async fn send(self, node: &Arc<Services>, to: NodeId) -> Result<Bytes, String> {
         if to == node.config.node_id {
             return self.serve(node).await;
         }
@@ -98,7 +99,7 @@ impl Forwarded {
         response.await.map_err(|error| error.to_string())
     }
 
-    async fn serve(self, node: &Arc<Broker>) -> Result<Bytes, String> {
+    async fn serve(self, node: &Arc<Services>) -> Result<Bytes, String> {
         let caller = Caller {
             principal: &self.principal,
             peer: self.peer,
@@ -189,7 +190,7 @@ impl Forwarded {
 }
 
 /// Serves the request of another node's console.
-pub(super) async fn respond(node: &Arc<Broker>, body: &Bytes) -> Result<Bytes, String> {
+pub(super) async fn respond(node: &Arc<Services>, body: &Bytes) -> Result<Bytes, String> {
     let forwarded = Forwarded::decode(body).map_err(|error| error.to_string())?;
     // The other node may require no login.
     if node.config.sasl.is_http_login_required && forwarded.principal == Principal::anonymous() {
@@ -199,7 +200,7 @@ pub(super) async fn respond(node: &Arc<Broker>, body: &Bytes) -> Result<Bytes, S
 }
 
 /// Runs a Kafka request as the only one of a connection.
-async fn admit(node: &Arc<Broker>, caller: Caller<'_>, bytes: Bytes) -> Result<Bytes, String> {
+async fn admit(node: &Arc<Services>, caller: Caller<'_>, bytes: Bytes) -> Result<Bytes, String> {
     let frame = Frame::charged(bytes, &node.budgets.requests, node.config.request_bytes_max);
     let frame = frame.await.map_err(|end| end.to_string())?;
     let connection = Arc::new(ConnectionInfo {

@@ -32,7 +32,7 @@ use serde_json::Value;
 use self::connections::{Reuse, Tls};
 use self::gateway::{Console, Gateway};
 use self::login::Viewer;
-use crate::broker::Broker;
+use crate::broker::services::Services;
 use crate::coordinator::client_reason;
 use crate::net::bind::{BindError, bind_http};
 use crate::security::tls::TlsListener;
@@ -44,7 +44,7 @@ use crate::telemetry::stalls::Stall;
 pub(crate) struct Pages {
     pub(crate) health: Health,
     pub(crate) recovery: Arc<Progress>,
-    pub(crate) node: Arc<OnceLock<Arc<Broker>>>,
+    pub(crate) node: Arc<OnceLock<Arc<Services>>>,
 }
 
 /// The routes.

@@ -28,7 +28,7 @@ use chronik_types::Principal;
 use self::login::{Gate, Session};
 use self::pipeline::{PIPELINE_BYTES, Pipeline};
 use crate::api::{self, Answer, ConnectionInfo, Refused};
-use crate::broker::Broker;
+use crate::broker::services::Services;
 use crate::net::frame_reader::{Frame, FrameReader, ReadEnd};
 use crate::net::reply_writer::{Pools, ReplyWriter, WriteEnd};
 use crate::resources::memory_budget::{CONNECTION_BYTES, Reservation, TLS_CONNECTION_BYTES};
@@ -77,7 +77,7 @@ impl End {
 
 /// Accepts connections until it is aborted. Each connection is charged to the memory budget; while
 /// the budget is used up, new clients wait, and clients that stall within a request are disconnected.
-pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<str>) {
+pub(crate) async fn accept(node: Arc<Services>, listener: TcpListener, name: Arc<str>) {
     let protocol = node.config.protocol_of(&name);
     let connection_bytes = match protocol.has_tls() {
         true => TLS_CONNECTION_BYTES,
@@ -139,7 +139,7 @@ pub(crate) async fn accept(node: Arc<Broker>, listener: TcpListener, name: Arc<s
 
 /// Serves a connection until it ends. `_charge` is its share of the budget and of the connection limits.
 async fn serve(
-    node: Arc<Broker>,
+    node: Arc<Services>,
     socket: TcpStream,
     info: ConnectionInfo,
     _charge: (Reservation, ConnectionPermit),
@@ -213,7 +213,7 @@ struct Connection {
     reader: FrameReader,
     writer: ReplyWriter,
     info: Arc<ConnectionInfo>,
-    node: Arc<Broker>,
+    node: Arc<Services>,
     /// Responses to admitted requests, oldest first.
     pending: Pipeline,
     /// A request that is not pipelined and waits for earlier responses.

@@ -25,7 +25,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use self::admission::Standing;
 use super::{forwarded, sessions};
-use crate::broker::{Broker, node_reports};
+use crate::broker::node_reports;
+use crate::broker::services::Services;
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::clock_check;
 use crate::metadata::controller_client;
@@ -54,7 +55,7 @@ const NOT_JOINED: &str = "this node has not joined a cluster yet";
 
 /// What other nodes are served with.
 #[derive(Clone)]
-pub(crate) struct Services {
+pub(crate) struct PeerContext {
     pub(crate) member: Member,
     pub(crate) cluster_id: watch::Receiver<Option<ClusterId>>,
     pub(crate) secret: Secret,
@@ -69,12 +70,12 @@ pub(crate) struct Services {
     pub(crate) sessions: Arc<BrokerSessions>,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) peers: Arc<Peers>,
-    pub(crate) broker: Arc<Broker>,
+    pub(crate) node: Arc<Services>,
     /// The nodes that were refused because they are not members.
     pub(crate) refused: Arc<LogOnce<Member>>,
 }
 
-impl Services {
+impl PeerContext {
     fn identity(&self) -> Identity {
         Identity {
             member: self.member,
@@ -115,7 +116,7 @@ impl Services {
 }
 
 /// Accepts for ever. Its connections end with it.
-pub(crate) async fn accept(services: Services, listener: TcpListener) {
+pub(crate) async fn accept(context: PeerContext, listener: TcpListener) {
     let unproven = Arc::new(Semaphore::new(UNPROVEN_MAX));
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let (strangers, nodes) = (
@@ -141,12 +142,11 @@ pub(crate) async fn accept(services: Services, listener: TcpListener) {
             // Whoever is a node comes again. Not a line for each: there may be many.
             continue;
         };
-        let (services, permits, mut ended) =
-            (services.clone(), Arc::clone(&permits), ended.clone());
+        let (context, permits, mut ended) = (context.clone(), Arc::clone(&permits), ended.clone());
         let (nodes, told) = (Arc::clone(&nodes), Arc::clone(&told));
         let connection = async move {
             let served = tokio::select! {
-                served = serve(&services, socket, (permit, stranger), &permits, &nodes) => served,
+                served = serve(&context, socket, (permit, stranger), &permits, &nodes) => served,
                 _ = ended.changed() => return,
             };
             match served {
@@ -164,51 +164,50 @@ pub(crate) async fn accept(services: Services, listener: TcpListener) {
 }
 
 async fn serve(
-    services: &Services,
+    context: &PeerContext,
     socket: TcpStream,
     unproven: (OwnedSemaphorePermit, UnauthenticatedSlot),
     permits: &Semaphore,
     nodes: &Nodes,
 ) -> Result<(), HandshakeError> {
     let _ = socket.set_nodelay(true);
-    let (tls, secret) = (services.tls.as_deref(), &services.secret);
-    let (mut socket, secret) =
-        transport::accept(socket, tls, services.requires_tls, secret).await?;
-    let me = services.identity();
-    let accepted = handshake::welcome(&mut socket, me, &secret, &services.rng).await?;
+    let (tls, secret) = (context.tls.as_deref(), &context.secret);
+    let (mut socket, secret) = transport::accept(socket, tls, context.requires_tls, secret).await?;
+    let me = context.identity();
+    let accepted = handshake::welcome(&mut socket, me, &secret, &context.rng).await?;
     let Accepted { peer, channel, .. } = accepted;
-    let is_admitted = || Standing::of(services, &accepted) == Standing::Admitted;
+    let is_admitted = || Standing::of(context, &accepted) == Standing::Admitted;
     drop(unproven);
     let full = || HandshakeError::Refused("too many internal connections".to_owned());
     let _place = permits.try_acquire().map_err(|_| full())?;
-    if lost_voters::is_lost(&services.raft, peer.member) {
+    if lost_voters::is_lost(&context.raft, peer.member) {
         return Ok(lost_voters::refuse(socket, peer.member).await?);
     }
     let replaced = nodes.admit(peer.member, channel);
     tracing::debug!(event = "node_connected", node = %peer.member.node_id, class = ?channel, "accepted an internal connection");
     if is_admitted() {
-        services.peers.note_begun(peer.member.node_id);
+        context.peers.note_begun(peer.member.node_id);
     }
     let (reader, writer) = socket.into_inner();
     let (answers, outbox) = mpsc::channel(IN_FLIGHT);
     let ended = tokio::select! {
-        ended = read(services, accepted, frame::buffered(reader), answers) => ended,
+        ended = read(context, accepted, frame::buffered(reader), answers) => ended,
         ended = write(writer, outbox) => ended,
         // The node has newer ones: it is not gone.
         _ = replaced => return Ok(()),
-        () = lost_voters::until_lost(&services.raft, peer.member) => return Ok(()),
+        () = lost_voters::until_lost(&context.raft, peer.member) => return Ok(()),
     };
     // The end of such a connection says nothing about the node whose id it claimed.
     if !is_admitted() {
         return ended.map_err(HandshakeError::from);
     }
-    services.peers.note_ended(peer.member.node_id);
+    context.peers.note_ended(peer.member.node_id);
     if channel == Channel::Heartbeat {
-        let raft = services.raft.clone();
+        let raft = context.raft.clone();
         chronik_io::task::spawn(async move { raft.leader_lost(peer.member).await });
     }
-    if channel == Channel::Control && services.raft.leadership().borrow().is_local {
-        services.sessions.suspect(peer.member.node_id);
+    if channel == Channel::Control && context.raft.leadership().borrow().is_local {
+        context.sessions.suspect(peer.member.node_id);
     }
     ended.map_err(HandshakeError::from)
 }
@@ -221,26 +220,26 @@ async fn write(mut writer: WriteHalf, mut outbox: mpsc::Receiver<Reply>) -> io::
 }
 
 async fn read(
-    services: &Services,
+    context: &PeerContext,
     accepted: Accepted,
     mut reader: BufReader<ReadHalf>,
     answers: mpsc::Sender<Reply>,
 ) -> io::Result<()> {
     let Accepted { peer, channel, .. } = accepted;
     if channel == Channel::Replication {
-        return copy(services, accepted, reader, answers).await;
+        return copy(context, accepted, reader, answers).await;
     }
     let permits = Arc::new(Semaphore::new(IN_FLIGHT));
     loop {
         let request = frame::read_request(&mut reader).await?;
         let correlation = request.correlation;
-        let refusal = services.refuse(&accepted, &request);
+        let refusal = context.refuse(&accepted, &request);
         if refusal.is_none() && channel.is_concurrent() {
             let permit = Arc::clone(&permits).acquire_owned().await;
-            let (services, answers) = (services.clone(), answers.clone());
+            let (context, answers) = (context.clone(), answers.clone());
             task::spawn_isolated(
                 async move {
-                    let asked = control(&services, peer, request);
+                    let asked = control(&context, peer, request);
                     let Some(result) = while_connected(&answers, asked).await else {
                         return;
                     };
@@ -264,7 +263,7 @@ async fn read(
         }
         let result = match refusal {
             Some(result) => result,
-            None => metadata(services, request).await,
+            None => metadata(context, request).await,
         };
         if answers
             .send(Reply {
@@ -293,7 +292,7 @@ async fn while_connected<T>(
 
 /// Serves a node that copies partitions from here.
 async fn copy(
-    services: &Services,
+    context: &PeerContext,
     accepted: Accepted,
     mut reader: BufReader<ReadHalf>,
     answers: mpsc::Sender<Reply>,
@@ -307,7 +306,7 @@ async fn copy(
                 let what = unexpected(&request);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, what));
             }
-            if services.refuse(&accepted, &request).is_some() {
+            if context.refuse(&accepted, &request).is_some() {
                 return Err(io::ErrorKind::PermissionDenied.into());
             }
             if requests
@@ -335,7 +334,7 @@ async fn copy(
         }
         Ok(())
     };
-    let replicas = Arc::clone(&services.replicas);
+    let replicas = Arc::clone(&context.replicas);
     let serve = async {
         let follower = accepted.peer.member.node_id;
         let served = follower_session::serve(replicas, follower, inbox, parts).await;
@@ -348,29 +347,29 @@ async fn copy(
     }
 }
 
-async fn metadata(services: &Services, request: Request) -> Result<Bytes, String> {
+async fn metadata(context: &PeerContext, request: Request) -> Result<Bytes, String> {
     let Some(PeerApiKey::Raft(kind)) = PeerApiKey::from_code(request.key) else {
         return Err(unexpected(&request));
     };
-    if services.cluster_id.borrow().is_none() {
+    if context.cluster_id.borrow().is_none() {
         return Err(NOT_JOINED.to_owned());
     }
-    let answered = services.raft.handle_rpc(kind, request.body).await;
+    let answered = context.raft.handle_rpc(kind, request.body).await;
     answered.map_err(|error| error.to_string())
 }
 
-async fn control(services: &Services, peer: Identity, request: Request) -> Result<Bytes, String> {
+async fn control(context: &PeerContext, peer: Identity, request: Request) -> Result<Bytes, String> {
     let body = &request.body[..];
-    let ours = *services.cluster_id.borrow();
+    let ours = *context.cluster_id.borrow();
     let is_other = peer.cluster_id.is_some() && peer.cluster_id != ours;
     match PeerApiKey::from_code(request.key) {
         Some(PeerApiKey::Introduce) => {
-            let answered = services.formation.answer_introduction(body);
+            let answered = context.formation.answer_introduction(body);
             answered.map_err(|error| error.to_string())
         }
         Some(PeerApiKey::Form) => {
             // What is accepted is accepted whole, whether anybody still waits for it or not.
-            let (formation, body) = (services.formation.clone(), request.body.clone());
+            let (formation, body) = (context.formation.clone(), request.body.clone());
             let accepted =
                 chronik_io::task::spawn(async move { formation.answer_form(&body).await });
             accepted.await.map_err(|error| error.to_string())?
@@ -378,20 +377,20 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
         // Two clusters may have the same secret, and an address may have changed hands.
         Some(_) if is_other => Err("this node belongs to a different cluster".to_owned()),
         Some(PeerApiKey::Submit) => {
-            let answered = controller_client::answer(&services.controller, body).await;
+            let answered = controller_client::answer(&context.controller, body).await;
             answered.map_err(|error| error.to_string())
         }
         Some(PeerApiKey::Heartbeat) => {
             let mut reader = Reader::new(body);
             let broker_epoch = reader.u64().map_err(|error| error.to_string())?;
-            if !services.raft.leadership().borrow().is_local {
+            if !context.raft.leadership().borrow().is_local {
                 return Err("this node is not the controller".to_owned());
             }
-            let now = services.replicas.replication().clock.now();
+            let now = context.replicas.replication().clock.now();
             let node = peer.member.node_id;
             let broker_epoch = BrokerEpoch::new(broker_epoch);
-            services.sessions.heard(node, broker_epoch, now);
-            let image = services.raft.image().borrow().clone();
+            context.sessions.heard(node, broker_epoch, now);
+            let image = context.raft.image().borrow().clone();
             let is_removed = image.is_removed(node, peer.member.directory_id);
             Ok(
                 match is_removed || membership::is_replaced(&image, node, broker_epoch) {
@@ -401,31 +400,35 @@ async fn control(services: &Services, peer: Identity, request: Request) -> Resul
             )
         }
         Some(PeerApiKey::NodeReport) => {
-            let image = services.raft.image().borrow().clone();
-            let report = node_reports::answer(&services.broker, &image, body);
+            let image = context.raft.image().borrow().clone();
+            let report = node_reports::answer(&context.node, &image, body);
             report.map_err(|error| error.to_string())
         }
-        Some(PeerApiKey::TlsReport) => Box::pin(services.broker.serve_tls_report(body)).await,
-        Some(PeerApiKey::RangeFetch) => range_fetch::respond(&services.replicas, body).await,
-        Some(PeerApiKey::CheckPartitions) => services.broker.serve_check_partitions(body).await,
-        Some(PeerApiKey::WriteMarkers) => services.broker.serve_write_markers(body).await,
-        Some(PeerApiKey::ShareState) => Box::pin(services.broker.serve_share_state(body)).await,
-        Some(PeerApiKey::DeadLetters) => Box::pin(services.broker.serve_dead_letters(body)).await,
-        Some(PeerApiKey::Console) => {
-            Box::pin(forwarded::respond(&services.broker, &request.body)).await
+        Some(PeerApiKey::TlsReport) => Box::pin(context.node.serve_tls_report(body)).await,
+        Some(PeerApiKey::RangeFetch) => range_fetch::respond(&context.replicas, body).await,
+        Some(PeerApiKey::CheckPartitions) => context.node.serve_check_partitions(body).await,
+        Some(PeerApiKey::WriteMarkers) => context.node.serve_write_markers(body).await,
+        Some(PeerApiKey::ShareState) => Box::pin(context.node.shares.serve_state(body)).await,
+        Some(PeerApiKey::DeadLetters) => {
+            Box::pin(context.node.shares.serve_dead_letters(body)).await
         }
-        Some(PeerApiKey::Registry) => Box::pin(services.broker.serve_registry(&request.body)).await,
-        Some(PeerApiKey::Session) => Box::pin(sessions::respond(&services.broker, body)).await,
-        Some(PeerApiKey::WallClock) => Ok(clock_check::respond(&services.broker.env.clock)),
-        Some(PeerApiKey::LogEnds) => services.broker.serve_log_ends(body),
-        Some(PeerApiKey::LogBounds) => services.broker.serve_log_bounds(body),
-        Some(PeerApiKey::Survey) => Ok(services.recovery.answer_survey()),
-        Some(PeerApiKey::ReserveRecovery) => services.recovery.reserve_for(peer.member.node_id),
+        Some(PeerApiKey::Console) => {
+            Box::pin(forwarded::respond(&context.node, &request.body)).await
+        }
+        Some(PeerApiKey::Registry) => {
+            Box::pin(context.node.registry.serve_peer(&request.body)).await
+        }
+        Some(PeerApiKey::Session) => Box::pin(sessions::respond(&context.node, body)).await,
+        Some(PeerApiKey::WallClock) => Ok(clock_check::respond(&context.node.env.clock)),
+        Some(PeerApiKey::LogEnds) => context.node.serve_log_ends(body),
+        Some(PeerApiKey::LogBounds) => context.node.serve_log_bounds(body),
+        Some(PeerApiKey::Survey) => Ok(context.recovery.answer_survey()),
+        Some(PeerApiKey::ReserveRecovery) => context.recovery.reserve_for(peer.member.node_id),
         Some(PeerApiKey::Join) => {
             let join = Join::decode(body).map_err(|error| error.to_string())?;
-            membership::answer_join(&services.raft, &services.peers, join).await
+            membership::answer_join(&context.raft, &context.peers, join).await
         }
-        Some(PeerApiKey::DescribeQuorum) => quorum::answer(&services.raft, &services.peers),
+        Some(PeerApiKey::DescribeQuorum) => quorum::answer(&context.raft, &context.peers),
         Some(PeerApiKey::Raft(_) | PeerApiKey::ReplicaFetch) | None => Err(unexpected(&request)),
     }
 }

@@ -7,6 +7,7 @@ use chronik_io::task::Owners;
 use chronik_raft::RaftNode;
 
 use crate::broker::Broker;
+use crate::broker::services::Services;
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::{clock_check, lost_voters, membership};
 use crate::tasks::lifecycle::{self, PreviousRun};
@@ -57,8 +58,9 @@ pub(super) fn spawn_cluster_tasks(
     tasks.spawn("clock check", check);
 }
 
-/// The tasks that need only the broker.
-pub(super) fn spawn_local_tasks(broker: &Arc<Broker>, store: Option<Store>, tasks: &mut Owners) {
+/// The tasks that need only the broker and its services.
+pub(super) fn spawn_local_tasks(services: &Services, store: Option<Store>, tasks: &mut Owners) {
+    let Services { broker, shares, .. } = services;
     let node = Arc::clone(broker);
     tasks.spawn("disk space", async move { node.disk_space.watch().await });
     let node = Arc::clone(broker);
@@ -77,10 +79,10 @@ pub(super) fn spawn_local_tasks(broker: &Arc<Broker>, store: Option<Store>, task
         "transaction markers",
         transaction_markers::run(Arc::clone(broker)),
     );
-    tasks.spawn("share groups", share::maintain(Arc::clone(broker)));
+    tasks.spawn("share groups", share::maintain(Arc::clone(shares)));
     tasks.spawn(
         "dead letters",
-        share::write_dead_letters(Arc::clone(broker)),
+        share::write_dead_letters(Arc::clone(shares)),
     );
     if let Some(store) = store {
         tasks.spawn("backup", backup::run(Arc::clone(broker), store));

@@ -40,6 +40,11 @@ pub(super) fn budgets(env: &Env, config: &NodeConfig) -> Budgets {
                 false => connections.clone(),
             },
             connections,
+            share_sessions: Budget::new(
+                config
+                    .group_protocols
+                    .count("group.share.max.share.sessions"),
+            ),
         },
         groups: total,
         transactions: total / 2,

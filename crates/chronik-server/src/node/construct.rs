@@ -23,14 +23,16 @@ use super::sizing::Sizing;
 use super::{Node, StartError, background, budgets, listeners, slow_start, storage};
 use crate::broker::fetch_session::FetchSessions;
 use crate::broker::producer_ids::ProducerIds;
-use crate::broker::registry::{RegistryMetrics, SchemaValidation};
+use crate::broker::registry::Registry;
+use crate::broker::services::Services;
+use crate::broker::share::Shares;
 use crate::broker::{Addresses, Broker, Refusals};
 use crate::coordinator::registry::RegistryCoordinator;
 use crate::coordinator::registry::interface::SchemaRegistry;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::listener::http::gateway::Console;
 use crate::listener::http::{self, Pages};
-use crate::listener::{self, peer::Services};
+use crate::listener::{self, peer::PeerContext};
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::controller_client::ControllerClient;
 use crate::metadata::controller_runtime::{self, ControllerQueue};
@@ -88,8 +90,21 @@ pub(super) async fn node(
     let mut cluster = Cluster::start(&setup, &storage).await?;
 
     let (image, published) = watch::channel(Arc::new(MetadataImage::default()));
-    let broker = Arc::new(broker(setup, &storage, &cluster, published, schemas));
-    let _ = pages.node.set(Arc::clone(&broker));
+    let budgets = budgets::budgets(&setup.env, &setup.config);
+    let (schema_bytes, validation_bytes) = (budgets.schemas, budgets.validation);
+    let broker = Arc::new(broker(setup, &storage, &cluster, published, budgets));
+    let schemas = schemas.map(|code| {
+        let (Broker { env, config, .. }, replicas) = (&*broker, Arc::clone(&broker.replicas));
+        Arc::new(RegistryCoordinator::new(
+            env,
+            config,
+            replicas,
+            code,
+            schema_bytes,
+        ))
+    });
+    let services = Arc::new(services(&broker, schemas.clone(), validation_bytes));
+    let _ = pages.node.set(Arc::clone(&services));
     listeners::log_addresses(&broker.config, &cluster.kafka, http, registry);
 
     let publisher = metadata_publisher::publish(
@@ -97,26 +112,27 @@ pub(super) async fn node(
         Arc::clone(&broker.replicas),
         Arc::clone(&broker.groups),
         Arc::clone(&broker.transactions),
-        broker.registry.clone(),
+        schemas,
         Arc::clone(&broker.peers),
         image,
     );
     task::spawn_owner(&broker.env.exit, "publisher", publisher);
     if let Some(listener) = cluster.internal_listener.take() {
-        let services = cluster.services(&broker);
-        tasks.spawn("peer listener", listener::peer::accept(services, listener));
+        let context = cluster.peer_context(&services);
+        tasks.spawn("peer listener", listener::peer::accept(context, listener));
     }
     tasks.spawn("formation", cluster.formation.run());
     let (raft, previous_run) = (cluster.raft, storage.previous_run);
     background::spawn_cluster_tasks(&broker, &raft, cluster.sessions, &previous_run, &mut tasks);
-    background::spawn_local_tasks(&broker, store, &mut tasks);
+    background::spawn_local_tasks(&services, store, &mut tasks);
     for (endpoint, listener) in broker.config.listeners.iter().zip(cluster.kafka_listeners) {
         let name = endpoint.name.clone().into();
-        let accept = listener::kafka::accept(Arc::clone(&broker), listener, name);
+        let accept = listener::kafka::accept(Arc::clone(&services), listener, name);
         tasks.spawn("kafka listener", accept);
     }
     Ok(Node {
         broker,
+        services,
         raft,
         previous_run,
         kafka: cluster.kafka,
@@ -313,8 +329,8 @@ impl Cluster {
     }
 
     /// What the internal listener serves to other nodes.
-    fn services(&self, broker: &Arc<Broker>) -> Services {
-        Services {
+    fn peer_context(&self, broker: &Arc<Services>) -> PeerContext {
+        PeerContext {
             member: self.member,
             cluster_id: broker.data_dir.cluster_id(),
             secret: secret(&broker.config),
@@ -328,7 +344,7 @@ impl Cluster {
             sessions: Arc::clone(&self.sessions),
             replicas: Arc::clone(&self.replicas),
             peers: Arc::clone(&self.peers),
-            broker: Arc::clone(broker),
+            node: Arc::clone(broker),
             refused: Arc::default(),
         }
     }
@@ -339,7 +355,7 @@ fn broker(
     storage: &Storage,
     cluster: &Cluster,
     image: watch::Receiver<Arc<MetadataImage>>,
-    schemas: Option<Arc<dyn SchemaRegistry>>,
+    budgets: budgets::Budgets,
 ) -> Broker {
     let Setup { env, config, .. } = &setup;
     let Cluster {
@@ -348,13 +364,9 @@ fn broker(
         raft,
         ..
     } = cluster;
-    let budgets = budgets::budgets(env, config);
     let groups = GroupCoordinator::new(env, config, Arc::clone(replicas), budgets.groups);
     let transactions =
         TransactionCoordinator::new(env, config, Arc::clone(replicas), budgets.transactions);
-    let registry = schemas.map(|schemas| {
-        RegistryCoordinator::new(env, config, Arc::clone(replicas), schemas, budgets.schemas)
-    });
     let recovery = Recovery::new(env.clock.clone(), raft.clone(), Arc::clone(peers));
     let cold_reads = ColdReadThrottle::new(config.old_reads_bytes_per_second);
     let derived = Derived {
@@ -371,7 +383,6 @@ fn broker(
             advertised: listeners::advertised(config, &cluster.kafka),
             internal: cluster.internal.clone(),
         },
-        schema_validation: SchemaValidation::new(env, budgets.validation),
         budgets: budgets.clients,
         cold_reads: Arc::new(cold_reads),
         data_dir: Arc::clone(&storage.data_dir),
@@ -379,10 +390,8 @@ fn broker(
         replicas: Arc::clone(replicas),
         fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
         producer_ids: ProducerIds::default(),
-        shares: Arc::default(),
         groups: Arc::new(groups),
         transactions: Arc::new(transactions),
-        registry: registry.map(Arc::new),
         image,
         broker_epoch: cluster.broker_epoch.clone(),
         read_barrier: ReadBarrier::new(env.clock.clone()),
@@ -395,7 +404,6 @@ fn broker(
         recovery: Arc::new(recovery),
         peers: Arc::clone(peers),
         metrics: Metrics::new(),
-        registry_metrics: RegistryMetrics::default(),
         history: History::default(),
         backup: BackupProgress::default(),
         clients: Clients::default(),
@@ -406,6 +414,19 @@ fn broker(
         security: setup.security,
         config: setup.config,
         env: setup.env,
+    }
+}
+
+fn services(
+    broker: &Arc<Broker>,
+    schemas: Option<Arc<RegistryCoordinator>>,
+    validation_bytes: usize,
+) -> Services {
+    let registry = Arc::new(Registry::new(Arc::clone(broker), schemas, validation_bytes));
+    Services {
+        broker: Arc::clone(broker),
+        shares: Arc::new(Shares::new(Arc::clone(broker), Arc::clone(&registry))),
+        registry,
     }
 }
 

@@ -11,6 +11,8 @@ pub(crate) struct ClientBudgets {
     pub(crate) connections: Budget,
     /// The connections themselves. The same pool as `connections`, unless the machine has memory to spare.
     pub(crate) connection_slots: Budget,
+    /// In sessions, not bytes.
+    pub(crate) share_sessions: Budget,
 }
 
 impl ClientBudgets {

@@ -7,14 +7,14 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use crate::broker::Broker;
+use crate::broker::share::Shares;
 
 const TICK: Duration = Duration::from_millis(250);
 /// The partitions whose dead letters are written at a time.
 const WRITERS: usize = 4;
 
-pub(crate) async fn maintain(node: Arc<Broker>) {
-    let (shares, clock) = (&node.shares, &node.env.clock);
+pub(crate) async fn maintain(shares: Arc<Shares>) {
+    let (node, clock) = (&shares.node, &shares.node.env.clock);
     // At most one save per group, so that an unavailable coordinator delays only its own groups.
     let (mut saves, mut saving) = (FuturesUnordered::new(), BTreeSet::new());
     let mut due = clock.now() + TICK;
@@ -34,13 +34,13 @@ pub(crate) async fn maintain(node: Arc<Broker>) {
         due = clock.now() + TICK;
         for group in groups {
             group.drop_outdated();
-            let (config, mut unsaved) = (group.config(&node), group.partitions());
-            unsaved.retain(|partition| partition.maintain(&node, &config, TICK));
+            let (config, mut unsaved) = (group.config(node), group.partitions());
+            unsaved.retain(|partition| partition.maintain(&shares, &config, TICK));
             if !unsaved.is_empty() && saving.insert(group.id.clone()) {
-                let node = &node;
+                let shares = &shares;
                 saves.push(async move {
                     // A failure is retried in a later round.
-                    node.save_shares(&group.id, &unsaved).await;
+                    shares.save(&group.id, &unsaved).await;
                     group.id.clone()
                 });
             }
@@ -49,23 +49,23 @@ pub(crate) async fn maintain(node: Arc<Broker>) {
 }
 
 /// [`maintain`] notifies it again of letters that could not be written.
-pub(crate) async fn write_dead_letters(node: Arc<Broker>) {
+pub(crate) async fn write_dead_letters(shares: Arc<Shares>) {
     loop {
-        node.shares.dead_letters_waiting.notified().await;
+        shares.dead_letters_waiting.notified().await;
         let mut writes = Vec::new();
-        for group in node.shares.groups() {
+        for group in shares.groups() {
             for partition in group
                 .partitions()
                 .into_iter()
                 .filter(|it| it.has_dead_letters())
             {
-                let (node, group) = (Arc::clone(&node), Arc::clone(&group));
-                writes.push(async move { node.write_dead_letters(&group, &partition).await });
+                let (shares, group) = (Arc::clone(&shares), Arc::clone(&group));
+                writes.push(async move { shares.write_dead_letters(&group, &partition).await });
             }
         }
         let writes = futures_util::stream::iter(writes).buffer_unordered(WRITERS);
         if !writes.collect::<Vec<bool>>().await.contains(&true) {
-            let clock = &node.env.clock;
+            let clock = &shares.node.env.clock;
             clock.sleep_until(clock.now() + TICK).await;
         }
     }

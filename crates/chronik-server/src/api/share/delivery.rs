@@ -39,8 +39,11 @@ impl Handler for DescribeShareDelivery {
             let _ = tokio::time::timeout(BARRIER_MAX, node.wait_for_read_barrier()).await;
         }
         let image = node.image();
-        let describe =
-            |group| describe_delivery(node, &image, group, |it| context.may_describe_topic(it));
+        let describe = |group| {
+            describe_delivery(&node.shares, &image, group, |it| {
+                context.may_describe_topic(it)
+            })
+        };
         if let Some(group) = &request.group_id {
             response.groups.push(describe(group));
             return response.into();

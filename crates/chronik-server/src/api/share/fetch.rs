@@ -251,7 +251,7 @@ impl Exchange<'_> {
         let expected = loaded.len() + missing.len();
         if !missing.is_empty() {
             let node = &self.context.node;
-            for (log, code) in Box::pin(node.load_shares(&self.group, &self.config, &missing)).await
+            for (log, code) in Box::pin(node.shares.load(&self.group, &self.config, &missing)).await
             {
                 self.results.entry(log.key()).or_default().fetch_error = Some(code);
             }
@@ -280,7 +280,7 @@ impl Exchange<'_> {
                 continue;
             }
             match partition
-                .acquire(node, (&self.member, &self.config), wanted, deadline)
+                .acquire(&node.shares, (&self.member, &self.config), wanted, deadline)
                 .await
             {
                 Ok(None) => {}

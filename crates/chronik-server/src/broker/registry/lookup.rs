@@ -15,8 +15,7 @@ use chronik_types::TopicName;
 use tokio::time::timeout;
 
 use super::cache::{Accepted, CacheKey, Generation, Parsed};
-use super::{PEER, registry_leader, wire};
-use crate::broker::Broker;
+use super::{PEER, Registry, registry_leader, wire};
 use crate::coordinator::registry::interface::{SchemaSource, SchemaUse, SchemaVerdict};
 
 const CHECK_AFTER: Duration = Duration::from_secs(1);
@@ -46,32 +45,32 @@ pub(super) struct Unreachable;
 /// An accepted id, or the reason for the producer.
 pub(super) type Resolved = Result<Accepted, String>;
 
-impl Broker {
+impl Registry {
     /// Returns once the cache may be used.
     pub(super) async fn check_schema_cache(self: &Arc<Self>) {
-        let validation = &self.schema_validation;
-        let age = validation.cache.lock().age(self.env.clock.now());
+        let validation = &self.validation;
+        let age = validation.cache.lock().age(self.node.env.clock.now());
         if age < CHECK_AFTER {
             return;
         }
-        let (node, checking) = (Arc::clone(self), Arc::clone(&validation.checking));
+        let (this, checking) = (Arc::clone(self), Arc::clone(&validation.checking));
         if age >= STALE_AFTER {
             let check = async move {
                 let _permit = checking.acquire().await;
-                node.check_generation().await;
+                this.check_generation().await;
             };
             task::detached(check).await;
         } else if let Ok(permit) = checking.try_acquire_owned() {
             let check = async move {
                 let _permit = permit;
-                node.check_generation().await;
+                this.check_generation().await;
             };
             task::spawn_isolated(check, || ());
         }
     }
 
     async fn check_generation(self: &Arc<Self>) {
-        let (cache, clock) = (&self.schema_validation.cache, &self.env.clock);
+        let (cache, clock) = (&self.validation.cache, &self.node.env.clock);
         let sent = clock.now();
         if cache.lock().age(sent) < CHECK_AFTER {
             return;
@@ -91,7 +90,7 @@ impl Broker {
         key: CacheKey,
         topic: &TopicName,
     ) -> Result<Resolved, Unreachable> {
-        if let Some(accepted) = self.schema_validation.cache.lock().get(&key) {
+        if let Some(accepted) = self.validation.cache.lock().get(&key) {
             return Ok(Ok(accepted));
         }
         let usage = SchemaUse {
@@ -102,8 +101,8 @@ impl Broker {
             id: key.id,
             wants_source: key.decodes,
         };
-        let node = Arc::clone(self);
-        task::detached(async move { node.look_up_schema(key, usage).await }).await
+        let this = Arc::clone(self);
+        task::detached(async move { this.look_up_schema(key, usage).await }).await
     }
 
     async fn look_up_schema(
@@ -111,7 +110,7 @@ impl Broker {
         key: CacheKey,
         usage: SchemaUse,
     ) -> Result<Resolved, Unreachable> {
-        let (validation, clock) = (&self.schema_validation, &self.env.clock);
+        let (validation, clock) = (&self.validation, &self.node.env.clock);
         let cache = &validation.cache;
         let permit = timeout(LOOKUP_MAX, validation.lookups.acquire()).await;
         let _permit = permit.map_err(|_| Unreachable)?;
@@ -122,7 +121,7 @@ impl Broker {
         if sent < cache.lock().paused_until {
             return Err(Unreachable);
         }
-        self.registry_metrics.lookups.inc();
+        self.metrics.lookups.inc();
         let Ok(found) = timeout(LOOKUP_MAX, self.send_lookup(Some(usage))).await else {
             cache.lock().paused_until = clock.now() + PAUSE;
             return Err(Unreachable);
@@ -145,8 +144,8 @@ impl Broker {
 
     /// All topics with this schema share it.
     async fn parse_schema(&self, source: SchemaSource) -> Result<Arc<Parsed>, String> {
-        let registry = self.registry.as_ref().ok_or(NOT_IN_USE)?;
-        if let Some(parsed) = self.schema_validation.cache.lock().parsed(&source) {
+        let registry = self.coordinator.as_ref().ok_or(NOT_IN_USE)?;
+        if let Some(parsed) = self.validation.cache.lock().parsed(&source) {
             return Ok(parsed);
         }
         let imports = source.imports.iter().map(|(_, text)| text.len());
@@ -168,19 +167,19 @@ impl Broker {
         self: &Arc<Self>,
         usage: Option<SchemaUse>,
     ) -> Result<Option<Found>, Unreachable> {
-        if self.image().registry_topic().is_none() && !self.confirm_metadata().await {
+        if self.node.image().registry_topic().is_none() && !self.node.confirm_metadata().await {
             return Err(Unreachable);
         }
-        let image = self.image();
+        let image = self.node.image();
         if image.registry_topic().is_none() {
             return Ok(None);
         }
         let (leader, _) = registry_leader(&image).ok_or(Unreachable)?;
-        let found = if leader == self.config.node_id {
+        let found = if leader == self.node.config.node_id {
             self.lead_lookup(usage).await
         } else {
             let request = wire::encode_lookup(usage.as_ref());
-            let response = self.call_peer(leader, PEER, request).await.ok();
+            let response = self.node.call_peer(leader, PEER, request).await.ok();
             response.and_then(|response| wire::decode_found(&response).ok()?)
         };
         found.map(Some).ok_or(Unreachable)
@@ -188,15 +187,15 @@ impl Broker {
 
     /// `None` unless this node leads `_schemas` and has loaded it.
     pub(super) async fn lead_lookup(self: &Arc<Self>, usage: Option<SchemaUse>) -> Option<Found> {
-        let image = self.image();
+        let image = self.node.image();
         let (topic, leader) = (image.registry_topic()?.id, registry_leader(&image)?);
-        let (changed, verdict) = self.registry.as_ref()?.check_id(usage).await.ok()?;
+        let (changed, verdict) = self.coordinator.as_ref()?.check_id(usage).await.ok()?;
         let generation = Generation {
             topic,
             leader_epoch: leader.1,
             changed,
         };
-        let is_final = verdict.is_ok() || self.confirm_registry_leader(Some(leader)).await;
+        let is_final = verdict.is_ok() || self.confirm_leader(Some(leader)).await;
         is_final.then_some(Found {
             generation,
             verdict,

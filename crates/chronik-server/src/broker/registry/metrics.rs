@@ -3,14 +3,14 @@
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 
-use crate::broker::Broker;
+use super::Registry;
 use crate::telemetry::scrape::Scrape;
 
 const STATUS_CLASSES: [&str; 3] = ["2xx", "4xx", "5xx"];
 
 /// What a node counts.
 #[derive(Default)]
-pub(crate) struct RegistryMetrics {
+pub(super) struct RegistryMetrics {
     /// By [`STATUS_CLASSES`].
     responses: [Counter; 3],
     pub(super) lookups: Counter,
@@ -29,9 +29,9 @@ impl RegistryMetrics {
     }
 }
 
-impl Broker {
-    pub(crate) async fn add_registry_metrics(&self, scrape: &mut Scrape) {
-        let status = match &self.registry {
+impl Registry {
+    pub(crate) async fn add_metrics(&self, scrape: &mut Scrape) {
+        let status = match &self.coordinator {
             Some(registry) => registry.status().await,
             None => None,
         };
@@ -49,7 +49,7 @@ impl Broker {
             "1 while the schema registry refuses changes because _schemas has unreadable records.";
         scrape.gauge("registry_read_only", help, u64::from(is_read_only));
 
-        let metrics = &self.registry_metrics;
+        let metrics = &self.metrics;
         let help =
             "Schema registry requests of logged-in users on this node, by class of HTTP status.";
         let requests = scrape.family(MetricType::Counter, "registry_requests", help);
@@ -67,7 +67,7 @@ impl Broker {
         let lookups = scrape.family(MetricType::Counter, "schema_validation_lookups", help);
         lookups.add(&[], metrics.lookups.get());
         let help = "Estimated memory of the cached schema ids and parsed schemas.";
-        let bytes = self.schema_validation.cache.lock().bytes();
+        let bytes = self.validation.cache.lock().bytes();
         scrape.gauge("schema_validation_cache_bytes", help, bytes);
     }
 }

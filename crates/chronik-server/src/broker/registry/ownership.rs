@@ -9,8 +9,7 @@ use chronik_controller::{ApiError, Capability, CreatableTopic, CreateTopics, Ite
 use chronik_coordinator::{Reply, Request};
 use chronik_types::{CONSUMER_OFFSETS, ChronikVersion, ErrorCode};
 
-use super::{PEER, RegistryCall, wire};
-use crate::broker::Broker;
+use super::{PEER, Registry, RegistryCall, wire};
 use crate::coordinator::registry::interface::RegistryResponse;
 use crate::coordinator::registry::{PARTITION, Unserved};
 
@@ -20,12 +19,12 @@ const CREATE_TIMEOUT_MS: i32 = 5_000;
 /// Less than the timeout of a peer's call. Records that are not read by then are checked after the handover.
 const RECORD_CHECK_MAX: Duration = Duration::from_secs(5);
 
-impl Broker {
+impl Registry {
     /// Whether the registry owns `_schemas`, or a change through this node's listener would create it.
-    pub(crate) fn has_registry(&self) -> bool {
-        let image = self.image();
+    pub(crate) fn is_in_use(&self) -> bool {
+        let image = self.node.image();
         let may_create = || image.topic(TOPIC).is_none() && !image.has_had_registry_topic();
-        image.registry_topic().is_some() || (self.config.registry.is_some() && may_create())
+        image.registry_topic().is_some() || (self.node.config.registry.is_some() && may_create())
     }
 
     /// Serves a request from an empty registry, or refuses it. `None` once the registry owns `_schemas`,
@@ -34,12 +33,12 @@ impl Broker {
         self: &Arc<Self>,
         call: &RegistryCall,
     ) -> Result<Option<RegistryResponse>, Unserved> {
-        if !(self.knows_its_cluster().await && self.confirm_metadata().await) {
+        if !(self.node.knows_its_cluster().await && self.node.confirm_metadata().await) {
             return Err(Unserved::NotLeader);
         }
-        let image = self.image();
+        let image = self.node.image();
         let Some(registry) = self
-            .registry
+            .coordinator
             .as_ref()
             .filter(|_| image.registry_topic().is_none())
         else {
@@ -60,7 +59,7 @@ impl Broker {
         if let Err(error) = image.check_level(Capability::Registry) {
             return failed(format!("Cannot create {TOPIC}: {error}"));
         }
-        let environment = self.registry_environment(call);
+        let environment = self.environment(call);
         if let Some(response) = registry
             .serve_empty(call.request.clone(), environment)
             .await
@@ -84,11 +83,11 @@ impl Broker {
             }],
             validate_only: false,
         };
-        let mut results = self.submit(request, CREATE_TIMEOUT_MS).await?;
+        let mut results = self.node.submit(request, CREATE_TIMEOUT_MS).await?;
         match results.pop().and_then(|(_, result)| result.err()) {
             // Another request was faster.
             Some(error) if error.code == ErrorCode::TopicAlreadyExists => {
-                self.wait_for_read_barrier().await;
+                self.node.wait_for_read_barrier().await;
                 Ok(())
             }
             Some(error) => Err(error),
@@ -99,23 +98,29 @@ impl Broker {
     /// Refuses to hand `_schemas` over with an unreadable record, or while another registry is running on it.
     /// The records come first, so that the operator learns of them before stopping that registry.
     pub(crate) async fn check_handover(self: &Arc<Self>) -> ItemResult<()> {
-        self.wait_for_level(Capability::Registry).await?;
+        self.node.wait_for_level(Capability::Registry).await?;
         self.check_records().await?;
         self.check_no_other_registry().await
     }
 
     async fn check_records(self: &Arc<Self>) -> ItemResult<()> {
-        let image = self.image();
+        let image = self.node.image();
         let topic = image.topic(TOPIC);
         let Some(topic) = topic.filter(|_| image.registry_topic().is_none()) else {
             return Ok(());
         };
         let response = match topic.partition(PARTITION).and_then(|own| own.leader) {
-            Some(leader) if leader == self.config.node_id => self.serve_record_check().await.ok(),
+            Some(leader) if leader == self.node.config.node_id => {
+                self.serve_record_check().await.ok()
+            }
             Some(leader) if !image.node_supports(leader, ChronikVersion::ShareState) => {
                 return Ok(());
             }
-            Some(leader) => self.call_peer(leader, PEER, wire::RECORD_CHECK).await.ok(),
+            Some(leader) => self
+                .node
+                .call_peer(leader, PEER, wire::RECORD_CHECK)
+                .await
+                .ok(),
             None => None,
         };
         let text = match response.as_deref() {
@@ -134,23 +139,33 @@ impl Broker {
     /// On the leader of `_schemas`: why one of its records cannot be read, or nothing.
     pub(super) async fn serve_record_check(&self) -> Result<Bytes, String> {
         let not_leader = || format!("this node does not lead {TOPIC}");
-        let topic = self.image().topic(TOPIC).map(|topic| topic.id);
-        let (registry, topic) = self.registry.as_ref().zip(topic).ok_or_else(not_leader)?;
-        let deadline = self.env.clock.now() + RECORD_CHECK_MAX;
+        let topic = self.node.image().topic(TOPIC).map(|topic| topic.id);
+        let (registry, topic) = self
+            .coordinator
+            .as_ref()
+            .zip(topic)
+            .ok_or_else(not_leader)?;
+        let deadline = self.node.env.clock.now() + RECORD_CHECK_MAX;
         let reason = registry.inspect(topic, deadline).await;
         Ok(reason.map_err(|_| not_leader())?.unwrap_or_default().into())
     }
 
     async fn check_no_other_registry(self: &Arc<Self>) -> ItemResult<()> {
-        let image = self.image();
+        let image = self.node.image();
         let offsets = image.topic(CONSUMER_OFFSETS);
         let Some(offsets) = offsets.filter(|_| image.registry_topic().is_none()) else {
             return Ok(());
         };
-        let shard = self.groups.place(&image, GROUP).ok();
+        let shard = self.node.groups.place(&image, GROUP).ok();
         let response = match shard.and_then(|shard| offsets.partition(shard)?.leader) {
-            Some(leader) if leader == self.config.node_id => self.serve_group_check().await.ok(),
-            Some(leader) => self.call_peer(leader, PEER, wire::GROUP_CHECK).await.ok(),
+            Some(leader) if leader == self.node.config.node_id => {
+                self.serve_group_check().await.ok()
+            }
+            Some(leader) => self
+                .node
+                .call_peer(leader, PEER, wire::GROUP_CHECK)
+                .await
+                .ok(),
             None => None,
         };
         let text = match response.as_deref() {
@@ -167,14 +182,14 @@ impl Broker {
 
     /// Refuses to turn on a topic's validation if no registry could confirm an id.
     pub(crate) async fn check_can_validate(self: &Arc<Self>) -> ItemResult<()> {
-        self.wait_for_level(Capability::Registry).await?;
-        if !self.has_registry() {
-            self.wait_for_read_barrier().await;
+        self.node.wait_for_level(Capability::Registry).await?;
+        if !self.is_in_use() {
+            self.node.wait_for_read_barrier().await;
         }
-        if self.has_registry() {
+        if self.is_in_use() {
             return Ok(());
         }
-        let image = self.image();
+        let image = self.node.image();
         let remedy = match image.topic(TOPIC).is_some() || image.has_had_registry_topic() {
             true => format!("It does not own {TOPIC}; see {OWNED}"),
             false => "Start a node with --registry, and register a schema".to_owned(),
@@ -188,7 +203,12 @@ impl Broker {
     /// On the group's coordinator: one byte that says whether it has members.
     pub(super) async fn serve_group_check(&self) -> Result<Bytes, String> {
         let request = Request::DescribeGroups(vec![GROUP.into()]);
-        match self.groups.ask(&self.image(), GROUP, request, None).await {
+        match self
+            .node
+            .groups
+            .ask(&self.node.image(), GROUP, request, None)
+            .await
+        {
             Ok(Reply::DescribeGroups(groups)) => {
                 let has_members = groups.iter().any(|group| !group.members.is_empty());
                 Ok(vec![u8::from(has_members)].into())

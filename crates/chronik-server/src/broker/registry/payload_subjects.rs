@@ -16,8 +16,7 @@ use chronik_controller::{ApiError, ConfigResource, MetadataImage};
 use chronik_settings::REGISTRY_LISTENER;
 use chronik_types::{ErrorCode, TopicName};
 
-use super::RegistryCall;
-use crate::broker::Broker;
+use super::{Registry, RegistryCall};
 use crate::coordinator::registry::interface::RegistryRequest;
 use crate::security::audit::Caller;
 
@@ -60,7 +59,7 @@ pub(super) fn is_validated(image: &MetadataImage, context: &str, subject: &str) 
     })
 }
 
-impl Broker {
+impl Registry {
     /// Fails if a topic with these configurations would validate payloads against a latest version that
     /// cannot do that. A subject that the caller may not read passes.
     pub(crate) async fn check_payload_subjects<'a>(
@@ -82,11 +81,12 @@ impl Broker {
                     body: Bytes::new(),
                 },
             };
-            if self.image().registry_topic().is_none() || !self.may_read_subjects(caller, topic) {
+            if self.node.image().registry_topic().is_none()
+                || !self.may_read_subjects(caller, topic)
+            {
                 break;
             }
-            let Ok(response) =
-                tokio::time::timeout(CHECK_MAX, self.send_to_registry(&call, false)).await
+            let Ok(response) = tokio::time::timeout(CHECK_MAX, self.send(&call, false)).await
             else {
                 break;
             };

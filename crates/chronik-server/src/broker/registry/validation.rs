@@ -23,10 +23,10 @@ use chronik_settings::topic::SchemaRules;
 use chronik_types::{Instant, TopicId, TopicName};
 use tokio::sync::Semaphore;
 
+use super::Registry;
 use super::cache::{CacheKey, SchemaCache};
 use super::lookup::{Resolved, Unreachable};
 use super::turns::{Admitted, Turns};
-use crate::broker::Broker;
 use crate::replica::validator::schema_ids::{IDS, RecordPart, SCHEMAS_MAX, SchemaId, UsedSchemas};
 use crate::replica::validator::{Allowance, RecordError, Rejected};
 
@@ -43,7 +43,7 @@ const UNREACHABLE: Rejected = Rejected::SchemasUnchecked("the leader of _schemas
 const BUSY: Rejected = Rejected::SchemasUnchecked("too many requests are waiting for validation");
 
 /// What validation keeps on a node. It has no task, and allocates only as topics use it.
-pub(crate) struct SchemaValidation {
+pub(super) struct SchemaValidation {
     pub(super) cache: Mutex<SchemaCache>,
     /// Held while the cache's generation is checked.
     pub(super) checking: Arc<Semaphore>,
@@ -54,7 +54,7 @@ pub(crate) struct SchemaValidation {
 
 impl SchemaValidation {
     /// The cache, the codecs and the waiting requests each get `bytes`.
-    pub(crate) fn new(env: &Env, bytes: usize) -> Self {
+    pub(super) fn new(env: &Env, bytes: usize) -> Self {
         Self {
             cache: Mutex::new(SchemaCache::new(bytes)),
             checking: Arc::new(Semaphore::new(1)),
@@ -74,9 +74,9 @@ pub(crate) struct ValidatedTopic<'a> {
     pub(crate) context: &'a Option<Arc<str>>,
 }
 
-impl Broker {
+impl Registry {
     /// Returns once every record of the batch has a valid schema.
-    pub(in crate::broker) async fn validate_schemas(
+    pub(crate) async fn validate_schemas(
         self: &Arc<Self>,
         topic: ValidatedTopic<'_>,
         batch: &Bytes,
@@ -87,8 +87,8 @@ impl Broker {
         checked.inspect_err(|rejected| {
             allowance.errors = (allowance.errors).saturating_sub(rejected.record_errors().len());
             match rejected {
-                Rejected::SchemasUnchecked(_) => self.registry_metrics.unchecked_batches.inc(),
-                _ => self.registry_metrics.invalid_batches.inc(),
+                Rejected::SchemasUnchecked(_) => self.metrics.unchecked_batches.inc(),
+                _ => self.metrics.invalid_batches.inc(),
             };
         })
     }
@@ -105,7 +105,7 @@ impl Broker {
             let listed = vec![RecordError { index, message }];
             return Err(Rejected::InvalidRecords { listed, total: 1 });
         }
-        let (validation, rules) = (&self.schema_validation, used.rules);
+        let (validation, rules) = (&self.validation, used.rules);
         let keys = used.ids.iter().filter_map(|&(part, id)| {
             let strategy = match part {
                 RecordPart::Key => rules.key?,
@@ -133,7 +133,7 @@ impl Broker {
             .ok_or(BUSY)?;
         let (mut verdicts, mut refusals) = (BTreeMap::new(), 0);
         for key in keys.collect::<Vec<_>>() {
-            if self.env.clock.now() >= allowance.deadline {
+            if self.node.env.clock.now() >= allowance.deadline {
                 return Err(BUSY);
             }
             let used = (key.part, key.id);
@@ -153,11 +153,11 @@ impl Broker {
             rules,
             verdicts,
             listed_max: allowance.errors,
-            clock: self.env.clock.clone(),
+            clock: self.node.env.clock.clone(),
             deadline: allowance.deadline,
         };
-        let node = Arc::clone(self);
-        task::detached(async move { pass.run(&node.schema_validation, admitted).await }).await
+        let this = Arc::clone(self);
+        task::detached(async move { pass.run(&this.validation, admitted).await }).await
     }
 }
 

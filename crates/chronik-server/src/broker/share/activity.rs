@@ -11,8 +11,7 @@ use chronik_controller::{ConfigResource, MetadataImage};
 use chronik_protocol::generated::describe_share_delivery_response::DescribedDelivery;
 use chronik_types::Instant;
 
-use super::{ShareConfig, dead_letter_topic};
-use crate::broker::Broker;
+use super::{ShareConfig, Shares, dead_letter_topic};
 
 /// Beyond this many groups, the one that has been idle longest is forgotten.
 const GROUPS_MAX: usize = 10_000;
@@ -68,12 +67,13 @@ impl Activities {
 
 /// `may_describe` says whether the client may learn of a topic.
 pub(crate) fn describe_delivery(
-    node: &Broker,
+    shares: &Shares,
     image: &MetadataImage,
     group: &str,
     may_describe: impl Fn(&str) -> bool,
 ) -> DescribedDelivery {
-    let activity = node.shares.activities.lock().groups.get(group).cloned();
+    let node = &shares.node;
+    let activity = shares.activities.lock().groups.get(group).cloned();
     let activity = activity.unwrap_or_default().1;
     let mut described = DescribedDelivery {
         group_id: group.into(),

@@ -19,8 +19,8 @@ use chronik_types::{ErrorCode, IsolationLevel, NodeId, Offset, PartitionId};
 
 use super::activity::Dropped;
 use super::dead_letter_topic::{self, ENABLE};
-use super::{PartitionKey, ShareConfig, ShareGroup, SharePartition, count, wire};
-use crate::broker::Broker;
+use super::{PartitionKey, ShareConfig, ShareGroup, SharePartition, Shares, count, wire};
+use crate::broker::append::append_batch;
 use crate::peer::{Channel, PeerApiKey};
 use crate::replica::error_code::{Failure, of_partition};
 use crate::replica::partition::Partition;
@@ -53,10 +53,10 @@ struct Destination {
     batch_bytes_max: usize,
 }
 
-impl Broker {
+impl Shares {
     /// Writes one batch of a partition's letters. Returns whether it has archived any records.
     pub(crate) async fn write_dead_letters(
-        self: &Arc<Self>,
+        &self,
         group: &ShareGroup,
         partition: &SharePartition,
     ) -> bool {
@@ -64,22 +64,22 @@ impl Broker {
         if letters.is_empty() || !partition.is_current() {
             return false;
         }
-        let (shares, id, config) = (&self.shares, group.id.as_str(), group.config(self));
+        let (id, config) = (group.id.as_str(), group.config(&self.node));
         let written = self
             .try_dead_letters(id, &config, &partition.log, &letters)
             .await;
         let (fault, is_refusal) = match written {
             Ok(written) => {
-                count(&shares.counters.dead_letters_written, written);
-                shares.activities.lock().change(id, |activity| {
+                count(&self.counters.dead_letters_written, written);
+                self.activities.lock().change(id, |activity| {
                     activity.letters_written += i64::try_from(written).unwrap_or(0);
                     activity.last_drop = None;
                 });
-                partition.archive(shares, &letters[..written]);
+                partition.archive(self, &letters[..written]);
                 return true;
             }
             Err(Unwritten::Later(code)) => {
-                if shares
+                if self
                     .warnings
                     .should_log(id.to_owned(), code.name().to_owned())
                 {
@@ -92,25 +92,25 @@ impl Broker {
         };
         let topic = config.dead_letter_topic.as_deref().unwrap_or("the group");
         let reason = format!("{topic} {fault}");
-        if shares.warnings.should_log(id.to_owned(), reason.clone()) {
+        if self.warnings.should_log(id.to_owned(), reason.clone()) {
             tracing::error!(event = "dead_letters_dropped", group = ?id, partition = %partition.log.name(), offset = letters[0].offset, ?reason, "records of a share group are archived without dead letters");
         }
-        shares.activities.lock().change(id, |activity| {
+        self.activities.lock().change(id, |activity| {
             activity.letters_dropped += i64::try_from(letters.len()).unwrap_or(0);
             activity.last_drop = Some(Dropped {
                 topic: format!("{topic:.255}"),
                 refusal: is_refusal.then_some(fault),
-                at: self.env.clock.now(),
+                at: self.node.env.clock.now(),
             });
         });
-        count(&shares.counters.dead_letters_dropped, letters.len());
-        partition.archive(shares, &letters);
+        count(&self.counters.dead_letters_dropped, letters.len());
+        partition.archive(self, &letters);
         true
     }
 
     /// Returns how many of the first letters are written.
     async fn try_dead_letters(
-        self: &Arc<Self>,
+        &self,
         group: &str,
         config: &ShareConfig,
         source: &Arc<Partition>,
@@ -128,7 +128,7 @@ impl Broker {
             false => (letters, BTreeMap::new()),
         };
         let (now, mut batch) = (
-            self.env.clock.wall().as_millis(),
+            self.node.env.clock.wall().as_millis(),
             BatchBuilder::new(Codec::None),
         );
         let mut written = 0;
@@ -166,13 +166,13 @@ impl Broker {
 
     /// The partition for the letters of a source partition. Creates the topic if that is enabled.
     async fn destination(&self, name: &str, source: PartitionId) -> Result<Destination, Unwritten> {
-        let check = |image| dead_letter_topic::check(self, image, name);
-        let image = self.image();
+        let check = |image| dead_letter_topic::check(&self.node, image, name);
+        let image = self.node.image();
         check(&image).map_err(Unwritten::Misconfigured)?;
         if image.topic(name).is_none() {
             self.create_dead_letter_topic(name).await?;
         }
-        let image = self.image();
+        let image = self.node.image();
         check(&image).map_err(Unwritten::Misconfigured)?;
         let topic = image.topic(name);
         let topic = topic.ok_or(Unwritten::Later(ErrorCode::UnknownTopicOrPartition))?;
@@ -181,7 +181,7 @@ impl Broker {
             .max(1);
         let partition = PartitionId::new(source.get() % count);
         let leader = topic.partition(partition).and_then(|it| it.leader);
-        let rules = produce_rules(&image, &self.config, topic, partition);
+        let rules = produce_rules(&image, &self.node.config, topic, partition);
         Ok(Destination {
             key: (topic.id, partition),
             leader: leader.ok_or(Unwritten::Later(ErrorCode::LeaderNotAvailable))?,
@@ -206,7 +206,7 @@ impl Broker {
             topics: vec![topic],
             validate_only: false,
         };
-        let error = match self.submit(request, 5_000).await {
+        let error = match self.node.submit(request, 5_000).await {
             Ok(results) => results.into_iter().find_map(|(_, result)| result.err()),
             Err(error) => Some(error),
         };
@@ -239,7 +239,13 @@ impl Broker {
             IsolationLevel::ReadUncommitted,
         );
         let (read, _) = source
-            .read_copy(from, READ_BYTES, isolation, positions, &self.cold_reads)
+            .read_copy(
+                from,
+                READ_BYTES,
+                isolation,
+                positions,
+                &self.node.cold_reads,
+            )
             .await?;
         if read.is_empty() && (!positions.has_caught_up || from < source.log_offsets().log_start) {
             return Err(ErrorCode::OffsetNotAvailable);
@@ -250,16 +256,13 @@ impl Broker {
         Ok((&letters[..covered], originals))
     }
 
-    async fn send_dead_letters(
-        self: &Arc<Self>,
-        to: &Destination,
-        batch: Bytes,
-    ) -> Result<(), ErrorCode> {
-        if to.leader == self.config.node_id {
+    async fn send_dead_letters(&self, to: &Destination, batch: Bytes) -> Result<(), ErrorCode> {
+        if to.leader == self.node.config.node_id {
             return self.append_dead_letters(to.key, batch).await;
         }
         let route = (Channel::Share, PeerApiKey::DeadLetters);
         let response = self
+            .node
             .call_peer(to.leader, route, wire::encode_dead_letters(to.key, &batch))
             .await;
         let outcome = response
@@ -269,7 +272,7 @@ impl Broker {
     }
 
     /// Serves the request of another node.
-    pub(crate) async fn serve_dead_letters(self: &Arc<Self>, body: &[u8]) -> Result<Bytes, String> {
+    pub(crate) async fn serve_dead_letters(&self, body: &[u8]) -> Result<Bytes, String> {
         let (key, batch) = wire::decode_dead_letters(body).map_err(|error| error.to_string())?;
         Ok(wire::encode_outcome(
             self.append_dead_letters(key, batch).await,
@@ -277,12 +280,12 @@ impl Broker {
     }
 
     async fn append_dead_letters(
-        self: &Arc<Self>,
+        &self,
         (topic, partition): PartitionKey,
         records: Bytes,
     ) -> Result<(), ErrorCode> {
-        self.replicas.logs().wait_for_journal_space().await;
-        let (acks, clock) = (Acks::All, &self.env.clock);
+        self.node.replicas.logs().wait_for_journal_space().await;
+        let (acks, clock) = (Acks::All, &self.node.env.clock);
         let request = AppendRequest {
             topic,
             partition,
@@ -293,7 +296,15 @@ impl Broker {
             records,
         };
         let mut allowance = Allowance::new(clock.now());
-        let appended = Box::pin(self.append_batch(&mut allowance, request, None, None)).await;
+        let appended = Box::pin(append_batch(
+            &self.node,
+            &self.registry,
+            &mut allowance,
+            request,
+            None,
+            None,
+        ))
+        .await;
         let appended = appended.map_err(|rejected| Failure::from(&rejected).code)?;
         let Some(committed) = appended.committed else {
             return Ok(());

@@ -18,7 +18,6 @@ use chronik_protocol::{BatchHeader, BatchIter, Str};
 use chronik_types::{ErrorCode, Instant, LeaderEpoch, Offset};
 
 use super::{PartitionKey, ShareConfig, Shares, count};
-use crate::broker::Broker;
 use crate::replica::error_code::of_partition;
 use crate::replica::partition::{FetchWaiter, Partition};
 use crate::resources::memory_budget::{Budget, Reservation};
@@ -173,16 +172,13 @@ impl SharePartition {
 
     pub(crate) fn acknowledge(
         &self,
-        node: &Broker,
+        shares: &Shares,
         member: &Str,
         acknowledgements: &[Acknowledgement],
     ) -> Result<(), Refusal> {
-        let now = node.env.clock.now();
-        self.change(&node.shares, |delivery, settings| {
-            count(
-                &node.shares.counters.timed_out,
-                delivery.expire(now, settings),
-            );
+        let now = shares.node.env.clock.now();
+        self.change(shares, |delivery, settings| {
+            count(&shares.counters.timed_out, delivery.expire(now, settings));
             delivery.acknowledge(member, acknowledgements, now, settings)
         })
     }
@@ -247,22 +243,19 @@ impl SharePartition {
 
     /// Does what time and retention bring about. Returns whether it has changes that no request has tried
     /// to save for `pause`.
-    pub(crate) fn maintain(&self, node: &Broker, config: &ShareConfig, pause: Duration) -> bool {
-        let (now, start) = (node.env.clock.now(), self.log.known_start());
+    pub(crate) fn maintain(&self, shares: &Shares, config: &ShareConfig, pause: Duration) -> bool {
+        let (now, start) = (shares.node.env.clock.now(), self.log.known_start());
         self.state.lock().settings = config.delivery;
-        self.change(&node.shares, |delivery, settings| {
-            count(
-                &node.shares.counters.timed_out,
-                delivery.expire(now, settings),
-            );
+        self.change(shares, |delivery, settings| {
+            count(&shares.counters.timed_out, delivery.expire(now, settings));
             delivery.skip_to(start.unwrap_or_default());
         });
         let mut state = self.state.lock();
-        state.charge(&node.budgets.connections);
+        state.charge(&shares.node.budgets.connections);
         let is_saved = state.saved_changes == state.changes();
         let has_letters = state.delivery.dead_letters().next().is_some();
         if has_letters {
-            node.shares.dead_letters_waiting.notify_one();
+            shares.dead_letters_waiting.notify_one();
         }
         let is_busy =
             has_letters || !state.waiters.is_empty() || state.delivery.next_timeout().is_some();
@@ -292,12 +285,12 @@ impl SharePartition {
     /// Acquires records for a member. It reads past records that are not delivered, until `deadline`.
     pub(crate) async fn acquire(
         &self,
-        node: &Broker,
+        shares: &Shares,
         (member, config): (&Str, &ShareConfig),
         wanted: &mut Wanted,
         deadline: Instant,
     ) -> Result<Option<Acquisition>, ErrorCode> {
-        let (shares, clock) = (&node.shares, &node.env.clock);
+        let (node, clock) = (&shares.node, &shares.node.env.clock);
         let mut sizes = self.reading.lock().await;
         let (mut previous, mut awaited) = (None, None);
         loop {

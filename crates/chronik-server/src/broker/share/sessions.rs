@@ -10,8 +10,7 @@ use chronik_protocol::Str;
 use chronik_types::ErrorCode;
 
 use super::{PartitionKey, SharePartition, Shares};
-use crate::broker::Broker;
-use crate::resources::memory_budget::Reservation;
+use crate::resources::memory_budget::{Budget, Reservation};
 
 const SESSION_BYTES: usize = 512;
 const PARTITION_BYTES: usize = 64;
@@ -28,6 +27,7 @@ struct Session {
     connection: u64,
     partitions: BTreeSet<PartitionKey>,
     memory: Reservation,
+    _slot: Reservation,
 }
 
 /// A request's part in its session.
@@ -66,10 +66,6 @@ impl Drop for ShareConnection {
 }
 
 impl Shares {
-    pub(crate) fn session_count(&self) -> usize {
-        self.sessions.lock().open.len()
-    }
-
     /// Whether a member's session is open, and no other connection has used it since this one.
     pub(crate) fn has_session(
         &self,
@@ -90,28 +86,20 @@ impl Shares {
         partitions.retain(|partition| partition.release_member(self, member));
         partitions
     }
-}
-
-impl Broker {
-    pub(crate) fn share_sessions_max(&self) -> usize {
-        self.config
-            .group_protocols
-            .count("group.share.max.share.sessions")
-    }
 
     /// Applies a request to its session. Returns the session's partitions, each with whether it is new.
-    pub(crate) fn use_share_session(
-        &self,
+    pub(crate) fn use_session(
+        self: &Arc<Self>,
         connection: &OnceLock<ShareConnection>,
         request: &SessionRequest<'_>,
     ) -> Result<Vec<(PartitionKey, bool)>, ErrorCode> {
-        let sessions = &mut *self.shares.sessions.lock();
+        let sessions = &mut *self.sessions.lock();
         let connection = connection.get_or_init(|| {
             sessions.last_connection += 1;
-            let (shares, id) = (Arc::clone(&self.shares), sessions.last_connection);
+            let (shares, id) = (Arc::clone(self), sessions.last_connection);
             ShareConnection { shares, id }
         });
-        let (open, budget) = (&mut sessions.open, &self.budgets.connections);
+        let (open, budget) = (&mut sessions.open, &self.node.budgets.connections);
         let key = (request.group.clone(), request.member.clone());
         let own_bytes = SESSION_BYTES + key.0.len();
         if request.epoch == -1 {
@@ -122,14 +110,16 @@ impl Broker {
         }
         if request.epoch == 0 {
             open.remove(&key);
-            let memory = budget
-                .try_reserve(own_bytes)
-                .filter(|_| open.len() < self.share_sessions_max());
+            let reserve = |pool: &Budget, amount| {
+                pool.try_reserve(amount)
+                    .ok_or(ErrorCode::ShareSessionLimitReached)
+            };
             let session = Session {
                 next_epoch: 0,
                 connection: connection.id,
                 partitions: BTreeSet::new(),
-                memory: memory.ok_or(ErrorCode::ShareSessionLimitReached)?,
+                memory: reserve(budget, own_bytes)?,
+                _slot: reserve(&self.node.budgets.share_sessions, 1)?,
             };
             open.insert((key.0.detached(), key.1.detached()), session);
         }

@@ -13,8 +13,7 @@ use chronik_types::{CONSUMER_OFFSETS, ErrorCode, Offset, PartitionId, Timestamp,
 
 use super::config::OffsetReset;
 use super::partition::OWN_BYTES;
-use super::{ShareConfig, ShareGroup, SharePartition, wire};
-use crate::broker::Broker;
+use super::{ShareConfig, ShareGroup, SharePartition, Shares, wire};
 use crate::peer::{Channel, PeerApiKey};
 use crate::replica::partition::{Partition, TimeQuery};
 
@@ -28,10 +27,10 @@ const LOADS_MAX: usize = 256;
 
 pub(super) type Operations = Vec<(TopicId, PartitionId, ShareOperation)>;
 
-impl Broker {
+impl Shares {
     /// Makes this node the owner of partitions that it leads. Returns those that the group may not read;
     /// any other that is not loaded afterwards may succeed later.
-    pub(crate) async fn load_shares(
+    pub(crate) async fn load(
         &self,
         group: &ShareGroup,
         config: &ShareConfig,
@@ -45,7 +44,7 @@ impl Broker {
             .iter()
             .filter(|log| group.partition(log.key()).is_none())
         {
-            let Some(memory) = self.budgets.connections.try_reserve_spare(OWN_BYTES) else {
+            let Some(memory) = self.node.budgets.connections.try_reserve_spare(OWN_BYTES) else {
                 self.warn_of_load(group, "the memory for sessions is used up");
                 break;
             };
@@ -84,7 +83,7 @@ impl Broker {
             for ((log, led_since, _, memory), result) in loads.drain(..length).zip(results) {
                 match result {
                     Ok(Some(snapshot)) => {
-                        let (key, now) = (log.key(), self.env.clock.now());
+                        let (key, now) = (log.key(), self.node.env.clock.now());
                         let loaded = SharePartition::new(
                             (log, led_since),
                             &snapshot,
@@ -109,7 +108,6 @@ impl Broker {
 
     fn warn_of_load(&self, group: &ShareGroup, reason: &str) {
         if self
-            .shares
             .warnings
             .should_log(group.id.to_string(), reason.to_owned())
         {
@@ -123,13 +121,14 @@ impl Broker {
         let end = positions
             .has_caught_up
             .then(|| positions.end(config.isolation));
-        let deadline = Partition::search_deadline(self.env.clock.now());
+        let deadline = Partition::search_deadline(self.node.env.clock.now());
         match config.reset {
             OffsetReset::Earliest => log.await_start(positions, deadline).await.ok(),
             OffsetReset::Latest => end,
             OffsetReset::Ago(duration) => {
                 let duration = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
                 let time = self
+                    .node
                     .env
                     .clock
                     .wall()
@@ -148,12 +147,12 @@ impl Broker {
     }
 
     /// Stores snapshots, and returns for each partition the code for a client.
-    pub(crate) async fn save_shares(
+    pub(crate) async fn save(
         &self,
         group: &Str,
         partitions: &[Arc<SharePartition>],
     ) -> Vec<Result<(), ErrorCode>> {
-        let clock = &self.env.clock;
+        let clock = &self.node.env.clock;
         let deadline = clock.now() + SAVE_TIMEOUT;
         let mut saved = Vec::with_capacity(partitions.len());
         while saved.len() < partitions.len() {
@@ -196,19 +195,20 @@ impl Broker {
         group: &Str,
         operations: Operations,
     ) -> Result<Vec<ShareResult>, ErrorCode> {
-        let image = self.image();
-        let shard = self.groups.place(&image, group)?;
+        let image = self.node.image();
+        let shard = self.node.groups.place(&image, group)?;
         let shard = image
             .topic(CONSUMER_OFFSETS)
             .and_then(|topic| topic.partition(shard));
         let node = shard
             .and_then(|it| it.leader)
             .ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        if node == self.config.node_id {
+        if node == self.node.config.node_id {
             return self.ask_own_coordinator(group.clone(), operations).await;
         }
         let route = (Channel::Share, PeerApiKey::ShareState);
         let response = self
+            .node
             .call_peer(node, route, wire::encode_operations(group, &operations))
             .await;
         match response
@@ -228,8 +228,9 @@ impl Broker {
     ) -> Result<Vec<ShareResult>, ErrorCode> {
         let request = Request::Share(group.clone(), ShareRequest::Operate(operations));
         match self
+            .node
             .groups
-            .ask(&self.image(), &group, request, None)
+            .ask(&self.node.image(), &group, request, None)
             .await?
         {
             Reply::ShareResults(results) => results.map_err(|refusal| refusal.code),
@@ -238,7 +239,7 @@ impl Broker {
     }
 
     /// Serves the request of a partition's leader on another node.
-    pub(crate) async fn serve_share_state(&self, body: &[u8]) -> Result<Bytes, String> {
+    pub(crate) async fn serve_state(&self, body: &[u8]) -> Result<Bytes, String> {
         let (group, operations) =
             wire::decode_operations(body).map_err(|error| error.to_string())?;
         Ok(wire::encode_results(

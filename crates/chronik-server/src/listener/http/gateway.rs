@@ -18,8 +18,9 @@ use chronik_types::{CollectBTree, NodeId, Principal};
 use super::super::sessions::{self, Refusal, Token};
 use super::Pages;
 use super::login::{Client, log_in};
+use crate::broker::CONSOLE_LISTENER;
 use crate::broker::registry::RegistryCall;
-use crate::broker::{Broker, CONSOLE_LISTENER};
+use crate::broker::services::Services;
 use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse};
 use crate::listener::forwarded::{ConsoleRequest, Forwarded};
 use crate::security::audit::Caller;
@@ -48,7 +49,7 @@ pub enum LoginError {
 /// The user behind an HTTP request.
 #[derive(Clone)]
 pub struct ConsoleUser {
-    node: Arc<Broker>,
+    node: Arc<Services>,
     identity: Identity,
     peer: SocketAddr,
     is_authenticated: bool,
@@ -122,7 +123,7 @@ impl Gateway {
     fn started<'a>(
         &'a self,
         request: &'a Parts,
-    ) -> Result<(&'a Arc<Broker>, &'a Client), LoginError> {
+    ) -> Result<(&'a Arc<Services>, &'a Client), LoginError> {
         let started = self.0.node.get().zip(request.extensions.get::<Client>());
         started.ok_or_else(|| {
             LoginError::Unavailable(format!("it is starting ({})", self.0.health.stage()))
@@ -244,7 +245,7 @@ impl ConsoleUser {
     /// listener and the topic does not exist yet.
     #[must_use]
     pub fn has_registry(&self) -> bool {
-        self.node.has_registry()
+        self.node.registry.is_in_use()
     }
 
     /// Has the built-in schema registry serve a request of this user, with its ACLs and audit log.
@@ -258,7 +259,7 @@ impl ConsoleUser {
             listener: CONSOLE_LISTENER,
             request,
         };
-        Box::pin(async move { node.call_registry_for_console(call).await })
+        Box::pin(async move { node.registry.call_for_console(call).await })
     }
 
     /// Has a node serve a request of this user. The error is the reason why there is no response.

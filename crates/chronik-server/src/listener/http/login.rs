@@ -24,6 +24,7 @@ use chronik_types::{Principal, Timestamp};
 use super::Pages;
 use crate::broker::Broker;
 use crate::broker::authentication::Attempt;
+use crate::broker::services::Services;
 use crate::security::audit::Caller;
 use crate::security::sasl::Identity;
 use crate::security::sasl::failure::Failure;
@@ -128,7 +129,7 @@ impl Client {
 /// The client of a request, once its principal is known.
 #[derive(Clone)]
 pub(super) struct Viewer {
-    pub(super) node: Arc<Broker>,
+    pub(super) node: Arc<Services>,
     principal: Principal,
     peer: SocketAddr,
 }
@@ -162,7 +163,7 @@ pub(super) async fn check_address(
     request: Request,
     next: Next,
 ) -> Response {
-    let is_excluded = |(node, client): (&Arc<Broker>, &Client)| client.is_excluded(node);
+    let is_excluded = |(node, client): (&Arc<Services>, &Client)| client.is_excluded(node);
     if matches!(route(&request), "groups" | "api")
         && (pages.node.get().zip(request.extensions().get())).is_some_and(is_excluded)
     {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use chronik_io::{ProcessUsage, task};
 use chronik_types::{Timestamp, TopicId};
 
+use crate::broker::services::Services;
 use crate::broker::{Broker, budget_usage};
 use crate::telemetry::metrics::PartitionCounts;
 use crate::telemetry::scrape::Scrape;
@@ -17,7 +18,7 @@ pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0
 /// As in Kafka, a transaction is late once it has been idle for this much more than the maximum timeout.
 const LATE_TRANSACTION_MARGIN: Duration = Duration::from_secs(300);
 
-pub(super) async fn render(node: &Broker) -> String {
+pub(super) async fn render(node: &Services) -> String {
     let mut scrape = Scrape::default();
     add_partitions(&mut scrape, node);
     add_open_transactions(&mut scrape, node);
@@ -31,7 +32,7 @@ pub(super) async fn render(node: &Broker) -> String {
     node.shares.add_metrics(&mut scrape);
     node.add_backup_metrics(&mut scrape);
     node.transactions.add_metrics(&mut scrape).await;
-    node.add_registry_metrics(&mut scrape).await;
+    node.registry.add_metrics(&mut scrape).await;
     node.image_age().add_metrics(&mut scrape);
     node.security.tls.add_metrics(&mut scrape);
     stalls::add_metrics(&mut scrape, &node.env);

@@ -124,7 +124,7 @@ impl Listener {
                 body,
             },
         };
-        charge(node, node.call_registry(call).await).await
+        charge(node, node.registry.call(call).await).await
     }
 
     async fn read(&self, body: Body) -> Result<(Bytes, Reservation), RegistryResponse> {

@@ -9,7 +9,7 @@ use chronik_controller::MetadataImage;
 use chronik_raft::{Member, QuorumState};
 use chronik_types::SecurityProtocol;
 
-use super::Services;
+use super::PeerContext;
 use crate::peer::PeerApiKey;
 use crate::peer::handshake::Accepted;
 
@@ -24,20 +24,17 @@ pub(super) enum Standing {
 }
 
 impl Standing {
-    pub(super) fn of(services: &Services, accepted: &Accepted) -> Self {
+    pub(super) fn of(context: &PeerContext, accepted: &Accepted) -> Self {
         if accepted.has_secret {
             return Self::Admitted;
         }
-        let (config, image) = (
-            &services.broker.config,
-            services.raft.image().borrow().clone(),
-        );
+        let (config, image) = (&context.node.config, context.raft.image().borrow().clone());
         let is_guarded =
             !config.cluster_secret.is_empty() || config.restricts_clients() || has_sasl(&image);
         let member = accepted.peer.member;
         match !is_guarded || is_registered(&image, member) {
             true => Self::Admitted,
-            false => Self::in_quorum(&services.raft.metrics(), member),
+            false => Self::in_quorum(&context.raft.metrics(), member),
         }
     }
 

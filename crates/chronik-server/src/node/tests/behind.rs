@@ -12,6 +12,7 @@ use chronik_types::{BrokerEpoch, DirectoryId, LogIndex, NodeId, PartitionId};
 
 use super::*;
 use crate::api::{self, Answer, ConnectionInfo};
+use crate::broker::services::Services;
 use crate::net::Frame;
 
 /// A broker of which there is no more than its registration.
@@ -53,7 +54,7 @@ async fn set_other(broker: &Broker, broker_epoch: BrokerEpoch, status: WantedSta
 }
 
 /// The error codes of a request's answer, those of success too.
-async fn ask<R: Request>(node: Arc<Broker>, version: i16, request: R) -> Vec<i16> {
+async fn ask<R: Request>(node: Arc<Services>, version: i16, request: R) -> Vec<i16> {
     let frame = encode_request(1, None, version, &request).unwrap();
     let bytes = frame.into_bytes().slice(4..);
     let mut reservation = node.budgets.requests.begin(bytes.len(), 1 << 20, false);
@@ -121,7 +122,7 @@ async fn serves_who_is_ahead<R: Request>(
     assert_eq!(led.leader, Some(me));
 
     let request = request(led.leader_epoch.get());
-    let mut answer = pin!(ask(Arc::clone(broker), version, request));
+    let mut answer = pin!(ask(Arc::clone(&node.services), version, request));
     tokio::select! {
         biased;
         codes = &mut answer => panic!("{topic} is refused by an old image: {codes:?}"),

@@ -1,0 +1,23 @@
+//! The broker together with the services that are built on it: what listeners pass to request handlers.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use crate::broker::Broker;
+use crate::broker::registry::Registry;
+use crate::broker::share::Shares;
+
+pub(crate) struct Services {
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) shares: Arc<Shares>,
+}
+
+/// Nearly every handler needs only the broker.
+impl Deref for Services {
+    type Target = Arc<Broker>;
+
+    fn deref(&self) -> &Arc<Broker> {
+        &self.broker
+    }
+}
