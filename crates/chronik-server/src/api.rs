@@ -75,12 +75,12 @@ use self::access::{Access, Needs};
 use self::allowed_topics::AllowedTopics;
 use self::throttle_time::ThrottleTime;
 use crate::broker::Broker;
-use crate::broker::services::Services;
-use crate::broker::share::ShareConnection;
 use crate::net::{Frame, Reply};
 use crate::resources::memory_budget::Reservation;
 use crate::resources::request_budget::{RequestReservation, pending_produce_bytes};
 use crate::security::quota::{Mute, RequestQuota};
+use crate::services::Services;
+use crate::share::ShareConnection;
 use crate::telemetry::clients::{ClientActivity, ClientRequest};
 
 /// Every API that clients are served, by key.

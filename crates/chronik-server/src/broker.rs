@@ -2,7 +2,6 @@
 //!
 //! Constructed once, in `node/construct.rs`; nothing in it is filled in later.
 
-pub(crate) mod append;
 pub(crate) mod authentication;
 mod authorization;
 mod backup;
@@ -16,9 +15,6 @@ mod operations;
 mod peer_call;
 pub(crate) mod producer_ids;
 pub(crate) mod refused_batches;
-pub(crate) mod registry;
-pub(crate) mod services;
-pub(crate) mod share;
 pub(crate) mod survey;
 pub(crate) mod tls_reports;
 mod transactions;

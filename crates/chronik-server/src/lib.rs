@@ -4,6 +4,7 @@
 //! dependencies; no stage waits for consensus. Absent: flags and the environment (the binary).
 
 mod api;
+mod append;
 mod broker;
 mod coordinator;
 mod listener;
@@ -11,9 +12,12 @@ mod metadata;
 mod net;
 mod node;
 mod peer;
+mod registry;
 mod replica;
 mod resources;
 mod security;
+mod services;
+mod share;
 mod tasks;
 mod telemetry;
 #[cfg(test)]

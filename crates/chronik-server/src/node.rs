@@ -34,11 +34,11 @@ use chronik_types::Principal;
 
 pub use self::start_error::StartError;
 use crate::broker::Broker;
-use crate::broker::registry::RegistryCall;
-use crate::broker::services::Services;
 use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse, SchemaRegistry};
 use crate::listener::http::gateway::Console;
 use crate::node::inspector::Inspector;
+use crate::registry::RegistryCall;
+use crate::services::Services;
 use crate::tasks::lifecycle::{self, PreviousRun};
 use crate::telemetry::health::Stage;
 use crate::telemetry::log_levels::{LogLevels, NoLogLevels};

@@ -21,6 +21,7 @@ const CRATE: &str = "chronik_server::";
 const MOVED: &[(&str, &str)] = &[
     ("api::fetch::read", "replica::partition::read"),
     ("api::produce", "listener::kafka"),
+    ("broker::share", "share"),
     ("changes", "metadata::change_log"),
     ("controller_client", "metadata::controller_client"),
     ("controller_runtime", "metadata::controller_runtime"),

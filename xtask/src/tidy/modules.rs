@@ -25,10 +25,14 @@ const SERVER: &[Module] = &[
     ("replica", 3, &["net"]),
     ("coordinator", 4, &["net", "peer", "metadata"]),
     ("broker", 5, &[]),
-    ("api", 6, &["peer"]),
-    ("tasks", 6, &["net"]),
-    ("listener", 7, &["tasks"]),
-    ("node", 8, &[]),
+    ("registry", 6, &["net"]),
+    ("append", 7, &["net", "peer"]),
+    ("share", 8, &["net"]),
+    ("services", 9, &[]),
+    ("api", 10, &["peer"]),
+    ("tasks", 10, &["net"]),
+    ("listener", 11, &["tasks"]),
+    ("node", 12, &[]),
 ];
 
 const LOG: &[Module] = &[

@@ -28,7 +28,7 @@ use chronik_types::{ErrorCode, Instant, NodeId, PartitionId, TopicId};
 
 use super::access::TopicKey;
 use super::{Access, Completed, Context, Handled, Handler, message};
-use crate::broker::append::append_batch;
+use crate::append::append_batch;
 use crate::broker::refused_batches::SequencedBatch;
 use crate::replica::error_code::{Failure, may_be_outdated};
 use crate::replica::partition::{Committed, CurrentLeader, LeadershipLost};

@@ -18,11 +18,11 @@ use super::Context;
 use super::access::TopicKey;
 use super::groups::check_protocol;
 use crate::broker::BrokerView;
-use crate::broker::share::{
-    Acquisition, PartitionKey, SessionRequest, ShareConfig, ShareGroup, SharePartition,
-};
 use crate::replica::error_code::of_partition;
 use crate::replica::partition::{CurrentLeader, Partition};
+use crate::share::{
+    Acquisition, PartitionKey, SessionRequest, ShareConfig, ShareGroup, SharePartition,
+};
 
 /// The session epoch that closes a session.
 const FINAL_EPOCH: i32 = -1;

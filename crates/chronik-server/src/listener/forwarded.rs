@@ -23,11 +23,11 @@ use chronik_types::{ChronikVersion, NodeId, Principal, SecurityProtocol, Uuid};
 use crate::api::{self, Answer, ConnectionInfo};
 use crate::broker::CONSOLE_LISTENER;
 use crate::broker::node_reports::level_max;
-use crate::broker::services::Services;
 use crate::net::Frame;
 use crate::peer::{Channel, PeerApiKey};
 use crate::security::audit::Caller;
 use crate::security::quota::Mute;
+use crate::services::Services;
 
 const VERSION: u8 = 0;
 /// The size prefix of a Kafka frame.

@@ -32,10 +32,10 @@ use serde_json::Value;
 use self::connections::{Reuse, Tls};
 use self::gateway::{Console, Gateway};
 use self::login::Viewer;
-use crate::broker::services::Services;
 use crate::coordinator::client_reason;
 use crate::net::bind::{BindError, bind_http};
 use crate::security::tls::TlsListener;
+use crate::services::Services;
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::stalls::Stall;
 

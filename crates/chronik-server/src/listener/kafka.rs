@@ -28,12 +28,12 @@ use chronik_types::Principal;
 use self::login::{Gate, Session};
 use self::pipeline::{PIPELINE_BYTES, Pipeline};
 use crate::api::{self, Answer, ConnectionInfo, Refused};
-use crate::broker::services::Services;
 use crate::net::frame_reader::{Frame, FrameReader, ReadEnd};
 use crate::net::reply_writer::{Pools, ReplyWriter, WriteEnd};
 use crate::resources::memory_budget::{CONNECTION_BYTES, Reservation, TLS_CONNECTION_BYTES};
 use crate::security::quota::{ConnectionGate, ConnectionPermit, Mute};
 use crate::security::sasl::failure::Failure;
+use crate::services::Services;
 
 /// Why a connection ended.
 enum End {

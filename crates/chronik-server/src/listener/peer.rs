@@ -26,7 +26,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use self::admission::Standing;
 use super::{forwarded, sessions};
 use crate::broker::node_reports;
-use crate::broker::services::Services;
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::clock_check;
 use crate::metadata::controller_client;
@@ -43,6 +42,7 @@ use crate::peer::{Channel, Identity, PeerApiKey, Peers, Secret, transport};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::range_fetch;
 use crate::replica::replication::follower_session;
+use crate::services::Services;
 use crate::telemetry::log_once::LogOnce;
 
 /// Requests of a control connection that may be unanswered.

@@ -7,9 +7,9 @@ use chronik_io::task::Owners;
 use chronik_raft::RaftNode;
 
 use crate::broker::Broker;
-use crate::broker::services::Services;
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::{clock_check, lost_voters, membership};
+use crate::services::Services;
 use crate::tasks::lifecycle::{self, PreviousRun};
 use crate::tasks::{
     alter_partition, backup, cleanup, credentials, history, liveness_probe, moves,

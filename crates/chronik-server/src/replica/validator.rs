@@ -4,7 +4,7 @@
 //! is corrected in the header; wrong offset deltas, or a codec other than the topic's, make the
 //! batch be rebuilt. Keeps I14: codecs run on a stream, within the node's `CodecPool`.
 //! Absent: `LogAppendTime` and the producer's sequence, which the log handles under its lock, and
-//! whether the schema ids that it collects are registered (`broker/registry/validation`).
+//! whether the schema ids that it collects are registered (`registry/validation`).
 
 mod allowance;
 mod imported;

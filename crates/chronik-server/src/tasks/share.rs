@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use crate::broker::share::Shares;
+use crate::share::Shares;
 
 const TICK: Duration = Duration::from_millis(250);
 /// The partitions whose dead letters are written at a time.

@@ -15,7 +15,7 @@ use chronik_protocol::generated::{
 };
 
 use super::super::{Access, Context, Handled, Handler};
-use crate::broker::share::describe_delivery;
+use crate::share::describe_delivery;
 
 const LISTED_MAX: usize = 100;
 const BARRIER_MAX: Duration = Duration::from_secs(2);

@@ -20,10 +20,10 @@ use chronik_types::{ErrorCode, Instant, PartitionId, TopicId};
 
 use super::super::{Access, Completed, Context, Handled, Handler};
 use super::{Exchange, FINAL_EPOCH};
-use crate::broker::share::{PartitionKey, SharePartition, Wanted};
 use crate::replica::error_code::may_be_outdated;
 use crate::replica::partition::FetchWaiter;
 use crate::security::quota::RequestQuota;
+use crate::share::{PartitionKey, SharePartition, Wanted};
 
 /// The pause before another attempt to load a partition's state.
 const LOAD_RETRY: Duration = Duration::from_millis(100);

@@ -19,14 +19,14 @@ use super::super::sessions::{self, Refusal, Token};
 use super::Pages;
 use super::login::{Client, log_in};
 use crate::broker::CONSOLE_LISTENER;
-use crate::broker::registry::RegistryCall;
-use crate::broker::services::Services;
 use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse};
 use crate::listener::forwarded::{ConsoleRequest, Forwarded};
+use crate::registry::RegistryCall;
 use crate::security::audit::Caller;
 use crate::security::sasl::failure::Failure;
 use crate::security::sasl::{CredentialSource, Identity};
 use crate::security::sessions::{Grant, Origin, Session, digest, trusted_for_http};
+use crate::services::Services;
 
 /// Builds the routes that serve every path that the node has no route for.
 pub type Console = Box<dyn FnOnce(Gateway) -> Router + Send>;

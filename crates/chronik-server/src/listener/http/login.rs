@@ -24,11 +24,11 @@ use chronik_types::{Principal, Timestamp};
 use super::Pages;
 use crate::broker::Broker;
 use crate::broker::authentication::Attempt;
-use crate::broker::services::Services;
 use crate::security::audit::Caller;
 use crate::security::sasl::Identity;
 use crate::security::sasl::failure::Failure;
 use crate::security::sessions::Grant;
+use crate::services::Services;
 
 /// The name of this listener in the audit log and in metrics.
 const LISTENER: &str = "http";

@@ -6,8 +6,8 @@ use std::time::Duration;
 use chronik_io::{ProcessUsage, task};
 use chronik_types::{Timestamp, TopicId};
 
-use crate::broker::services::Services;
 use crate::broker::{Broker, budget_usage};
+use crate::services::Services;
 use crate::telemetry::metrics::PartitionCounts;
 use crate::telemetry::scrape::Scrape;
 use crate::telemetry::{log_metrics, process_metrics, stalls};

@@ -1,7 +1,7 @@
 //! The schema registry's listener: the login, and the limits of requests and responses. Keeps I14.
 //!
 //! It has the HTTP listener's TLS settings and logins. Every error has the registry's JSON form.
-//! Absent: ACLs and forwarding (`broker/registry`), and the routes (`chronik-registry`).
+//! Absent: ACLs and forwarding (`registry`), and the routes (`chronik-registry`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,9 +25,9 @@ use tokio::time::timeout;
 use super::connections::{self, Reuse, Tls};
 use super::login::{self, Client};
 use crate::broker::Broker;
-use crate::broker::registry::RegistryCall;
 use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse};
 use crate::net::bind::{BindError, bind_http};
+use crate::registry::RegistryCall;
 use crate::resources::memory_budget::{Budget, Reservation};
 use crate::security::sasl::failure::Failure;
 

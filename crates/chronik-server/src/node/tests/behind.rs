@@ -12,8 +12,8 @@ use chronik_types::{BrokerEpoch, DirectoryId, LogIndex, NodeId, PartitionId};
 
 use super::*;
 use crate::api::{self, Answer, ConnectionInfo};
-use crate::broker::services::Services;
 use crate::net::Frame;
+use crate::services::Services;
 
 /// A broker of which there is no more than its registration.
 const OTHER: NodeId = NodeId::new(2);

@@ -4,8 +4,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::broker::Broker;
-use crate::broker::registry::Registry;
-use crate::broker::share::Shares;
+use crate::registry::Registry;
+use crate::share::Shares;
 
 pub(crate) struct Services {
     pub(crate) broker: Arc<Broker>,

@@ -61,7 +61,7 @@ impl RegistryCall {
     }
 }
 
-/// The schema registry on one node: the way of its requests, and the validation of produced records.
+/// The schema registry on one node: it routes requests, and validates produced records.
 pub(crate) struct Registry {
     node: Arc<Broker>,
     /// `None` in tests and most simulations, which do not have the registry's code.

@@ -20,7 +20,7 @@ use chronik_types::{ErrorCode, IsolationLevel, NodeId, Offset, PartitionId};
 use super::activity::Dropped;
 use super::dead_letter_topic::{self, ENABLE};
 use super::{PartitionKey, ShareConfig, ShareGroup, SharePartition, Shares, count, wire};
-use crate::broker::append::append_batch;
+use crate::append::append_batch;
 use crate::peer::{Channel, PeerApiKey};
 use crate::replica::error_code::{Failure, of_partition};
 use crate::replica::partition::Partition;

@@ -6,7 +6,7 @@ use chronik_log::{AppendError, VerificationGuard};
 
 use crate::broker::Broker;
 use crate::broker::refused_batches::SequencedBatch;
-use crate::broker::registry::{Registry, ValidatedTopic};
+use crate::registry::{Registry, ValidatedTopic};
 use crate::replica::partition::{Append, ProduceError};
 use crate::replica::validator::{Allowance, AppendRequest, BatchValidator, Rejected, Validated};
 use crate::resources::disk_space::ReserveUse;

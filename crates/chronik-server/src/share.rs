@@ -33,7 +33,7 @@ pub(crate) use self::partition::{Acquisition, SharePartition, Wanted};
 use self::sessions::Sessions;
 pub(crate) use self::sessions::{SessionRequest, ShareConnection};
 use crate::broker::Broker;
-use crate::broker::registry::Registry;
+use crate::registry::Registry;
 use crate::telemetry::log_once::LogOnce;
 use crate::telemetry::scrape::Scrape;
 
