@@ -6,6 +6,7 @@ mod binary;
 mod cluster;
 mod cold;
 mod compaction;
+pub mod compare;
 mod kill;
 mod million;
 mod offsets;

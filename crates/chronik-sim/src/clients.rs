@@ -7,10 +7,8 @@
 mod auto_create;
 mod backup;
 mod fencing;
-mod group_wire;
 mod groups;
 mod keyed;
-mod members;
 mod migration;
 mod operator;
 mod restless;
@@ -39,9 +37,8 @@ use tokio::time::{sleep, timeout};
 
 pub(crate) use self::auto_create::Made;
 pub(crate) use self::backup::{BackupClients, LOSSY};
-pub(crate) use self::groups::GroupClients;
+pub(crate) use self::groups::{GroupClients, Groups};
 pub(crate) use self::keyed::{KEYED, KeyedRecord, Keys, LastRecords};
-pub(crate) use self::members::Groups;
 pub(crate) use self::migration::MigrationClients;
 pub(crate) use self::restless::{RESTLESS, Restless};
 pub(crate) use self::table::{Outcomes, Table};

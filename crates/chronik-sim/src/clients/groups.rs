@@ -1,13 +1,16 @@
 //! The clients of a consumer group, a Streams group and a share group on one topic, and their final checks.
 //!
+//! The members of classic groups, which other scenarios use too, are in `classic`.
 //! Members misbehave until the scenario stops the clients. After that they follow the protocol, until each
 //! group has been checked. Absent: static members, regular expressions, standby tasks and dead letters.
 
+mod classic;
 mod deliveries;
 mod member;
 mod owners;
 mod protocol;
 mod share_session;
+mod wire;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -21,11 +24,12 @@ use chronik_types::{CONSUMER_OFFSETS, Uuid};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+pub(crate) use self::classic::Groups;
 use self::deliveries::Deliveries;
 use self::member::{Member, Role};
 use self::owners::Owners;
 use self::protocol::{Protocol, describe_topic, start_offsets};
-use super::group_wire::{Failed, GroupWire, refused};
+use self::wire::{Failed, GroupWire, refused};
 use super::{Clients, PARTITIONS, TOPIC};
 
 /// The values are repeated in [`GroupClients::NODE_SETTINGS`].

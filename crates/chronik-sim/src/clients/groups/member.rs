@@ -15,8 +15,8 @@ use tokio::time::{sleep, timeout};
 use super::owners::Lease;
 use super::protocol::{Heartbeat, HeartbeatResponse, Partitions, Protocol};
 use super::share_session::ShareSession;
+use super::wire::{Failed, GroupWire};
 use super::{GroupClients, HEARTBEAT_INTERVAL, SESSION, now};
-use crate::clients::group_wire::{Failed, GroupWire};
 use crate::trouble::{coin, millis};
 
 const LEAVE_EPOCH: i32 = -1;

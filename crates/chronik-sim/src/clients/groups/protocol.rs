@@ -13,8 +13,8 @@ use chronik_protocol::generated::streams_group_heartbeat_request::{
 };
 use chronik_types::{ErrorCode, Uuid};
 
+use super::wire::{Failed, GroupWire, refused};
 use crate::clients::TOPIC;
-use crate::clients::group_wire::{Failed, GroupWire, refused};
 
 /// Longer than a run, so that only its session removes a member.
 const REBALANCE_TIMEOUT_MS: i32 = 300_000;

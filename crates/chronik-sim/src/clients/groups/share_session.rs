@@ -19,8 +19,8 @@ use tokio::time::sleep;
 
 use super::member::Fetched;
 use super::protocol::{Partitions, Protocol, describe_topic};
+use super::wire::{Failed, refused};
 use super::{GroupClients, now};
-use crate::clients::group_wire::{Failed, refused};
 use crate::clients::{TOPIC, value_of};
 use crate::trouble::{coin, millis};
 

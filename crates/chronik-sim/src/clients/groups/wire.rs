@@ -13,7 +13,7 @@ use chronik_protocol::{Request, Str};
 use chronik_types::ErrorCode;
 use chronik_verify::history::Outcome;
 
-use super::TOPIC;
+use crate::clients::TOPIC;
 
 /// How long a member may be silent.
 pub(super) const SESSION: Duration = Duration::from_millis(800);

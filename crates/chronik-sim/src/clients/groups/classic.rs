@@ -23,8 +23,8 @@ use chronik_verify::history::{Operation, Outcome, TopicPartition};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::group_wire::{Failed, GroupWire, Joined, Position, SESSION};
-use super::{Clients, PARTITIONS, at, partitions};
+use super::wire::{Failed, GroupWire, Joined, Position, SESSION};
+use crate::clients::{Clients, PARTITIONS, at, partitions};
 use crate::recorder::Recorder;
 use crate::trouble::millis;
 
