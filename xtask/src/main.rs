@@ -20,7 +20,7 @@ mod tidy;
 mod verify;
 
 use clap::{Parser, Subcommand};
-use process::{cargo, target};
+use process::{Passed, cargo, target};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ enum Task {
         record: bool,
     },
     /// Run three nodes with librdkafka, the Java client and franz-go under faults
-    Chaos(chaos::Args),
+    Chaos(Passed),
     /// Build, check and test the pages of the web console
     Console {
         #[command(subcommand)]
@@ -84,9 +84,9 @@ enum Task {
     /// Fuzz the decoders of frames, requests, batches, SASL, peer messages and schemas
     Fuzz(fuzz::Args),
     /// Measure the release binary against its targets, and write target/accept/NAME.md
-    Accept(accept::Args),
-    /// Compare with a real Kafka: CPU per GB and latency, in one interleaved run; writes a page
-    Compare(accept::Compare),
+    Accept(Passed),
+    /// Short for `accept compare`: throughput, CPU and latency beside a real Kafka
+    Compare(Passed),
     /// Build the tarball, the Debian package and the container image in target/dist
     Dist(dist::Args),
     /// Run a real Kafka, the reference for what documents leave open
@@ -122,8 +122,13 @@ fn main() -> ExitCode {
         Task::Chaos(args) => chaos::run_shown(&args),
         Task::Console { what } => console::run(&what),
         Task::Fuzz(args) => fuzz::run(&args),
-        Task::Accept(args) => accept::run_shown(&args),
-        Task::Compare(args) => accept::run_compare(&args),
+        Task::Accept(mut args) => match args.words.first() {
+            Some(name) if !name.starts_with('-') => accept::run_shown(&args.words.remove(0), &args),
+            None => accept::run_shown("node", &args),
+            // The program's usage says that the run's name comes first.
+            Some(_) => accept::run_shown("--help", &args),
+        },
+        Task::Compare(args) => accept::run_shown("compare", &args),
         Task::Dist(args) => dist::run(&args),
         Task::Kafka { what } => kafka::run(what),
     };

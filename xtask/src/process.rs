@@ -159,6 +159,33 @@ pub(crate) fn run_shown_to_end(command: &mut Command) -> Result<(), String> {
     }
 }
 
+/// Arguments that a task passes on to the program that it builds, which checks them and has the `--help`.
+#[derive(clap::Args)]
+#[command(disable_help_flag = true)]
+pub(crate) struct Passed {
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    pub(crate) words: Vec<String>,
+}
+
+impl Passed {
+    pub(crate) fn has(&self, flag: &str) -> bool {
+        self.words
+            .iter()
+            .any(|word| word.split('=').next() == Some(flag))
+    }
+
+    pub(crate) fn value(&self, flag: &str) -> Option<&str> {
+        let mut words = self.words.iter().flat_map(|word| word.splitn(2, '='));
+        words.find(|word| *word == flag).and_then(|_| words.next())
+    }
+
+    /// Runs the program in the caller's directory, where relative paths among the arguments begin.
+    pub(crate) fn run(&self, program: &mut Command) -> Result<(), String> {
+        let here = std::env::current_dir().map_err(|e| e.to_string())?;
+        run_shown_to_end(program.args(&self.words).current_dir(here))
+    }
+}
+
 /// Waits for a child; past the deadline it is killed with all its descendants.
 pub(crate) fn wait(child: &mut Child, deadline: Duration) -> Option<ExitStatus> {
     let end = Instant::now() + deadline;

@@ -16,6 +16,7 @@ mod client;
 mod fault;
 mod ledger;
 mod members;
+mod processes;
 mod report;
 mod rounds;
 mod system;
@@ -33,56 +34,70 @@ use self::rounds::Rounds;
 use self::system::System;
 use self::transactions::Application;
 use crate::Failure;
-use crate::setup::block_on;
+use crate::setup::{block_on, existing};
 
 /// What to run, and with which programs.
 #[derive(Debug, clap::Parser)]
-#[command(about = "Runs three nodes and third-party clients under faults")]
+#[command(
+    name = "cargo xtask chaos",
+    about = "Runs three nodes and third-party clients under faults"
+)]
 pub struct Options {
-    /// The node's binary
-    #[arg(long)]
-    chronik: PathBuf,
     /// Begin no further fault after this time, once every kind has been injected
-    #[arg(long)]
+    #[arg(long, value_name = "N", default_value_t = 60)]
     seconds: u64,
     /// Determines the faults; random by default
-    #[arg(long)]
+    #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// The directory for data and logs; it is emptied first
-    #[arg(long)]
-    work: PathBuf,
-    /// The directory tests/clients/chaos
-    #[arg(long)]
-    sources: PathBuf,
-    /// A Python interpreter that has confluent-kafka
-    #[arg(long)]
-    python: PathBuf,
-    /// The directory with Kafka's jars
-    #[arg(long)]
-    kafka_libs: PathBuf,
-    /// The program built from tests/clients/go/franz
-    #[arg(long)]
-    franz: PathBuf,
-    /// The directory target/clients
-    #[arg(long)]
-    installed: PathBuf,
-    /// Run applications that use transactions
+    /// Run this node binary instead of the debug build
+    #[arg(long, value_name = "PATH", value_parser = existing)]
+    binary: PathBuf,
+    /// Build nothing: use the programs that are in target/debug
+    #[arg(long = "no-build")]
+    _no_build: bool,
+    /// Run applications that use transactions, and check that each input has exactly one output
     #[arg(long)]
     transactions: bool,
     /// With --transactions: which applications
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "librdkafka,java,franz-go"
+        default_value = "librdkafka,java,franz-go",
+        requires = "transactions"
     )]
     applications: Vec<Application>,
-    /// With --transactions: run three nodes of Kafka, which this task runner prepares
-    #[arg(long, value_name = "PROGRAM")]
-    against_kafka: Option<PathBuf>,
+    /// Check the run itself, on three nodes of Kafka
+    #[arg(long, requires = "transactions")]
+    against_kafka: bool,
+    /// The directory for data and logs; it is emptied first
+    #[arg(long, hide = true)]
+    work: PathBuf,
+    /// The directory tests/clients/chaos
+    #[arg(long, hide = true)]
+    sources: PathBuf,
+    /// A Python interpreter that has confluent-kafka
+    #[arg(long, hide = true)]
+    python: PathBuf,
+    /// The directory with Kafka's jars
+    #[arg(long, hide = true)]
+    kafka_libs: PathBuf,
+    /// The program built from tests/clients/go/franz
+    #[arg(long, hide = true)]
+    franz: PathBuf,
+    /// The directory target/clients
+    #[arg(long, hide = true)]
+    installed: PathBuf,
+    /// The task runner, which prepares nodes of Kafka
+    #[arg(long, hide = true)]
+    kafka: PathBuf,
 }
 
 /// Runs to the end or to the first failure. Returns a summary, or the report of what went wrong.
-pub fn run(options: &Options) -> Result<String, Failure> {
+pub fn run(mut options: Options) -> Result<String, Failure> {
+    if options.transactions {
+        options.work.as_mut_os_string().push("-transactions");
+    }
+    let options = &options;
     let seed = options.seed;
     let seed = seed.unwrap_or_else(|| SmallRng::from_os_rng().random::<u32>().into());
     println!("chaos: seed {seed}, {} s", options.seconds);
@@ -95,7 +110,7 @@ pub fn run(options: &Options) -> Result<String, Failure> {
         let mut system = System::start(options, seed).await?;
         let mut faults = Vec::new();
         let result = exercise(&mut system, options, seed, &mut faults).await;
-        let mut ledger = system.stop();
+        let (mut ledger, mut cluster) = system.stop();
         if let Err(failure) = result {
             ledger.abort(&failure);
         }
@@ -105,8 +120,7 @@ pub fn run(options: &Options) -> Result<String, Failure> {
             let report = report::failure(&anomalies, &faults, &flags, &options.work);
             return Err(Failure::new(report));
         }
-        let data = options.work.join(system::DATA);
-        std::fs::remove_dir_all(&data).map_err(Failure::io(data.display()))?;
+        cluster.keep_data(false);
         Ok(report::summary(&ledger, &faults))
     })
 }

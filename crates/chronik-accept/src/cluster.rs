@@ -103,9 +103,9 @@ impl Cluster {
         self.folder.path()
     }
 
-    /// Leaves the data directories behind when the cluster is dropped.
-    pub(crate) fn keep_data(&mut self) {
-        self.folder.disable_cleanup(true);
+    /// Whether the data directories stay when the cluster is dropped.
+    pub(crate) fn keep_data(&mut self, keeps: bool) {
+        self.folder.disable_cleanup(keeps);
     }
 
     /// Starts a node and returns at once.

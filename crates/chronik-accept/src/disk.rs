@@ -1,11 +1,14 @@
 //! A node's files, seen from outside: how large they are, and whether they are in memory.
 
 use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use rustix::fs::{Advice, fadvise, statvfs};
 
+use crate::setup::progress;
 use crate::{Failure, tools};
 
 /// Writes everything back: what one run has written does not disturb the next.
@@ -52,4 +55,27 @@ pub(crate) fn files(folder: &Path) -> Vec<(PathBuf, u64)> {
         Err(_) => Vec::new(),
     });
     below.collect()
+}
+
+/// Waits until no sync has been slow for 5 s, so that the disk is done with earlier runs; two minutes at most.
+pub(crate) fn until_calm(folder: &Path) -> Result<(), Failure> {
+    const SLOW: Duration = Duration::from_millis(20);
+    let file = tempfile::tempfile_in(folder).map_err(Failure::io(folder.display()))?;
+    let (began, mut calm_since) = (Instant::now(), Instant::now());
+    while calm_since.elapsed() < Duration::from_secs(5) {
+        if began.elapsed() > Duration::from_secs(120) {
+            progress("the idle disk still has slow syncs");
+            break;
+        }
+        std::thread::sleep(SLOW / 4);
+        let asked = Instant::now();
+        let written = file.write_all_at(&[0; 4096], 0);
+        written
+            .and_then(|()| file.sync_data())
+            .map_err(Failure::io("fdatasync"))?;
+        if asked.elapsed() > SLOW {
+            calm_since = Instant::now();
+        }
+    }
+    Ok(())
 }

@@ -40,6 +40,12 @@ impl From<chronik_testkit::Error> for Failure {
     }
 }
 
+impl From<String> for Failure {
+    fn from(reason: String) -> Self {
+        Self(reason)
+    }
+}
+
 impl From<Failure> for String {
     fn from(failure: Failure) -> Self {
         failure.0

@@ -35,6 +35,6 @@ mod tools;
 pub use failure::Failure;
 pub use machine::Machine;
 pub use outcome::{Outcome, Row, Verdict};
-pub use parts::{Part, RUNS, Run, compare};
+pub use parts::{Part, RUNS, Run};
 pub use report::{Finished, page};
 pub use setup::{SLACK, Setup, Size};

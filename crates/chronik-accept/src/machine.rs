@@ -21,6 +21,8 @@ pub struct Machine {
     pub date: String,
     /// Cores that may be used.
     pub cores: usize,
+    /// The processor's model.
+    pub processor: String,
     /// Memory in MiB.
     pub memory_mib: u64,
     /// The kernel's release.
@@ -45,7 +47,12 @@ impl Machine {
         let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
         let place = work.canonicalize().map_err(Failure::io(work.display()))?;
         let open_files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+        let cpus = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+        let model = cpus
+            .lines()
+            .find_map(|line| line.strip_prefix("model name")?.split_once(": "));
         Ok(Self {
+            processor: model.unwrap_or_default().1.to_owned(),
             date: tools::run(Command::new("date").args(["-u", "+%Y-%m-%d"]))?
                 .trim()
                 .to_owned(),

@@ -7,6 +7,7 @@
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::Failure;
 
@@ -34,6 +35,18 @@ impl PageCache {
     /// Reads until little memory is free, at most as much as there is memory.
     pub(crate) fn fill(&mut self) -> Result<(), Failure> {
         self.read_on().map_err(Failure::io(self.path.display()))
+    }
+
+    /// Whether the machine leaves a filled cache alone for 30 s. Some virtual machines hand the memory back to
+    /// their host, and their disk stalls meanwhile (`docs/performance.md`). The file is gone afterwards.
+    pub(crate) fn stays_full(mut self) -> Result<bool, Failure> {
+        self.fill()?;
+        let stays = (0..30).all(|_| {
+            std::thread::sleep(Duration::from_secs(1));
+            memory_kib("MemFree:").is_ok_and(|free| free < 2 * FREE_KIB_MAX)
+        });
+        std::fs::remove_file(&self.path).map_err(Failure::io(self.path.display()))?;
+        Ok(stays)
     }
 
     fn read_on(&mut self) -> std::io::Result<()> {

@@ -5,8 +5,7 @@ mod background;
 mod binary;
 mod cluster;
 mod cold;
-mod compaction;
-pub mod compare;
+pub(crate) mod compare;
 mod kill;
 mod million;
 mod offsets;
@@ -38,6 +37,8 @@ pub struct Run {
     pub of: &'static str,
     /// Paragraphs before the table: how it was measured, where the rows do not say it.
     pub notes: &'static str,
+    /// The parts that `--quick` runs unless others are named; none if the run has no such form.
+    pub quick: &'static [&'static str],
     /// In the order of the page.
     pub parts: &'static [Part],
 }
@@ -48,42 +49,56 @@ pub const RUNS: &[Run] = &[
         name: "node",
         of: "the single node",
         notes: "",
+        quick: &[],
         parts: NODE,
     },
     Run {
         name: "storage",
         of: "storage and consumer groups",
         notes: "",
+        quick: &[],
         parts: STORAGE,
     },
     Run {
         name: "cluster",
         of: "a cluster of three nodes",
         notes: cluster::NOTES,
+        quick: &["cut", "resize", "rebalance"],
         parts: cluster::PARTS,
     },
     Run {
         name: "transactions",
         of: "transactions",
         notes: transactions::NOTES,
+        quick: &["commit", "takeover", "plain"],
         parts: transactions::PARTS,
     },
     Run {
         name: "aged",
         of: "a cluster that has aged",
         notes: aged::NOTES,
+        quick: &[],
         parts: aged::PARTS,
     },
     Run {
         name: "registry",
         of: "the schema registry",
         notes: registry::NOTES,
+        quick: &[],
         parts: registry::PARTS,
+    },
+    Run {
+        name: "compare",
+        of: "one node beside Apache Kafka",
+        notes: compare::NOTES,
+        quick: &["throughput"],
+        parts: compare::PARTS,
     },
     Run {
         name: "upgrade",
         of: "a rolling upgrade",
         notes: "",
+        quick: &[],
         parts: upgrade::PARTS,
     },
 ];
@@ -182,11 +197,6 @@ const STORAGE: &[Part] = &[
         name: "restart",
         about: "kill -9 under a steady load with a large log",
         run: restart::run,
-    },
-    Part {
-        name: "compaction",
-        about: "what compaction costs",
-        run: compaction::run,
     },
 ];
 

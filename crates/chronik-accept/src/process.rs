@@ -12,7 +12,7 @@ pub(crate) struct Cpu {
     /// Nanoseconds of each living thread.
     by_thread: BTreeMap<u32, u64>,
     /// User and system time of all threads that ever were, in ticks of 10 ms.
-    ticks: u64,
+    ticks: [u64; 2],
 }
 
 impl Cpu {
@@ -48,13 +48,17 @@ impl Cpu {
                     .min(*nanos)
         };
         let fine = Duration::from_nanos(self.by_thread.iter().map(of_thread).sum());
-        let tick = Duration::from_millis(10);
-        let coarse = tick * u32::try_from(self.ticks - earlier.ticks).unwrap_or(u32::MAX);
-        if coarse > fine + tick * 2 {
-            coarse
+        let [user, system] = self.user_and_system_since(earlier);
+        if user + system > fine + Duration::from_millis(20) {
+            user + system
         } else {
             fine
         }
+    }
+
+    /// In steps of 10 ms.
+    pub(crate) fn user_and_system_since(&self, earlier: &Self) -> [Duration; 2] {
+        [0, 1].map(|kind| Duration::from_millis(10 * (self.ticks[kind] - earlier.ticks[kind])))
     }
 }
 
@@ -116,11 +120,11 @@ fn labelled(text: &str, label: &str) -> Option<u64> {
 }
 
 /// User and system time; the command's name before them may hold spaces and brackets.
-fn ticks(stat: &str) -> Option<u64> {
+fn ticks(stat: &str) -> Option<[u64; 2]> {
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;
     let system: u64 = fields.next()?.parse().ok()?;
-    Some(user + system)
+    Some([user, system])
 }
 
 #[cfg(test)]
@@ -130,7 +134,7 @@ mod tests {
     #[test]
     fn the_kernels_texts_are_understood() {
         let stat = "7 (a b) c) S 1 2 3 4 5 6 7 8 9 10 111 22 0 0";
-        assert_eq!(ticks(stat), Some(133));
+        assert_eq!(ticks(stat), Some([111, 22]));
         assert_eq!(
             labelled("VmHWM:\t 9 kB\nVmRSS:\t 12 kB\n", "VmRSS:"),
             Some(12)
@@ -142,7 +146,7 @@ mod tests {
     fn cpu_is_the_sum_of_what_each_thread_used_and_the_ticks_where_threads_have_ended() {
         let cpu = |threads: &[(u32, u64)], ticks| Cpu {
             by_thread: threads.iter().copied().collect(),
-            ticks,
+            ticks: [ticks, 0],
         };
         let before = cpu(&[(1, 100), (2, 5_000)], 10);
         let after = cpu(&[(1, 150), (3, 7)], 10);

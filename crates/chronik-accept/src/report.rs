@@ -61,6 +61,7 @@ pub fn page(run: &Run, finished: &[Finished]) -> String {
         let Machine {
             date,
             cores,
+            processor,
             memory_mib,
             kernel,
             filesystem,
@@ -70,7 +71,7 @@ pub fn page(run: &Run, finished: &[Finished]) -> String {
         } = &part.machine;
         let _ = writeln!(
             page,
-            "| {} | {date} | {} | {} s | {cores} cores, {memory_mib} MiB, {kernel}, {filesystem}, \
+            "| {} | {date} | {} | {} s | {cores} x {processor}, {memory_mib} MiB, {kernel}, {filesystem}, \
              `ulimit -n` {open_files} | p50 {sync_p50_micros} µs, p99 {sync_p99_micros} µs |",
             part.name, part.commit, part.seconds,
         );
@@ -87,6 +88,7 @@ mod tests {
         let machine = Machine {
             date: "2026-11-21".to_owned(),
             cores: 2,
+            processor: "Xeon".to_owned(),
             memory_mib: 24_000,
             kernel: "6.1".to_owned(),
             filesystem: "ext2/ext3".to_owned(),
@@ -116,6 +118,6 @@ mod tests {
             let table = page.contains("\n\n| part | what |");
             assert!(table, "a table begins after an empty line: {page}");
         }
-        assert!(page.contains("| binary | 2026-11-21 | abc | 3 s | 2 cores, 24000 MiB, 6.1, "));
+        assert!(page.contains("| binary | 2026-11-21 | abc | 3 s | 2 x Xeon, 24000 MiB, 6.1, "));
     }
 }

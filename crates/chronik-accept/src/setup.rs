@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use chronik_testkit::{Launcher, Reserved};
 
+use crate::parts::compare;
 use crate::{Failure, tools};
 
 /// How far beyond its target a time may be in the short form: other work shares the machine there.
@@ -44,38 +45,67 @@ impl Size {
     }
 }
 
-/// Where a part runs, and with what.
-#[derive(Clone, Debug, Default)]
+/// Where a part runs, and with what. `cargo xtask accept` supplies the hidden flags.
+#[derive(clap::Args, Clone, Debug, Default)]
 pub struct Setup {
-    /// The binary to accept.
+    /// Measure this binary, and build none
+    #[arg(long = "binary", value_name = "PATH", value_parser = existing)]
     pub chronik: PathBuf,
-    /// The binary that the run `upgrade` starts from, and that `transactions` and `registry` compare with.
+    /// The binary that `upgrade` starts from, and that `transactions` and `registry` compare with
+    #[arg(long = "old-binary", value_name = "PATH", value_parser = existing)]
     pub old_chronik: Option<PathBuf>,
-    /// A folder on a real disk; parts make folders of their own in it and remove them.
-    pub work: PathBuf,
-    /// The checkout, for the part that builds it.
-    pub repository: PathBuf,
-    /// The program around librdkafka, where it could be built.
-    pub librdkafka: Option<PathBuf>,
-    /// The directory in which `cargo xtask setup` installs the third-party clients.
-    pub installed: PathBuf,
-    /// The program that prepares a real Kafka, where there is one.
-    pub kafka: Option<PathBuf>,
-    /// Whether nodes of it take the place of the binary's, to try the runs themselves.
-    pub against_kafka: bool,
-    /// Whether this process has a network of its own, in which it may make others.
-    pub own_network: bool,
-    /// Whether a missing tool or right is a failure instead of a skip, as in CI.
-    pub strict: bool,
-    /// Whether the long form has fewer repetitions; the run `cluster` also leaves Kafka out.
+    /// For `cluster`, `transactions` and `compare`: a few minutes at full size, on an `experiment` build and without a page
+    #[arg(long)]
     pub quick: bool,
-    /// The fraction of its full size that the run `aged` builds, instead of the default of its form.
+    /// For `cluster`: check the run itself, in the short form, with nodes of Kafka in place of the binary's
+    #[arg(long, requires = "kafka")]
+    pub against_kafka: bool,
+    /// The release of Kafka to compare with
+    #[arg(long, value_name = "VERSION", default_value = "")]
+    pub kafka_version: String,
+    /// For `aged`: the fraction of the full size, such as 0.1. No page is written
+    #[arg(long, value_name = "FRACTION")]
     pub scale: Option<f64>,
-    /// The size of that run's large log, if it is not to follow the scale.
+    /// For `aged`: the size of the large log alone, for a small disk. No page is written
+    #[arg(long, value_name = "MB")]
     pub log_megabytes: Option<u32>,
+    /// A folder on a real disk; parts make folders of their own in it and remove them
+    #[arg(long, hide = true)]
+    pub work: PathBuf,
+    /// The checkout, for the part that builds it
+    #[arg(long, hide = true)]
+    pub repository: PathBuf,
+    /// The program around librdkafka, where it could be built
+    #[arg(long, hide = true)]
+    pub librdkafka: Option<PathBuf>,
+    /// The directory in which `cargo xtask setup` installs the third-party clients
+    #[arg(long, hide = true)]
+    pub installed: PathBuf,
+    /// The program that prepares a real Kafka, where there is one
+    #[arg(long, hide = true)]
+    pub kafka: Option<PathBuf>,
+    /// Whether this process has a network of its own, in which it may make others
+    #[arg(long, hide = true)]
+    pub own_network: bool,
+    /// Whether a missing tool or right is a failure instead of a skip, as in CI
+    #[arg(long, hide = true)]
+    pub strict: bool,
+    #[command(flatten)]
+    pub(crate) compare: compare::Options,
+}
+
+/// The absolute form of a path that exists.
+pub(crate) fn existing(path: &str) -> std::io::Result<PathBuf> {
+    std::fs::canonicalize(path)
 }
 
 impl Setup {
+    /// Whether its flags change what is measured, so that the results must not be kept.
+    pub fn is_trial(&self) -> bool {
+        let is_scaled = self.scale.is_some() || self.log_megabytes.is_some();
+        self.quick || is_scaled || self.compare != compare::Options::default()
+    }
+
     /// Makes the folder empty: what a killed run has left there, mounted images included, goes.
     pub fn clean(&self) -> Result<(), Failure> {
         let failed = || Failure::io(self.work.display());

@@ -8,112 +8,50 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use chronik_accept::{
-    Finished, Machine, Outcome, Part, RUNS, Run, SLACK, Setup, Size, Verdict, compare, page,
+    Finished, Machine, Outcome, Part, RUNS, Run, SLACK, Setup, Size, Verdict, page,
 };
 use clap::Parser;
+use clap::builder::PossibleValuesParser;
 
 #[derive(Parser)]
-#[command(about = "Runs an acceptance run")]
+#[command(
+    name = "cargo xtask accept",
+    about = "Measures a binary against its targets",
+    args_override_self = true
+)]
 struct Args {
     /// Which run
-    #[arg(long)]
+    #[arg(value_parser = PossibleValuesParser::new(RUNS.iter().map(|run| run.name)))]
     run: String,
-    /// The binary to accept
-    #[arg(long)]
-    chronik: PathBuf,
-    /// The binary that the run `upgrade` starts from, and that `transactions` and `registry` compare with
-    #[arg(long)]
-    old_chronik: Option<PathBuf>,
-    /// The checkout
-    #[arg(long)]
-    repository: PathBuf,
-    /// A folder for data, on a real disk
-    #[arg(long)]
-    work: PathBuf,
-    /// What is accepted: a part that has a result for it is not run again
-    #[arg(long, default_value = "unknown")]
-    commit: String,
-    /// Folder with the results of parts that were run before
-    #[arg(long, required_unless_present_any = ["short", "quick"])]
-    results: Option<PathBuf>,
-    /// The page to write
-    #[arg(long, required_unless_present_any = ["short", "quick"])]
-    page: Option<PathBuf>,
-    /// The program in tests/clients/rdkafka
-    #[arg(long, value_name = "PROGRAM")]
-    librdkafka: Option<PathBuf>,
-    /// The directory with the third-party clients
-    #[arg(long, default_value = "target/clients")]
-    installed: PathBuf,
-    /// The task runner, where there is a real Kafka that it can prepare
-    #[arg(long, value_name = "PROGRAM")]
-    kafka: Option<PathBuf>,
-    /// Accept a cluster of that Kafka instead: a run that it fails is wrong
-    #[arg(long, requires = "kafka", requires = "short")]
-    against_kafka: bool,
-    /// This process was started in a network of its own
-    #[arg(long)]
-    own_network: bool,
-    /// Small counts, no page
-    #[arg(long)]
-    short: bool,
-    /// For `aged`: the fraction of the full size
-    #[arg(long)]
-    scale: Option<f64>,
-    /// For `aged`: the size of the large log, if it is not to follow the scale
-    #[arg(long)]
-    log_megabytes: Option<u32>,
-    /// Fail on what this machine cannot do, instead of leaving it out
-    #[arg(long)]
-    strict: bool,
-    /// Run parts again that were run for this commit
-    #[arg(long)]
-    again: bool,
     /// Run this part alone; may be given several times
     #[arg(long, value_name = "PART")]
     only: Vec<String>,
+    /// Run parts again that were run for this commit
+    #[arg(long)]
+    again: bool,
+    /// Small counts, on the debug build and without a page
+    #[arg(long)]
+    short: bool,
+    /// Measure Chronik alone
+    #[arg(long, conflicts_with = "against_kafka")]
+    without_kafka: bool,
+    /// Build neither the node nor this program
+    #[arg(long = "no-build")]
+    _no_build: bool,
+    /// What is accepted: a part that has a result for it is not run again
+    #[arg(long, hide = true, default_value = "unknown")]
+    commit: String,
+    /// The folder of the pages, and of the parts' results
+    #[arg(long, hide = true)]
+    output: PathBuf,
     #[command(flatten)]
-    compare: compare::Options,
+    setup: Setup,
 }
 
 fn main() -> ExitCode {
-    let args = Args::parse();
-    let run = match find_run(&args) {
-        Ok(run) => run,
-        Err(usage) => {
-            eprintln!("{usage}");
-            return ExitCode::from(2);
-        }
-    };
-    let setup = Setup {
-        chronik: args.chronik.clone(),
-        old_chronik: args.old_chronik.clone(),
-        work: args.work.clone(),
-        repository: args.repository.clone(),
-        librdkafka: args.librdkafka.clone(),
-        installed: args.installed.clone(),
-        kafka: args.kafka.clone(),
-        against_kafka: args.against_kafka,
-        own_network: args.own_network,
-        strict: args.strict,
-        quick: args.compare.quick,
-        scale: args.scale,
-        log_megabytes: args.log_megabytes,
-    };
-    if let Err(reason) = setup.clean().and_then(|()| setup.raise_loopback()) {
-        eprintln!("{reason}");
-        return ExitCode::FAILURE;
-    }
-    let files = args.results.as_ref().zip(args.page.as_ref());
-    let done = match (run, files.filter(|_| !args.short)) {
-        (Some(run), Some((results, page))) => long(&args, run, &setup, results, page),
-        (Some(run), None) => Ok(short(&args, run, &setup)),
-        (None, Some((results, page))) => {
-            compare::run(&setup, &args.compare, &args.only, results, page).map(|()| true)
-        }
-        (None, None) => Err("compare has no short form; use --quick".to_owned()),
-    };
-    match done {
+    let mut args = Args::parse();
+    args.setup.kafka.take_if(|_| args.without_kafka);
+    match accept(&args) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(reason) => {
@@ -123,42 +61,48 @@ fn main() -> ExitCode {
     }
 }
 
-/// The run with the given name and parts; `None` for `compare`, which has workloads, not parts.
-fn find_run(args: &Args) -> Result<Option<&'static Run>, String> {
-    if args.run == compare::NAME {
-        return Ok(None);
-    }
+/// True if no target is missed.
+fn accept(args: &Args) -> Result<bool, String> {
     let run = RUNS.iter().find(|run| run.name == args.run);
-    let run = run.ok_or_else(|| format!("unknown run {}", args.run))?;
-    let unknown = |name: &&String| run.parts.iter().all(|part| part.name != name.as_str());
-    let Some(unknown) = args.only.iter().find(unknown) else {
-        return Ok(Some(run));
-    };
-    let line = |part: &Part| format!("\n  {:10} {}", part.name, part.about);
-    let parts: String = run.parts.iter().map(line).collect();
-    Err(format!("unknown part {unknown}; the parts are:{parts}"))
+    let (run, setup) = (run.expect("the name was checked"), &args.setup);
+    let is_unknown = |name: &&String| run.parts.iter().all(|part| part.name != name.as_str());
+    if let Some(unknown) = args.only.iter().find(is_unknown) {
+        let line = |part: &Part| format!("\n  {:10} {}", part.name, part.about);
+        let parts: String = run.parts.iter().map(line).collect();
+        return Err(format!("unknown part {unknown}; the parts are:{parts}"));
+    }
+    if setup.quick && run.quick.is_empty() {
+        return Err(format!("`{}` has no --quick; try --short", run.name));
+    }
+    if setup.against_kafka && run.name != "cluster" {
+        return Err("only `cluster` runs on Kafka".to_owned());
+    }
+    setup.clean().and_then(|()| setup.raise_loopback())?;
+    if args.short || setup.against_kafka {
+        println!("short form: times and sizes may be up to {SLACK} times their targets");
+        Ok(like_tests(args, run, Size::Short))
+    } else if setup.is_trial() {
+        Ok(like_tests(args, run, Size::Long))
+    } else {
+        long(args, run)
+    }
 }
 
 /// The parts asked for.
 fn chosen(args: &Args, run: &Run) -> impl Iterator<Item = &'static Part> {
-    let asked = |part: &&Part| args.only.is_empty() || args.only.iter().any(|o| o == part.name);
+    let asked = |part: &&Part| match args.only.is_empty() {
+        true => !args.setup.quick || run.quick.contains(&part.name),
+        false => args.only.iter().any(|name| name == part.name),
+    };
     run.parts.iter().filter(asked)
 }
 
 /// Runs the parts like tests; true if all passed.
-fn short(args: &Args, run: &Run, setup: &Setup) -> bool {
-    let size = if args.compare.quick {
-        Size::Long
-    } else {
-        Size::Short
-    };
-    if size == Size::Short {
-        println!("short form: times and sizes may be up to {SLACK} times their targets");
-    }
+fn like_tests(args: &Args, run: &Run, size: Size) -> bool {
     let begun = Instant::now();
     let (mut passed, mut failed) = (0, 0);
     for part in chosen(args, run) {
-        let result = carry_out(part, setup, size);
+        let result = carry_out(part, &args.setup, size);
         let met = result.as_ref().is_ok_and(Outcome::is_met);
         let word = if met { "ok" } else { "FAILED" };
         println!("test accept::{} ... {word}", part.name);
@@ -197,24 +141,21 @@ fn carry_out(part: &Part, setup: &Setup, size: Size) -> Result<Outcome, String> 
 }
 
 /// Runs what has no result for this commit, and writes the page; true if no target is missed.
-fn long(
-    args: &Args,
-    run: &Run,
-    setup: &Setup,
-    results: &Path,
-    page_path: &Path,
-) -> Result<bool, String> {
+fn long(args: &Args, run: &Run) -> Result<bool, String> {
+    let (setup, results) = (&args.setup, &args.output.join("parts").join(run.name));
+    let page_path = &args.output.join(format!("{}.md", run.name));
     let written = |path: &Path, text: String| {
         std::fs::write(path, text).map_err(|e| format!("cannot write {}: {e}", path.display()))
     };
-    for folder in [Some(results), page_path.parent()].into_iter().flatten() {
-        std::fs::create_dir_all(folder).map_err(|e| format!("{}: {e}", folder.display()))?;
-    }
+    std::fs::create_dir_all(results).map_err(|e| format!("{}: {e}", results.display()))?;
     let machine = Machine::describe(&setup.work).map_err(|failure| failure.to_string())?;
     let mut failures = 0;
     for part in chosen(args, run) {
         let path = stored_at(results, part);
-        if !args.again && stored(&path).is_some_and(|old| old.commit == args.commit) {
+        if !args.again
+            && stored(&path)
+                .is_some_and(|old| old.commit == args.commit && !old.outcome.has_skips())
+        {
             eprintln!("{}: already measured for this commit", part.name);
             continue;
         }

@@ -8,8 +8,7 @@ use chronik_accept::chaos::{self, Options};
 use clap::Parser;
 
 fn main() -> ExitCode {
-    let options = Options::parse();
-    match chaos::run(&options) {
+    match chaos::run(Options::parse()) {
         Ok(summary) => {
             println!("{summary}\ntest chaos ... ok\ntest result: ok. 1 passed; 0 failed");
             ExitCode::SUCCESS

@@ -20,9 +20,8 @@
 //! | `fatal TEXT` | a record was not delivered, or a client cannot continue |
 
 use std::fmt;
-use std::fs::File;
-use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::io::Write;
+use std::process::{ChildStdin, Command};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
@@ -33,6 +32,7 @@ use rand::{Rng, SeedableRng};
 
 use super::Options;
 use super::ledger::{Event, SharedLedger, any_partition};
+use super::processes::Program;
 use crate::Failure;
 
 /// The longest pause between two bursts of records. A client sends about 35 records per second.
@@ -97,7 +97,7 @@ impl fmt::Display for Library {
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) library: Library,
-    child: Child,
+    pub(super) program: Program,
     commands: mpsc::Sender<String>,
 }
 
@@ -109,41 +109,34 @@ impl Client {
         ledger: &SharedLedger,
         seed: u64,
     ) -> Result<Self, Failure> {
-        let log = options.work.join(format!("{library}.log"));
-        let mut child = library
-            .command(options)
-            .arg(bootstrap)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(File::create(&log).map_err(Failure::io(log.display()))?)
-            .spawn()
-            .map_err(Failure::io(format!("cannot start {library}")))?;
-        let input = child.stdin.take().expect("it is piped");
-        let output = child.stdout.take().expect("it is piped");
-        let (commands, queued) = mpsc::channel();
         let (writing, reading) = (ledger.clone(), ledger.clone());
+        let on_event = move |line: String| {
+            let event = parse(&line).unwrap_or(Event::Fatal(&line));
+            reading.lock().handle(library, event);
+        };
+        let mut command = library.command(options);
+        let mut program = Program::start(
+            library.to_string(),
+            command.arg(bootstrap),
+            options,
+            on_event,
+        )?;
+        let input = program.child.stdin.take().expect("it is piped");
+        let (commands, queued) = mpsc::channel();
         let rng = SmallRng::seed_from_u64(seed ^ ((library as u64 + 1) << 48));
-        // A write fails only if the program has exited, which the other thread reports.
+        // A write fails only if the program has exited, which the run's waits report.
         std::thread::spawn(move || write_commands(library, input, &queued, &writing, rng));
-        std::thread::spawn(move || read_events(library, output, &reading));
         Ok(Self {
             library,
-            child,
+            program,
             commands,
         })
     }
 
     /// Queues a command; it is written before any later record.
     pub(super) fn command(&self, line: String) {
-        // If the program has exited, the ledger has the failure.
+        // If the program has exited, the run's waits report that.
         let _ = self.commands.send(line);
-    }
-}
-
-impl Drop for Client {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -178,15 +171,6 @@ fn write_commands(
             std::thread::sleep(BURST_INTERVAL);
         }
     }
-}
-
-fn read_events(library: Library, output: ChildStdout, ledger: &SharedLedger) {
-    for line in BufReader::new(output).lines().map_while(Result::ok) {
-        let event = parse(&line).unwrap_or(Event::Fatal(&line));
-        ledger.lock().handle(library, event);
-    }
-    let exited = Event::Fatal("the program exited");
-    ledger.lock().handle(library, exited);
 }
 
 fn parse(line: &str) -> Option<Event<'_>> {

@@ -134,9 +134,9 @@ impl Fault {
             }
             Self::Restart { node, paused } => restart(system, node, paused).await,
             Self::Pause { node, lasts } => {
-                system.nodes.node(node)?.pause()?;
+                system.cluster.nodes.node(node)?.pause()?;
                 sleep(lasts).await;
-                Ok(system.nodes.node(node)?.resume()?)
+                Ok(system.cluster.nodes.node(node)?.resume()?)
             }
             Self::Wipe { node } => {
                 system.kill(&[node])?;
@@ -168,12 +168,12 @@ impl Fault {
 
 async fn restart(system: &mut System, node: usize, paused: Option<usize>) -> Result<(), Failure> {
     if let Some(paused) = paused {
-        system.nodes.node(paused)?.pause()?;
+        system.cluster.nodes.node(paused)?.pause()?;
         sleep(Duration::from_secs(1)).await;
     }
     system.terminate(&[node])?;
     if let Some(paused) = paused {
-        system.nodes.node(paused)?.resume()?;
+        system.cluster.nodes.node(paused)?.resume()?;
     }
     system.start_nodes(&[node])
 }
@@ -198,8 +198,9 @@ async fn reassign(
         }],
         ..Default::default()
     };
-    let is_accepted =
-        async |system: &System| submit(system.nodes.addresses.kafka_of(order[0]), &request).await;
+    let is_accepted = async |system: &System| {
+        submit(system.cluster.nodes.addresses.kafka_of(order[0]), &request).await
+    };
     system
         .wait_for("a controller to accept the reassignment", is_accepted)
         .await?;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use chronik_client::{ConfigChange, ConfigTarget, NewTopic, OffsetSpec, Stop};
-use chronik_testkit::{Addresses, Cluster, Signal};
+use chronik_testkit::Signal;
 use chronik_types::{ErrorCode, Offset, PartitionId};
 use chronik_verify::Reader;
 use chronik_verify::history::{Operation, Outcome};
@@ -17,15 +17,12 @@ use super::Options;
 use super::client::{Client, Library};
 use super::ledger::{Ledger, PARTITIONS, RECREATED, STEADY, SharedLedger, TOPICS, TRIMMED};
 use super::members::{self, COMMITTING_MEMBERS, SHARE_MEMBERS, group};
+use super::processes::{check_running, start_cluster};
 use crate::Failure;
-use crate::cluster::View;
+use crate::cluster::{Cluster, View};
 use crate::load::{connect, in_time};
-use crate::setup::NODE_TIMEOUT;
 
 pub(super) const NODES: [usize; 3] = [1, 2, 3];
-
-/// The directory of the data directories, below the run's own.
-pub(super) const DATA: &str = "data";
 
 /// The process that reads a topic back, in the history.
 const FINAL_READER: u32 = 1;
@@ -36,19 +33,6 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(150);
 /// of a dead member, so an unbroken series of faults could use up `PATIENCE` in a correct cluster.
 const BACKLOG_AGE_MAX: Duration = Duration::from_secs(15);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The settings of the nodes in both kinds of run.
-pub(super) const SETTINGS: [(&str, &str); 6] = [
-    // Otherwise a producer would create the deleted topic again.
-    ("auto.create.topics.enable", "false"),
-    ("group.initial.rebalance.delay.ms", "300"),
-    // Producers can expire on a node that a fault has just restarted.
-    ("producer.id.expiration.check.interval.ms", "25"),
-    // Small files, so that the light load rolls segments and causes checkpoints.
-    ("log.segment.bytes", "1048576"),
-    ("chronik.journal.file.bytes", "8388608"),
-    ("chronik.checkpoint.max.bytes", "8388608"),
-];
 
 /// Members learn of assignments promptly, and the share consumers that faults keep from closing
 /// cleanly do not hold their partitions and records for long.
@@ -69,36 +53,25 @@ const GROUP_SETTINGS: [(&str, &str); 9] = [
 #[derive(Debug)]
 pub(super) struct System {
     clients: Vec<Client>,
-    pub(super) nodes: Cluster,
+    pub(super) cluster: Cluster,
     pub(super) admin: chronik_client::Client,
     pub(super) ledger: SharedLedger,
     started: Instant,
     binary: PathBuf,
-    data: PathBuf,
 }
 
 impl System {
     pub(super) async fn start(options: &Options, seed: u64) -> Result<Self, Failure> {
         let started = Instant::now();
-        let data = options.work.join(DATA);
-        let mut nodes = Cluster::of_voters(Addresses::loopback(1)?, &options.chronik, &data);
-        for id in NODES {
-            let launcher = nodes.launcher_mut(id).supervised().timeout(NODE_TIMEOUT);
-            launcher.log_file(options.work.join(format!("node-{id}.log")));
-            for (name, value) in SETTINGS.into_iter().chain(GROUP_SETTINGS) {
-                launcher.setting(name, value);
-            }
-        }
-        nodes.start_all()?;
-        let bootstrap = nodes.bootstrap();
+        let cluster = start_cluster(options, &GROUP_SETTINGS).await?;
+        let bootstrap = cluster.bootstrap();
         let mut system = Self {
             clients: Vec::new(),
-            nodes,
+            cluster,
             admin: connect(&bootstrap).await?,
             ledger: SharedLedger::new(Ledger::new(started)),
             started,
-            binary: options.chronik.clone(),
-            data,
+            binary: options.binary.clone(),
         };
         system.wait_healthy().await?;
         for topic in TOPICS {
@@ -123,9 +96,10 @@ impl System {
         Ok(system)
     }
 
-    /// Kills all processes, and returns the ledger as it was before.
-    pub(super) fn stop(self) -> Ledger {
-        std::mem::replace(&mut *self.ledger.lock(), Ledger::new(self.started))
+    /// Kills the clients, and returns the ledger as it was before.
+    pub(super) fn stop(self) -> (Ledger, Cluster) {
+        let ledger = std::mem::replace(&mut *self.ledger.lock(), Ledger::new(self.started));
+        (ledger, self.cluster)
     }
 
     pub(super) fn elapsed(&self) -> Duration {
@@ -133,13 +107,13 @@ impl System {
     }
 
     pub(super) fn data_dir(&self, node: usize) -> PathBuf {
-        self.data.join(format!("node-{node}"))
+        self.cluster.folder().join(format!("node-{node}"))
     }
 
     pub(super) fn kill(&mut self, nodes: &[usize]) -> Result<(), Failure> {
         self.check()?;
         for node in nodes {
-            self.nodes.take(*node)?.kill()?;
+            self.cluster.nodes.take(*node)?.kill()?;
         }
         Ok(())
     }
@@ -147,10 +121,10 @@ impl System {
     /// Sends SIGTERM to the nodes at once; each must exit with 0.
     pub(super) fn terminate(&mut self, nodes: &[usize]) -> Result<(), Failure> {
         for node in nodes {
-            self.nodes.node(*node)?.signal(Signal::TERM)?;
+            self.cluster.nodes.node(*node)?.signal(Signal::TERM)?;
         }
         for node in nodes {
-            let status = self.nodes.take(*node)?.wait_exit()?;
+            let status = self.cluster.nodes.take(*node)?.wait_exit()?;
             if !status.success() {
                 let text = format!("node {node} ended with {status} after SIGTERM");
                 return Err(Failure::new(text));
@@ -162,10 +136,10 @@ impl System {
     /// Starts the nodes at once, and waits until they are ready.
     pub(super) fn start_nodes(&mut self, nodes: &[usize]) -> Result<(), Failure> {
         for node in nodes {
-            self.nodes.spawn(*node)?;
+            self.cluster.nodes.spawn(*node)?;
         }
         for node in nodes {
-            self.nodes.node_mut(*node)?.wait_ready()?;
+            self.cluster.nodes.node_mut(*node)?.wait_ready()?;
         }
         Ok(())
     }
@@ -214,8 +188,8 @@ impl System {
     async fn wait_for_topic(&mut self, name: &str, exists: bool) -> Result<(), Failure> {
         let first = (name.to_owned(), 0);
         let all_agree = async |system: &Self| {
-            for (id, _) in system.nodes.running() {
-                let view = View::ask(system.nodes.addresses.kafka_of(id)).await;
+            for (id, _) in system.cluster.nodes.running() {
+                let view = View::ask(system.cluster.nodes.addresses.kafka_of(id)).await;
                 if !view.is_ok_and(|view| view.partitions.contains_key(&first) == exists) {
                     return Ok(false);
                 }
@@ -233,6 +207,7 @@ impl System {
         loop {
             self.check()?;
             match self
+                .cluster
                 .nodes
                 .wait_healthy(&self.binary, Duration::from_secs(5))
             {
@@ -307,7 +282,7 @@ impl System {
     ) -> Result<BTreeMap<PartitionId, Range<Offset>>, Failure> {
         let workload = self.ledger.lock().workload(topic);
         let recorder = &workload.recorder;
-        let client = connect(&self.nodes.bootstrap()).await?;
+        let client = connect(&self.cluster.nodes.bootstrap()).await?;
         let partitions = workload.partitions();
         let latest: Vec<_> = partitions.map(|id| (id, OffsetSpec::Latest)).collect();
         let invoked = recorder.stamp();
@@ -392,14 +367,8 @@ impl System {
     }
 
     fn check(&mut self) -> Result<(), Failure> {
-        for id in NODES {
-            if let Ok(node) = self.nodes.node_mut(id)
-                && !node.is_alive()
-            {
-                let status = node.wait_exit()?;
-                return Err(Failure::new(format!("node {id} ended with {status}")));
-            }
-        }
+        let programs = self.clients.iter_mut().map(|client| &mut client.program);
+        check_running(&mut self.cluster, programs)?;
         self.ledger.lock().check_progress(PATIENCE)
     }
 }

@@ -1,280 +1,245 @@
-//! The run `compare`: Chronik beside a real Kafka, in one interleaved run on one machine.
+//! The run `compare`: one node beside a real Kafka, interleaved on one machine.
 //!
-//! The figure is the broker's processor time per GB: on a shared machine it repeats within a few
-//! percent where throughput does not. Rules, each kept by the part that is named:
-//! - broker on core 0, client on core 1, one broker running at a time (`broker`);
-//! - both warm, the page cache full before each run where the machine lets it (`warmup`, `machine`);
-//! - pairs in the order A B B A, the first pair discarded (here);
-//! - the floor of a workload runs after each pair (`floor`);
-//! - what was produced is read back and counted before its figure counts (`workload`);
-//! - a throughput target is met by the median (`ratios`), any other by nearly all pairs (`stats`);
-//! - compaction, where nothing is wanted but to know, has three pairs (`compaction`).
-//!
-//! Raw figures are written as each run ends, the page at the end. Not resumable.
+//! The main figure is the broker's CPU time per GB: on a shared machine it repeats within a few percent where
+//! throughput does not. [`NOTES`] has the method.
 
 mod broker;
 mod compaction;
-mod cpu;
 mod floor;
-mod machine;
 mod ratios;
-mod report;
 mod stats;
+mod targets;
 mod throughput;
 mod tls;
 mod warmup;
 mod workload;
 
-use std::path::Path;
+use self::broker::Broker;
+use self::throughput::{BURSTS, COMPARED, SUSTAINED};
+use self::tls::TlsFiles;
+use self::workload::Session;
+use super::{Part, interleaved};
+use crate::page_cache::PageCache;
+use crate::{Failure, Outcome, Setup, Size, Verdict, tools};
 
-use crate::{Setup, tools};
-use broker::{Broker, System};
-use throughput::{BURSTS, COMPARED, SUSTAINED, THROUGHPUT};
-use tls::{TLS, TlsFiles};
-use workload::{Runs, Session};
+pub(super) const NOTES: &str = "\
+The broker runs on core 0 and librdkafka on core 1. Kafka is one combined node with its default durability, the page
+cache. The broker that is not measured is stopped with SIGSTOP, which keeps what the JVM has compiled. Kafka is warmed
+up with rounds of 1 GB until three agree within 10 %. Pairs run in the order A B B A, and the first is discarded. The
+page cache is filled before each run, and records are read back before a figure counts. A GB is 10^9 bytes of payload,
+and CPU is the time of the broker's threads. Figures are the median [lowest, highest] of the pairs, and ratios are
+Chronik's divided by Kafka's. A throughput target is met by the median, any other by eight of nine pairs or all of fewer.
 
-/// The name of this run.
-pub const NAME: &str = "compare";
+";
 
-/// The options of this run; `cargo xtask compare --help` describes them.
-#[derive(clap::Args, Debug)]
-#[command(next_help_heading = "Options of the run `compare`")]
-pub struct Options {
-    /// Fewer repetitions. For `cluster` also: exact targets, but no Kafka and no page
+const THROUGHPUT: &str = "throughput";
+const LATENCY: &str = "latency";
+const TAIL: &str = "tail";
+const TLS: &str = "tls";
+const COMPACTION: &str = "compaction";
+
+pub(super) const PARTS: &[Part] = &[
+    Part {
+        name: THROUGHPUT,
+        about: "throughput and CPU on 16 partitions, also beside a minimal durable broker",
+        run: |setup, size| run(setup, size, THROUGHPUT),
+    },
+    Part {
+        name: LATENCY,
+        about: "end to end, at 5 MB/s of 1 KiB on 4 partitions, open loop",
+        run: |setup, size| run(setup, size, LATENCY),
+    },
+    Part {
+        name: TAIL,
+        about: "a consumer follows 10 MB/s of 1 KiB on 4 partitions",
+        run: |setup, size| run(setup, size, TAIL),
+    },
+    Part {
+        name: TLS,
+        about: "kcat over TLS: 1 KiB in 64 KiB batches on 16 partitions",
+        run: |setup, size| run(setup, size, TLS),
+    },
+    Part {
+        name: COMPACTION,
+        about: "1 KiB in one partition, every key ten times",
+        run: |setup, size| run(setup, size, COMPACTION),
+    },
+];
+
+/// The options of this run.
+#[derive(clap::Args, Clone, PartialEq, Debug, Default)]
+#[command(next_help_heading = "For `compare`; with any of them no page is written")]
+pub(crate) struct Options {
+    /// Measure only this row of `throughput`, such as idempotent or sustained; may be repeated
     #[arg(long)]
-    pub quick: bool,
+    row: Vec<String>,
+    /// Pairs of runs after the discarded first pair
     #[arg(long)]
     pairs: Option<usize>,
+    /// Fewer pairs for the row sustained, which takes several minutes in each
     #[arg(long)]
     sustained_pairs: Option<usize>,
+    /// Records of 1 KiB in a throughput run; compaction uses at most a million
     #[arg(long)]
     records: Option<u64>,
+    /// The most rounds of 1 GB that warm up Kafka
     #[arg(long)]
     warmup_rounds: Option<usize>,
+    /// Measured seconds of a latency run; 22 give 100,000 samples
     #[arg(long)]
     seconds: Option<f64>,
+    /// Do not fill the page cache before a run; kernel times are then unreliable
     #[arg(long)]
     no_fill: bool,
-    /// The version of Kafka, for the page
-    #[arg(long, default_value = "of unknown version")]
-    kafka_version: String,
 }
 
 /// How much is measured.
-pub(crate) struct Plan {
+struct Plan {
+    /// 1 leaves out the discarded pair.
+    first_pair: usize,
     pairs: usize,
     /// The sustained row runs only in the first pairs, and never in the discarded one.
     sustained_pairs: usize,
     records: u64,
-    /// 1 leaves out the discarded pair.
-    first_pair: usize,
     warmup_rounds_max: usize,
-    is_kafka_warm: bool,
-    latency_seconds: f64,
-    tail_seconds: f64,
+    seconds: f64,
     fill: bool,
     /// False on a machine that was found to empty its page cache by itself.
     cache_stays: bool,
-    only: Vec<String>,
+    /// Of the throughput; empty for all.
+    rows: Vec<String>,
 }
 
 /// What a claim needs: pairs, and seconds of latency at 4,883 records each.
 const CLAIM_PAIRS: usize = 5;
 const CLAIM_SECONDS: f64 = 20.5;
 
-const WORKLOADS: [&str; 5] = [THROUGHPUT, "latency", "tail", TLS, COMPACTION];
-const COMPACTION: &str = "compaction";
-const COMPACTION_PAIRS: usize = 3;
-
 impl Plan {
-    fn of(args: &Options, only: &[String]) -> Result<Self, String> {
-        let is_unknown = |name: &&String| !WORKLOADS.contains(&name.as_str()) && !is_row(name);
-        if let Some(unknown) = only.iter().find(is_unknown) {
+    fn of(setup: &Setup, size: Size, part: &str) -> Result<Self, String> {
+        let (options, rows) = (&setup.compare, COMPARED.map(|row| row.name));
+        if let Some(unknown) = options.row.iter().find(|it| !rows.contains(&it.as_str())) {
             return Err(format!(
-                "unknown workload {unknown}; the workloads are {}, and the rows of {THROUGHPUT}: {}",
-                WORKLOADS.join(", "),
-                COMPARED.map(|row| row.name).join(", ")
+                "unknown row {unknown}; the rows are {}",
+                rows.join(", ")
             ));
         }
-        let (pairs, warmup_rounds, tail_seconds) = if args.quick {
-            (2, 6, 8.0)
-        } else {
-            (CLAIM_PAIRS, 20, 20.0)
+        let is_full = size == Size::Long && !setup.quick;
+        let (records, seconds) = size.pick((1_000_000, 8.0), (10_000, 2.0));
+        let (pairs, warmup_rounds) = match part {
+            _ if size == Size::Short => (1, 0),
+            // The discarded pair is all the warm-up that it needs.
+            COMPACTION => (3, 0),
+            _ if setup.quick => (2, 6),
+            _ => (CLAIM_PAIRS, 20),
         };
-        // The discarded pair is all that compaction alone wants.
-        let warms = only.is_empty() || only.iter().any(|name| name != COMPACTION);
-        let warmup_rounds = if warms { warmup_rounds } else { 0 };
         Ok(Self {
-            pairs: args.pairs.unwrap_or(pairs),
-            sustained_pairs: args.sustained_pairs.unwrap_or(usize::MAX),
-            records: args.records.unwrap_or(1_000_000),
-            first_pair: usize::from(args.quick),
-            warmup_rounds_max: args.warmup_rounds.unwrap_or(warmup_rounds),
-            is_kafka_warm: false,
-            latency_seconds: args.seconds.unwrap_or(22.0),
-            tail_seconds: args.seconds.unwrap_or(tail_seconds),
-            fill: !args.no_fill && !args.quick,
+            first_pair: usize::from(!is_full),
+            pairs: options.pairs.unwrap_or(pairs),
+            sustained_pairs: options.sustained_pairs.unwrap_or(usize::MAX),
+            records: options.records.unwrap_or(records),
+            warmup_rounds_max: options.warmup_rounds.unwrap_or(warmup_rounds),
+            seconds: options
+                .seconds
+                .unwrap_or(if is_full { 22.0 } else { seconds }),
+            fill: is_full && !options.no_fill,
             cache_stays: true,
-            only: match only {
-                [] if args.quick => BURSTS.map(str::to_owned).to_vec(),
-                _ => only.to_vec(),
+            rows: match options.row.is_empty() && setup.quick {
+                true => BURSTS.map(str::to_owned).to_vec(),
+                false => options.row.clone(),
             },
         })
     }
 
-    /// After the discarded one.
-    fn pairs_of(&self, workload: &str) -> usize {
-        match workload {
-            COMPACTION => self.pairs.min(COMPACTION_PAIRS),
-            _ => self.pairs,
-        }
-    }
-
     /// Why nothing can be claimed from so little; empty for the full form.
-    fn shortfalls(&self, workload: &str) -> Vec<String> {
-        let short = |is: bool, what: String| is.then_some(what);
-        [
-            short(
-                self.pairs < CLAIM_PAIRS,
-                format!("{} pairs of {CLAIM_PAIRS}", self.pairs),
+    fn shortfalls(&self, part: &str, is_kafka_warm: bool) -> Vec<&'static str> {
+        let all = [
+            (self.pairs < CLAIM_PAIRS, "too few pairs"),
+            (
+                part == THROUGHPUT && self.sustained_pairs < CLAIM_PAIRS,
+                "too few sustained pairs",
             ),
-            short(
-                self.sustained_pairs < CLAIM_PAIRS && workload == THROUGHPUT,
-                format!("{} sustained pairs of {CLAIM_PAIRS}", self.sustained_pairs),
+            (
+                part == LATENCY && self.seconds < CLAIM_SECONDS,
+                "fewer than 100,000 latencies in a run",
             ),
-            short(
-                !self.is_kafka_warm,
-                "Kafka's last three rounds of warm-up did not agree within 10 %".to_owned(),
+            (
+                !is_kafka_warm,
+                "Kafka's last three rounds of warm-up did not agree",
             ),
-            short(
-                self.latency_seconds < CLAIM_SECONDS && workload == "latency",
-                "fewer than 100,000 latencies in a run".to_owned(),
-            ),
-            short(!self.fill, "free memory, not a full page cache".to_owned()),
-            short(
-                !self.cache_stays,
-                "the machine empties its page cache".to_owned(),
-            ),
-        ]
-        .into_iter()
-        .flatten()
-        .collect()
-    }
-
-    fn measures(&self, workload: &str) -> bool {
-        let is_chosen =
-            |name: &String| name == workload || (workload == THROUGHPUT && is_row(name));
-        self.only.is_empty() || self.only.iter().any(is_chosen)
+            (!self.fill, "free memory, not a full page cache"),
+            (!self.cache_stays, "the machine empties its page cache"),
+        ];
+        let found = all
+            .into_iter()
+            .filter(|(is_short, _)| *is_short && part != COMPACTION);
+        found.map(|(_, reason)| reason).collect()
     }
 
     fn measures_row(&self, row: &str, pair: usize) -> bool {
-        let is_chosen = |name: &String| name == row || name == THROUGHPUT;
-        (self.only.is_empty() || self.only.iter().any(is_chosen))
+        (self.rows.is_empty() || self.rows.iter().any(|it| it == row))
             && (row != SUSTAINED || (1..=self.sustained_pairs).contains(&pair))
     }
 }
 
-/// Measures the workloads in `only`, or all. Writes raw figures and logs to `results`, and updates
-/// the page. A missed target is reported on the page and is no error.
-pub fn run(
-    setup: &Setup,
-    options: &Options,
-    only: &[String],
-    results: &Path,
-    page: &Path,
-) -> Result<(), String> {
-    let mut plan = Plan::of(options, only)?;
-    if !tools::is_there("taskset", "--version") {
-        return Err("taskset is not installed (Debian: util-linux)".to_owned());
-    }
-    let client = setup.librdkafka.as_deref();
-    let client = client.ok_or("the librdkafka client is not built")?;
-    for folder in [Some(results), page.parent()].into_iter().flatten() {
-        create_dir(folder)?;
-    }
-    let scratch = setup.folder(NAME)?;
-    let dir = scratch.path();
-    let mut facts = report::Facts::gather(setup.chronik(), client, dir, &options.kafka_version)?;
-    if plan.fill {
-        plan.cache_stays = machine::PageCache::new(dir).stays_full()?;
-    }
-    let runs = Runs::new(&results.join(format!("{}.jsonl", facts.stamp())))?;
-    let tls = || TlsFiles::create(setup.chronik(), dir, plan.records);
-    let tls = plan.measures(TLS).then(tls).transpose()?;
-    let chronik = Broker::chronik(setup, dir, results, tls.as_ref())?;
-    let session = Session::new(&plan, client, dir, runs);
+fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure> {
+    let mut outcome = Outcome::default();
+    let has_tools = tools::is_there("taskset", "--version") && tools::is_there("kcat", "-V");
+    let (Some(client), Some(_), true) = (&setup.librdkafka, &setup.kafka, has_tools) else {
+        outcome.skip(setup, part, "librdkafka, kcat, taskset or Kafka is missing")?;
+        return Ok(outcome);
+    };
+    let (mut plan, folder) = (Plan::of(setup, size, part)?, setup.folder(part)?);
+    let dir = folder.path();
+    plan.cache_stays = !plan.fill || PageCache::new(dir).stays_full()?;
+    let tls = (part == TLS).then(|| TlsFiles::create(setup.chronik(), dir, plan.records));
+    let tls = tls.transpose()?;
+    let mut session = Session::new(&plan, client, dir);
+    let chronik = Broker::chronik(setup, dir, tls.as_ref())?;
     session.warm(&chronik)?;
     chronik.node.pause()?;
-    let kafka = Broker::kafka(setup, dir, results, tls.as_ref())?;
-    facts.chronik_flags.clone_from(&chronik.flags);
-    facts.kafka_flags.clone_from(&kafka.flags);
+    let kafka = Broker::kafka(setup, dir, tls.as_ref())?;
     let is_kafka_warm = session.warm(&kafka)?;
     kafka.node.pause()?;
-    let runs = session.runs;
-    plan.is_kafka_warm = is_kafka_warm;
-    let mut session = Session::new(&plan, client, dir, runs);
-    measure(&plan, &mut session, &[chronik, kafka], tls.as_ref())?;
 
-    let old = std::fs::read_to_string(page).unwrap_or_default();
-    let text = report::page(&plan, &facts, &session.runs, &old);
-    std::fs::write(page, text).map_err(|e| format!("{}: {e}", page.display()))?;
-    if plan.measures(THROUGHPUT) {
-        let (plot, svg) = (
-            page.with_extension("svg"),
-            ratios::plot(&session.runs, &options.kafka_version),
-        );
-        std::fs::write(&plot, svg).map_err(|e| format!("{}: {e}", plot.display()))?;
-    }
-    println!("{}", report::summary(&plan, &session.runs));
-    println!("page: {}", page.display());
-    Ok(())
-}
-
-/// Every workload, in pairs; pair 0 is discarded.
-fn measure(
-    plan: &Plan,
-    session: &mut Session<'_>,
-    brokers: &[Broker; 2],
-    tls: Option<&TlsFiles>,
-) -> Result<(), String> {
-    for workload in WORKLOADS.into_iter().filter(|name| plan.measures(name)) {
-        for pair in plan.first_pair..=plan.pairs_of(workload) {
-            for system in order(pair) {
-                let broker = brokers.iter().find(|broker| broker.system == system);
-                let broker = broker.ok_or("both brokers run")?;
-                broker.node.resume()?;
-                session.settle(broker)?;
-                match workload {
-                    THROUGHPUT => session.throughput(broker, pair)?,
-                    "latency" => session.latency(broker, pair)?,
-                    TLS => session.tls(broker, tls.expect("the plan has this workload"), pair)?,
-                    COMPACTION => session.compaction(broker, pair)?,
-                    _ => session.tail(broker, pair)?,
-                }
-                broker.node.pause()?;
-            }
-            if workload == THROUGHPUT && pair > 0 {
-                session.floors(pair)?;
-            }
+    let turns = interleaved(2, plan.pairs + 1).enumerate();
+    for (turn, system) in turns.skip(2 * plan.first_pair) {
+        let (broker, pair) = ([&chronik, &kafka][system], turn / 2);
+        broker.node.resume()?;
+        session.settle(broker)?;
+        match (part, &tls) {
+            (_, Some(tls)) => session.tls(broker, tls, pair)?,
+            (THROUGHPUT, _) => session.throughput(broker, pair)?,
+            (LATENCY, _) => session.latency(broker, pair)?,
+            (TAIL, _) => session.tail(broker, pair)?,
+            _ => session.compaction(broker, pair)?,
+        }
+        broker.node.pause()?;
+        if part == THROUGHPUT && pair > 0 && turn % 2 == 1 {
+            session.floors(pair)?;
         }
     }
-    Ok(())
-}
 
-/// A B, then B A, and so on: what drifts hits both alike.
-fn order(pair: usize) -> [System; 2] {
-    match pair % 2 {
-        0 => [System::Chronik, System::Kafka],
-        _ => [System::Kafka, System::Chronik],
+    targets::judge(&session.runs, part, &mut outcome);
+    if part == THROUGHPUT {
+        ratios::judge(&session.runs, &mut outcome);
+        let plot = setup.work.with_extension("svg");
+        let svg = ratios::plot(&session.runs, &setup.kafka_version);
+        std::fs::write(&plot, svg).map_err(Failure::io(plot.display()))?;
     }
-}
-
-fn is_row(name: &str) -> bool {
-    COMPARED.iter().any(|row| row.name == name)
-}
-
-fn create_dir(folder: &Path) -> Result<(), String> {
-    std::fs::create_dir_all(folder).map_err(|e| format!("cannot create {}: {e}", folder.display()))
+    if size == Size::Short {
+        // A debug build beside a cold JVM says nothing about a target.
+        outcome
+            .rows
+            .iter_mut()
+            .for_each(|row| row.verdict = Verdict::Figure);
+    }
+    outcome.figure("Chronik's settings", chronik.flags);
+    outcome.figure(format!("Kafka {}", setup.kafka_version), kafka.flags);
+    let shortfalls = plan.shortfalls(part, is_kafka_warm);
+    if !shortfalls.is_empty() {
+        outcome.figure("**no claim**", shortfalls.join("; "));
+    }
+    Ok(outcome)
 }
 
 #[cfg(test)]
@@ -283,33 +248,15 @@ mod tests {
 
     #[test]
     fn only_the_full_form_claims() {
-        let mut plan = Plan {
-            pairs: 9,
-            sustained_pairs: 9,
-            records: 4_000_000,
-            first_pair: 0,
-            warmup_rounds_max: 20,
-            is_kafka_warm: true,
-            latency_seconds: 25.0,
-            tail_seconds: 20.0,
-            fill: true,
-            cache_stays: true,
-            only: Vec::new(),
+        let mut setup = Setup::bare(false);
+        let shortfalls = |setup: &Setup, part, is_warm| {
+            let plan = Plan::of(setup, Size::Long, part).unwrap();
+            plan.shortfalls(part, is_warm).len()
         };
-        assert_eq!(plan.shortfalls("latency"), Vec::<String>::new());
-        plan.pairs = 3;
-        plan.is_kafka_warm = false;
-        assert_eq!(plan.shortfalls("latency").len(), 2);
-        plan.fill = false;
-        plan.latency_seconds = 20.0;
-        assert_eq!(plan.shortfalls("latency").len(), 4);
-        assert_eq!(plan.shortfalls(THROUGHPUT).len(), 3);
-    }
-
-    #[test]
-    fn pairs_alternate_their_order() {
-        let names: Vec<&str> = (0..4).flat_map(order).map(System::name).collect();
-        let (a, b) = ("chronik", "kafka");
-        assert_eq!(names, [a, b, b, a, a, b, b, a]);
+        assert_eq!(shortfalls(&setup, LATENCY, true), 0);
+        assert_eq!(shortfalls(&setup, LATENCY, false), 1);
+        setup.quick = true;
+        assert_eq!(shortfalls(&setup, LATENCY, true), 3);
+        assert_eq!(shortfalls(&setup, THROUGHPUT, true), 2);
     }
 }

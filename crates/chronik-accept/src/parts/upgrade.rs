@@ -61,7 +61,7 @@ const IDLE_GROUP: &str = "idle";
 
 fn old_binary(setup: &Setup) -> Result<&Path, Failure> {
     let old = setup.old_chronik.as_deref();
-    old.ok_or_else(|| Failure::new("the upgrade needs --old-chronik"))
+    old.ok_or_else(|| Failure::new("the upgrade needs --old-binary"))
 }
 
 async fn from_preview(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {

@@ -12,13 +12,9 @@
 //! | `fatal TEXT` | the program cannot continue |
 
 use std::fmt;
-use std::fs::File;
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
-use std::thread::JoinHandle;
+use std::process::Command;
 
 use chronik_testkit::process::supervised;
-use rustix::process::{Pid, Signal, kill_process};
 
 use crate::chaos::Options;
 use crate::chaos::client::java;
@@ -110,59 +106,4 @@ fn go(options: &Options, mode: &str) -> Command {
     let mut program = supervised(options.installed.join("go/transactions"));
     program.arg(mode);
     program
-}
-
-/// A running program. It is killed when dropped, and all its events are delivered by then.
-#[derive(Debug)]
-pub(super) struct Program {
-    name: String,
-    pub(super) child: Child,
-    reader: Option<JoinHandle<()>>,
-}
-
-impl Program {
-    /// Starts it in the run's directory; its standard error is appended to `NAME.log` there.
-    pub(super) fn start(
-        name: String,
-        command: &mut Command,
-        options: &Options,
-        on_event: impl FnMut(String) + Send + 'static,
-    ) -> Result<Self, Failure> {
-        let path = options.work.join(format!("{name}.log"));
-        let log = File::options().create(true).append(true).open(&path);
-        let mut child = command
-            .current_dir(&options.work)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(log.map_err(Failure::io(path.display()))?)
-            .spawn()
-            .map_err(Failure::io(format!("cannot start {name}")))?;
-        let output = BufReader::new(child.stdout.take().expect("it is piped"));
-        let read = move || output.lines().map_while(Result::ok).for_each(on_event);
-        Ok(Self {
-            name,
-            child,
-            reader: Some(std::thread::spawn(read)),
-        })
-    }
-
-    pub(super) fn signal(&self, signal: Signal) -> Result<(), Failure> {
-        kill_process(Pid::from_child(&self.child), signal)
-            .map_err(|e| Failure::new(format!("cannot signal {}: {e}", self.name)))
-    }
-
-    pub(super) fn check_running(&mut self) -> Result<(), Failure> {
-        match self.child.try_wait().map_err(Failure::io(&self.name))? {
-            Some(status) => Err(Failure::new(format!("{} ended with {status}", self.name))),
-            None => Ok(()),
-        }
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        let _ = self.reader.take().map(JoinHandle::join);
-    }
 }

@@ -12,13 +12,14 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use super::program::{self, Application, INSTANCES, Program};
+use super::program::{self, Application, INSTANCES};
 use super::tally::{PARTITIONS, Tally};
+use crate::Failure;
 use crate::chaos::Options;
-use crate::chaos::system::{PATIENCE, POLL_INTERVAL, SETTINGS};
-use crate::cluster::{self, Cluster, NODES, index};
+use crate::chaos::processes::{Program, check_running, start_cluster};
+use crate::chaos::system::{PATIENCE, POLL_INTERVAL};
+use crate::cluster::Cluster;
 use crate::load::connect;
-use crate::{Failure, Setup};
 
 const INPUT_INTERVAL: Duration = Duration::from_millis(30);
 
@@ -39,7 +40,7 @@ impl<'a> System<'a> {
     pub(super) async fn start(options: &'a Options) -> Result<Self, Failure> {
         let started = Instant::now();
         program::compile(options)?;
-        let cluster = start_cluster(options).await?;
+        let cluster = start_cluster(options, &[("log.roll.ms", SEGMENT_MS)]).await?;
         cluster.create("input", PARTITIONS as i32).await?;
         for application in &options.applications {
             // The file source writes records without keys, whose order only a single partition keeps.
@@ -75,9 +76,7 @@ impl<'a> System<'a> {
         if let Some(failure) = failure.filter(|_| tally.anomalies.is_empty()) {
             tally.fail(self.elapsed(), failure.to_string());
         }
-        if !tally.anomalies.is_empty() {
-            self.cluster.keep_data();
-        }
+        self.cluster.keep_data(!tally.anomalies.is_empty());
         tally
     }
 
@@ -186,37 +185,9 @@ impl<'a> System<'a> {
         if let Some(anomaly) = self.tally.lock().anomalies.first() {
             return Err(Failure::new(&anomaly.text));
         }
-        for id in NODES {
-            let node = self.cluster.nodes.node_mut(index(id))?;
-            if !node.is_alive() {
-                let status = node.wait_exit()?;
-                return Err(Failure::new(format!("node {id} ended with {status}")));
-            }
-        }
-        let mut programs = self.applications.values_mut().chain(&mut self.observer);
-        programs.try_for_each(Program::check_running)
+        let programs = self.applications.values_mut().chain(&mut self.observer);
+        check_running(&mut self.cluster, programs)
     }
-}
-
-async fn start_cluster(options: &Options) -> Result<Cluster, Failure> {
-    let setup = Setup {
-        chronik: options.chronik.clone(),
-        work: options.work.clone(),
-        kafka: options.against_kafka.clone(),
-        against_kafka: options.against_kafka.is_some(),
-        ..Setup::default()
-    };
-    let mut cluster = Cluster::of(&setup, cluster::System::Chronik, "node")?;
-    for id in NODES {
-        let launcher = cluster.nodes.launcher_mut(index(id)).supervised();
-        for (name, value) in SETTINGS {
-            launcher.setting(name, value);
-        }
-        launcher.setting("log.roll.ms", SEGMENT_MS);
-    }
-    cluster.start_all()?;
-    cluster.whole().await?;
-    Ok(cluster)
 }
 
 /// Writes each input to the observer, which produces it, and to the file of Kafka Connect's source.

@@ -62,10 +62,9 @@ pub(super) struct Broker {
     ports: Vec<Reserved>,
 }
 
-/// Pins a broker to its core and gives it a new log file.
+/// Pins a broker to its core.
 fn pinned(mut launcher: Launcher, system: System, logs: &Path) -> Launcher {
     let log = logs.join(format!("{}.log", system.name()));
-    let _ = std::fs::remove_file(&log);
     launcher.wrapper(["taskset", "-c", BROKER_CORE]);
     launcher.supervised().log_file(log);
     launcher
@@ -83,11 +82,14 @@ impl Broker {
     pub(super) fn chronik(
         setup: &Setup,
         dir: &Path,
-        logs: &Path,
         tls: Option<&TlsFiles>,
     ) -> Result<Self, String> {
         let (system, data_dir) = (System::Chronik, dir.join("chronik"));
-        let mut launcher = pinned(Launcher::new(setup.chronik(), &data_dir), system, logs);
+        let mut launcher = pinned(
+            Launcher::new(setup.chronik(), &data_dir),
+            system,
+            &setup.work,
+        );
         for (setting, value) in CHRONIK_SET {
             launcher.setting(setting, value);
         }
@@ -113,12 +115,7 @@ impl Broker {
     }
 
     /// One combined node with Kafka's defaults, but for `KAFKA_SET`.
-    pub(super) fn kafka(
-        setup: &Setup,
-        dir: &Path,
-        logs: &Path,
-        tls: Option<&TlsFiles>,
-    ) -> Result<Self, String> {
+    pub(super) fn kafka(setup: &Setup, dir: &Path, tls: Option<&TlsFiles>) -> Result<Self, String> {
         let (system, dir) = (System::Kafka, dir.join("kafka"));
         let ports = Reserved::consecutive(3)?;
         let address = ports[0].address;
@@ -142,7 +139,7 @@ impl Broker {
         let set: Vec<&str> = set.iter().map(String::as_str).collect();
         let words = kafka::commands(setup, &dir, &hosts, address.port(), &set)?.concat();
         let (java, args) = words.split_first().ok_or("no command to start Kafka")?;
-        let mut launcher = pinned(Launcher::foreign(java), system, logs);
+        let mut launcher = pinned(Launcher::foreign(java), system, &setup.work);
         let node = launcher.listen(address).args(args).spawn()?;
         block_on(in_time("Kafka to start", until_registered(&node.kafka)))?;
         let jvm = args.iter().map(String::as_str);

@@ -11,12 +11,13 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use chronik_testkit::process::{supervised, wait};
-use serde_json::json;
+use chronik_testkit::process::wait;
 
+use super::COMPACTION;
 use super::broker::{Broker, on_client_core};
-use super::cpu::Sample;
-use super::workload::{Run, Session, number};
+use super::workload::{Session, number};
+use crate::disk::write_back;
+use crate::process::Cpu;
 
 /// Records of 1 KiB, and how many of them share a key.
 const RECORDS: u64 = 1_000_000;
@@ -41,15 +42,15 @@ impl Session<'_> {
         let load = ["--records", &count, "--keys", &keys];
         self.fill()?;
         let written = [&load[..], &["--config", &segment]].concat();
-        let written = self.say(broker, "produce", &topic, &written)?;
+        self.say(broker, "produce", &topic, &written)?;
         // Chronik compacts what a checkpoint has covered; this much more makes one. What is dirty in
         // memory goes to the disk now, and not beside what is measured.
         self.settle(broker)?;
-        supervised("sync").status().map_err(|e| e.to_string())?;
+        write_back()?;
 
         let log = broker.data_dir().join(format!("{topic}-0"));
         let before = Closed::of(&log)?;
-        let sample = Sample::take(broker.pid())?;
+        let sample = Cpu::of(broker.pid())?;
         // Dirty enough from the first byte on: the whole log is due, in one pass or several.
         let policy = [
             "cleanup.policy=compact",
@@ -67,27 +68,22 @@ impl Session<'_> {
             std::thread::sleep(LOOK);
         }
         let seconds = begun.elapsed().as_secs_f64();
-        let used = Sample::take(broker.pid())?.since(&sample);
+        let used = Cpu::of(broker.pid())?.since(&sample).as_secs_f64();
         let after = Closed::of(&log)?;
         let left = self.say(broker, "compacted", &topic, &load)?;
         self.delete(broker, &topic, after.bytes)?;
-        let run = Run {
-            workload: "compaction",
-            system: broker.system.name(),
+        self.runs.add(
+            [COMPACTION, broker.system.name()],
             pair,
-            figures: vec![
+            &[
                 ("mb_per_s", before.bytes as f64 / 1e6 / seconds),
-                ("cpu_per_gb", used.cpu / (before.bytes as f64 / 1e9)),
+                ("cpu_per_gb", used / (before.bytes as f64 / 1e9)),
                 ("mb", before.bytes as f64 / 1e6),
                 ("left_mb", after.bytes as f64 / 1e6),
                 ("left_records", number(&left, "records")?),
             ],
-        };
-        let raw = json!({
-            "cpu": used.json(), "seconds": seconds, "written": written,
-            "segments": [before.segments, after.segments],
-        });
-        self.runs.add(run, &raw)
+        );
+        Ok(())
     }
 
     /// Changes a topic's settings; the moment at which the broker said that they hold.
@@ -120,7 +116,6 @@ impl Session<'_> {
 /// The segments of a partition that are not written to any more.
 #[derive(Debug, PartialEq, Eq)]
 struct Closed {
-    segments: usize,
     bytes: u64,
     /// The first offset behind them.
     end: u64,
@@ -139,7 +134,6 @@ impl Closed {
         found.sort_unstable();
         let (end, _) = found.pop().ok_or("a partition has a segment")?;
         Ok(Self {
-            segments: found.len(),
             bytes: found.iter().map(|(_, bytes)| bytes).sum(),
             end,
         })
@@ -163,7 +157,6 @@ mod tests {
         }
         let closed = Closed::of(folder.path());
         let expected = Closed {
-            segments: 2,
             bytes: 15,
             end: 900,
         };

@@ -1,4 +1,4 @@
-//! The throughput table and its plot: medians of Chronik's ratios to Kafka, against their targets.
+//! The throughput rows and their plot: medians of Chronik's ratios to Kafka, against their targets.
 
 use std::fmt::Write;
 
@@ -8,6 +8,7 @@ use super::floor::Way;
 use super::stats::spread;
 use super::throughput::{COMPARED, GROWTH, READ_BACK, Target};
 use super::workload::Runs;
+use crate::Outcome;
 
 /// The factor by which CPU per record may grow with a tenfold load.
 const GROWTH_MAX: f64 = 2.0;
@@ -28,6 +29,12 @@ impl Pairs {
 
     fn ratios(&self) -> Vec<f64> {
         ratios(&self.chronik, &self.kafka)
+    }
+
+    fn text(&self, decimals: usize) -> String {
+        let (ours, kafka) = (middle(&self.chronik), middle(&self.kafka));
+        let ratio = spread(&self.ratios(), 2);
+        format!("{ours:.decimals$}; Kafka {kafka:.decimals$}; ratio {ratio}")
     }
 }
 
@@ -53,12 +60,13 @@ impl Row {
         floor.map_or(Vec::new(), |floor| ratios(&self.rate.chronik, &floor.rates))
     }
 
-    fn throughput_target(&self) -> String {
+    /// The target, and whether it is met.
+    fn throughput_target(&self) -> (String, bool) {
         let (least, of, ratios) = match self.throughput_min {
             Target::OfKafka(least) => (least, "Kafka", self.rate.ratios()),
             Target::OfFloor(least) => (least, "the floor", self.floor_ratios()),
         };
-        format!("{least} of {of}: {}", verdict(middle(&ratios) >= least))
+        (format!("{least} of {of}"), middle(&ratios) >= least)
     }
 }
 
@@ -88,48 +96,40 @@ fn rows(runs: &Runs) -> Vec<Row> {
     rows.filter(|row| !row.rate.ratios().is_empty()).collect()
 }
 
-/// The table of ratios, and the table of growth.
-pub(super) fn tables(runs: &Runs) -> String {
-    let mut text = "| Workload | Chronik: MB/s (CPU-s/GB) | Kafka | Floor | Throughput ratio to Kafka | To the floor | Target | \
-                    CPU ratio | Target |\n|---|---|---|---|---|---|---|---|---|\n"
-        .to_owned();
-    let cell = |(rate, cpu): (f64, f64)| format!("{rate:.0} ({cpu:.2})");
+/// Two rows for each workload, and one for each kind of growth.
+pub(super) fn judge(runs: &Runs, outcome: &mut Outcome) {
     for row in rows(runs) {
-        let floor = row.floor.as_ref().map(|floor| {
-            let figures = cell((middle(&floor.rates), middle(&floor.costs)));
-            format!("`{}` {figures}", floor.way.name())
-        });
-        let cpu_target = row
-            .cpu_max
-            .map(|max| format!("{max}: {}", verdict(middle(&row.cpu.ratios()) <= max)));
-        let _ = writeln!(
-            text,
-            "| {} | {} | {} | {} | {} | {} | {} | {} | {} |",
-            row.title,
-            cell((middle(&row.rate.chronik), middle(&row.cpu.chronik))),
-            cell((middle(&row.rate.kafka), middle(&row.cpu.kafka))),
-            floor.unwrap_or_default(),
-            spread(&row.rate.ratios(), 2),
-            spread(&row.floor_ratios(), 2),
-            row.throughput_target(),
-            spread(&row.cpu.ratios(), 2),
-            cpu_target.unwrap_or_default(),
+        let (mut rate, mut cpu) = (row.rate.text(0), row.cpu.text(2));
+        if let Some(FloorFigures { way, rates, costs }) = &row.floor {
+            let (way, ratio) = (way.name(), spread(&row.floor_ratios(), 2));
+            rate += &format!("; floor `{way}` {:.0}; ratio {ratio}", middle(rates));
+            cpu += &format!("; floor {:.2}", middle(costs));
+        }
+        let (target, is_met) = row.throughput_target();
+        outcome.judge(format!("{}: MB/s", row.title), target, rate, is_met);
+        let (what, ratio) = (
+            format!("{}: CPU-s/GB", row.title),
+            middle(&row.cpu.ratios()),
         );
+        match row.cpu_max {
+            Some(max) => outcome.judge(what, format!("at most {max} of Kafka"), cpu, ratio <= max),
+            None => outcome.figure(what, cpu),
+        }
     }
-    text.push_str(
-        "\n| Ten times the | Chronik's CPU per record grows by | Target |\n|---|---|---|\n",
-    );
     for (what, before, after) in &GROWTH {
         let of = |name| runs.column(name, "chronik", "cpu_per_gb");
         let growth = ratios(&of(after.name), &of(before.name));
-        if growth.is_empty() {
-            continue;
+        if !growth.is_empty() {
+            let what = format!("growth of CPU per record with ten times the {what}");
+            let is_met = middle(&growth) <= GROWTH_MAX;
+            outcome.judge(
+                what,
+                format!("at most {GROWTH_MAX}"),
+                spread(&growth, 2),
+                is_met,
+            );
         }
-        let verdict = verdict(middle(&growth) <= GROWTH_MAX);
-        let growth = spread(&growth, 2);
-        let _ = writeln!(text, "| {what} | {growth} | {GROWTH_MAX}: {verdict} |");
     }
-    text
 }
 
 /// A bar chart of the median ratios, as SVG.
@@ -189,10 +189,6 @@ fn middle(values: &[f64]) -> f64 {
     }
 }
 
-fn verdict(is_met: bool) -> &'static str {
-    if is_met { "met" } else { "**missed**" }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -219,10 +215,13 @@ mod tests {
             };
             row.throughput_target()
         };
-        assert_eq!(target(Target::OfKafka(1.0)), "1 of Kafka: met");
+        assert_eq!(
+            target(Target::OfKafka(1.0)),
+            ("1 of Kafka".to_owned(), true)
+        );
         assert_eq!(
             target(Target::OfFloor(0.95)),
-            "0.95 of the floor: **missed**"
+            ("0.95 of the floor".to_owned(), false)
         );
     }
 }

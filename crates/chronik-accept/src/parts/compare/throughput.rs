@@ -2,20 +2,15 @@
 //!
 //! Every run is read back before it counts. The read-back of the first workload is a row of its own.
 
-use serde_json::json;
-
 use super::broker::{Broker, System};
-use super::create_dir;
 use super::floor::{Floor, Way};
-use super::workload::{Run, Session, load_figures, measured, measured_process};
+use super::workload::{Session, load_figures, measured, measured_process};
 
-/// The name under which `--only` selects all of this.
-pub(super) const THROUGHPUT: &str = "throughput";
 /// The row of reading back.
 pub(super) const READ_BACK: &str = "read-back";
 
 pub(super) const SUSTAINED: &str = "sustained";
-/// The rows that the short form measures.
+/// The rows that `--quick` measures.
 pub(super) const BURSTS: [&str; 3] = ["idempotent", "plain", "large"];
 
 /// What a workload's throughput must reach.
@@ -199,7 +194,7 @@ impl Session<'_> {
                 continue;
             };
             let dir = self.dir.join("floor");
-            create_dir(&dir)?;
+            std::fs::create_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
             self.fill()?;
             let floor = Floor::start(self.client, &dir, way)?;
             let args = self.arguments(workload, &["--create", "false"]);
@@ -208,14 +203,11 @@ impl Session<'_> {
             let (used, said) = measured_process(floor.pid(), produce)?;
             drop(floor);
             std::fs::remove_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
-            let run = Run {
-                workload: workload.name,
-                system: way.name(),
+            self.runs.add(
+                [workload.name, way.name()],
                 pair,
-                figures: load_figures(&used, &said)?,
-            };
-            self.runs
-                .add(run, &json!({"cpu": used.json(), "client": said}))?;
+                &load_figures(&used, &said)?,
+            );
         }
         Ok(())
     }
@@ -261,14 +253,11 @@ impl Session<'_> {
         self.delete(broker, &topic, records * workload.record_bytes)?;
         let read = (workload.name == IDEMPOTENT.name).then_some((READ_BACK, read));
         for (name, (used, said)) in [(workload.name, written)].into_iter().chain(read) {
-            let run = Run {
-                workload: name,
-                system: broker.system.name(),
+            self.runs.add(
+                [name, broker.system.name()],
                 pair,
-                figures: load_figures(&used, &said)?,
-            };
-            let raw = json!({"cpu": used.json(), "client": said});
-            self.runs.add(run, &raw)?;
+                &load_figures(&used, &said)?,
+            );
         }
         Ok(())
     }

@@ -7,18 +7,13 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Instant;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use super::TLS;
 use super::broker::{Broker, on_client_core};
-use super::workload::{Run, SIZE, Session, measured};
+use super::workload::{SIZE, Session, measured};
 use crate::tools;
-
-/// The name of the workload and of its section.
-pub(super) const TLS: &str = "tls";
-/// The greatest ratio to Kafka's CPU per GB.
-pub(super) const CPU_MAX: f64 = 0.6;
 
 /// The certificates of both brokers, and the records that kcat sends.
 pub(super) struct TlsFiles {
@@ -30,9 +25,6 @@ pub(super) struct TlsFiles {
 
 impl TlsFiles {
     pub(super) fn create(chronik: &Path, dir: &Path, records: u64) -> Result<Self, String> {
-        if !tools::is_there("kcat", "-V") {
-            return Err("kcat is not installed".to_owned());
-        }
         let pki = dir.join("pki");
         tools::run(
             Command::new(chronik)
@@ -74,20 +66,18 @@ impl TlsFiles {
     fn produce(&self, broker: &Broker, topic: &str) -> Result<Value, String> {
         let mut kcat = self.kcat(broker, topic);
         kcat.args(["-P", "-X", "acks=all", "-X", "batch.size=65536", "-l"]);
-        let began = Instant::now();
         tools::run(kcat.arg(&self.lines))?;
-        Ok(json!({"seconds": began.elapsed().as_secs_f64()}))
+        Ok(Value::Null)
     }
 
     /// Reads the topic to its end. It must have the file's records, and `others`.
     fn consume(&self, broker: &Broker, topic: &str, others: u64) -> Result<Value, String> {
         let mut kcat = self.kcat(broker, topic);
-        let began = Instant::now();
         let sizes = tools::run(kcat.args(["-C", "-e", "-q", "-o", "beginning", "-f", "%S\\n"]))?;
         let size = SIZE.to_string();
         let read = sizes.lines().filter(|line| *line == size).count() as u64;
         match self.records + others {
-            expected if expected == read => Ok(json!({"seconds": began.elapsed().as_secs_f64()})),
+            expected if expected == read => Ok(Value::Null),
             expected => Err(format!("{read} of {expected} records were read back")),
         }
     }
@@ -115,21 +105,15 @@ impl Session<'_> {
             let read = measured(broker, || files.consume(broker, &topic, 1))?;
             self.delete(broker, &topic, files.records * SIZE)?;
             let gb = (files.records * SIZE) as f64 / 1e9;
-            let run = Run {
-                workload: TLS,
-                system: broker.system.name(),
+            self.runs.add(
+                [TLS, broker.system.name()],
                 pair,
-                figures: vec![
+                &[
                     ("produce_cpu_per_gb", written.0.cpu / gb),
                     ("produce_user_per_gb", written.0.user / gb),
                     ("consume_cpu_per_gb", read.0.cpu / gb),
                 ],
-            };
-            let raw = json!({
-                "produce": {"cpu": written.0.json(), "client": written.1},
-                "consume": {"cpu": read.0.json(), "client": read.1},
-            });
-            self.runs.add(run, &raw)?;
+            );
         }
         Ok(())
     }

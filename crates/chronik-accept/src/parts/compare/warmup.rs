@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::broker::{Broker, System};
 use super::workload::{SIZE, Session, number};
+use crate::setup::progress;
 
 const ROUND_RECORDS: u64 = 1_000_000;
 /// Kafka is warm when the throughput of this many rounds in a row is within [`SPREAD_MAX`].
@@ -19,7 +20,7 @@ impl Session<'_> {
         for round in 0..self.plan.warmup_rounds_max {
             let topic = format!("warm-up-{round}");
             let rate = number(&self.produce(broker, &topic, ROUND_RECORDS)?, "mb_per_s")?;
-            println!("warming {}: {rate:.0} MB/s", broker.system.name());
+            progress(format!("warming {}: {rate:.0} MB/s", broker.system.name()));
             self.consume(broker, &topic, ROUND_RECORDS)?;
             self.delete(broker, &topic, ROUND_RECORDS * SIZE)?;
             rates.push(rate);

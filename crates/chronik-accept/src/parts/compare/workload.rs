@@ -3,18 +3,19 @@
 //! The price of a tail fetch is what a broker spends more on a load when a consumer follows it, so
 //! each tail run makes the load twice. The throughput workloads are in `throughput`.
 
-use std::fs::File;
-use std::io::Write;
+use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::Plan;
 use super::broker::{Broker, on_client_core};
-use super::cpu::{Sample, Used};
-use super::machine::{PageCache, until_calm};
+use super::{LATENCY, Plan, TAIL};
+use crate::disk::until_calm;
+use crate::page_cache::PageCache;
+use crate::process::{BytesRead, Cpu};
+use crate::setup::progress;
 
 pub(super) const SIZE: u64 = 1024;
 const PARTITIONS: &str = "16";
@@ -22,65 +23,40 @@ const BATCH_BYTES: &str = "65536";
 const TAIL_RATE_MB: &str = "10";
 const GONE_MAX: Duration = Duration::from_secs(120);
 
-/// One run, as a line of the raw file.
-pub(crate) struct Run {
-    pub(super) workload: &'static str,
-    pub(super) system: &'static str,
-    /// 0 is discarded.
-    pub(super) pair: usize,
-    pub(super) figures: Vec<(&'static str, f64)>,
-}
-
-/// All runs so far; each is on disk when it is here.
-pub(crate) struct Runs {
-    runs: Vec<Run>,
-    file: File,
-    began: Instant,
-    pub(super) path: PathBuf,
-}
+/// The figures of all runs so far, by workload, system and name. Each is in the order of the pairs.
+#[derive(Default)]
+pub(super) struct Runs(BTreeMap<[&'static str; 3], Vec<f64>>);
 
 impl Runs {
-    pub(super) fn new(path: &Path) -> Result<Self, String> {
-        Ok(Self {
-            runs: Vec::new(),
-            file: File::create(path).map_err(|e| format!("{}: {e}", path.display()))?,
-            began: Instant::now(),
-            path: path.to_owned(),
-        })
-    }
-
-    pub(super) fn add(&mut self, run: Run, raw: &Value) -> Result<(), String> {
-        let figures: serde_json::Map<String, Value> = run
-            .figures
+    /// Pair 0 is only shown.
+    pub(super) fn add(
+        &mut self,
+        [workload, system]: [&'static str; 2],
+        pair: usize,
+        figures: &[(&'static str, f64)],
+    ) {
+        let shown = figures
             .iter()
-            .map(|(name, value)| ((*name).to_owned(), json!(value)))
-            .collect();
-        let line = json!({
-            "workload": run.workload, "system": run.system, "pair": run.pair,
-            "figures": figures, "raw": raw,
-        });
-        writeln!(self.file, "{line}").map_err(|e| format!("{}: {e}", self.path.display()))?;
-        let shown = |(name, value): &(&str, f64)| format!("{name} {value:.3}");
-        let shown: Vec<String> = run.figures.iter().map(shown).collect();
-        let (workload, system, pair) = (run.workload, run.system, run.pair);
-        let seconds = self.began.elapsed().as_secs();
-        let shown = shown.join("  ");
-        println!("{seconds:5} s  {workload:10} {pair} {system:8} {shown}");
-        self.runs.push(run);
-        Ok(())
+            .map(|(name, value)| format!("  {name} {value:.3}"));
+        progress(format!(
+            "{workload:10} {pair} {system:8}{}",
+            String::from_iter(shown)
+        ));
+        for (name, value) in figures.iter().filter(|_| pair > 0) {
+            self.0
+                .entry([workload, system, name])
+                .or_default()
+                .push(*value);
+        }
     }
 
     /// One figure of a system in a workload, pair by pair, without the discarded pair.
     pub(super) fn column(&self, workload: &str, system: &str, figure: &str) -> Vec<f64> {
-        let counted = |run: &&Run| run.pair > 0 && run.workload == workload && run.system == system;
-        let mut found: Vec<&Run> = self.runs.iter().filter(counted).collect();
-        found.sort_by_key(|run| run.pair);
-        found
-            .into_iter()
-            .flat_map(|run| &run.figures)
-            .filter(|(name, _)| *name == figure)
-            .map(|(_, value)| *value)
-            .collect()
+        let found = self
+            .0
+            .iter()
+            .find(|(key, _)| **key == [workload, system, figure]);
+        found.map_or(Vec::new(), |(_, values)| values.clone())
     }
 }
 
@@ -94,13 +70,13 @@ pub(super) struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    pub(super) fn new(plan: &'a Plan, client: &'a Path, dir: &'a Path, runs: Runs) -> Self {
+    pub(super) fn new(plan: &'a Plan, client: &'a Path, dir: &'a Path) -> Self {
         Self {
             plan,
             client,
             dir,
             page_cache: PageCache::new(dir),
-            runs,
+            runs: Runs::default(),
         }
     }
 
@@ -114,7 +90,7 @@ impl<'a> Session<'a> {
             self.fill()?;
         }
         until_calm(self.dir)?;
-        let (topic, seconds) = (format!("latency-{pair}"), self.plan.latency_seconds);
+        let (topic, seconds) = (format!("latency-{pair}"), self.plan.seconds);
         let args = ["--rate-mb", "5", "--seconds", &seconds.to_string()];
         let journal = broker.journal()?;
         let (used, said) = measured(broker, || self.open_loop(broker, &topic, &args))?;
@@ -129,18 +105,13 @@ impl<'a> Session<'a> {
         }
         figures.push(("cpu_per_gb", used.cpu / gb(&said)?));
         figures.extend(window.map(|ms| ("window_ms", ms)));
-        let run = Run {
-            workload: "latency",
-            system: broker.system.name(),
-            pair,
-            figures,
-        };
         self.runs
-            .add(run, &json!({"cpu": used.json(), "client": said}))
+            .add([LATENCY, broker.system.name()], pair, &figures);
+        Ok(())
     }
 
     pub(super) fn tail(&mut self, broker: &Broker, pair: usize) -> Result<(), String> {
-        let seconds = self.plan.tail_seconds.to_string();
+        let seconds = self.plan.seconds.to_string();
         let mut run = |consume: &str| {
             self.fill()?;
             let topic = format!("tail-{pair}-{consume}");
@@ -156,24 +127,19 @@ impl<'a> Session<'a> {
             self.delete(broker, &topic, number(&result.1, "bytes")? as u64)?;
             Ok::<_, String>(result)
         };
-        let (alone, load) = run("false")?;
+        let (alone, _) = run("false")?;
         let (followed, said) = run("true")?;
         let gb = gb(&said)?;
-        let run = Run {
-            workload: "tail",
-            system: broker.system.name(),
+        self.runs.add(
+            [TAIL, broker.system.name()],
             pair,
-            figures: vec![
+            &[
                 ("cpu_per_gb", (followed.cpu - alone.cpu) / gb),
                 ("load_cpu_per_gb", alone.cpu / gb),
                 ("fetch_bytes_mean", number(&said, "fetch_bytes_mean")?),
             ],
-        };
-        let raw = json!({
-            "load": {"cpu": alone.json(), "client": load},
-            "followed": {"cpu": followed.json(), "client": said},
-        });
-        self.runs.add(run, &raw)
+        );
+        Ok(())
     }
 
     pub(super) fn fill(&mut self) -> Result<(), String> {
@@ -281,6 +247,15 @@ impl<'a> Session<'a> {
     }
 }
 
+/// What a process has used; times are in seconds.
+pub(super) struct Used {
+    pub(super) cpu: f64,
+    pub(super) user: f64,
+    kernel: f64,
+    /// Bytes that it read and that were not in the page cache.
+    disk_bytes: u64,
+}
+
 /// What the broker used while the work was done, and what the work said.
 pub(super) fn measured(
     broker: &Broker,
@@ -293,9 +268,19 @@ pub(super) fn measured_process(
     pid: u32,
     work: impl FnOnce() -> Result<Value, String>,
 ) -> Result<(Used, Value), String> {
-    let before = Sample::take(pid)?;
+    let (before, read) = (Cpu::of(pid)?, BytesRead::of(pid)?);
     let said = work()?;
-    Ok((Sample::take(pid)?.since(&before), said))
+    let after = Cpu::of(pid)?;
+    let [user, kernel] = after
+        .user_and_system_since(&before)
+        .map(|it| it.as_secs_f64());
+    let used = Used {
+        cpu: after.since(&before).as_secs_f64(),
+        user,
+        kernel,
+        disk_bytes: BytesRead::of(pid)?.from_disk - read.from_disk,
+    };
+    Ok((used, said))
 }
 
 pub(super) fn load_figures(used: &Used, said: &Value) -> Result<Vec<(&'static str, f64)>, String> {
