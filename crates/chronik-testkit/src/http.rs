@@ -1,14 +1,14 @@
-//! HTTP GET, for a node's health and metrics pages.
+//! An HTTP client for a node's pages, console and schema registry.
 //!
 //! Absent: TLS, redirects and chunked bodies. A node sends none of them.
 
-use std::io::{Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
 use crate::Error;
 
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A complete response.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,19 +31,63 @@ impl Response {
     }
 }
 
-/// Requests a path from `host:port`. Any status code is a response, not an error.
-pub fn get(address: &str, path: &str) -> Result<Response, Error> {
-    let exchange = || -> std::io::Result<Response> {
-        let mut stream = TcpStream::connect(address)?;
+/// A connection that stays open between requests, if the server lets it.
+#[derive(Debug)]
+pub struct Connection {
+    address: String,
+    stream: BufReader<TcpStream>,
+}
+
+impl Connection {
+    /// Connects to `host:port`.
+    pub fn open(address: &str) -> io::Result<Self> {
+        let stream = TcpStream::connect(address)?;
+        stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(READ_TIMEOUT))?;
-        let request =
-            format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes())?;
-        let mut text = String::new();
-        stream.read_to_string(&mut text)?;
-        Ok(Response { text })
-    };
-    exchange().map_err(Error::context(format!("GET {address}{path}")))
+        let (address, stream) = (address.to_owned(), BufReader::new(stream));
+        Ok(Self { address, stream })
+    }
+
+    /// `line` is the method and the path, and `headers` has whole lines. Without a `Host` the address is sent.
+    pub fn send(&mut self, line: &str, headers: &str, body: &str) -> io::Result<Response> {
+        let mut request = format!("{line} HTTP/1.1\r\n{headers}");
+        if !request.contains("\r\nHost:") {
+            request += &format!("Host: {}\r\n", self.address);
+        }
+        request += &format!("Content-Length: {}\r\n\r\n{body}", body.len());
+        // A server may respond and close before it has read the whole request.
+        let sent = self.stream.get_mut().write_all(request.as_bytes());
+        read_response(&mut self.stream).map_err(|error| sent.err().unwrap_or(error))
+    }
+}
+
+/// Without a `Content-Length`, the body ends with the connection.
+fn read_response(stream: &mut impl BufRead) -> io::Result<Response> {
+    let mut text = String::new();
+    while !text.ends_with("\r\n\r\n") {
+        if stream.read_line(&mut text)? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    let length = text.lines().find_map(|line| {
+        let line = line.to_ascii_lowercase();
+        line.strip_prefix("content-length:")?.trim().parse().ok()
+    });
+    stream
+        .take(length.unwrap_or(u64::MAX))
+        .read_to_string(&mut text)?;
+    Ok(Response { text })
+}
+
+/// [`Connection::send`] on a connection of its own. Any status code is a response, not an error.
+pub fn send(address: &str, line: &str, headers: &str, body: &str) -> io::Result<Response> {
+    Connection::open(address)?.send(line, &format!("{headers}Connection: close\r\n"), body)
+}
+
+/// Requests a path from `host:port`.
+pub fn get(address: &str, path: &str) -> Result<Response, Error> {
+    send(address, &format!("GET {path}"), "", "")
+        .map_err(Error::context(format!("GET {address}{path}")))
 }
 
 /// Requests a path and returns the body. A status other than 200 is an error.
@@ -63,12 +107,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_response_has_a_status_and_a_body() {
-        let text = "HTTP/1.1 503 Service Unavailable\r\na: b\r\n\r\none\r\n\r\ntwo".to_owned();
-        let response = Response { text };
-        assert_eq!(response.status(), Some(503));
-        assert_eq!(response.body(), "one\r\n\r\ntwo");
-        let text = String::new();
-        assert_eq!(Response { text }.status(), None);
+    fn responses_on_one_connection_are_separated_by_their_lengths() {
+        let text = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n[]HTTP/1.1 503 Unavailable\r\na: b\r\n\r\none\r\n\r\ntwo";
+        let mut stream = text.as_bytes();
+        for expected in [(Some(200), "[]"), (Some(503), "one\r\n\r\ntwo")] {
+            let response = read_response(&mut stream).unwrap();
+            assert_eq!((response.status(), response.body()), expected);
+        }
+        assert!(read_response(&mut stream).is_err());
     }
 }

@@ -5,7 +5,6 @@
 //! - `unused`: memory with the registry off.
 
 mod checking;
-mod http;
 mod serving;
 mod unused;
 mod versions;
@@ -14,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use chronik_client::Connection;
 use chronik_testkit::Reserved;
+use chronik_testkit::http::{self, Response};
 
-use self::http::{Http, Response};
 use self::versions::Versions;
 use super::Part;
 use crate::cli::Cli;
@@ -102,26 +101,28 @@ impl Registry {
         leader.ok_or_else(|| Failure::new(format!("{TOPIC} has no leader")))
     }
 
-    fn connect(&self, node: i32) -> Result<Http, Failure> {
-        Http::connect(self.listeners[index(node) - 1].address)
+    fn connect(&self, node: i32) -> Result<http::Connection, Failure> {
+        let address = self.listeners[index(node) - 1].address.to_string();
+        http::Connection::open(&address).map_err(Failure::io(address))
     }
 
     /// Waits until a node returns the newest schema.
     async fn wait_until_served(&self, node: i32) -> Result<(), Failure> {
         let (id, mut http) = (self.versions.count(), self.connect(node)?);
-        let response = until_available(|| http.get(&format!("/schemas/ids/{id}"))).await?;
+        let response =
+            until_available(|| http.send(&format!("GET /schemas/ids/{id}"), "", "")).await?;
         versions::check(id, &response)
     }
 }
 
 /// Repeats a request while its status is 5xx, the only correct one while the registry has no leader.
 async fn until_available(
-    mut request: impl FnMut() -> Result<Response, Failure>,
+    mut request: impl FnMut() -> std::io::Result<Response>,
 ) -> Result<Response, Failure> {
     let begun = Instant::now();
     loop {
-        let response = request()?;
-        if response.status < 500 || begun.elapsed() > GIVE_UP {
+        let response = request().map_err(Failure::io("a request to the registry"))?;
+        if response.status() < Some(500) || begun.elapsed() > GIVE_UP {
             return Ok(response);
         }
         tokio::time::sleep(POLL_PAUSE).await;

@@ -9,7 +9,7 @@ mod sessions;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use chronik_testkit::http::Response;
-use chronik_testkit::{Addresses, Cluster, Launcher, Node};
+use chronik_testkit::{Addresses, Cluster, Launcher, Node, http};
 use serde_json::{Value, json};
 
 use crate::node::{BINARY, data_dir};
@@ -23,14 +23,8 @@ struct Browser {
 
 impl Browser {
     fn new(node: &Node, headers: &[(&str, &str)]) -> Self {
-        let mut lines: Vec<_> = headers
-            .iter()
-            .map(|(k, v)| format!("{k}: {v}\r\n"))
-            .collect();
-        if headers.iter().all(|(name, _)| *name != "Host") {
-            lines.push(format!("Host: {}\r\n", node.http));
-        }
-        let (address, headers) = (node.http.clone(), lines.concat());
+        let lines = headers.iter().map(|(k, v)| format!("{k}: {v}\r\n"));
+        let (address, headers) = (node.http.clone(), lines.collect());
         Self { address, headers }
     }
 
@@ -46,11 +40,13 @@ impl Browser {
     }
 
     fn send(&self, method: &str, path: &str, body: &str) -> Response {
-        let (headers, length) = (&self.headers, body.len());
-        let request =
-            format!("{method} {path} HTTP/1.1\r\n{headers}Content-Length: {length}\r\n\r\n{body}");
-        let text = String::from_utf8(wire::send(&self.address, request.as_bytes())).unwrap();
-        Response { text }
+        http::send(
+            &self.address,
+            &format!("{method} {path}"),
+            &self.headers,
+            body,
+        )
+        .unwrap()
     }
 
     /// Repeats a request while the cluster says that it is not ready for it.

@@ -3,12 +3,11 @@
 mod damage;
 pub(crate) mod validation;
 
-use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::io;
 
 use chronik_client::Connection;
 use chronik_protocol::generated as m;
-use chronik_testkit::Launcher;
+use chronik_testkit::{Launcher, http};
 use serde_json::{Value, json};
 
 use crate::node::{BINARY, Node, data_dir, field};
@@ -47,18 +46,12 @@ impl Registry {
             Value::Null => String::new(),
             body => body.to_string(),
         };
-        let (headers, length) = (&self.headers, body.len());
-        let request = format!(
-            "{line} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}Content-Length: {length}\r\n\r\n{body}"
-        );
-        let mut socket = TcpStream::connect(&self.address)?;
-        socket.set_read_timeout(Some(wire::READ_MAX))?;
-        socket.write_all(request.as_bytes())?;
-        let mut response = String::new();
-        socket.read_to_string(&mut response)?;
-        let parts = response.split_once("\r\n\r\n");
-        let (head, body) = parts.ok_or(io::ErrorKind::UnexpectedEof)?;
-        Ok((head[9..12].parse().unwrap(), serde_json::from_str(body)?))
+        let headers = format!("Host: localhost\r\n{}", self.headers);
+        let response = http::send(&self.address, line, &headers, &body)?;
+        Ok((
+            response.status().unwrap(),
+            serde_json::from_str(response.body())?,
+        ))
     }
 
     #[track_caller]

@@ -61,7 +61,9 @@ fn look_up(registry: &Registry, node: i32, lookups: u32) -> Result<Latencies, Fa
         let id = (number * ID_STRIDE + node.unsigned_abs()) % registry.versions.count() + 1;
         let path = format!("/schemas/ids/{id}");
         let begun = Instant::now();
-        let response = http.get(&path)?;
+        let response = http
+            .send(&format!("GET {path}"), "", "")
+            .map_err(Failure::io(&path))?;
         times.push(begun.elapsed());
         versions::check(id, &response)?;
     }
@@ -117,8 +119,8 @@ async fn register(
     let schema = versions::schema_member(registry.versions.count() + number);
     let path = format!("/subjects/new-{number}/versions");
     let (mut http, request) = (registry.connect(node)?, format!("{{{schema}}}"));
-    let response = until_available(|| http.post(&path, &request)).await?;
-    let body: serde_json::Value = serde_json::from_str(&response.body).unwrap_or_default();
+    let response = until_available(|| http.send(&format!("POST {path}"), "", &request)).await?;
+    let body: serde_json::Value = serde_json::from_str(response.body()).unwrap_or_default();
     let id = body["id"].as_u64().filter(|id| *id > highest_id);
     id.ok_or_else(|| Failure::new(format!("expected an id above {highest_id}: {response:?}")))
 }

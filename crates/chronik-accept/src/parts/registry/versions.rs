@@ -4,9 +4,9 @@
 
 use bytes::Bytes;
 use chronik_protocol::{BatchBuilder, Codec};
+use chronik_testkit::http::Response;
 use chronik_verify::content::now;
 
-use super::http::Response;
 use crate::Failure;
 
 const PER_SUBJECT: u32 = 10;
@@ -64,7 +64,7 @@ pub(super) fn schema_member(id: u32) -> String {
 
 /// Fails unless the response has the schema of this id.
 pub(super) fn check(id: u32, response: &Response) -> Result<(), Failure> {
-    match response.status == 200 && response.body.contains(&schema_member(id)) {
+    match response.status() == Some(200) && response.body().contains(&schema_member(id)) {
         true => Ok(()),
         false => Err(Failure::new(format!(
             "the lookup of id {id} returned {response:?}"
@@ -102,7 +102,8 @@ mod tests {
         assert_eq!(value["version"], PER_SUBJECT);
         let schema: Value = serde_json::from_str(value["schema"].as_str().unwrap()).unwrap();
         assert_eq!(schema["name"], "Event2");
-        let response = Response { status: 200, body };
+        let text = format!("HTTP/1.1 200 OK\r\n\r\n{body}");
+        let response = Response { text };
         let matching: Vec<u32> = (1..50).filter(|id| check(*id, &response).is_ok()).collect();
         assert_eq!(matching, [id]);
     }

@@ -20,9 +20,13 @@ pub(super) fn allow(admin: &mut Client, user: &str, operation: i8, resource: (i8
 }
 
 fn get(node: &Node, path: &str, authorization: &str) -> String {
-    let request =
-        format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {authorization}\r\n\r\n");
-    String::from_utf8(wire::send(&node.http, request.as_bytes())).unwrap()
+    let (line, headers) = (
+        format!("GET {path}"),
+        format!("Authorization: {authorization}\r\n"),
+    );
+    chronik_testkit::http::send(&node.http, &line, &headers, "")
+        .unwrap()
+        .text
 }
 
 pub(super) fn status(node: &Node, path: &str, authorization: &str) -> u16 {

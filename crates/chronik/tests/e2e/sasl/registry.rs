@@ -57,27 +57,17 @@ fn the_registry_needs_a_login_and_the_permissions_of_the_subjects_topic() {
 
 #[test]
 fn a_login_on_an_open_connection_ends_when_its_user_is_deleted() {
-    use std::io::{BufRead, BufReader, Write};
-
     let dir = data_dir();
     let settings = [("chronik.registry.listener", "127.0.0.1:0")];
     let node = launcher(dir.path(), &settings).start().unwrap();
     let mut admin = log_in(&node, "admin", ADMIN_PASSWORD);
     admin.set_password("app", Some("app-hunter2"));
-    let socket = wire::connect(&Registry::of(&node).address);
-    let mut lines = BufReader::new(&socket).lines().map(Result::unwrap);
-    let mut status = || {
-        let login = basic("app", "app-hunter2");
-        write!(
-            &socket,
-            "GET /subjects HTTP/1.1\r\nAuthorization: {login}\r\n\r\n"
-        )
-        .unwrap();
-        lines.find(|line| line.contains("HTTP/1.1")).unwrap()
-    };
-    assert!(status().ends_with("200 OK") && status().ends_with("200 OK"));
+    let mut open = chronik_testkit::http::Connection::open(&Registry::of(&node).address).unwrap();
+    let login = format!("Authorization: {}\r\n", basic("app", "app-hunter2"));
+    let mut status = || open.send("GET /subjects", &login, "").unwrap().status();
+    assert_eq!([status(), status()], [Some(200); 2]);
     admin.set_password("app", None);
-    assert!(status().ends_with("401 Unauthorized"));
+    assert_eq!(status(), Some(401));
 }
 
 #[test]

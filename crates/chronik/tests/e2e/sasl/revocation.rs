@@ -6,13 +6,9 @@ use super::*;
 
 /// The `Authorization` header of a new console session.
 pub(super) fn console_session(node: &Node, login: &str) -> Option<String> {
-    let request = format!(
-        "POST /api/v1/session HTTP/1.1\r\nHost: localhost\r\nAuthorization: {login}\r\n\
-         Content-Length: 2\r\n\r\n{{}}"
-    );
-    let response = String::from_utf8(wire::send(&node.http, request.as_bytes())).unwrap();
-    let session: serde_json::Value =
-        serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
+    let headers = format!("Authorization: {login}\r\n");
+    let response = chronik_testkit::http::send(&node.http, "POST /api/v1/session", &headers, "{}");
+    let session: serde_json::Value = serde_json::from_str(response.ok()?.body()).ok()?;
     Some(format!("Session {}", session["token"].as_str()?))
 }
 
