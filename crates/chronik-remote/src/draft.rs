@@ -60,7 +60,7 @@ pub enum Resumed {
     Uncut(Draft, Offset),
 }
 
-/// See the module's documentation.
+/// The next manifest, and how far the log has been read for it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Draft {
     manifest: Manifest,
@@ -141,6 +141,7 @@ impl Draft {
             true => (self.position, self.is_changed) = (self.manifest.end(), true),
             false => self.restart(log),
         }
+        self.check_invariants();
     }
 
     /// The records from `offset` on are uploaded again, and all before it stay. `page` has the chunks of
@@ -158,6 +159,7 @@ impl Draft {
             last.end = last.end.min(offset);
         }
         (self.position, self.is_changed) = (manifest.end(), true);
+        self.check_invariants();
     }
 
     /// Sets [`Manifest::may_have_evicted`]. The records that the log has deleted until then stay deleted.
@@ -198,6 +200,7 @@ impl Draft {
             manifest.log_start = start;
             (self.position, self.is_changed) = (self.position.max(start), true);
         }
+        self.check_invariants();
     }
 
     /// Drops the generations whose records retention would have deleted: those below the log's start, and
@@ -260,6 +263,7 @@ impl Draft {
         }
         assert!(position >= self.manifest.end().max(self.position));
         self.position = position;
+        self.check_invariants();
     }
 
     /// Consecutive small chunks that one chunk should replace now.
@@ -299,6 +303,7 @@ impl Draft {
         assert_eq!(replaced, (merged.base, merged.end), "chunks are contiguous");
         chunks.splice(first..end, [merged]);
         self.is_changed = true;
+        self.check_invariants();
     }
 
     /// The chunks that should move to a page now.
@@ -312,6 +317,7 @@ impl Draft {
     pub fn on_page_stored(&mut self, page: Entry) {
         self.manifest.chunks.retain(|chunk| chunk.end > page.end);
         self.manifest.pages.push(page);
+        self.check_invariants();
     }
 
     /// The manifest as it is now.
@@ -329,6 +335,13 @@ impl Draft {
     /// The result of [`Self::to_publish`] is stored.
     pub const fn on_published(&mut self) {
         self.is_changed = false;
+    }
+
+    fn check_invariants(&self) {
+        if chronik_types::IS_DEBUG_BUILD {
+            self.manifest.check_invariants();
+            assert!(self.position >= self.manifest.end(), "{self:?}");
+        }
     }
 }
 

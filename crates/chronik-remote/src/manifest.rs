@@ -156,6 +156,17 @@ impl Manifest {
         pages.find(|it| it.base.max(self.log_start) < offset && offset < it.end)
     }
 
+    /// Panics unless its entries follow each other without a gap, from the log start on.
+    pub(crate) fn check_invariants(&self) {
+        assert_eq!(check_contiguous(self.entries()), Ok(()), "{self:?}");
+        let first = self.entries().next();
+        let has_start = first.is_none_or(|it| (it.base..it.end).contains(&self.log_start));
+        assert!(
+            has_start,
+            "the first entry does not have the log start: {self:?}"
+        );
+    }
+
     /// Of all its batches.
     #[must_use]
     pub fn bytes(&self) -> u64 {

@@ -266,6 +266,30 @@ impl Delivery {
         self.normalize();
     }
 
+    /// Panics unless the window is as every change must leave it.
+    pub fn check_invariants(&self) {
+        let (mut end, mut previous) = (self.start, None::<&Run>);
+        for (&first, run) in &self.runs {
+            assert!(
+                first == end && run.end > first,
+                "the window has a hole at {end}"
+            );
+            let is_acquired = matches!(run.state, State::Acquired { .. });
+            assert!(
+                !is_acquired || run.count > 0,
+                "the delivery of {first} is not counted"
+            );
+            let is_joinable =
+                previous.is_some_and(|it| it.count == run.count && it.state == run.state);
+            assert!(!is_joinable, "the run at {first} continues the one before");
+            assert!(
+                previous.is_some() || !run.is_finished(),
+                "the start has not advanced past {first}"
+            );
+            (end, previous) = (run.end, Some(run));
+        }
+    }
+
     /// The offset after the window.
     fn end(&self) -> i64 {
         self.runs

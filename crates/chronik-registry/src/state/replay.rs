@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use imbl::OrdSet;
 use serde_json::Value;
 
 use super::{Filter, State, Version};
@@ -52,6 +53,46 @@ impl State {
     pub fn mark_damaged(&mut self, offset: i64, reason: &str) {
         self.damage
             .get_or_insert_with(|| describe_loss(offset, reason).into());
+    }
+
+    /// Panics unless the indexes and the counts are those that the versions and settings give. It reads all of them.
+    pub fn check_invariants(&self) {
+        let (mut by_id, mut by_guid, mut referrers) = (OrdSet::new(), OrdSet::new(), OrdSet::new());
+        let mut bytes = ENTRY_BYTES * self.subjects.len();
+        for (subject, versions) in &self.subjects {
+            assert!(!versions.all.is_empty(), "a subject has no version");
+            let live = versions.all.iter().filter(|(_, it)| !it.is_deleted);
+            assert!(
+                live.map(|(number, _)| number).eq(&versions.live),
+                "the live versions"
+            );
+            for (number, version) in &versions.all {
+                let key = &version.key;
+                assert!(
+                    *key == subject.at(*number),
+                    "{key} is stored under another key"
+                );
+                assert!(!self.dropped.contains(key), "{key} is present and dropped");
+                let max_id = self.max_id(&subject.context);
+                assert!(
+                    version.id <= max_id,
+                    "the id of {key} could be given out again"
+                );
+                by_id.insert((version.id, key.clone()));
+                by_guid.extend([version.guid, version.digest].map(|guid| (guid, key.clone())));
+                referrers.extend(version.targets().map(|target| (target, key.clone())));
+                bytes += version_bytes(version);
+            }
+        }
+        bytes += (self.configs.iter())
+            .map(|(scope, it)| config_bytes(scope, it))
+            .sum::<usize>();
+        bytes += self.modes.keys().map(entry_bytes).sum::<usize>();
+        assert_eq!((self.version_count, self.bytes), (by_id.len(), bytes));
+        assert!(self.by_id == by_id, "the index by id");
+        assert!(self.by_guid == by_guid, "the index by GUID");
+        assert!(self.referrers == referrers, "the index of references");
+        assert!(self.ids.values().all(|ids| ids.recorded <= ids.max));
     }
 
     fn track_spelling(&mut self, key: &Key, spelling: &[u8], has_value: bool) {

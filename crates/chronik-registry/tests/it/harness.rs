@@ -72,6 +72,10 @@ impl Registry {
             let offset = self.next_offset;
             self.state
                 .apply(offset, Some(&record.key), record.value.as_deref());
+            // The check reads every version.
+            if self.state.version_count() < 100 {
+                self.state.check_invariants();
+            }
             self.log.push((offset, record));
             self.next_offset += 1;
         }

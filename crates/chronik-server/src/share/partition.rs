@@ -154,6 +154,9 @@ impl SharePartition {
             state.delivery.changes(),
         );
         let result = change(&mut state.delivery, &state.settings);
+        if chronik_types::IS_DEBUG_BUILD {
+            state.delivery.check_invariants();
+        }
         let after = state.delivery.next_offset(&state.settings);
         if after.is_some_and(|after| before.is_none_or(|before| after < before)) {
             state.wake();

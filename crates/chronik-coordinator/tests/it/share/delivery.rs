@@ -457,6 +457,7 @@ impl World {
                 }
             }
         }
+        self.delivery.check_invariants();
         let is_marked = changes.is_some_and(|it| it < self.delivery.changes());
         assert!(
             is_marked || stored(&self.delivery) == before,

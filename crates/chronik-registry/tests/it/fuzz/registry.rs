@@ -81,6 +81,7 @@ fn list(state: &State) -> Value {
 
 fn append(state: &mut State, log: &mut Vec<Record>, record: Record) {
     state.apply(log.len() as i64, Some(&record.key), record.value.as_deref());
+    state.check_invariants();
     log.push(record);
 }
 
@@ -94,6 +95,7 @@ fn compacted(log: &[Record]) -> State {
     for (offset, Record { key, value }) in records() {
         if last[key] == offset && value.is_some() {
             state.apply(offset, Some(key), value.as_deref());
+            state.check_invariants();
         }
     }
     state
