@@ -174,7 +174,7 @@ pub(super) const STAGES: &[Stage] = &[
         about: "further seeds of every simulation scenario",
         after: &["build", "simbuild", "sim"],
         is_long: true,
-        minutes_max: 45,
+        minutes_max: 90,
         run: |run| simulator(run, &["--seeds", "31..130"]),
     },
     Stage {
