@@ -127,6 +127,7 @@ impl FetchSessions {
                 // The client begins anew, and never names this one again.
                 table.remove(&id);
             }
+            self.check_invariants(&table, id);
             return advanced.map(|wanted| Begun {
                 session: Some(id),
                 incremental: true,
@@ -178,7 +179,17 @@ impl FetchSessions {
             _charged: charge,
         };
         table.insert(id, session);
+        self.check_invariants(table, id);
         Some(id)
+    }
+
+    /// Looks only at the session that has changed, so that a fetch does not pay for the others.
+    fn check_invariants(&self, table: &BTreeMap<i32, Session>, changed: i32) {
+        assert!(table.len() <= self.slots, "more fetch sessions than slots");
+        assert!(
+            (table.get(&changed)).is_none_or(|session| changed > 0 && session.epoch > 0),
+            "fetch session {changed} has an id or epoch that asks for a full fetch"
+        );
     }
 
     /// Notes what is answered and drops what has not changed from an incremental answer.
