@@ -42,6 +42,16 @@ const SYSTEM: &[(&str, &[&str])] = &[
 /// The same for programs that only `verify --full` needs.
 const SYSTEM_FULL: &[(&str, &[&str])] = &[("chromium", &["chromium"])];
 
+/// The same for `tests/deploy`. Only CI installs them, because Debian starts the last two as services.
+const SYSTEM_DEPLOY: &[(&str, &[&str])] = &[
+    ("ip", &["iproute2"]),
+    ("openssl", &["openssl"]),
+    ("systemd-analyze", &["systemd"]),
+    ("buildah", &["buildah"]),
+    ("docker-registry", &["docker-registry"]),
+    ("prometheus", &["prometheus"]),
+];
+
 /// Which tests are to be set up.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
@@ -154,7 +164,11 @@ fn note(log: &Path, line: &str) -> Result<(), String> {
 
 /// Installs missing system packages, or names them.
 fn packages(log: &Path, install: bool, is_full: bool) -> Result<(), String> {
-    let wanted = [SYSTEM, if is_full { SYSTEM_FULL } else { &[] }].concat();
+    let wanted = match (is_full, in_ci()) {
+        (false, _) => SYSTEM.to_vec(),
+        (true, false) => [SYSTEM, SYSTEM_FULL].concat(),
+        (true, true) => [SYSTEM, SYSTEM_FULL, SYSTEM_DEPLOY].concat(),
+    };
     let absent = || {
         let missing = wanted.iter().filter(|(program, _)| !installed(program));
         let mut packages: Vec<&str> = missing
