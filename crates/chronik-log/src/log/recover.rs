@@ -696,8 +696,10 @@ impl PartitionLog {
             u64::MAX
         };
         let scan = segment.scan(shared)?;
+        // After a crash every log's tail is read at once, so the disk's bandwidth is the limit.
+        let read_through_max = 64 << 10;
         let greatest_from = |position, mut greatest: Option<(i64, Offset)>| {
-            scan.headers(position, |header, _| {
+            scan.headers_reading_through(read_through_max, position, |header, _| {
                 if greatest.is_none_or(|greatest| header.max_timestamp > greatest.0) {
                     greatest = Some((header.max_timestamp, header.last_offset()));
                 }

@@ -64,13 +64,23 @@ impl SegmentScan {
     /// come with its header. Returns where it stopped.
     pub(super) fn headers(
         &self,
+        position: u64,
+        visit: impl FnMut(&Header, &[u8]) -> bool,
+    ) -> Result<u64, FileError> {
+        /// On a busy disk, reading through such a batch costs less than a wait for the next header.
+        const READ_THROUGH_MAX: usize = 256 << 10;
+        self.headers_reading_through(READ_THROUGH_MAX, position, visit)
+    }
+
+    /// [`Self::headers`], which reads ahead only through batches of up to `batch_bytes_max`.
+    pub(super) fn headers_reading_through(
+        &self,
+        batch_bytes_max: usize,
         mut position: u64,
         mut visit: impl FnMut(&Header, &[u8]) -> bool,
     ) -> Result<u64, FileError> {
         const BLOCK: usize = 4096;
         const READ_MAX: usize = 256 << 10;
-        /// Reading through a batch of up to this size costs less than a wait for the next header.
-        const BATCH_READ_THROUGH_MAX: usize = 256 << 10;
         /// A lookup ends earlier, and reads nothing ahead.
         const LOOKUP_BYTES_MAX: u64 = 128 << 10;
         let (mut bytes, mut read_at) = (Bytes::new(), position);
@@ -89,7 +99,7 @@ impl SegmentScan {
                         return Ok(position);
                     }
                     position += header.size as u64;
-                    if header.size > BATCH_READ_THROUGH_MAX {
+                    if header.size > batch_bytes_max {
                         small_since = position;
                     }
                     want = BLOCK;
