@@ -119,6 +119,9 @@ async fn start_quiet(
     let environment = [
         ("CHRONIK_JOURNAL_FILE_BYTES", &*journal.to_string()),
         ("CHRONIK_CHECKPOINT_MAX_BYTES", "1099511627776"),
+        // Large batches would pass the journal by and never fill it; files for bursts are work too.
+        ("CHRONIK_JOURNAL_BYPASS_BYTES", "0"),
+        ("CHRONIK_JOURNAL_BURST_BYTES", "0"),
     ];
     let node = setup.node(data, at, &environment).start()?;
     create(&node, |_| Vec::new()).await?;

@@ -114,10 +114,11 @@ pub(super) fn logins(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let settings = [
         ("CHRONIK_ADMIN_PASSWORD", PASSWORD),
         ("CHRONIK_SASL_ENABLED_MECHANISMS", "SCRAM-SHA-512,PLAIN"),
+        ("CHRONIK_HTTP_METRICS_OPEN", "true"),
     ];
     let mut launcher = setup.node(folder.path(), &at, &settings);
     let address = at.address.to_string();
-    let _node = launcher
+    let node = launcher
         .listen(format!("SASL_PLAINTEXT://{address}"))
         .start()?;
     let password = folder.path().join("password");
@@ -132,10 +133,16 @@ pub(super) fn logins(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         &format!("--sasl-password-file={}", password.display()),
     ];
     let (mut latencies, mut rates) = ([Vec::new(), Vec::new()], Vec::new());
+    let produced = || node.metrics()?.sum("chronik_produced_bytes");
     for kind in interleaved(2, pairs) {
+        let before = produced()?;
         let measured = std::thread::scope(|scope| {
             let load = scope.spawn(|| produce(setup, &address, &load));
             if kind == 1 {
+                // The flood begins in the warm-up; before it, the load's own logins would queue behind it.
+                while produced()? == before && !load.is_finished() {
+                    std::thread::sleep(Duration::from_millis(20));
+                }
                 rates.push(block_on(fail_logins(&address, || load.is_finished()))?);
             }
             load.join().expect("the load does not panic")

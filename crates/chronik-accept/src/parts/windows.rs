@@ -2,6 +2,7 @@
 //! journal is compared with the windows the node counts itself. The same trace bounds the system calls
 //! of a produce request.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -179,12 +180,22 @@ impl Drop for Strace {
 }
 
 /// Syncs of the journal and of other files; a call that was interrupted in the trace counts once.
+/// A file that is being filled with zeros is not yet a part of the journal.
 fn syncs(trace: &str) -> (u64, u64) {
-    let calls = trace
-        .lines()
-        .filter(|line| line.contains("fdatasync(") || line.contains("fsync("));
-    let (journal, other): (Vec<&str>, Vec<&str>) = calls.partition(|c| c.contains("/journal/"));
-    (journal.len() as u64, other.len() as u64)
+    let (mut journal, mut other, mut is_zeroed) = (0, 0, BTreeMap::new());
+    for line in trace.lines() {
+        let file = line.split(['<', '>']).nth(1).unwrap_or_default();
+        if line.contains("pwritev(") {
+            let data = line.split('"').nth(1).unwrap_or_default();
+            is_zeroed.insert(file, data.starts_with(r"\0\0\0\0"));
+        } else if line.contains("fdatasync(") || line.contains("fsync(") {
+            match file.contains("/journal/") && is_zeroed.get(file) != Some(&true) {
+                true => journal += 1,
+                false => other += 1,
+            }
+        }
+    }
+    (journal, other)
 }
 
 /// Calls on sockets and files. Waiting and waking are left out: their number depends on timing.
@@ -208,6 +219,15 @@ mod tests {
         assert_eq!(syncs(trace), (2, 1));
         let waking = "7 write(4<anon_inode:[eventfd]>, \"\", 8) = 8\n";
         assert_eq!(io_calls(&format!("{trace}{waking}")), 3);
+    }
+
+    #[test]
+    fn a_journal_file_counts_once_it_gets_frames_instead_of_zeros() {
+        let trace = r#"7 pwritev(9</d/journal/2>, [{iov_base="\0\0\0\0\0"..., iov_len=9}], 1, 0) = 9
+                       7 fdatasync(9</d/journal/2>) = 0
+                       7 pwritev(9</d/journal/2>, [{iov_base="CHJF\0"..., iov_len=9}], 1, 0) = 9
+                       7 fdatasync(9</d/journal/2>) = 0"#;
+        assert_eq!(syncs(trace), (1, 1));
     }
 
     #[test]
