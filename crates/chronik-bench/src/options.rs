@@ -196,6 +196,7 @@ impl Options {
             unknown_topic_patience: self.timeout,
             backoff_min: Duration::from_millis(10),
             backoff_max: Duration::from_millis(100),
+            ..ClientOptions::default()
         }
     }
 }

@@ -34,7 +34,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(20);
 const UPLOAD_BYTES_PER_SECOND_MIN: usize = 128 << 10;
 /// S3 closes a connection that is idle for 20 seconds.
 const IDLE_MAX: Duration = Duration::from_secs(15);
-const IDLE_CONNECTIONS_MAX: usize = 32;
+const IDLE_CONNECTIONS_MAX: usize = 128;
 const RESPONSE_BYTES_MAX: usize = 1 << 30;
 const METADATA_HOSTS: [&str; 3] = [
     "169.254.169.254",

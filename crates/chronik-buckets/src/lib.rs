@@ -16,8 +16,9 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use chronik_io::fs::IoFuture;
-use chronik_io::store::{Bucket, ObjectStore, Store, StoreUrl};
+use chronik_io::store::{Bucket, ObjectStore, Store, StoreUrl, Visitor};
 use chronik_io::sync::Mutex;
+use futures_util::TryStreamExt;
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStoreExt};
 use tokio::runtime::Handle;
@@ -163,6 +164,18 @@ impl ObjectStore for BucketStore {
                 .filter_map(Path::filename)
                 .map(str::to_owned)
                 .collect())
+        })
+    }
+
+    fn scan(&self, prefix: &str, mut visit: Visitor) -> IoFuture<()> {
+        self.run(prefix, async move |client, path| {
+            let (mut objects, depth) = (client.list(Some(&path)), path.parts().count() + 1);
+            while let Some(object) = objects.try_next().await? {
+                let is_direct = object.location.parts().count() == depth;
+                let name = object.location.filename().filter(|_| is_direct);
+                name.into_iter().for_each(&mut visit);
+            }
+            Ok(())
         })
     }
 

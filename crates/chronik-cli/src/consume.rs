@@ -10,11 +10,16 @@ mod printer;
 mod selection;
 mod share;
 
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
 use std::time::Duration;
 
-use chronik_client::{Client, ClientOptions, Fetcher, FetcherOptions, PartitionRange, Start, Stop};
+use chronik_client::{
+    Client, ClientError, ClientOptions, Fetcher, FetcherOptions, PartitionRange, Start, Stop,
+};
+use chronik_io::sync::Mutex;
 use chronik_io::{Clock, ExitCode};
-use chronik_types::{IsolationLevel, Offset, PartitionId, Timestamp};
+use chronik_types::{ErrorCode, IsolationLevel, Offset, PartitionId, Timestamp};
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 
@@ -403,7 +408,11 @@ async fn read(
     topics.sort();
     topics.dedup();
     let target = cluster::target(args)?;
-    let client = cluster::connect_to(&target, ClientOptions::default()).await?;
+    let options = ClientOptions {
+        on_retry: warn_of_storage_error,
+        ..ClientOptions::default()
+    };
+    let client = cluster::connect_to(&target, options).await?;
     Box::pin(printer.selection.connect(args, &target)).await?;
     let mut selected = Vec::new();
     for topic in &topics {
@@ -438,6 +447,22 @@ async fn read(
         }
     }
     Ok(END)
+}
+
+/// Once for each partition. The read may otherwise wait in silence until its timeout.
+fn warn_of_storage_error(error: &ClientError) {
+    static WARNED: LazyLock<Mutex<BTreeSet<String>>> = LazyLock::new(Mutex::default);
+    if let ClientError::Refused {
+        code: ErrorCode::KafkaStorageError,
+        subject,
+        ..
+    } = error
+        && WARNED.lock().insert(subject.clone())
+    {
+        output::note(&format!(
+            "chronik: warning: cannot read {subject}: KAFKA_STORAGE_ERROR; retrying. `chronik cluster status` shows the cause"
+        ));
+    }
 }
 
 /// The ranges to read. With `--last` it prints those records, and only newer ones are left.

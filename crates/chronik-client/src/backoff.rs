@@ -15,6 +15,7 @@ use crate::ClientError;
 pub(crate) struct Backoff {
     pub(crate) min: Duration,
     pub(crate) max: Duration,
+    pub(crate) on_retry: fn(&ClientError),
 }
 
 /// One operation being tried.
@@ -56,6 +57,7 @@ impl Retry {
             return Err(ClientError::GaveUp { after, last });
         }
         tracing::debug!(%error, wait = ?self.wait, "trying again");
+        (self.backoff.on_retry)(&error);
         tokio::time::sleep(self.wait).await;
         self.wait = (self.wait * 2).min(self.backoff.max);
         Ok(())
@@ -70,6 +72,7 @@ mod tests {
         let backoff = Backoff {
             min: Duration::from_millis(100),
             max: Duration::from_millis(400),
+            on_retry: |_| {},
         };
         Retry::new(&Clock::real(), backoff, Duration::from_millis(patience))
     }

@@ -86,6 +86,8 @@ pub struct ClientOptions {
     pub backoff_min: Duration,
     /// The longest wait between two tries.
     pub backoff_max: Duration,
+    /// Called with each error after which a call is tried again.
+    pub on_retry: fn(&ClientError),
 }
 
 impl Default for ClientOptions {
@@ -97,6 +99,7 @@ impl Default for ClientOptions {
             unknown_topic_patience: Duration::from_secs(1),
             backoff_min: Duration::from_millis(50),
             backoff_max: Duration::from_secs(1),
+            on_retry: |_| {},
         }
     }
 }
@@ -265,6 +268,7 @@ impl Client {
         Backoff {
             min: self.options().backoff_min,
             max: self.options().backoff_max,
+            on_retry: self.options().on_retry,
         }
     }
 

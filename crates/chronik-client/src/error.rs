@@ -139,6 +139,15 @@ pub enum ClientError {
         /// How.
         error: BatchError,
     },
+    /// Java's consumer and librdkafka would take a response's list of aborted transactions differently.
+    AbortedList {
+        /// The topic.
+        topic: String,
+        /// The partition.
+        partition: PartitionId,
+        /// The first batch that only one of them would skip.
+        offset: Offset,
+    },
     /// Tried again until the time for it was over.
     GaveUp {
         /// For how long.
@@ -202,6 +211,7 @@ impl ClientError {
             | Self::UnknownPartition { .. }
             | Self::OffsetOutOfRange { .. }
             | Self::Batch { .. }
+            | Self::AbortedList { .. }
             | Self::GaveUp { .. }
             | Self::EarlierFailed
             | Self::Stopped => false,
@@ -237,6 +247,7 @@ impl ClientError {
             | Self::NoLeader { .. }
             | Self::OffsetOutOfRange { .. }
             | Self::Batch { .. }
+            | Self::AbortedList { .. }
             | Self::EarlierFailed
             | Self::Stopped => false,
         }
@@ -311,6 +322,14 @@ impl fmt::Display for ClientError {
             } => write!(
                 f,
                 "cannot read {topic}-{partition} at offset {offset}: {error}"
+            ),
+            Self::AbortedList {
+                topic,
+                partition,
+                offset,
+            } => write!(
+                f,
+                "Java's consumer and librdkafka disagree on whether offset {offset} of {topic}-{partition} is aborted"
             ),
             Self::GaveUp { after, last } => write!(f, "gave up after {after:.1?}: {last}"),
             Self::EarlierFailed => f.write_str("an earlier record of the partition failed"),

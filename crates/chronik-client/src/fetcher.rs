@@ -52,6 +52,9 @@ pub struct FetcherOptions {
     pub isolation: IsolationLevel,
     /// Whether markers and aborted records are returned too. [`Fetcher::transaction`] tells them apart.
     pub shows_transactions: bool,
+    /// Whether a response fails with [`ClientError::AbortedList`] if Java's consumer and librdkafka would skip
+    /// different records of it.
+    pub checks_aborted_list: bool,
 }
 
 impl Default for FetcherOptions {
@@ -66,6 +69,7 @@ impl Default for FetcherOptions {
             headers_max: None,
             isolation: IsolationLevel::ReadUncommitted,
             shows_transactions: false,
+            checks_aborted_list: false,
         }
     }
 }

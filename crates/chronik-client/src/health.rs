@@ -7,7 +7,7 @@
 //! behind. A remark does not: a long transaction, topics that were made with one replica, clocks that differ, a
 //! node that only this machine cannot reach, or that follows the metadata and is no broker, an unfinished
 //! upgrade. Nor does a warning: too few voters, a budget near its end, a clock so far off that its node deletes
-//! nothing by time.
+//! nothing by time, a node that has no store for the backup yet.
 
 mod backup;
 mod budgets;
@@ -26,7 +26,7 @@ use chronik_types::{NodeId, PartitionId};
 use self::voters::single_point_of_failure;
 use crate::{QuorumReplica, ReplicatedPartition};
 
-pub use self::backup::backup_problems;
+pub use self::backup::{backup_problems, backup_warnings};
 pub use self::levels::Levels;
 pub use self::overview::{Node, Overview};
 pub use self::status::{CONTROLLER, Status, drain, moved_bytes};
@@ -156,6 +156,7 @@ impl Health {
         }
         health.problems.extend(transactions::hanging(overview));
         (health.problems).extend(overview.operations.iter().flat_map(backup_problems));
+        (health.warnings).extend(overview.operations.iter().flat_map(backup_warnings));
         health.warnings.extend(single_point_of_failure(overview));
         health.warnings.extend(suspended_deletions(overview));
         budgets::add_to(&mut health, overview);

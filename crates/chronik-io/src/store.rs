@@ -15,6 +15,9 @@ use percent_encoding::percent_decode_str;
 
 use crate::fs::IoFuture;
 
+/// Takes the names of a listing one by one.
+pub type Visitor = Box<dyn FnMut(&str) + Send>;
+
 /// Every listing has all objects whose [`ObjectStore::put`] has ended. No error contains a secret.
 pub trait ObjectStore: fmt::Debug + Send + Sync {
     /// Stores the concatenated parts durably. A reader sees all of them, or no object. After an error the
@@ -24,6 +27,14 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
     fn get(&self, key: &str, range: Range<u64>) -> IoFuture<Bytes>;
     /// The next part of each key that begins with `prefix` and a `/`, in any order.
     fn list(&self, prefix: &str) -> IoFuture<Vec<String>>;
+    /// As [`Self::list`] for a prefix that has only objects, without holding all names in memory.
+    fn scan(&self, prefix: &str, mut visit: Visitor) -> IoFuture<()> {
+        let listed = self.list(prefix);
+        Box::pin(async move {
+            listed.await?.iter().for_each(|name| visit(name));
+            Ok(())
+        })
+    }
     /// A missing object is no error.
     fn delete(&self, key: &str) -> IoFuture<()>;
     /// Removes what interrupted writes have left directly below `prefix`, which no listing shows. With

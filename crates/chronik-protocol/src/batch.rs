@@ -34,7 +34,7 @@ pub use header::{
     set_max_timestamp, set_producer,
 };
 pub use recompress::recompress;
-pub use record::{Record, RecordHeader, RecordIter};
+pub use record::{Record, RecordHeader, RecordIter, is_abort_marker};
 pub use retain::{StoredRecord, for_each_record, retain, without_records};
 pub use rewrite::rewrite_demand;
 pub use stream::read_demand;

@@ -9,19 +9,29 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use chronik_io::store::{ObjectStore, Store};
+use chronik_io::sync::Mutex;
+use chronik_io::task;
 use chronik_protocol::BatchIter;
 use chronik_types::codec::DecodeError;
 use chronik_types::{
     ClusterId, CollectBTree, NodeId, Offset, PartitionId, Timestamp, TopicId, Uuid,
 };
 use chronik_variants::BrokenVariant;
+use futures_util::{StreamExt, TryStreamExt, stream};
 
+use crate::aborted::{Aborted, AbortedSet};
 use crate::chunk::ChunkBuilder;
+use crate::horizon::Mark;
 use crate::manifest::{Entry, Manifest, Name, Page};
 use crate::object::{Folder, Object, Place, Version, seal, unseal};
 
 pub(crate) const CHUNKS: &str = "chunks";
 pub(crate) const PAGES: &str = "pages";
+/// The small objects of one partition that are read or deleted side by side.
+pub(crate) const REQUESTS_AT_ONCE: usize = 32;
+const MERGE_READS_AT_ONCE: usize = 8;
+/// More names are sorted on a thread of the pool.
+const SORTED_HERE_MAX: usize = 16 << 10;
 
 /// Where the [`CHUNKS`] or [`PAGES`] of a partition are, within the cluster's part.
 pub(crate) fn prefix_of((topic, partition): Place, kind: &str) -> String {
@@ -67,8 +77,10 @@ impl std::error::Error for ArchiveError {}
 /// The requests of an [`Archive`] so far.
 #[derive(Debug, Default)]
 pub struct Counters {
-    /// Objects written.
+    /// Attempts to write an object.
     pub puts: AtomicU64,
+    /// Those that have succeeded.
+    pub stored: AtomicU64,
     /// Objects or ranges read.
     pub gets: AtomicU64,
     /// Listings.
@@ -79,6 +91,25 @@ pub struct Counters {
     pub put_bytes: AtomicU64,
     /// Of all responses to reads.
     pub get_bytes: AtomicU64,
+}
+
+/// The ids of a store. It has several if nodes have created one at the same time.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct StoreIds(BTreeSet<Uuid>);
+
+impl StoreIds {
+    /// The one that stands for the store.
+    #[must_use]
+    pub fn least(&self) -> Option<Uuid> {
+        self.0.first().copied()
+    }
+
+    /// Fails unless this is the store that a tiered topic's `id` names.
+    pub fn check(&self, id: Uuid) -> Result<(), String> {
+        self.0.contains(&id).then_some(()).ok_or_else(|| {
+            format!("its evicted records are in the store with the id {id}, which is not at chronik.remote.url")
+        })
+    }
 }
 
 /// The clusters that have a catalog in a store.
@@ -155,6 +186,7 @@ impl Archive {
         self.counters.puts.fetch_add(1, Relaxed);
         let stored = self.store.put(key, parts).await;
         stored.map_err(|error| self.error(key, Cause::Store(error.to_string())))?;
+        self.counters.stored.fetch_add(1, Relaxed);
         self.counters.put_bytes.fetch_add(bytes as u64, Relaxed);
         Ok(())
     }
@@ -199,6 +231,41 @@ impl Archive {
         Ok((names.iter().filter_map(|name| name.parse().ok())).collect_btree())
     }
 
+    /// The [`CHUNKS`] or [`PAGES`] of a partition, sorted. Each takes 16 bytes, also while they are listed.
+    pub(crate) async fn names(
+        &self,
+        place: Place,
+        kind: &str,
+        expected: usize,
+    ) -> Result<Vec<Name>, ArchiveError> {
+        let prefix = format!("{}/{}", self.cluster, prefix_of(place, kind));
+        let names = Arc::new(Mutex::new(Vec::<Name>::with_capacity(expected)));
+        let found = Arc::clone(&names);
+        let visit = move |name: &str| {
+            let mut found = found.lock();
+            if found.len() == found.capacity() {
+                let more = found.len() / 8 + 16;
+                found.reserve_exact(more);
+            }
+            found.extend(name.parse::<Name>());
+        };
+        self.counters.lists.fetch_add(1, Relaxed);
+        let scanned = self.store.scan(&prefix, Box::new(visit)).await;
+        scanned.map_err(|error| self.error(&prefix, Cause::Store(error.to_string())))?;
+        let mut names = std::mem::take(&mut *names.lock());
+        let is_long = names.len() > SORTED_HERE_MAX;
+        let sort = move || {
+            names.sort_unstable();
+            names.dedup();
+            names
+        };
+        Ok(if is_long {
+            task::blocking(sort).await
+        } else {
+            sort()
+        })
+    }
+
     /// The topics that have objects.
     pub async fn topics(&self) -> Result<BTreeSet<Uuid>, ArchiveError> {
         self.list("topics").await
@@ -214,6 +281,12 @@ impl Archive {
     pub async fn horizon(&self) -> Result<Timestamp, ArchiveError> {
         let marks = self.versions(Folder::Horizon).await?;
         Ok(marks.iter().map(|it| it.time).max().unwrap_or_default())
+    }
+
+    /// Stores the mark of a horizon, before anything is deleted by it. `suffix` is random.
+    pub async fn mark(&self, horizon: Timestamp, suffix: u64) -> Result<(), ArchiveError> {
+        let version = Version::after(None, 0, horizon, suffix);
+        self.put(Folder::Horizon, version, &Mark).await
     }
 
     /// `key` lies within the cluster's part.
@@ -273,9 +346,9 @@ impl Archive {
         }
     }
 
-    /// All ids of the store. It has several if nodes have created one at the same time.
-    pub async fn store_ids(&self) -> Result<BTreeSet<Uuid>, ArchiveError> {
-        self.list("id").await
+    /// All ids of the store.
+    pub async fn store_ids(&self) -> Result<StoreIds, ArchiveError> {
+        self.list("id").await.map(StoreIds)
     }
 
     /// The nodes that have written an index.
@@ -293,16 +366,16 @@ impl Archive {
         }
     }
 
-    /// As [`Self::store_ids`], but a store without one gets `random`. The least stands for the store.
-    pub async fn ensure_id(&self, random: Uuid) -> Result<BTreeSet<Uuid>, ArchiveError> {
+    /// As [`Self::store_ids`], but a store without one gets `random`.
+    pub async fn ensure_id(&self, random: Uuid) -> Result<StoreIds, ArchiveError> {
         let ids = self.store_ids().await?;
-        if !ids.is_empty() {
+        if !ids.0.is_empty() {
             return Ok(ids);
         }
         let key = format!("{}/id/{random}", self.cluster);
         self.put_parts(&key, Vec::new()).await?;
         let mut ids = self.store_ids().await?;
-        ids.insert(random);
+        ids.0.insert(random);
         Ok(ids)
     }
 
@@ -313,8 +386,8 @@ impl Archive {
         chunk: ChunkBuilder,
     ) -> Result<Entry, ArchiveError> {
         let (mut entry, mut parts, mut footer) = (chunk.entry, chunk.parts, chunk.footer);
+        footer.aborted = AbortedSet::new(footer.aborted).entries().to_vec();
         footer.aborted.sort();
-        footer.aborted.dedup();
         let key = self.entry_key(place, CHUNKS, &entry);
         let footer = seal(&key, &footer);
         entry.footer_bytes = u32::try_from(footer.len()).expect("a footer is below 4 GiB");
@@ -344,26 +417,49 @@ impl Archive {
         }
     }
 
-    /// Copies the batches of a stored chunk that end after `from` into a new one.
-    pub async fn copy_chunk(
+    /// One chunk with those batches of consecutive chunks that end after `from`. An error comes with its chunk.
+    pub async fn merge(
         &self,
         place: Place,
-        (entry, from): (&Entry, Offset),
-        into: &mut ChunkBuilder,
-    ) -> Result<(), ArchiveError> {
-        let mut reader = self.open_chunk(place, entry, from).await?;
-        let mut aborted = reader.aborted().to_vec();
-        if BrokenVariant::MergeDropsAborts.is_active() {
-            aborted.clear();
+        run: &[Entry],
+        from: Offset,
+        suffix: u64,
+    ) -> Result<ChunkBuilder, (Entry, ArchiveError)> {
+        let mut merged = ChunkBuilder::new(run[0].base, suffix);
+        let reads = run.iter().map(|chunk| self.read_chunk(place, chunk, from));
+        let mut reads = stream::iter(reads.collect::<Vec<_>>()).buffered(MERGE_READS_AT_ONCE);
+        for chunk in run {
+            let read = reads.next().await.expect("each chunk is read");
+            let (parts, mut aborted) = read.map_err(|error| (*chunk, error))?;
+            // After a loss of records, other records may follow than those that its footer knew.
+            aborted.retain(|entry| entry.first_offset < chunk.end);
+            if Some(chunk) != run.last() {
+                (aborted.iter_mut())
+                    .for_each(|entry| entry.last_offset = entry.last_offset.min(chunk.end));
+            }
+            if !BrokenVariant::MergeDropsAborts.is_active() {
+                merged.footer.aborted.extend(aborted);
+            }
+            parts.into_iter().for_each(|part| merged.push(part, []));
+            merged.entry.end = chunk.end;
         }
+        Ok(merged)
+    }
+
+    /// The batches of a chunk that end after `from`, and its aborted transactions.
+    async fn read_chunk(
+        &self,
+        place: Place,
+        chunk: &Entry,
+        from: Offset,
+    ) -> Result<(Vec<Bytes>, Vec<Aborted>), ArchiveError> {
+        let (mut reader, mut parts) = (self.open_chunk(place, chunk, from).await?, Vec::new());
         while let Some(batches) = reader.next().await? {
             let mut headers = BatchIter::new(&batches).map_while(Result::ok);
-            if let Some((at, _)) = headers.find(|(_, it)| it.next_offset() > from.get()) {
-                into.push(batches.slice(at..), std::mem::take(&mut aborted));
-            }
+            let first = headers.find(|(_, header)| header.next_offset() > from.get());
+            parts.extend(first.map(|(at, _)| batches.slice(at..)));
         }
-        into.entry.end = entry.end;
-        Ok(())
+        Ok((parts, reader.aborted().entries().to_vec()))
     }
 
     /// The chunks of a manifest that end after `from` and its log start, with those of its pages.
@@ -374,19 +470,42 @@ impl Archive {
         from: Offset,
     ) -> Result<Vec<Entry>, ArchiveError> {
         let (from, mut chunks) = (from.max(manifest.log_start), Vec::new());
-        for entry in manifest.pages.iter().filter(|page| page.end > from) {
-            chunks.extend(self.page(place, entry).await?.0);
+        let pages = manifest.pages.iter().filter(|page| page.end > from);
+        let reads: Vec<_> = pages.map(|page| Box::pin(self.page(place, page))).collect();
+        let mut reads = stream::iter(reads).buffered(REQUESTS_AT_ONCE);
+        while let Some(page) = reads.try_next().await? {
+            chunks.extend(page.0);
         }
         chunks.extend(&manifest.chunks);
         chunks.retain(|chunk| chunk.end > from);
         Ok(chunks)
     }
 
+    /// The chunk of a manifest that has an offset, if any.
+    pub async fn chunk_at(
+        &self,
+        place: Place,
+        manifest: &Manifest,
+        offset: Offset,
+    ) -> Result<Option<Entry>, ArchiveError> {
+        let ends_after = |entry: &&Entry| entry.end > offset;
+        match manifest.pages.iter().find(ends_after) {
+            Some(page) => Ok(self
+                .page(place, page)
+                .await?
+                .0
+                .iter()
+                .find(ends_after)
+                .copied()),
+            None => Ok(manifest.chunks.iter().find(ends_after).copied()),
+        }
+    }
+
     /// Fails for the first chunk of a manifest that the store does not list.
     pub async fn find_chunks(&self, place: Place, manifest: &Manifest) -> Result<(), ArchiveError> {
         let chunks = self.chunks(place, manifest, Offset::ZERO).await?;
-        let listed: BTreeSet<Name> = self.list(&prefix_of(place, CHUNKS)).await?;
-        match chunks.iter().find(|chunk| !listed.contains(&chunk.name())) {
+        let listed = self.names(place, CHUNKS, chunks.len()).await?;
+        match (chunks.iter()).find(|chunk| listed.binary_search(&chunk.name()).is_err()) {
             Some(lost) => Err(self.error(&self.entry_key(place, CHUNKS, lost), Cause::Missing)),
             None => Ok(()),
         }

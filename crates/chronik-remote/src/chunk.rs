@@ -12,6 +12,7 @@ use chronik_protocol::BatchIter;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{LeaderEpoch, Offset, ProducerId, Timestamp};
 
+use crate::aborted::Aborted;
 use crate::manifest::Entry;
 use crate::object::{Object, checksum, read_time, write_time};
 
@@ -35,15 +36,12 @@ impl Default for Sizes {
     }
 }
 
-/// An aborted transaction that overlaps a chunk.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Aborted {
-    /// Its first record.
-    pub first_offset: Offset,
-    /// Its marker, which may lie beyond the chunk.
-    pub last_offset: Offset,
-    /// Its producer.
-    pub producer_id: ProducerId,
+impl Sizes {
+    /// The size of a chunk that tests whether the store takes writes again.
+    #[must_use]
+    pub const fn probe_bytes(self) -> u64 {
+        self.chunk_bytes.div_ceil(256)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -140,6 +138,18 @@ impl ChunkBuilder {
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.entry.bytes
+    }
+
+    /// The offset after its last batch, or else its base.
+    #[must_use]
+    pub const fn end(&self) -> Offset {
+        self.entry.end
+    }
+
+    /// The random end of its key.
+    #[must_use]
+    pub const fn suffix(&self) -> u64 {
+        self.entry.suffix
     }
 
     /// Adds whole, verified batches, and the aborted transactions that overlap them.

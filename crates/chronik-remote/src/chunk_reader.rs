@@ -9,8 +9,9 @@ use chronik_protocol::BatchIter;
 use chronik_types::codec::DecodeError;
 use chronik_types::{Offset, Timestamp};
 
+use crate::aborted::AbortedSet;
 use crate::archive::{Archive, ArchiveError, CHUNKS};
-use crate::chunk::{Aborted, Block, Footer};
+use crate::chunk::{Block, Footer};
 use crate::manifest::Entry;
 use crate::object::{Place, checksum, unseal};
 
@@ -22,7 +23,8 @@ const READ_BYTES: u64 = 1 << 20;
 pub struct ChunkIndex {
     key: String,
     entry: Entry,
-    footer: Footer,
+    blocks: Vec<Block>,
+    aborted: AbortedSet,
 }
 
 /// Consecutive blocks of a chunk.
@@ -30,6 +32,8 @@ pub struct ChunkIndex {
 pub struct Span {
     blocks: Range<usize>,
     positions: Range<u64>,
+    /// The offset with which it begins.
+    pub first: Offset,
     /// The offset with which the next span or chunk begins.
     pub end: Offset,
 }
@@ -54,14 +58,17 @@ impl ChunkIndex {
     }
 
     fn block_of(&self, offset: Offset) -> usize {
-        let later = (self.footer.blocks).partition_point(|it| it.first_offset <= offset);
+        let later = self.blocks.partition_point(|it| it.first_offset <= offset);
         later.saturating_sub(1)
     }
 
     fn span_of(&self, blocks: Range<usize>) -> Span {
-        let all = &self.footer.blocks;
+        let all = &self.blocks;
         let (start, next) = (bytes_of(&all[..blocks.start]), all.get(blocks.end));
         Span {
+            first: all
+                .get(blocks.start)
+                .map_or(self.entry.base, |block| block.first_offset),
             positions: start..start + bytes_of(&all[blocks.clone()]),
             end: next.map_or(self.entry.end, |it| it.first_offset.min(self.entry.end)),
             blocks,
@@ -71,7 +78,7 @@ impl ChunkIndex {
     /// About `bytes` from the block with `from` on. A small rest of the chunk is included, which saves a request.
     #[must_use]
     pub fn span(&self, from: Offset, bytes: u64) -> Span {
-        let (first, all) = (self.block_of(from), &self.footer.blocks);
+        let (first, all) = (self.block_of(from), &self.blocks);
         let (mut end, mut taken, rest) = (first, 0, bytes_of(&all[first..]));
         while let Some(block) = all.get(end)
             && (taken < bytes.max(1) || rest < bytes + bytes / 2)
@@ -83,7 +90,7 @@ impl ChunkIndex {
 
     /// The blocks from the one with `from` on that have a timestamp of at least `time`, one by one.
     pub fn spans_since(&self, from: Offset, time: Timestamp) -> impl Iterator<Item = Span> {
-        let blocks = self.footer.blocks.iter().enumerate();
+        let blocks = self.blocks.iter().enumerate();
         (blocks.skip(self.block_of(from)))
             .filter(move |(_, block)| block.max_timestamp >= time)
             .map(|(at, _)| self.span_of(at..at + 1))
@@ -91,13 +98,13 @@ impl ChunkIndex {
 
     /// The aborted transactions that overlap the chunk.
     #[must_use]
-    pub fn aborted(&self) -> &[Aborted] {
-        &self.footer.aborted
+    pub const fn aborted(&self) -> &AbortedSet {
+        &self.aborted
     }
 
     fn checked(&self, span: &Span, mut bytes: Bytes) -> Result<Bytes, DecodeError> {
         let mut rest = &bytes[..];
-        for block in &self.footer.blocks[span.blocks.clone()] {
+        for block in &self.blocks[span.blocks.clone()] {
             let batches = rest.split_off(..block.bytes as usize).unwrap_or_default();
             if checksum([batches]) != block.crc {
                 return Err(DecodeError::Invalid { what: "checksum" });
@@ -128,8 +135,13 @@ impl Archive {
         if bytes_of(&footer.blocks) != entry.bytes {
             return Err(self.undecodable(&key, DecodeError::Invalid { what: "size" }));
         }
-        let entry = *entry;
-        Ok((batches, ChunkIndex { key, entry, footer }))
+        let index = ChunkIndex {
+            key,
+            entry: *entry,
+            blocks: footer.blocks,
+            aborted: AbortedSet::new(footer.aborted),
+        };
+        Ok((batches, index))
     }
 
     /// Reads and checks a chunk's footer.
@@ -180,7 +192,7 @@ pub struct ChunkReader<'a> {
 impl ChunkReader<'_> {
     /// See [`ChunkIndex::aborted`].
     #[must_use]
-    pub fn aborted(&self) -> &[Aborted] {
+    pub const fn aborted(&self) -> &AbortedSet {
         self.index.aborted()
     }
 

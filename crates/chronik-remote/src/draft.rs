@@ -29,6 +29,8 @@ pub struct LogView {
     pub bytes: u64,
     /// Whether `cleanup.policy` has `compact`.
     pub is_compacted: bool,
+    /// The number of compactions since the node's start; `None` while one runs.
+    pub compactions: Option<u64>,
     /// Below it the log is compacted.
     pub cleaned: Offset,
     /// Below it tombstones and markers may be missing.
@@ -37,18 +39,25 @@ pub struct LogView {
     pub awaits_trim: bool,
 }
 
+impl LogView {
+    /// Whether no compaction runs, or will.
+    pub(crate) const fn is_settled(&self) -> bool {
+        self.compactions.is_some() && !self.is_compacted
+    }
+}
+
 /// What a tiered partition keeps, on the disks and in the store together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Retention {
+pub(crate) struct Retention {
     /// Records from before this time are deleted.
-    pub expired_before: Timestamp,
+    pub(crate) expired_before: Timestamp,
     /// `retention.bytes`, less the bytes that are not uploaded yet.
-    pub bytes: Option<u64>,
+    pub(crate) bytes: Option<u64>,
 }
 
 /// How a new leader goes on from the newest manifest.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Resumed {
+pub(crate) enum Resumed {
     /// The log has the manifest's last batch.
     Continued(Draft),
     /// The log has lost records, and has no new ones. The manifest stays in force.
@@ -62,17 +71,19 @@ pub enum Resumed {
 
 /// The next manifest, and how far the log has been read for it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Draft {
+pub(crate) struct Draft {
     manifest: Manifest,
     /// At or beyond the manifest's end: the log has no batch between the two.
     position: Offset,
     is_changed: bool,
+    /// [`LogView::compactions`] from before its first chunk was read, if this leader has read them all.
+    compactions: Option<u64>,
 }
 
 impl Draft {
     /// For a partition without a manifest.
     #[must_use]
-    pub fn new(log: &LogView) -> Self {
+    pub(crate) fn new(log: &LogView) -> Self {
         let mut draft = Self::of(Manifest::default());
         draft.restart(log);
         draft.is_changed = log.start > Offset::ZERO;
@@ -84,11 +95,12 @@ impl Draft {
             position: manifest.end(),
             manifest,
             is_changed: false,
+            compactions: None,
         }
     }
 
     /// `epoch_at` gives the leader epoch of an offset in the log.
-    pub fn resume(
+    pub(crate) fn resume(
         (version, manifest): (Version, &Manifest),
         log: &LogView,
         epoch_at: impl Fn(Offset) -> Option<LeaderEpoch>,
@@ -134,7 +146,7 @@ impl Draft {
     }
 
     /// The records from `offset` on, and those that share a chunk or a page with them, are uploaded again.
-    pub fn discard_from(&mut self, offset: Offset, log: &LogView) {
+    pub(crate) fn discard_from(&mut self, offset: Offset, log: &LogView) {
         self.manifest.pages.retain(|it| it.end <= offset);
         self.manifest.chunks.retain(|it| it.end <= offset);
         match self.manifest.entries().next().is_some() && !log.is_compacted {
@@ -146,7 +158,7 @@ impl Draft {
 
     /// The records from `offset` on are uploaded again, and all before it stay. `page` has the chunks of
     /// [`Manifest::page_around`] that offset.
-    pub fn cut_at(&mut self, offset: Offset, page: Option<Page>) {
+    pub(crate) fn cut_at(&mut self, offset: Offset, page: Option<Page>) {
         let manifest = &mut self.manifest;
         let (start, offset) = (manifest.log_start, offset.max(manifest.log_start));
         assert_eq!(page.is_some(), manifest.page_around(offset).is_some());
@@ -163,7 +175,7 @@ impl Draft {
     }
 
     /// Sets [`Manifest::may_have_evicted`]. The records that the log has deleted until then stay deleted.
-    pub fn set_tiered(&mut self, is_tiered: bool, log: &LogView) {
+    pub(crate) fn set_tiered(&mut self, is_tiered: bool, log: &LogView) {
         if self.manifest.may_have_evicted != is_tiered {
             self.follow(log);
             (self.manifest.may_have_evicted, self.is_changed) = (is_tiered, true);
@@ -174,7 +186,7 @@ impl Draft {
     ///
     /// A chunk without timestamps expires with the next one that has some.
     #[must_use]
-    pub fn retained_start(&self, first_page: Option<&Page>, retention: Retention) -> Offset {
+    pub(crate) fn retained_start(&self, first_page: Option<&Page>, retention: Retention) -> Offset {
         let (manifest, opened) = (&self.manifest, usize::from(first_page.is_some()));
         let entries = first_page.into_iter().flat_map(|page| &page.0);
         let (mut start, mut rest) = (manifest.log_start, manifest.bytes());
@@ -192,7 +204,7 @@ impl Draft {
     }
 
     /// Drops the records below `start`.
-    pub fn trim(&mut self, start: Offset) {
+    pub(crate) fn trim(&mut self, start: Offset) {
         let manifest = &mut self.manifest;
         if start > manifest.log_start {
             manifest.pages.retain(|page| page.end > start);
@@ -205,7 +217,7 @@ impl Draft {
 
     /// Drops the generations whose records retention would have deleted: those below the log's start, and
     /// those that ended before `expired`.
-    pub fn expire_generations(&mut self, log: &LogView, expired: Timestamp) {
+    pub(crate) fn expire_generations(&mut self, log: &LogView, expired: Timestamp) {
         let start = match self.manifest.may_have_evicted {
             true => self.manifest.log_start,
             false => log.start,
@@ -216,47 +228,90 @@ impl Draft {
     }
 
     /// The manifest is stored again although it has the same records.
-    pub const fn touch(&mut self) {
+    pub(crate) const fn touch(&mut self) {
         self.is_changed = true;
     }
 
-    fn restart(&mut self, log: &LogView) {
+    /// Drops all chunks, so that the log is uploaded anew.
+    pub(crate) fn restart(&mut self, log: &LogView) {
         self.manifest.pages.clear();
         self.manifest.chunks.clear();
         (self.manifest.log_start, self.manifest.removal) = (log.start, log.removal);
         (self.position, self.is_changed) = (log.start, true);
+        self.compactions = log.compactions;
     }
 
     /// Whether the log may lack tombstones or markers that the chunks need.
     #[must_use]
-    pub fn is_stale(&self, log: &LogView) -> bool {
+    pub(crate) fn is_stale(&self, log: &LogView) -> bool {
         !self.manifest.may_have_evicted && log.removal > self.position.max(self.manifest.removal)
     }
 
-    /// Drops what the log has deleted. Begins anew if the chunks are stale, or mostly superseded values.
-    pub fn follow(&mut self, log: &LogView) {
+    /// Whether the chunks are mostly superseded values, or have records that compaction removed before it was
+    /// turned off.
+    #[must_use]
+    pub(crate) fn is_outdated(&self, log: &LogView) -> bool {
+        match log.is_compacted {
+            true => self.manifest.bytes() > 2 * log.bytes + SLACK_BYTES,
+            false if BrokenVariant::CompactedChunksTiered.is_active() => false,
+            false => log.removal > self.manifest.removal.max(log.start),
+        }
+    }
+
+    /// Whether the chunks are known to have no record that compaction has removed from the log.
+    #[must_use]
+    pub(crate) fn is_exact(&self, log: &LogView) -> bool {
+        let was_compacted = log.cleaned > log.start || log.compactions != Some(0);
+        !was_compacted
+            || (log.compactions.is_some() && self.compactions == log.compactions)
+            || BrokenVariant::CompactedChunksTiered.is_active()
+    }
+
+    /// Drops what the log has deleted. Returns whether it has begun anew, because the chunks are stale.
+    pub(crate) fn follow(&mut self, log: &LogView) -> bool {
         if self.manifest.may_have_evicted && !BrokenVariant::TieredManifestFollowsLog.is_active() {
-            return;
+            return false;
         }
         self.trim(log.start);
-        let manifest = &mut self.manifest;
-        let is_oversized = log.is_compacted && manifest.bytes() > 2 * log.bytes + SLACK_BYTES;
-        if manifest.entries().next().is_none() {
-            manifest.removal = log.removal;
-        } else if is_oversized || self.is_stale(log) {
+        if self.manifest.entries().next().is_none() {
+            (self.manifest.removal, self.compactions) = (log.removal, log.compactions);
+        }
+        let is_stale = self.is_stale(log);
+        if is_stale {
             self.restart(log);
         }
+        is_stale
+    }
+
+    /// Replaces the entries up to `last` by those of `anew`, which has read the log that far. False if `anew` has
+    /// no chunk.
+    pub(crate) fn splice(&mut self, mut anew: Self, last: &Entry) -> bool {
+        anew.trim(self.manifest.log_start);
+        let Some(joint) = anew.manifest.chunks.last_mut() else {
+            return false;
+        };
+        // Compaction may have removed the last batches.
+        (joint.end, joint.last_epoch) = (last.end, last.last_epoch);
+        let (manifest, older) = (&mut self.manifest, anew.manifest);
+        assert!(manifest.pages.iter().all(|page| page.end <= last.end));
+        manifest.chunks.retain(|chunk| chunk.base >= last.end);
+        manifest.chunks.splice(..0, older.chunks);
+        (manifest.pages, manifest.log_start) = (older.pages, older.log_start);
+        (manifest.removal, self.compactions) = (older.removal, anew.compactions);
+        self.is_changed = true;
+        self.check_invariants();
+        true
     }
 
     /// Where the next read of the log begins.
     #[must_use]
-    pub const fn position(&self) -> Offset {
+    pub(crate) const fn position(&self) -> Offset {
         self.position
     }
 
-    /// The log was read up to `position`, and this chunk has all its batches.
-    pub fn advance(&mut self, chunk: Option<Entry>, position: Offset) {
-        if let Some(chunk) = chunk {
+    /// The log was read up to `position`, and these chunks have all its batches.
+    pub(crate) fn advance(&mut self, chunks: &[Entry], position: Offset) {
+        for &chunk in chunks {
             assert_eq!(chunk.base, self.manifest.end(), "chunks are contiguous");
             self.manifest.chunks.push(chunk);
             self.is_changed = true;
@@ -271,7 +326,7 @@ impl Draft {
     /// A tiered partition's records expire with their chunk's newest one. So only chunks from the same eighth
     /// of `retention_ms` are merged.
     #[must_use]
-    pub fn small_run(&self, sizes: Sizes, retention_ms: Option<u64>) -> Option<Vec<Entry>> {
+    pub(crate) fn small_run(&self, sizes: Sizes, retention_ms: Option<u64>) -> Option<Vec<Entry>> {
         let period = retention_ms.filter(|_| self.manifest.may_have_evicted);
         let period = period.and_then(|ms| i64::try_from(ms / 8).ok());
         let period_of = |chunk: &Entry| chunk.max_timestamp.as_millis().checked_div(period?);
@@ -295,7 +350,7 @@ impl Draft {
     }
 
     /// Replaces the chunks of [`Self::small_run`] by the stored one that has their batches.
-    pub fn on_merged(&mut self, merged: Entry) {
+    pub(crate) fn on_merged(&mut self, merged: Entry) {
         let chunks = &mut self.manifest.chunks;
         let first = chunks.partition_point(|it| it.base < merged.base);
         let end = chunks.partition_point(|it| it.end <= merged.end);
@@ -308,13 +363,13 @@ impl Draft {
 
     /// The chunks that should move to a page now.
     #[must_use]
-    pub fn full_page(&self, sizes: Sizes) -> Option<Page> {
+    pub(crate) fn full_page(&self, sizes: Sizes) -> Option<Page> {
         let (chunks, count) = (&self.manifest.chunks, sizes.page_chunks);
         (chunks.len() >= count + count / 2).then(|| Page(chunks[..count].to_vec()))
     }
 
     /// Replaces the chunks of a stored page by its entry.
-    pub fn on_page_stored(&mut self, page: Entry) {
+    pub(crate) fn on_page_stored(&mut self, page: Entry) {
         self.manifest.chunks.retain(|chunk| chunk.end > page.end);
         self.manifest.pages.push(page);
         self.check_invariants();
@@ -322,22 +377,22 @@ impl Draft {
 
     /// The manifest as it is now.
     #[must_use]
-    pub const fn manifest(&self) -> &Manifest {
+    pub(crate) const fn manifest(&self) -> &Manifest {
         &self.manifest
     }
 
     /// The manifest to store, unless the stored one has the same records.
-    pub fn to_publish(&mut self, covered: Timestamp) -> Option<&Manifest> {
+    pub(crate) fn prepare_publication(&mut self, covered: Timestamp) -> Option<&Manifest> {
         self.manifest.covered = covered;
         self.is_changed.then_some(&self.manifest)
     }
 
-    /// The result of [`Self::to_publish`] is stored.
-    pub const fn on_published(&mut self) {
+    /// The result of [`Self::prepare_publication`] is stored.
+    pub(crate) const fn on_published(&mut self) {
         self.is_changed = false;
     }
 
-    fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         if chronik_types::IS_DEBUG_BUILD {
             self.manifest.check_invariants();
             assert!(self.position >= self.manifest.end(), "{self:?}");

@@ -12,33 +12,56 @@
 //! ```
 //! Keeps: no key is used twice, and of several versions the greatest counts. Only `archive`, `check`, `chunk_reader`,
 //! `point` and `sweep` make requests.
+//!
+//! A node's decisions are state machines without I/O: for each partition that it leads `upload`, `eviction` and
+//! `sweep/schedule`, and for the node `rounds`, `cache` and `read_problems` (decision 0046).
 
+mod aborted;
 mod archive;
+mod backoff;
+mod cache;
 mod catalog;
 mod check;
 mod chunk;
 mod chunk_reader;
 mod draft;
+mod eviction;
 mod horizon;
 mod manifest;
 mod node_index;
 mod object;
 mod offsets;
 mod point;
+mod read_problems;
+mod rounds;
 mod sweep;
 #[cfg(test)]
 mod tests;
+mod upload;
+mod view;
 
-pub use archive::{Archive, ArchiveError, Cause, Counters, clusters};
+pub use aborted::{Aborted, AbortedSet};
+pub use archive::{Archive, ArchiveError, Cause, Counters, StoreIds, clusters};
+pub use backoff::{Backoff, WriteGate};
+pub use cache::{Cache, Lookup, PARTS_AHEAD, PartKey, READ_STALLS_AFTER, Stream};
 pub use catalog::{Catalog, CatalogTopic, Setting};
 pub use check::check;
-pub use chunk::{Aborted, ChunkBuilder, Sizes};
+pub use chunk::{ChunkBuilder, Sizes};
 pub use chunk_reader::{ChunkIndex, ChunkReader, Span};
-pub use draft::{Draft, LogView, Resumed, Retention};
+pub use draft::LogView;
+pub use eviction::{Evict, Eviction, EvictionCheck, EvictionView, Finding, Findings};
 pub use horizon::Horizon;
 pub use manifest::{Entry, Generation, Manifest, Page};
 pub use node_index::{IndexedPartition, NodeIndex};
 pub use object::{Folder, Object, Place, Version};
 pub use offsets::{GroupOffsets, Position, Snapshot};
 pub use point::{Backup, Choice, Offsets, PartitionPoint};
-pub use sweep::{Listing, PartitionSweep, Sweep};
+pub use read_problems::{ReadProblem, ReadProblems};
+pub use rounds::{Round, Rounds};
+pub use sweep::schedule::{SweepDecision, SweepEnd, SweepSchedule, repeated_error, sweep_backoff};
+pub use sweep::{Garbage, Listing, PartitionSweep, Sweep};
+pub use upload::{
+    ChunkPlan, Claim, Coverage, Effect, Failure, Outcome, Publication, Published, Step,
+    StoredChunks, StoredManifest, Track, Upload,
+};
+pub use view::{PartitionView, Sample, TieringState, UploadSettings};

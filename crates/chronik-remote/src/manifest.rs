@@ -63,6 +63,11 @@ impl FromStr for Name {
 }
 
 impl Entry {
+    /// Every chunk has a footer.
+    pub(crate) const fn is_page(&self) -> bool {
+        self.footer_bytes == 0
+    }
+
     pub(crate) const fn name(&self) -> Name {
         Name {
             base: self.base,

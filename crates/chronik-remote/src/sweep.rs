@@ -1,46 +1,72 @@
 //! Finds and deletes the objects that no restore within the window reads.
 //!
-//! Keeps: an object goes before those that it names, so an interrupted sweep leaves every manifest whole.
-//! Names that do not parse are never deleted. Absent: which node may delete a partition's objects, and when.
+//! Keeps: an object goes before those that it names, so an interrupted sweep leaves every manifest whole. Names that
+//! do not parse are never deleted. A partition's sweep takes 17 bytes for each chunk, and a few manifests.
+//! Absent: which node may delete a partition's objects, and when (`schedule`).
+
+pub(crate) mod schedule;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::future::ready;
 
-use chronik_types::{CollectBTree, Offset, PartitionId, Timestamp, TopicId};
+use chronik_types::{Offset, PartitionId, Timestamp, TopicId};
 use chronik_variants::BrokenVariant;
-use futures_util::{StreamExt, stream};
+use futures_util::stream::{FuturesOrdered, FuturesUnordered};
+use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::archive::{Archive, ArchiveError, CHUNKS, Cause, PAGES, prefix_of};
+use crate::archive::{Archive, ArchiveError, CHUNKS, Cause, PAGES, REQUESTS_AT_ONCE, prefix_of};
 use crate::catalog::Catalog;
-use crate::horizon::{Horizon, Mark};
+use crate::horizon::Horizon;
 use crate::manifest::{Entry, Manifest, Name};
 use crate::node_index::NodeIndex;
 use crate::object::{Folder, Place, Version};
+use crate::upload::Claim;
 
 /// A restore reads the offsets of a round or two before its time.
 const SNAPSHOTS_BEFORE_HORIZON: usize = 2;
-/// Of the manifests of one partition.
-const READS_AT_ONCE: usize = 4;
+/// The manifests of one partition that are read side by side, and how many pages they name together at most.
+const MANIFESTS_AT_ONCE: std::ops::RangeInclusive<usize> = 2..=16;
+const MANIFEST_PAGES_AT_ONCE: usize = 32 << 10;
+const FOLDERS_AT_ONCE: usize = 8;
+/// The chunks that a manifest has and the listing lacks are looked for, up to this many.
+const UNLISTED_MAX: usize = 256;
 
 /// The pages and chunks that a partition has in the store.
 #[derive(Debug)]
 pub struct Listing {
     place: Place,
-    pages: BTreeSet<Name>,
-    chunks: BTreeSet<Name>,
+    pages: Vec<Name>,
+    chunks: Vec<Name>,
     /// The chunks below this offset cannot be uploaded again.
     pub evicted_end: Offset,
+}
+
+/// The objects of a partition that can go.
+#[derive(Debug, Default)]
+pub struct Garbage {
+    manifests: Vec<Version>,
+    pages: Vec<Name>,
+    chunks: Vec<Name>,
+}
+
+impl Garbage {
+    /// Whether there are none.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.manifests.is_empty() && self.pages.is_empty() && self.chunks.is_empty()
+    }
 }
 
 /// What a sweep has found in a partition.
 #[derive(Debug, Default)]
 pub struct PartitionSweep {
-    /// The keys that can go, in the order for [`Sweep::delete`].
-    pub garbage: Vec<String>,
+    /// For [`Sweep::delete`].
+    pub garbage: Garbage,
     /// The greatest manifest.
     pub newest: Option<Version>,
-    /// The first offset of that manifest whose chunk or page is missing or corrupt. There is no garbage then.
-    pub damage: Option<Offset>,
+    /// The first chunk or page of that manifest that is missing or corrupt. There is no garbage then.
+    pub damage: Option<Entry>,
     /// The first offset of an evicted chunk that is missing.
     pub lost: Option<Offset>,
     /// Nothing more expires before the horizon reaches this time.
@@ -48,27 +74,40 @@ pub struct PartitionSweep {
 }
 
 /// What manifests name.
-#[derive(Default)]
-struct Reach {
-    chunks: BTreeSet<Name>,
+struct Reach<'a> {
+    listing: &'a Listing,
+    /// For each chunk of the listing.
+    is_named: Vec<bool>,
     /// Each with the least log start of the manifests that have it.
     pages: BTreeMap<Name, (Entry, Offset)>,
+    /// The first chunks of the newest manifest that the listing lacks: evicted ones, and others.
+    unlisted: [Vec<Entry>; 2],
 }
 
-impl Reach {
+impl Reach<'_> {
+    /// Returns whether the listing has it.
+    fn add_chunk(&mut self, chunk: &Entry) -> bool {
+        let found = self.listing.chunks.binary_search(&chunk.name());
+        found.map(|at| self.is_named[at] = true).is_ok()
+    }
+
+    fn add_needed_chunk(&mut self, chunk: &Entry) {
+        let is_local = chunk.end > self.listing.evicted_end;
+        if !self.add_chunk(chunk) && self.unlisted[usize::from(is_local)].len() < UNLISTED_MAX {
+            self.unlisted[usize::from(is_local)].push(*chunk);
+        }
+    }
+
     fn add(&mut self, manifest: &Manifest) {
-        self.chunks.extend(manifest.chunks.iter().map(Entry::name));
+        for chunk in &manifest.chunks {
+            self.add_chunk(chunk);
+        }
         for page in &manifest.pages {
             let known = self.pages.entry(page.name());
             let (_, start) = known.or_insert((*page, manifest.log_start));
             *start = manifest.log_start.min(*start);
         }
     }
-}
-
-fn keys<T: Display>(prefix: impl Display, names: impl IntoIterator<Item = T>) -> Vec<String> {
-    let names = names.into_iter();
-    names.map(|name| format!("{prefix}/{name}")).collect()
 }
 
 /// Deletes by one horizon, whose mark is stored.
@@ -79,69 +118,112 @@ pub struct Sweep {
 }
 
 impl Sweep {
-    /// Stores the mark, unless the caller's `previous` sweep had the same horizon. `suffix` is random.
-    pub async fn begin(
-        archive: &Archive,
-        horizon: Horizon,
-        previous: Option<Timestamp>,
-        suffix: u64,
-    ) -> Result<Self, ArchiveError> {
-        let archive = archive.clone();
-        let sweep = Self { archive, horizon };
-        if previous != Some(horizon.time) {
-            sweep.mark(horizon.time, suffix).await?;
-        }
-        Ok(sweep)
-    }
-
-    async fn mark(&self, time: Timestamp, suffix: u64) -> Result<(), ArchiveError> {
-        let version = Version::after(None, 0, time, suffix);
-        self.archive.put(Folder::Horizon, version, &Mark).await
-    }
-
-    /// See [`Horizon::time`].
+    /// The caller has stored the horizon with [`Archive::mark`].
     #[must_use]
-    pub const fn horizon(&self) -> Timestamp {
-        self.horizon.time
+    pub fn after_mark(archive: &Archive, horizon: Horizon) -> Self {
+        let archive = archive.clone();
+        Self { archive, horizon }
     }
 
-    /// Deletes one key after the other.
-    pub async fn delete(&self, keys: Vec<String>) -> Result<(), ArchiveError> {
-        for key in keys {
-            self.archive.delete(&key).await?;
+    /// Deletes objects side by side.
+    async fn delete_all<T: Display>(
+        &self,
+        prefix: &str,
+        names: impl IntoIterator<Item = T>,
+    ) -> Result<(), ArchiveError> {
+        let mut running = FuturesUnordered::new();
+        for name in names {
+            if running.len() == REQUESTS_AT_ONCE {
+                running.try_next().await?;
+            }
+            let key = format!("{prefix}/{name}");
+            running.push(async move { self.archive.delete(&key).await });
         }
-        Ok(())
+        running.try_collect().await
     }
 
-    /// Only these objects can be garbage, so later uploads are safe.
-    pub async fn list(&self, place: Place) -> Result<Listing, ArchiveError> {
+    /// Deletes the manifests, then the pages, then the chunks.
+    pub async fn delete(&self, place: Place, garbage: &Garbage) -> Result<(), ArchiveError> {
+        let folder = Folder::Manifests(place).to_string();
+        self.delete_all(&folder, &garbage.manifests).await?;
+        self.delete_all(&prefix_of(place, PAGES), &garbage.pages)
+            .await?;
+        self.delete_all(&prefix_of(place, CHUNKS), &garbage.chunks)
+            .await
+    }
+
+    /// Only these objects can be garbage, so later uploads are safe. `expected` is about their number.
+    pub async fn list(&self, place: Place, expected: usize) -> Result<Listing, ArchiveError> {
         Ok(Listing {
             place,
             evicted_end: Offset::ZERO,
-            pages: self.archive.list(&prefix_of(place, PAGES)).await?,
-            chunks: self.archive.list(&prefix_of(place, CHUNKS)).await?,
+            pages: self.archive.names(place, PAGES, 0).await?,
+            chunks: self.archive.names(place, CHUNKS, expected).await?,
         })
     }
 
-    /// Compares a listing with the manifests of the window. Changes nothing.
-    ///
-    /// The leader gives the last manifest that it has stored, and the suffixes of its uploads since then, both
-    /// as of a moment after the listing.
+    /// Compares a listing with the manifests of the window. Changes nothing. The claim is from after the listing.
     pub async fn examine(
         &self,
-        listing: Listing,
-        (own, unpublished): (Option<Version>, &BTreeSet<u64>),
+        mut listing: Listing,
+        claim: &Claim,
     ) -> Result<PartitionSweep, ArchiveError> {
-        let folder = Folder::Manifests(listing.place);
-        let versions = self.archive.versions(folder).await?;
+        let versions = (self.archive.versions(Folder::Manifests(listing.place))).await?;
         let floor = self.horizon.floor(&versions);
-        let floor = own.map_or(floor, |own| floor.min(Some(own)));
-        let (mut reach, mut newest) = (Reach::default(), Manifest::default());
+        let floor = claim.own.map_or(floor, |own| floor.min(Some(own)));
         let (mut expired, kept): (BTreeSet<_>, BTreeSet<_>) =
             versions.iter().partition(|it| Some(**it) < floor);
-        let kept = stream::iter(kept).map(|version| self.archive.get(folder, version));
-        let mut kept = kept.buffered(READS_AT_ONCE);
-        while let Some(manifest) = kept.next().await {
+        let mut reach = Reach {
+            listing: &listing,
+            is_named: vec![false; listing.chunks.len()],
+            pages: BTreeMap::new(),
+            unlisted: Default::default(),
+        };
+        let newest = self.read_manifests(&mut reach, kept, &mut expired).await?;
+        let first = self.horizon.first_inside(&versions);
+        let mut found = PartitionSweep {
+            newest: versions.last().copied(),
+            damage: self.read_pages(&mut reach, &newest).await?,
+            next: first.map_or(self.horizon.now, |it| it.time),
+            ..PartitionSweep::default()
+        };
+        if found.damage.is_none() {
+            let [evicted, local] = &reach.unlisted;
+            let lost = self.first_missing(listing.place, evicted).await?;
+            found.lost = lost.map(|chunk| chunk.base);
+            found.damage = self.first_missing(listing.place, local).await?;
+        }
+        if found.damage.is_none() {
+            let is_free = |name: &Name| {
+                !claim.unpublished.contains(&name.suffix)
+                    || BrokenVariant::SweepIgnoresUploads.is_active()
+            };
+            let (pages, mut is_named) = (reach.pages, reach.is_named.into_iter());
+            (listing.pages).retain(|name| !pages.contains_key(name) && is_free(name));
+            (listing.chunks).retain(|name| is_named.next() == Some(false) && is_free(name));
+            listing.chunks.shrink_to_fit();
+            found.garbage = Garbage {
+                manifests: Vec::from_iter(expired),
+                pages: listing.pages,
+                chunks: listing.chunks,
+            };
+        }
+        Ok(found)
+    }
+
+    /// Adds what the kept manifests and their generations name. Returns the newest.
+    async fn read_manifests(
+        &self,
+        reach: &mut Reach<'_>,
+        kept: BTreeSet<Version>,
+        expired: &mut BTreeSet<Version>,
+    ) -> Result<Manifest, ArchiveError> {
+        let folder = Folder::Manifests(reach.listing.place);
+        let at_once = (MANIFEST_PAGES_AT_ONCE / reach.listing.pages.len().max(1))
+            .clamp(*MANIFESTS_AT_ONCE.start(), *MANIFESTS_AT_ONCE.end());
+        let reads = stream::iter(kept).map(|version| self.archive.get(folder, version));
+        let (mut reads, mut newest) = (reads.buffered(at_once), Manifest::default());
+        while let Some(manifest) = reads.next().await {
             newest = manifest?;
             reach.add(&newest);
             for generation in &newest.earlier {
@@ -152,68 +234,66 @@ impl Sweep {
                 }
             }
         }
-        let first = self.horizon.first_inside(&versions);
-        let mut lost = None;
-        let mut found = PartitionSweep {
-            garbage: Vec::new(),
-            newest: versions.last().copied(),
-            damage: (self.read_pages(&listing, &mut reach, &newest, &mut lost)).await?,
-            lost,
-            next: first.map_or(self.horizon.now, |it| it.time),
-        };
-        if found.damage.is_none() {
-            let is_free = |name: &&Name| {
-                !unpublished.contains(&name.suffix)
-                    || BrokenVariant::SweepIgnoresUploads.is_active()
-            };
-            let pages = (listing.pages.iter()).filter(|it| !reach.pages.contains_key(it));
-            let chunks = listing.chunks.difference(&reach.chunks);
-            found.garbage = [
-                keys(folder, expired),
-                keys(prefix_of(listing.place, PAGES), pages.filter(is_free)),
-                keys(prefix_of(listing.place, CHUNKS), chunks.filter(is_free)),
-            ]
-            .concat();
-        }
-        Ok(found)
+        Ok(newest)
     }
 
-    /// Adds the chunks of the pages. Returns where the newest manifest is damaged.
+    /// Adds the chunks of the pages. Returns a page of the newest manifest that is missing or corrupt.
     async fn read_pages(
         &self,
-        listing: &Listing,
-        reach: &mut Reach,
+        reach: &mut Reach<'_>,
         newest: &Manifest,
-        lost: &mut Option<Offset>,
-    ) -> Result<Option<Offset>, ArchiveError> {
-        let current: BTreeSet<_> = newest.pages.iter().map(Entry::name).collect_btree();
-        let mut needed = Vec::new();
-        for (name, (entry, start)) in &reach.pages {
-            let chunks = match self.archive.page(listing.place, entry).await {
+    ) -> Result<Option<Entry>, ArchiveError> {
+        let (place, pages) = (reach.listing.place, std::mem::take(&mut reach.pages));
+        let (mut unread, mut reads) = (pages.values().copied(), FuturesOrdered::new());
+        loop {
+            while reads.len() < REQUESTS_AT_ONCE
+                && let Some((entry, start)) = unread.next()
+            {
+                reads.push_back(
+                    async move { (entry, start, self.archive.page(place, &entry).await) },
+                );
+            }
+            let Some((entry, start, read)) = reads.next().await else {
+                break;
+            };
+            let is_current = (newest
+                .pages
+                .binary_search_by_key(&entry.name(), Entry::name))
+            .is_ok();
+            let chunks = match read {
                 Ok(page) => page.0,
                 Err(error) => match error.cause {
-                    Cause::Missing | Cause::Corrupt(_) if current.contains(name) => {
-                        return Ok(Some(entry.base));
-                    }
+                    Cause::Missing | Cause::Corrupt(_) if is_current => return Ok(Some(entry)),
                     Cause::Missing => continue,
                     Cause::Corrupt(_) | Cause::Newer(_) | Cause::Store(_) => return Err(error),
                 },
             };
-            let kept = chunks.iter().filter(|it| it.end > *start);
-            reach.chunks.extend(kept.map(Entry::name));
-            if current.contains(name) {
-                needed.extend(chunks.iter().filter(|it| it.end > newest.log_start));
+            for chunk in chunks.iter().filter(|chunk| chunk.end > start) {
+                match is_current && chunk.end > newest.log_start {
+                    true => reach.add_needed_chunk(chunk),
+                    false => drop(reach.add_chunk(chunk)),
+                }
             }
         }
-        for chunk in needed.iter().chain(&newest.chunks) {
-            // It may be newer than the listing.
-            if !listing.chunks.contains(&chunk.name())
-                && !self.archive.has_chunk(listing.place, chunk).await?
-            {
-                if chunk.end > listing.evicted_end {
-                    return Ok(Some(chunk.base));
-                }
-                lost.get_or_insert(chunk.base);
+        reach.pages = pages;
+        (newest.chunks.iter()).for_each(|chunk| reach.add_needed_chunk(chunk));
+        Ok(None)
+    }
+
+    /// A chunk that the listing lacks may be newer than the listing.
+    async fn first_missing(
+        &self,
+        place: Place,
+        chunks: &[Entry],
+    ) -> Result<Option<Entry>, ArchiveError> {
+        let checks: Vec<_> = chunks
+            .iter()
+            .map(|chunk| self.archive.has_chunk(place, chunk))
+            .collect();
+        let mut checks = stream::iter(checks).buffered(REQUESTS_AT_ONCE);
+        for chunk in chunks {
+            if checks.try_next().await? == Some(false) {
+                return Ok(Some(*chunk));
             }
         }
         Ok(None)
@@ -237,19 +317,21 @@ impl Sweep {
         });
         if marks.iter().any(is_wrong) {
             // A sweep with a wrong clock has kept only what was then the newest.
-            self.mark(horizon.now, suffix).await?;
+            self.archive.mark(horizon.now, suffix).await?;
         }
         marks.retain(|it| it.time < horizon.time || is_wrong(it));
-        self.delete(keys(Folder::Horizon, marks)).await?;
+        self.delete_all(&Folder::Horizon.to_string(), marks).await?;
         let nodes = self.archive.nodes().await?.into_iter();
         let shards = self.archive.list("groups").await?.into_iter();
         let folders = nodes.map(Folder::Node);
         let folders = folders.chain(shards.map(|id| Folder::Groups(PartitionId::new(id))));
-        let mut outcome = Ok(());
-        for folder in folders.chain([Folder::Catalog]) {
-            outcome = outcome.and(self.delete_below_floor(folder).await);
-        }
-        outcome
+        let folders: Vec<_> = folders.chain([Folder::Catalog]).collect();
+        let deletions = stream::iter(folders).map(|folder| self.delete_below_floor(folder));
+        // A folder that fails does not stop the others.
+        let results = deletions.buffer_unordered(FOLDERS_AT_ONCE);
+        results
+            .fold(Ok(()), |first, result| ready(first.and(result)))
+            .await
     }
 
     async fn delete_below_floor(&self, folder: Folder) -> Result<(), ArchiveError> {
@@ -271,7 +353,7 @@ impl Sweep {
             }),
             Folder::Node(_) | Folder::Horizon | Folder::Catalog | Folder::Manifests(_) => {}
         }
-        self.delete(keys(folder, expired)).await?;
+        self.delete_all(&folder.to_string(), expired).await?;
         self.archive.clean(&folder.to_string(), false).await
     }
 
@@ -294,12 +376,14 @@ impl Sweep {
     pub async fn delete_partition(&self, place: Place) -> Result<(), ArchiveError> {
         let (folder, (topic, partition)) = (Folder::Manifests(place), place);
         let versions = self.archive.versions(folder).await?;
-        self.delete(keys(folder, versions)).await?;
-        let listing = self.list(place).await?;
-        self.delete(keys(prefix_of(place, PAGES), listing.pages))
-            .await?;
-        self.delete(keys(prefix_of(place, CHUNKS), listing.chunks))
-            .await?;
+        self.delete_all(&folder.to_string(), versions).await?;
+        let Listing { pages, chunks, .. } = self.list(place, 0).await?;
+        let garbage = Garbage {
+            manifests: Vec::new(),
+            pages,
+            chunks,
+        };
+        self.delete(place, &garbage).await?;
         self.clean(place, true).await?;
         self.archive
             .clean(&format!("topics/{topic}/{partition}"), true)

@@ -11,6 +11,7 @@ use chronik_types::{
 };
 
 use super::*;
+use crate::aborted::tests::{aborted, batches};
 use crate::chunk::{Block, Footer};
 use crate::horizon::Mark;
 use crate::object::{checksum, seal, unseal};
@@ -19,6 +20,10 @@ pub(crate) const PLACE: Place = (TopicId::new(Uuid::from_bytes([7; 16])), Partit
 
 pub(crate) const fn time(millis: i64) -> Timestamp {
     Timestamp::from_millis(millis)
+}
+
+pub(crate) const fn second(second: u64) -> chronik_types::Instant {
+    chronik_types::Instant::from_nanos(second * 1_000_000_000)
 }
 
 pub(crate) fn version(sequence: u64, millis: i64) -> Version {
@@ -278,4 +283,31 @@ async fn groups_get_the_offsets_from_before_the_covered_time_or_lower_ones() {
     );
     let error = backup.offsets(time(5)).await.unwrap_err();
     assert!(error.cause == Cause::Missing && error.url.ends_with(&version(0, 0).to_string()));
+}
+
+#[tokio::test]
+async fn a_merged_chunk_has_each_abort_once_and_none_beyond_a_cut() {
+    let (_dir, archive) = archive().await;
+    let put = async |base, words, footer: &[Aborted]| {
+        let mut chunk = ChunkBuilder::new(Offset::new(base), base.cast_unsigned());
+        chunk.push(batches(base, words), footer.iter().copied());
+        archive.put_chunk(PLACE, chunk).await.unwrap()
+    };
+    // The second leader's log began at offset 1, and the third has lost the records from offset 5 on.
+    let first = put(0, "1", &[aborted(1, 0, 2)]).await;
+    let footer = [aborted(1, 1, 2), aborted(2, 4, 7), aborted(3, 5, 6)];
+    let cut = Entry {
+        end: Offset::new(5),
+        ..put(1, "1 1a 1 2 3 3a 2a", &footer).await
+    };
+    let last = put(5, "3 2 2c 3c 1c", &[]).await;
+    let merged = archive
+        .merge(PLACE, &[first, cut, last], Offset::ZERO, 9)
+        .await;
+    let merged = archive.put_chunk(PLACE, merged.unwrap()).await.unwrap();
+    let index = archive.chunk_index(PLACE, &merged).await.unwrap();
+    assert_eq!(
+        index.aborted().entries(),
+        [aborted(1, 0, 2), aborted(2, 4, 5)]
+    );
 }

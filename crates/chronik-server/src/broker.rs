@@ -4,7 +4,6 @@
 
 pub(crate) mod authentication;
 mod authorization;
-mod backup;
 pub(crate) mod budget_usage;
 pub(crate) mod fetch_session;
 mod log_bounds;
@@ -55,7 +54,6 @@ use crate::resources::cold_read_throttle::ColdReadThrottle;
 use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
 use crate::security::Security;
-use crate::telemetry::backup::BackupProgress;
 use crate::telemetry::client_metrics::ClientMetrics;
 use crate::telemetry::clients::Clients;
 use crate::telemetry::health::{Health, Stage};
@@ -115,7 +113,6 @@ pub(crate) struct Broker {
     pub(crate) health: Health,
     pub(crate) metrics: Metrics,
     pub(crate) history: History,
-    pub(crate) backup: BackupProgress,
     pub(crate) clients: Clients,
     pub(crate) client_metrics: ClientMetrics,
     pub(crate) log_levels: Arc<dyn LogLevels>,

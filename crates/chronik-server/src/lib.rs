@@ -13,6 +13,7 @@ mod net;
 mod node;
 mod peer;
 mod registry;
+mod remote;
 mod replica;
 mod resources;
 mod security;

@@ -2,7 +2,6 @@
 //!
 //! Absent: calls to the controller. ISR changes are queued here and sent by `tasks::alter_partition`.
 
-pub(crate) mod archive;
 pub(crate) mod error_code;
 pub(crate) mod high_watermark_checkpoint;
 pub(crate) mod manager;

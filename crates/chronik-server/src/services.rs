@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use crate::broker::Broker;
 use crate::registry::Registry;
+use crate::remote::Remote;
 use crate::share::Shares;
 
 pub(crate) struct Services {
     pub(crate) broker: Arc<Broker>,
     pub(crate) registry: Arc<Registry>,
+    pub(crate) remote: Arc<Remote>,
     pub(crate) shares: Arc<Shares>,
 }
 

@@ -34,6 +34,7 @@ use self::sessions::Sessions;
 pub(crate) use self::sessions::{SessionRequest, ShareConnection};
 use crate::broker::Broker;
 use crate::registry::Registry;
+use crate::remote::Remote;
 use crate::telemetry::log_once::LogOnce;
 use crate::telemetry::scrape::Scrape;
 
@@ -44,6 +45,8 @@ pub(crate) struct Shares {
     pub(crate) node: Arc<Broker>,
     /// Validates dead letters.
     registry: Arc<Registry>,
+    /// Reads records, also evicted ones.
+    remote: Arc<Remote>,
     groups: Mutex<BTreeMap<Str, Arc<ShareGroup>>>,
     sessions: Mutex<Sessions>,
     /// Notified when a group is added.
@@ -113,10 +116,11 @@ impl ShareGroup {
 }
 
 impl Shares {
-    pub(crate) fn new(node: Arc<Broker>, registry: Arc<Registry>) -> Self {
+    pub(crate) fn new(node: Arc<Broker>, registry: Arc<Registry>, remote: Arc<Remote>) -> Self {
         Self {
             node,
             registry,
+            remote,
             groups: Mutex::default(),
             sessions: Mutex::default(),
             in_use: Notify::new(),

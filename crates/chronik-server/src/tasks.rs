@@ -3,7 +3,6 @@
 //! Absent: request handling (`api`).
 
 pub(crate) mod alter_partition;
-pub(crate) mod backup;
 pub(crate) mod cleanup;
 pub(crate) mod credentials;
 pub(crate) mod history;

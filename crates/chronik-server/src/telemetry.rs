@@ -2,7 +2,6 @@
 //!
 //! Absent: node state. Callers pass the values in.
 
-pub(crate) mod backup;
 pub(crate) mod client_metrics;
 pub(crate) mod clients;
 pub(crate) mod health;

@@ -41,11 +41,13 @@ const MOVED: &[(&str, &str)] = &[
     ("partition::following", "replica::partition::follower"),
     ("publisher", "tasks::metadata_publisher"),
     ("quorum", "metadata::quorum"),
+    ("replica::archive", "remote::reader"),
     ("replica_manager", "replica::manager"),
     ("replication", "replica::replication"),
     ("replication::proposals", "tasks::alter_partition"),
     ("retention", "tasks::retention"),
     ("shared", "broker"),
+    ("tasks::backup", "remote"),
     ("upkeep", "tasks::partition_maintenance"),
 ];
 

@@ -5,4 +5,4 @@ mod contents;
 mod store;
 
 pub(crate) use self::checker::Checker;
-pub(crate) use self::store::SimStore;
+pub(crate) use self::store::{Period, SimStore};

@@ -6,6 +6,7 @@
 
 mod auto_create;
 mod backup;
+mod converted;
 mod fencing;
 mod groups;
 mod keyed;
@@ -36,7 +37,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::auto_create::Made;
-pub(crate) use self::backup::{BackupClients, LOSSY};
+pub(crate) use self::backup::{BackupClients, DEPOSED, LOSSY};
+pub(crate) use self::converted::CONVERTED;
 pub(crate) use self::groups::{GroupClients, Groups};
 pub(crate) use self::keyed::{KEYED, KeyedRecord, Keys, LastRecords};
 pub(crate) use self::migration::MigrationClients;
@@ -109,14 +111,19 @@ async fn read_all(
     };
     let options = FetcherOptions {
         isolation,
+        checks_aborted_list: true,
         ..FetcherOptions::default()
     };
     let mut fetcher = Fetcher::open(client.clone(), &[range], options).await?;
     let mut records = Vec::new();
-    while let Some(record) = fetcher.next().await? {
-        records.push(record);
+    loop {
+        match fetcher.next().await {
+            Ok(Some(record)) => records.push(record),
+            Ok(None) => return Ok(records),
+            Err(error @ ClientError::AbortedList { .. }) => panic!("I8: {error}"),
+            Err(error) => return Err(error),
+        }
     }
-    Ok(records)
 }
 
 impl Clients {

@@ -45,7 +45,7 @@ use self::blows::Fault;
 pub use self::blows::Kind;
 use self::completion::voters_match;
 use self::schedule::{Schedule, Shape};
-use crate::clients::{Clients, KEYED, RESTLESS};
+use crate::clients::{CONVERTED, Clients, KEYED, RESTLESS};
 use crate::machine::{Machine, Plan, Variant, place};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
@@ -234,7 +234,9 @@ fn compare_replicas(world: &World<'_>, clients: &Clients) {
         };
         let compared = match key.topic.as_str() {
             RESTLESS => by_records(clients.restless.acknowledged(key.partition)),
-            topic if topic == KEYED || key.topic.is_internal() => by_records(Vec::new()),
+            topic if [KEYED, CONVERTED].contains(&topic) || key.topic.is_internal() => {
+                by_records(Vec::new())
+            }
             _ => by_bytes(&replicas, start),
         };
         if let Err(wrong) = compared {

@@ -303,11 +303,20 @@ impl World<'_> {
 
     /// Nothing goes from the first to the second of each pair for a while. Who connects is refused.
     pub(crate) fn cut_for(&mut self, links: &[Link], lasts: Duration) -> Result<(), Stuck> {
+        self.while_cut(links, |world| world.run_for(lasts))
+    }
+
+    /// As [`Self::cut_for`], for as long as `run` takes.
+    pub(crate) fn while_cut(
+        &mut self,
+        links: &[Link],
+        run: impl FnOnce(&mut Self) -> Result<(), Stuck>,
+    ) -> Result<(), Stuck> {
         for (from, to) in links {
             self.sim.partition_oneway(*from, *to);
             self.cuts.insert((from, to));
         }
-        let ran = self.run_for(lasts);
+        let ran = run(self);
         for (from, to) in links {
             self.sim.repair_oneway(*from, *to);
             self.cuts.remove(&(from, to));

@@ -118,6 +118,14 @@ pub enum BrokenVariant {
     ArchiveOmitsAborts,
     /// A leader that has lost records also drops the evicted ones.
     NewGenerationDropsEvicted,
+    /// A read of evicted records lists each aborted transaction twice.
+    AbortListedTwice,
+    /// The chunks of a formerly compacted topic become its tier as they are.
+    CompactedChunksTiered,
+    /// A node deletes a partition's objects without checking that it still leads.
+    SweepsWithoutLeadership,
+    /// A node evicts without checking that it still leads.
+    EvictsWithoutLeadership,
     /// A promotion writes the groups' offsets after it has opened the topics.
     PromotedBeforeOffsets,
     /// A second run of a promotion writes the groups' offsets again.

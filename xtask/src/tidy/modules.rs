@@ -26,6 +26,7 @@ const SERVER: &[Module] = &[
     ("coordinator", 4, &["net", "peer", "metadata"]),
     ("broker", 5, &[]),
     ("registry", 6, &["net"]),
+    ("remote", 6, &["net", "peer"]),
     ("append", 7, &["net", "peer"]),
     ("share", 8, &["net"]),
     ("services", 9, &[]),

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use chronik_client::health::{backup_problems, some_of, span};
+use chronik_client::health::{backup_problems, backup_warnings, counted, some_of, span};
 use chronik_client::{Client, ClientError, ClientOptions, NodeBackup, Operations};
-use chronik_types::CollectBTree;
+use chronik_types::{CollectBTree, NodeId, TopicName};
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
@@ -39,6 +39,16 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         let topics = topics
             .iter()
             .filter(|(name, _)| !operations.opted_out_topics.contains(name));
+        let backed_up = topics.clone().filter(|(name, _)| !is_internal(name));
+        let leaders =
+            backed_up.flat_map(|(_, topic)| topic.partitions.values().filter_map(|it| it.leader));
+        let has_backup = |id: &NodeId| {
+            operations
+                .nodes
+                .get(id)
+                .is_some_and(|node| node.backup.is_some())
+        };
+        status.unknown = leaders.filter(|id| !has_backup(id)).count();
         let offline = topics.flat_map(|(name, topic)| {
             let offline = topic
                 .partitions
@@ -47,13 +57,14 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
             offline.map(move |(id, _)| format!("{name}-{id}"))
         });
         let offline: Vec<_> = offline.collect();
+        status.unknown += offline.len();
         if !offline.is_empty() && !status.backups.is_empty() {
             let names = some_of(offline);
             (status.problems).push(format!("the backup may lack the last records of these partitions, which have no leader: {names}"));
         }
         output::result(args, &status.json(), &status.text())?;
         match (status.problems.first(), wait) {
-            _ if status.backups.is_empty() => Err(failure(
+            (None, _) if status.backups.is_empty() => Err(failure(
                 "nothing is backed up: set chronik.remote.url on every node, such as s3://backups/chronik or file:///mnt/backup",
             )),
             (Some(problem), _) => Err(failure(problem)),
@@ -64,6 +75,10 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
             (None, _) => Ok(()),
         }
     })
+}
+
+fn is_internal(name: &str) -> bool {
+    name.parse().is_ok_and(|name: TopicName| name.is_internal())
 }
 
 /// With `wait`, polls until every node has stored a round that began after the first poll.
@@ -97,6 +112,8 @@ struct Status<'a> {
     problems: Vec<String>,
     incomplete: BTreeSet<&'a String>,
     shortened: BTreeSet<&'a String>,
+    /// The partitions of which no node says what the backup has: their leader has no store, or is silent or absent.
+    unknown: usize,
 }
 
 impl<'a> Status<'a> {
@@ -104,6 +121,7 @@ impl<'a> Status<'a> {
         let nodes = operations.nodes.values();
         let backups: Vec<_> = nodes.filter_map(|node| node.backup.as_ref()).collect();
         let mut problems = backup_problems(operations);
+        problems.extend(backup_warnings(operations));
         let silent = operations
             .nodes
             .iter()
@@ -123,6 +141,7 @@ impl<'a> Status<'a> {
             operations,
             backups,
             problems,
+            unknown: 0,
         }
     }
 
@@ -171,13 +190,15 @@ impl<'a> Status<'a> {
             })
         });
         let (enabled, (offsets, lag)) = (!self.backups.is_empty(), self.lag());
+        let is_known = enabled && self.unknown == 0;
         json!({
             "enabled": enabled,
             "healthy": enabled && self.problems.is_empty(),
             "restore_window_ms": self.window().map(|it| it.as_millis()),
             "same_store": self.is_shared(),
-            "lag_offsets": enabled.then_some(offsets),
-            "lag_ms": enabled.then_some(lag.as_millis()),
+            "lag_offsets": is_known.then_some(offsets),
+            "lag_ms": is_known.then_some(lag.as_millis()),
+            "unknown_partitions": self.unknown,
             "opted_out_topics": self.operations.opted_out_topics,
             "incomplete_topics": self.incomplete,
             "shortened_partitions": self.shortened,
@@ -188,7 +209,11 @@ impl<'a> Status<'a> {
 
     fn text(&self) -> String {
         let Some(first) = self.backups.first() else {
-            return "backup: off".to_owned();
+            let problems = self
+                .problems
+                .iter()
+                .map(|problem| format!("\nproblem: {}", printable(problem)));
+            return problems.fold("backup: off".to_owned(), |text, problem| text + &problem);
         };
         let shared = if self.is_shared() {
             ", the same store on all nodes"
@@ -201,17 +226,30 @@ impl<'a> Status<'a> {
             span(first.interval)
         )];
         let ages: Option<Vec<_>> = self.backups.iter().map(|it| it.round_age).collect();
+        let has_all_nodes = self
+            .operations
+            .nodes
+            .values()
+            .all(|node| node.backup.is_some() || node.leaders == 0);
         let groups = match ages.and_then(|ages| ages.into_iter().max()) {
+            _ if !has_all_nodes => {
+                "the commits of the groups on nodes that back nothing up".to_owned()
+            }
             Some(age) => format!("group commits of the last {}", span(age)),
             None => "group commits since the nodes' start".to_owned(),
         };
-        lines.push(match self.lag() {
-            (0, _) => format!("would be lost now: no records; {groups}"),
-            (offsets, lag) => format!(
-                "would be lost now: {offsets} offsets of the last {}; {groups}",
-                span(lag)
-            ),
+        let (offsets, lag) = self.lag();
+        let unknown = (self.unknown > 0).then(|| {
+            let partitions = counted(self.unknown, "partition");
+            format!("up to all records of {partitions} that no node backs up now")
         });
+        let lacking = (offsets > 0).then(|| format!("{offsets} offsets of the last {}", span(lag)));
+        let records = match (unknown, lacking) {
+            (None, None) => "no records".to_owned(),
+            (Some(unknown), Some(lacking)) => format!("{unknown}; {lacking}"),
+            (Some(one), None) | (None, Some(one)) => one,
+        };
+        lines.push(format!("would be lost now: {records}; {groups}"));
         lines.push(match self.window() {
             Some(window) => format!("restore window: {}", span(window)),
             None => "restore window: unlimited; nothing is deleted".to_owned(),

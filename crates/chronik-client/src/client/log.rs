@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use chronik_io::task::BoxFuture;
 use chronik_protocol::ApiKey;
+use chronik_protocol::generated::DeleteRecordsResponse;
 use chronik_protocol::generated::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -363,20 +364,14 @@ impl Client {
             let (cluster, mut by_leader) = (self.cluster(), BTreeMap::<String, Vec<_>>::new());
             for (id, offset) in offsets {
                 if let Ok(leader) = cluster.leader(topic, *id) {
-                    (by_leader.entry(leader.addr).or_default()).push(DeleteRecordsPartition {
-                        partition_index: id.get(),
-                        offset: offset.get(),
-                    });
+                    let offsets = by_leader.entry(leader.addr).or_default();
+                    offsets.push((*id, Some(*offset)));
                 }
             }
             let mut responses = tokio::task::JoinSet::new();
-            for (addr, partitions) in by_leader {
-                let (client, name) = (self.clone(), topic.into());
-                let request = DeleteRecordsRequest {
-                    topics: vec![DeleteRecordsTopic { name, partitions }],
-                    timeout_ms: self.server_timeout_ms(),
-                };
-                responses.spawn(async move { client.connection(&addr).await?.ask(&request).await });
+            for (addr, offsets) in by_leader {
+                let (client, topic) = (self.clone(), topic.to_owned());
+                responses.spawn(async move { client.ask_to_delete(&addr, &topic, &offsets).await });
             }
             let responses = responses.join_all().await.into_iter().flatten();
             let results = responses
@@ -392,6 +387,27 @@ impl Client {
         })
     }
 
+    /// One DeleteRecords request. `None` stands for the high watermark.
+    async fn ask_to_delete(
+        &self,
+        addr: &str,
+        topic: &str,
+        offsets: &[(PartitionId, Option<Offset>)],
+    ) -> Result<DeleteRecordsResponse, ClientError> {
+        let partitions = offsets.iter().map(|(id, offset)| DeleteRecordsPartition {
+            partition_index: id.get(),
+            offset: offset.map_or(-1, Offset::get),
+        });
+        let request = DeleteRecordsRequest {
+            topics: vec![DeleteRecordsTopic {
+                name: topic.into(),
+                partitions: partitions.collect(),
+            }],
+            timeout_ms: self.server_timeout_ms(),
+        };
+        self.connection(addr).await?.ask(&request).await
+    }
+
     async fn delete_records_once(
         &self,
         topic: &str,
@@ -399,17 +415,7 @@ impl Client {
         offset: Option<Offset>,
     ) -> Result<Offset, ClientError> {
         let leader = self.leader(topic, partition).await?;
-        let request = DeleteRecordsRequest {
-            topics: vec![DeleteRecordsTopic {
-                name: topic.into(),
-                partitions: vec![DeleteRecordsPartition {
-                    partition_index: partition.get(),
-                    offset: offset.map_or(-1, Offset::get),
-                }],
-            }],
-            timeout_ms: self.server_timeout_ms(),
-        };
-        let response = self.connection(&leader.addr).await?.ask(&request).await?;
+        let response = (self.ask_to_delete(&leader.addr, topic, &[(partition, offset)])).await?;
         let subject = format!("{topic}-{partition}");
         let result = first(ApiKey::DeleteRecords, &subject, response.topics)?;
         let result = first(ApiKey::DeleteRecords, &subject, result.partitions)?;

@@ -2,17 +2,14 @@
 //!
 //! The response lists the producer and first offset of each aborted transaction. As in Kafka's consumer,
 //! the producer's transactional batches are aborted from that offset up to its next abort marker.
+//! librdkafka reads the list differently, so a check can ask for its result too.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use chronik_protocol::generated::fetch_response::AbortedTransaction;
-use chronik_protocol::{BatchHeader, RecordIter};
-use chronik_types::TransactionResult;
-
-/// The limit for a decompressed control batch, which holds one small record.
-const CONTROL_BATCH_BYTES_MAX: usize = 1 << 20;
+use chronik_protocol::{BatchHeader, is_abort_marker};
 
 /// The aborted transactions of one partition of a response.
 pub struct AbortedTransactions {
@@ -48,10 +45,31 @@ impl AbortedTransactions {
     }
 }
 
-/// The key of a control record is its version and its type, two bytes each.
-fn is_abort_marker(batch: &Bytes) -> bool {
-    let records = RecordIter::new(batch, CONTROL_BATCH_BYTES_MAX).ok();
-    let key = records.and_then(|mut records| records.next()?.ok()?.key);
-    let abort = (TransactionResult::Abort as i16).to_be_bytes();
-    key.is_some_and(|key| key.get(2..4) == Some(&abort[..]))
+/// The same list as librdkafka applies it: each abort marker ends only the first of its producer's entries.
+pub(super) struct AbortedQueues(BTreeMap<i64, Vec<i64>>);
+
+impl AbortedQueues {
+    pub(super) fn new(listed: &[AbortedTransaction]) -> Self {
+        let mut queues = BTreeMap::<i64, Vec<i64>>::new();
+        for transaction in listed {
+            let queue = queues.entry(transaction.producer_id).or_default();
+            queue.push(transaction.first_offset);
+        }
+        (queues.values_mut()).for_each(|queue| queue.sort_by_key(|first| Reverse(*first)));
+        Self(queues)
+    }
+
+    /// Whether this batch has records, and they are skipped. The caller passes every batch, in order.
+    pub(super) fn skips(&mut self, header: &BatchHeader, batch: &Bytes) -> bool {
+        let Some(queue) = self.0.get_mut(&header.producer_id) else {
+            return false;
+        };
+        let has_begun = queue
+            .last()
+            .is_some_and(|first| *first <= header.base_offset);
+        if has_begun && header.is_control() && is_abort_marker(batch) {
+            queue.pop();
+        }
+        has_begun && header.is_transactional() && !header.is_control() && header.count > 0
+    }
 }

@@ -16,7 +16,7 @@ use chronik_types::{
     CollectBTree, ErrorCode, IsolationLevel, LeaderEpoch, Offset, PartitionId, TopicId,
 };
 
-use super::aborted::AbortedTransactions;
+use super::aborted::{AbortedQueues, AbortedTransactions};
 use super::{Buffered, Fetcher, Key, damaged};
 use crate::ClientError;
 use crate::client::Leader;
@@ -194,17 +194,28 @@ impl Fetcher {
         cursor.high_watermark = Some(Offset::new(data.high_watermark));
         cursor.last_stable_offset =
             (data.last_stable_offset >= 0).then(|| Offset::new(data.last_stable_offset));
-        let mut aborted = AbortedTransactions::new(match self.options.isolation {
+        let listed = match self.options.isolation {
             IsolationLevel::ReadCommitted => data.aborted_transactions.unwrap_or_default(),
             IsolationLevel::ReadUncommitted => Vec::new(),
-        });
+        };
+        let mut queues = (self.options.checks_aborted_list).then(|| AbortedQueues::new(&listed));
+        let mut aborted = AbortedTransactions::new(listed);
         let records = data.records.unwrap_or_default();
         let found = split(&records).map_err(|error| damaged(key, cursor.position, error))?;
-        cursor.buffered += found.len();
         for (header, batch) in found {
+            let is_aborted = aborted.covers(&header, &batch);
+            let is_skipped = is_aborted && !header.is_control() && header.count > 0;
+            if (queues.as_mut()).is_some_and(|queues| queues.skips(&header, &batch) != is_skipped) {
+                return Err(ClientError::AbortedList {
+                    topic: key.0.to_string(),
+                    partition: key.1,
+                    offset: Offset::new(header.base_offset),
+                });
+            }
+            cursor.buffered += 1;
             self.batches.push_back(Buffered {
                 key: key.clone(),
-                is_aborted: aborted.covers(&header, &batch),
+                is_aborted,
                 header,
                 batch,
             });

@@ -1,23 +1,45 @@
-//! What is wrong with a cluster's backup. A cluster without one has no problem.
+//! What is wrong with a cluster's backup. A cluster without one has no problem, unless topics are tiered.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_types::Uuid;
 
-use super::span;
+use super::{some_of, span};
 use crate::{NodeBackup, Operations};
 
-/// Nodes that are behind, fail, have no store, or write to different ones.
+/// The nodes that respond and have no store, while others have one or topics need one.
+fn nodes_without_store(operations: &Operations) -> impl Iterator<Item = String> {
+    let nodes = operations.nodes.iter();
+    let is_used = !operations.tiered_topics.is_empty()
+        || nodes.clone().any(|(_, node)| node.backup.is_some());
+    nodes
+        .filter(move |(_, node)| is_used && node.backup.is_none() && node.version.is_some())
+        .map(|(id, _)| format!("node {id} backs nothing up: it has no chronik.remote.url"))
+}
+
+/// Nodes that have no store yet, as while the backup is turned on node by node.
+pub fn backup_warnings(operations: &Operations) -> Vec<String> {
+    let warnings = nodes_without_store(operations).filter(|_| operations.tiered_topics.is_empty());
+    warnings.collect()
+}
+
+/// Nodes that are behind, fail, write to different stores, or lack the store of tiered topics.
 pub fn backup_problems(operations: &Operations) -> Vec<String> {
-    if operations.nodes.values().all(|node| node.backup.is_none()) {
-        return Vec::new();
-    }
-    let (mut problems, mut stores) = (Vec::new(), BTreeMap::<Uuid, Vec<String>>::new());
+    let tiered = &operations.tiered_topics;
+    let without = nodes_without_store(operations).filter(|_| !tiered.is_empty());
+    let without = without.map(|text| {
+        format!(
+            "{text}, and so serves no evicted records of the tiered topics: {}",
+            some_of(tiered)
+        )
+    });
+    let (mut problems, mut stores) = (
+        without.collect::<Vec<_>>(),
+        BTreeMap::<Uuid, Vec<String>>::new(),
+    );
     for (id, node) in &operations.nodes {
         let Some(backup) = &node.backup else {
-            let problem = format!("node {id} backs nothing up: it has no chronik.remote.url");
-            problems.extend(node.version.as_ref().map(|_| problem));
             continue;
         };
         if let Some(store) = backup.store_id {

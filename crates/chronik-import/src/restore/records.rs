@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use chronik_client::{ActiveProducer, Connection};
 use chronik_protocol::{BatchIter, empty_batch, marker_batch, rewrite_base_offset_and_epoch};
-use chronik_remote::{Aborted, ArchiveError, Cause, Manifest, Place};
+use chronik_remote::{ArchiveError, Cause, Manifest, Place};
 use chronik_types::{
     CollectBTree, Offset, ProducerId, TransactionMarker, TransactionResult, TransactionVersion,
 };
@@ -274,16 +274,13 @@ impl Restore<'_> {
             (target.client.describe_producers(&keys).await).map_err(Error::Target)?;
         let mut imports = Vec::new();
         for (job, bounds) in &open {
-            let (archive, end) = (&self.backup.archive, job.manifest.end());
-            let mut aborted = Vec::new();
-            for last in archive
-                .chunks(job.place, job.manifest, end.plus(-1))
-                .await?
-            {
-                aborted.extend(archive.open_chunk(job.place, &last, end).await?.aborted());
-            }
-            aborted.retain(|it: &Aborted| it.last_offset >= end);
             let producers = producers.remove(&key(job)).unwrap_or_default();
+            let mut aborted = BTreeSet::new();
+            for producer in &producers {
+                if self.is_aborted(job, producer).await? {
+                    aborted.insert(producer.identity.id);
+                }
+            }
             imports.push(Import {
                 expected_end: bounds.end,
                 log_start: -1,
@@ -333,22 +330,42 @@ impl Restore<'_> {
             .map(drop)
     }
 
+    /// Whether a producer's open transaction was aborted. The chunk with its first record says so; a later one may be
+    /// from a leader whose log began after its last record.
+    async fn is_aborted(
+        &self,
+        job: &Job<'_>,
+        producer: &ActiveProducer,
+    ) -> Result<bool, ArchiveError> {
+        let (archive, Some(start)) = (&self.backup.archive, producer.transaction_start) else {
+            return Ok(false);
+        };
+        let start = start.max(job.manifest.log_start);
+        let Some(chunk) = archive.chunk_at(job.place, job.manifest, start).await? else {
+            return Ok(false);
+        };
+        let index = archive.chunk_index(job.place, &chunk).await?;
+        Ok(index.aborted().entries().iter().any(|entry| {
+            entry.producer_id.get() | ProducerId::IMPORTED_BIT == producer.identity.id.get()
+                && (entry.first_offset..entry.last_offset).contains(&start)
+        }))
+    }
+
     fn markers(
         &self,
         producers: &[ActiveProducer],
-        aborted: &[Aborted],
+        aborted: &BTreeSet<ProducerId>,
         first_offset: i64,
     ) -> Bytes {
         let mut batches = BytesMut::new();
         let open = producers.iter().filter(|it| it.transaction_start.is_some());
         for (producer, offset) in open.zip(first_offset..) {
             let id = producer.identity.id;
-            let is_own = |it: &Aborted| it.producer_id.get() | ProducerId::IMPORTED_BIT == id.get();
             let marker = TransactionMarker {
                 producer_id: id,
                 producer_epoch: producer.identity.epoch,
                 coordinator_epoch: producer.coordinator_epoch.unwrap_or(0),
-                result: match aborted.iter().any(is_own) {
+                result: match aborted.contains(&id) {
                     true => TransactionResult::Abort,
                     false => TransactionResult::Commit,
                 },

@@ -1,44 +1,84 @@
 //! A store in a directory, which only the process's user can read.
 //!
-//! Each request runs on a thread of its own, so a mount that hangs takes no thread of a pool. The callers
-//! bound the number of requests. Absent: timeouts and retries.
+//! Each request runs on a thread of its own, so a mount that hangs takes no thread of a pool. One without a response
+//! fails after a time, and its thread goes on. Such threads are limited, and the callers bound the other requests.
+//! Absent: retries.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
-use super::ObjectStore;
+use super::{ObjectStore, Visitor};
 use crate::fs::IoFuture;
 
 /// The extension of an object while it is being written.
 const PARTIAL: &str = "partial";
 /// A partial file that has not changed for this long has no writer.
 const ABANDONED: Duration = Duration::from_secs(3_600);
+/// A request fails after this long, and a write after the time that it needs at this rate too.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+const WRITE_BYTES_PER_SECOND_MIN: usize = 512 << 10;
+/// A listing may have millions of names.
+const SCAN_MAX: Duration = Duration::from_secs(900);
+/// The memory of the requests that were given up and still hang; each counts at least a part of it.
+const GIVEN_UP_BYTES_MAX: u32 = 64 << 20;
+const GIVEN_UP_BYTES_MIN: u32 = GIVEN_UP_BYTES_MAX / 256;
+
+/// When a request is given up, and the memory that it then holds.
+#[derive(Clone, Copy)]
+struct Limit {
+    time: Duration,
+    bytes: usize,
+}
+
+impl Limit {
+    const SMALL: Self = Self {
+        time: SILENCE_MAX,
+        bytes: 0,
+    };
+    const SCAN: Self = Self {
+        time: SCAN_MAX,
+        bytes: 0,
+    };
+
+    const fn of_write(bytes: usize) -> Self {
+        let transfer = Duration::from_secs((bytes / WRITE_BYTES_PER_SECOND_MIN) as u64);
+        Self {
+            time: SILENCE_MAX.saturating_add(transfer),
+            bytes,
+        }
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct Directory {
     root: PathBuf,
     /// A root that has existed is not created again, because its volume may be unmounted.
     has_existed: Arc<AtomicBool>,
+    given_up: Arc<Semaphore>,
 }
 
 impl Directory {
     pub(super) fn new(root: PathBuf) -> Self {
-        let has_existed = Arc::default();
-        Self { root, has_existed }
+        Self {
+            root,
+            has_existed: Arc::default(),
+            given_up: Arc::new(Semaphore::new(GIVEN_UP_BYTES_MAX as usize)),
+        }
     }
 
     fn run<T: Send + 'static>(
         &self,
         key: &str,
+        limit: Limit,
         request: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> IoFuture<T> {
         let (path, (reply, result)) = (self.root.join(key), oneshot::channel());
@@ -53,10 +93,28 @@ impl Directory {
             }
             request(&path)
         };
-        let spawned = thread.spawn(move || drop(reply.send(checked())));
+        // The thread holds its share of the limit until it ends.
+        let (share, given_up) = (Arc::new(OnceLock::new()), Arc::clone(&self.given_up));
+        let held = Arc::clone(&share);
+        let spawned = thread.spawn(move || drop((reply.send(checked()), held)));
+        let give_up = async move {
+            tokio::time::sleep(limit.time).await;
+            let bytes = u32::try_from(limit.bytes).unwrap_or(u32::MAX);
+            let permit =
+                given_up.acquire_many_owned(bytes.clamp(GIVEN_UP_BYTES_MIN, GIVEN_UP_BYTES_MAX));
+            drop(share.set(permit.await));
+            io::Error::new(
+                ErrorKind::TimedOut,
+                "the store's directory does not respond",
+            )
+        };
         Box::pin(async move {
             spawned?;
-            result.await.map_err(io::Error::other)?
+            tokio::select! {
+                biased;
+                result = result => result.map_err(io::Error::other)?,
+                error = give_up => Err(error),
+            }
         })
     }
 }
@@ -64,7 +122,8 @@ impl Directory {
 impl ObjectStore for Directory {
     fn put(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
         let (root, has_existed) = (self.root.clone(), Arc::clone(&self.has_existed));
-        self.run(key, move |path| {
+        let limit = Limit::of_write(parts.iter().map(Bytes::len).sum());
+        self.run(key, limit, move |path| {
             let (parent, partial) = (parent(path)?, path.with_extension(PARTIAL));
             create_dirs(parent, has_existed.load(Relaxed).then_some(&*root))?;
             let written = write(&partial, &parts).and_then(|()| fs::rename(&partial, path));
@@ -77,7 +136,7 @@ impl ObjectStore for Directory {
     }
 
     fn get(&self, key: &str, range: Range<u64>) -> IoFuture<Bytes> {
-        self.run(key, move |path| {
+        self.run(key, Limit::SMALL, move |path| {
             let file = File::open(path)?;
             let end = range.end.min(file.metadata()?.len());
             let len = usize::try_from(end.saturating_sub(range.start));
@@ -88,29 +147,41 @@ impl ObjectStore for Directory {
     }
 
     fn list(&self, prefix: &str) -> IoFuture<Vec<String>> {
-        self.run(prefix, |path| {
-            let entries = match fs::read_dir(path) {
-                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-                entries => entries?,
-            };
+        self.run(prefix, Limit::SMALL, |path| {
             let mut names = Vec::new();
-            for entry in entries {
-                let name = entry?.file_name();
-                if Path::new(&name).extension().is_none_or(|it| it != PARTIAL) {
-                    names.extend(name.into_string());
-                }
-            }
-            Ok(names)
+            scan(path, |name| names.push(name.to_owned())).map(|()| names)
         })
     }
 
+    fn scan(&self, prefix: &str, visit: Visitor) -> IoFuture<()> {
+        self.run(prefix, Limit::SCAN, |path| scan(path, visit))
+    }
+
     fn delete(&self, key: &str) -> IoFuture<()> {
-        self.run(key, |path| unless_missing(fs::remove_file(path)))
+        self.run(key, Limit::SMALL, |path| {
+            unless_missing(fs::remove_file(path))
+        })
     }
 
     fn clean(&self, prefix: &str, is_final: bool) -> IoFuture<()> {
-        self.run(prefix, move |path| unless_missing(clean(path, is_final)))
+        self.run(prefix, Limit::SCAN, move |path| {
+            unless_missing(clean(path, is_final))
+        })
     }
+}
+
+fn scan(dir: &Path, mut visit: impl FnMut(&str)) -> io::Result<()> {
+    let entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        entries => entries?,
+    };
+    for entry in entries {
+        let name = entry?.file_name();
+        if Path::new(&name).extension().is_none_or(|it| it != PARTIAL) {
+            name.to_str().into_iter().for_each(&mut visit);
+        }
+    }
+    Ok(())
 }
 
 fn unless_missing(result: io::Result<()>) -> io::Result<()> {
@@ -181,6 +252,27 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_hangs_fails_while_few_enough_others_do() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Directory::new(dir.path().to_owned());
+        let hang = || {
+            let (release, released) = std::sync::mpsc::channel::<()>();
+            let limit = Limit::of_write(40 << 20);
+            (
+                store.run("a", limit, move |_| {
+                    released.recv().map_err(io::Error::other)
+                }),
+                release,
+            )
+        };
+        let ((first, release), (mut second, _held)) = (hang(), hang());
+        assert_eq!(first.await.unwrap_err().kind(), ErrorKind::TimedOut);
+        assert!(tokio::time::timeout(SCAN_MAX, &mut second).await.is_err());
+        drop(release);
+        assert_eq!(second.await.unwrap_err().kind(), ErrorKind::TimedOut);
+    }
 
     #[tokio::test]
     async fn objects_are_private_and_are_read_by_range() {

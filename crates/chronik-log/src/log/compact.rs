@@ -128,6 +128,8 @@ pub(crate) enum Cleanability {
 pub(super) struct Cleaning {
     pub(super) running: Option<CompactionProgress>,
     pub(super) last_run: Option<CompactionRun>,
+    /// The runs that have ended since the start, with or without success.
+    pub(super) ended_runs: u64,
     pub(super) uncleanable: Option<String>,
     pub(super) removal: Removal,
     /// Whether the log is being rebuilt (`old_log`).
@@ -166,6 +168,13 @@ impl PartitionLog {
             last_run: state.cleaning.last_run,
             uncleanable: state.cleaning.uncleanable.clone(),
         }
+    }
+
+    /// The number of compactions since the start; `None` while one runs. While it stays, no record is removed.
+    #[must_use]
+    pub fn ended_compactions(&self) -> Option<u64> {
+        let cleaning = &self.lock().cleaning;
+        cleaning.running.is_none().then_some(cleaning.ended_runs)
     }
 
     /// Whether compaction asks for keys and runs here.
@@ -247,6 +256,7 @@ impl PartitionLog {
     fn judge(&self, result: &Result<CompactionRun, CleanError>, generation: u64) {
         let mut state = self.lock();
         state.cleaning.running = None;
+        state.cleaning.ended_runs += 1;
         match result {
             Ok(run) => state.cleaning.last_run = Some(*run),
             Err(CleanError::Changed) => {}

@@ -3,6 +3,7 @@
 //! Absent: whether the store has them. The leader moves the log's start once it knows that, and `retention` then
 //! frees the segments.
 
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use chronik_types::{Offset, Timestamp};
@@ -11,6 +12,10 @@ use super::retention::newest;
 use super::segment::Segment;
 use super::{Gate, PartitionLog};
 use crate::error::LogError;
+
+/// The active segment stays until nothing has been appended for `local.retention.ms`, within these bounds. Records with
+/// old timestamps would otherwise be evicted as they arrive.
+const QUIET_MS: RangeInclusive<u64> = 1_000..=10_000;
 
 /// `local.retention.ms` and `local.retention.bytes`; `None` is unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -36,12 +41,18 @@ impl PartitionLog {
         let (mut end, mut bytes) = (state.log_start, 0);
         for (at, segment) in state.segments.iter().enumerate() {
             let next = (state.segments.get(at + 1)).map_or(state.log_end, |next| next.base);
-            let time = newest(segment).min(segment.written_at);
-            let age = u64::try_from(now.as_millis().saturating_sub(time)).unwrap_or(0);
+            let since = |time| u64::try_from(now.as_millis().saturating_sub(time)).unwrap_or(0);
+            let age = since(newest(segment).min(segment.written_at));
             let rest = total.saturating_sub(bytes + segment.size);
+            // Without a trusted clock, `now` is 0 and only sizes count.
+            let is_closed = at + 1 < state.segments.len() || now == Timestamp::default();
+            let is_quiet = |ms: u64| {
+                is_closed
+                    || since(segment.written_at) >= ms.clamp(*QUIET_MS.start(), *QUIET_MS.end())
+            };
             let goes = next <= state.log_start
-                || keep.ms.is_some_and(|most| age > most)
-                || keep.bytes.is_some_and(|most| rest >= most)
+                || keep.ms.is_some_and(|most| age > most && is_quiet(most))
+                || keep.bytes.is_some_and(|most| rest >= most && is_quiet(0))
                 || (is_short_of_space && (bytes < total / 4 || end == state.log_start));
             if !goes {
                 break;
@@ -51,14 +62,15 @@ impl PartitionLog {
         end
     }
 
-    /// About the size of the records from the log's start to `end`. A segment counts by its share of these offsets.
+    /// About the size of the records with these offsets. A segment counts by its share of these offsets.
     #[must_use]
-    pub fn bytes_below(&self, end: Offset) -> u64 {
+    pub fn bytes_within(&self, offsets: Range<Offset>) -> u64 {
         let state = self.lock();
+        let (start, end) = (offsets.start.max(state.log_start), offsets.end);
         let segments = state.segments.iter().enumerate();
         let share = |(at, segment): (usize, &Segment)| {
             let next = (state.segments.get(at + 1)).map_or(state.log_end, |next| next.base);
-            let counted = next.min(end).get() - segment.base.max(state.log_start).get();
+            let counted = next.min(end).get() - segment.base.max(start).get();
             let all = (next.get() - segment.base.get()).max(1);
             u64::try_from(i128::from(segment.size) * i128::from(counted) / i128::from(all))
         };

@@ -171,13 +171,17 @@ async fn local_retention_goes_by_whole_segments_and_a_start_inside_the_active_on
     assert_eq!(due(0, None, Some(size / 3), false), at(4));
     assert_eq!(due(0, None, Some(size / 3 + 1), false), at(2));
     assert_eq!(
-        [5, 6].map(|now| due(now, Some(5), None, false)),
-        [at(0), at(6)]
+        [5, 6, 999, 1_000].map(|now| due(now, Some(5), None, false)),
+        [at(0), at(4), at(4), at(6)]
+    );
+    assert_eq!(
+        [999, 1_000].map(|now| due(now, None, Some(0), false)),
+        [at(4), at(6)]
     );
 
     log.set_log_start(at(5)).await.unwrap();
     assert_eq!(
-        [at(3), at(9)].map(|end| log.bytes_below(end)),
+        [at(3), at(9)].map(|end| log.bytes_within(at(0)..end)),
         [0, size / 6]
     );
     log.roll_if_partly_evicted(after(0)).unwrap();

@@ -254,3 +254,15 @@ pub(super) fn timestamp(header: &BatchHeader, delta: i64) -> i64 {
         TimestampType::CreateTime => header.base_timestamp.wrapping_add(delta),
     }
 }
+
+/// Whether a control batch has the marker that aborts a transaction.
+#[must_use]
+pub fn is_abort_marker(batch: &Bytes) -> bool {
+    /// A control batch holds one small record.
+    const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
+    let records = RecordIter::new(batch, DECOMPRESSED_BYTES_MAX).ok();
+    let key = records.and_then(|mut records| records.next()?.ok()?.key);
+    // The key is a version and a type, of two bytes each.
+    let abort = (chronik_types::TransactionResult::Abort as i16).to_be_bytes();
+    key.is_some_and(|key| key.get(2..4) == Some(&abort[..]))
+}

@@ -21,6 +21,8 @@ pub struct DescribeOperationsResponse {
     pub backups: Vec<NodeBackup>,
     /// v0+, tag 2
     pub opted_out_topics: Vec<Str>,
+    /// v0+, tag 3
+    pub tiered_topics: Vec<Str>,
 }
 
 impl Wire for DescribeOperationsResponse {
@@ -40,6 +42,7 @@ impl Wire for DescribeOperationsResponse {
             0 => d.tagged(&mut m.advice),
             1 => d.tagged(&mut m.backups),
             2 => d.tagged(&mut m.opted_out_topics),
+            3 => d.tagged(&mut m.tiered_topics),
             _ => Ok(false),
         })?;
         Ok(m)
@@ -63,6 +66,9 @@ impl Wire for DescribeOperationsResponse {
         }
         if !self.opted_out_topics.is_empty() {
             e.tagged(tags, 2, &self.opted_out_topics)?;
+        }
+        if !self.tiered_topics.is_empty() {
+            e.tagged(tags, 3, &self.tiered_topics)?;
         }
         Ok(())
     }

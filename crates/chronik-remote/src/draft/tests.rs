@@ -37,7 +37,7 @@ fn compacted(end: i64, removal: i64) -> LogView {
 fn published(log: &LogView) -> Draft {
     let mut draft = Draft::new(log);
     for chunk in [chunk(0, 10, 1), chunk(10, 20, 2)] {
-        draft.advance(Some(chunk), chunk.end);
+        draft.advance(&[chunk], chunk.end);
     }
     draft.on_published();
     draft
@@ -60,8 +60,11 @@ fn a_leader_with_the_last_batch_continues_and_writes_nothing_while_idle() {
         panic!();
     };
     draft.follow(&log(0, 20));
-    assert_eq!((draft.position().get(), draft.to_publish(NOW)), (20, None));
-    assert_eq!(Draft::new(&log(0, 0)).to_publish(NOW), None);
+    assert_eq!(
+        (draft.position().get(), draft.prepare_publication(NOW)),
+        (20, None)
+    );
+    assert_eq!(Draft::new(&log(0, 0)).prepare_publication(NOW), None);
 }
 
 #[test]
@@ -100,12 +103,12 @@ fn only_a_compacted_log_may_lack_the_epoch_of_the_last_batch() {
 fn the_start_follows_the_log_also_beyond_the_end() {
     let mut draft = published(&log(0, 20));
     draft.follow(&log(12, 20));
-    let manifest = draft.to_publish(NOW).unwrap();
+    let manifest = draft.prepare_publication(NOW).unwrap();
     assert_eq!(manifest.chunks, [chunk(10, 20, 2)]);
     assert_eq!(manifest.log_start.get(), 12);
     draft.follow(&log(50, 60));
     assert_eq!(draft.position().get(), 50);
-    draft.advance(Some(chunk(50, 60, 2)), Offset::new(60));
+    draft.advance(&[chunk(50, 60, 2)], Offset::new(60));
 }
 
 #[test]
@@ -119,15 +122,26 @@ fn a_compacted_topic_begins_anew_when_tombstones_may_be_missing_or_its_log_has_s
     assert_eq!(position(compacted(40, 0), compacted(40, 21)), 0);
     assert_eq!(position(compacted(40, 30), compacted(40, 30)), 20);
     let shrunk = |view| LogView { bytes: 100, ..view };
-    assert_eq!(position(compacted(40, 0), shrunk(compacted(40, 0))), 0);
-    assert_eq!(position(log(0, 40), shrunk(log(0, 40))), 20);
+    let is_outdated = |view: LogView| published(&log(0, 40)).is_outdated(&view);
+    assert!(is_outdated(shrunk(compacted(40, 0))) && !is_outdated(compacted(40, 5)));
+    assert!(!is_outdated(shrunk(log(0, 40))));
+    let removal = Offset::new(5);
+    assert!(
+        is_outdated(LogView {
+            removal,
+            ..log(0, 40)
+        }) && !is_outdated(LogView {
+            removal,
+            ..log(5, 40)
+        })
+    );
 }
 
 #[test]
 fn a_manifest_stays_small_with_many_chunks() {
     let mut draft = Draft::new(&log(0, 0));
     for base in 0..1_000 {
-        draft.advance(Some(chunk(base, base + 1, 1)), Offset::new(base + 1));
+        draft.advance(&[chunk(base, base + 1, 1)], Offset::new(base + 1));
         if let Some(page) = draft.full_page(Sizes::default()) {
             draft.on_page_stored(page.entry(0).unwrap());
         }
@@ -149,7 +163,7 @@ fn merged(sizes: &[u64]) -> Option<usize> {
             bytes,
             ..chunk(base, base + 1, 1)
         };
-        draft.advance(Some(chunk), chunk.end);
+        draft.advance(&[chunk], chunk.end);
     }
     let run = draft.small_run(Sizes::default(), None)?;
     let merged = Page(run.clone()).entry(9).unwrap();
@@ -241,7 +255,7 @@ fn retention_takes_whole_chunks_by_age_and_size_also_within_the_first_page() {
         ..chunk(20, 30, 2)
     };
     for entry in [untimed, chunk(30, 40, 2)] {
-        draft.advance(Some(entry), entry.end);
+        draft.advance(&[entry], entry.end);
     }
     let start = |page, before, bytes| {
         let expired_before = Timestamp::from_millis(before);
@@ -265,7 +279,7 @@ fn retention_takes_whole_chunks_by_age_and_size_also_within_the_first_page() {
 fn a_tiered_partition_merges_no_chunks_of_distant_times() {
     let mut draft = tiered();
     for end in [30, 40, 50, 60] {
-        draft.advance(Some(chunk(end - 10, end, 2)), Offset::new(end));
+        draft.advance(&[chunk(end - 10, end, 2)], Offset::new(end));
     }
     let sizes = Sizes {
         chunk_bytes: 16 << 20,

@@ -1,7 +1,10 @@
 //! What a sweep keeps. The simulation has it race with uploads.
 
+mod large;
+
 use chronik_controller::MetadataImage;
 use chronik_protocol::empty_batch;
+use chronik_types::CollectBTree;
 
 use super::*;
 use crate::tests::{PLACE, archive, group, open, time, version};
@@ -9,8 +12,8 @@ use crate::{Backup, CatalogTopic, ChunkBuilder, Generation, Page, Snapshot};
 
 async fn sweep(archive: &Archive, horizon: i64) -> Sweep {
     let (time, now) = (time(horizon), time(horizon + 100));
-    let begun = Sweep::begin(archive, Horizon { time, now }, None, 1);
-    begun.await.unwrap()
+    archive.mark(time, 1).await.unwrap();
+    Sweep::after_mark(archive, Horizon { time, now })
 }
 
 /// Has one offset, which is also its suffix.
@@ -22,19 +25,26 @@ async fn chunk(archive: &Archive, offset: u8) -> Entry {
 
 async fn examine(sweep: &Sweep, own: Option<Version>, unpublished: &[u64]) -> PartitionSweep {
     let unpublished = unpublished.iter().copied().collect_btree();
-    let listing = sweep.list(PLACE).await.unwrap();
-    sweep.examine(listing, (own, &unpublished)).await.unwrap()
+    let listing = sweep.list(PLACE, 0).await.unwrap();
+    sweep
+        .examine(listing, &Claim { own, unpublished })
+        .await
+        .unwrap()
 }
 
-/// Each key as the first letter of its kind and the last digit of its sequence or offset.
-fn short(keys: &[String]) -> String {
-    let short = |key: &String| {
-        let (prefix, name) = key.rsplit_once('/').unwrap();
-        let kind = &prefix.rsplit_once('/').unwrap().1[..1];
-        let number = name.split('-').nth(usize::from(kind == "m")).unwrap();
-        format!("{kind}{}", &number[number.len() - 1..])
-    };
-    keys.iter().map(short).collect::<Vec<_>>().join(" ")
+/// Each object as the first letter of its kind and its sequence or offset.
+fn short(garbage: &Garbage) -> String {
+    let manifests = garbage
+        .manifests
+        .iter()
+        .map(|version| format!("m{}", version.sequence));
+    let pages = garbage.pages.iter().map(|name| format!("p{}", name.base));
+    let chunks = garbage.chunks.iter().map(|name| format!("c{}", name.base));
+    manifests
+        .chain(pages)
+        .chain(chunks)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 #[tokio::test]
@@ -89,10 +99,8 @@ async fn only_what_no_manifest_of_the_window_names_is_garbage() {
         .join(format!("{}/topics/{}/2", archive.cluster(), PLACE.0));
     std::fs::remove_file(partition.join(format!("chunks/{}", chunks[3].name()))).unwrap();
     let found = examine(&sweep, own, &[]).await;
-    assert_eq!(
-        (found.damage, found.garbage),
-        (Some(Offset::new(3)), Vec::new())
-    );
+    assert_eq!(found.damage, Some(chunks[3]));
+    assert!(found.garbage.is_empty());
 
     std::fs::write(partition.join("chunks/cut.partial"), "").unwrap();
     sweep.delete_partition(PLACE).await.unwrap();

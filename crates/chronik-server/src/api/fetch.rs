@@ -3,7 +3,7 @@
 //! Behaviour: reads up to the high watermark (I2), or for `read_committed` up to the last stable
 //! offset and with the aborted transactions among the records (I8). Returns at least one
 //! batch whatever the limits (KIP-74), and parks without any payload until enough bytes, an
-//! error, or the client's own deadline. Broker-only use (a replica id) is refused here: else
+//! error, or the client's own deadline; for evicted records up to half a second, as Kafka does. Broker-only use (a replica id) is refused here: else
 //! anyone could move a high watermark.
 //! Version notes: v7 sessions (KIP-227), v9 leader
 //! epoch (KIP-320), v12 diverging epochs (KIP-595), v13 topic ids (KIP-516), v16 leader hints
@@ -21,7 +21,7 @@ use chronik_protocol::generated::fetch_request::FetchRequest;
 use chronik_protocol::generated::fetch_response::{
     FetchResponse, FetchableTopicResponse, NodeEndpoint,
 };
-use chronik_types::{ErrorCode, IsolationLevel};
+use chronik_types::{ErrorCode, Instant, IsolationLevel};
 
 use super::{Access, Completed, Context, Handled, Handler};
 use crate::broker::fetch_session::PartitionAnswer;
@@ -104,21 +104,29 @@ impl Handler for Fetch {
             clock.sleep_until(yields_from).await;
             node.budgets.requests.pressure().until_on().await;
         };
-        // Without partitions there is nothing to wait for: so a client closes its session.
-        while !plan.is_empty() && !outcome.is_enough(min_bytes) && clock.now() < deadline {
+        let (store_deadline, plan_is_empty) = (outcome.awaits_store(), plan.is_empty());
+        let waits_until = |outcome: &Outcome, deadline: Instant| {
+            let for_store = outcome.awaits_store().min(store_deadline);
+            let for_bytes = (!outcome.is_enough(min_bytes)).then_some(deadline);
+            // Without partitions there is nothing to wait for: so a client closes its session.
+            for_store
+                .max(for_bytes)
+                .filter(|until| !plan_is_empty && clock.now() < *until)
+        };
+        while waits_until(&outcome, deadline).is_some() {
             outcome.release();
             let waiter = Arc::new(FetchWaiter::default());
             let _parked = Parked::new(plan.partitions(), &waiter);
             // What came between the last look and parking would not wake us.
             outcome = plan.read_authorized(&context).await;
-            if outcome.is_enough(min_bytes) {
+            let Some(until) = waits_until(&outcome, deadline) else {
                 break;
-            }
+            };
             outcome.release();
             tokio::select! {
                 () = waiter.woken() => {}
                 () = context.until_acls_differ(plan.acls()) => {}
-                () = clock.sleep_until(deadline) => {}
+                () = clock.sleep_until(until) => {}
                 () = must_yield(), if yields_from < deadline => deadline = yields_from,
             }
             outcome = plan.read_authorized(&context).await;

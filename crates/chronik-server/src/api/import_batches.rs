@@ -47,11 +47,31 @@ impl Handler for ImportBatches {
         let now = node.env.clock.now();
         let deadline = now + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         let (mut allowance, patience) = (Allowance::new(now), now + deadline.since(now) / 2);
-        let mut begun = Vec::with_capacity(request.partitions.len());
-        for asked in &request.partitions {
-            consume_budget().await;
-            begun.push(begin(&node, asked, (&mut allowance, patience)).await);
+        // A partition that waits for its eviction does not hold up the others of the request.
+        let (asked, clock) = (&request.partitions, &node.env.clock);
+        let mut begun: Vec<_> = asked.iter().map(|_| None).collect();
+        loop {
+            for (asked, begun) in asked
+                .iter()
+                .zip(&mut begun)
+                .filter(|(_, begun)| begun.is_none())
+            {
+                consume_budget().await;
+                *begun = begin(&node, asked, &mut allowance).await.transpose();
+            }
+            if begun.iter().all(Option::is_some) || clock.now() >= patience {
+                break;
+            }
+            tokio::time::sleep(EVICTION_POLL).await;
         }
+        let timed_out = || {
+            let text = "the import waits until earlier records are uploaded and evicted; see `chronik remote status`";
+            Err(Failure::with(ErrorCode::RequestTimedOut, text))
+        };
+        let begun = begun
+            .into_iter()
+            .map(|begun| begun.unwrap_or_else(timed_out));
+        let begun: Vec<_> = begun.collect();
         Handled::Later(Box::pin(async move {
             let results = finish(&node, begun, deadline).await;
             Response {
@@ -73,11 +93,12 @@ struct Begun {
     refusal: Option<Failure>,
 }
 
+/// `None` while the partition has too many records that are due for eviction.
 async fn begin(
     node: &Broker,
     asked: &ImportedPartition,
-    (allowance, patience): (&mut Allowance, Instant),
-) -> Result<Begun, Failure> {
+    allowance: &mut Allowance,
+) -> Result<Option<Begun>, Failure> {
     let id = PartitionId::new(asked.partition_index);
     let partition = node.partition(TopicId::new(asked.topic_id), id);
     let partition = partition.map_err(|error| Failure::bare(of_partition(&error)))?;
@@ -88,13 +109,8 @@ async fn begin(
         return Err(Failure::with(ErrorCode::InvalidRequest, text));
     }
     let clock = &node.env.clock;
-    while !records.is_empty() && partition.awaits_eviction(clock.trusted_wall().unwrap_or_default())
-    {
-        if clock.now() >= patience {
-            let text = "the import waits until earlier records are uploaded and evicted; see `chronik remote status`";
-            return Err(Failure::with(ErrorCode::RequestTimedOut, text));
-        }
-        tokio::time::sleep(EVICTION_POLL).await;
+    if !records.is_empty() && partition.awaits_eviction(clock.trusted_wall().unwrap_or_default()) {
+        return Ok(None);
     }
     let now = clock.latest_wall();
     let refusal = (!records.is_empty()).then(|| node.disk_refusal(&partition, records.len(), now));
@@ -123,13 +139,13 @@ async fn begin(
         other => other.into(),
     })?;
     let end = append.appended.last_offset.next();
-    Ok(Begun {
+    Ok(Some(Begun {
         partition,
         committed: append.committed,
         start: source_start.min(end),
         end,
         refusal,
-    })
+    }))
 }
 
 fn invalid(error: InvalidImport) -> Failure {

@@ -28,6 +28,7 @@ use futures_util::{StreamExt, stream};
 
 use super::access::TopicKey;
 use super::{Access, Context, Handled, Handler};
+use crate::remote::{Remote, search_deadline};
 use crate::replica::error_code::{may_be_outdated, of_partition};
 use crate::replica::partition::{Partition, Positions, TimeQuery};
 
@@ -37,8 +38,8 @@ const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
-/// Of one topic, since each may wait for the store.
-const PARTITIONS_AT_ONCE: usize = 16;
+/// Of a request with a tiered topic, since each may wait for the store.
+const PARTITIONS_AT_ONCE: usize = 256;
 
 pub(super) struct ListOffsets;
 
@@ -66,43 +67,50 @@ async fn answer(context: &Context, request: &ListOffsetsRequest) -> ListOffsetsR
         IsolationLevel::from_id(request.isolation_level),
     );
     let image = context.node.image();
-    let deadline = Partition::search_deadline(context.node.env.clock.now());
+    let deadline = search_deadline(context.node.env.clock.now());
     let mut duplicates = duplicates(asked);
-    let mut topics: Vec<ListOffsetsTopicResponse> = Vec::new();
-    let mut places: BTreeMap<Str, usize> = BTreeMap::new();
+    let (mut lookups, mut at_once) = (Vec::new(), 1);
     for topic in asked {
         let found = context.resolve_topic(&image, TopicKey::Name(&topic.name));
+        if found.is_ok_and(|topic| image.has_tiering(&topic.name)) {
+            at_once = PARTITIONS_AT_ONCE;
+        }
         let id = found.map(|topic| topic.id);
-        let mut lookups = Vec::with_capacity(topic.partitions.len());
         for asked in &topic.partitions {
             let place = (topic.name.clone(), asked.partition_index);
             let is_answered = duplicates.get_mut(&place);
             let is_answered = is_answered.map(|it| std::mem::replace(it, true));
             if is_answered != Some(true) {
+                let number = lookups.len();
                 lookups.push(async move {
                     let found = match is_answered {
                         Some(_) => Err(ErrorCode::InvalidRequest),
                         None => Box::pin(find(context, id, asked, (isolation, deadline))).await,
                     };
-                    respond(context.version, asked.partition_index, found)
+                    let response = respond(context.version, asked.partition_index, found);
+                    (number, &topic.name, response)
                 });
             }
         }
-        let is_tiered = found.is_ok_and(|topic| image.has_tiering(&topic.name));
-        let at_once = if is_tiered { PARTITIONS_AT_ONCE } else { 1 };
-        let partitions: Vec<_> = stream::iter(lookups).buffered(at_once).collect().await;
-        // A topic is answered once, and not at all if nothing of it was asked for.
-        match places.get(&topic.name) {
-            _ if partitions.is_empty() => {}
-            Some(place) => topics[*place].partitions.extend(partitions),
-            None => {
-                places.insert(topic.name.clone(), topics.len());
-                topics.push(ListOffsetsTopicResponse {
-                    name: topic.name.clone(),
-                    partitions,
-                });
-            }
-        }
+    }
+    // A lookup that waits for the store does not keep later ones from beginning.
+    let mut responses: Vec<_> = stream::iter(lookups)
+        .buffer_unordered(at_once)
+        .collect()
+        .await;
+    responses.sort_unstable_by_key(|(number, ..)| *number);
+    // A topic is answered once, and not at all if nothing of it was asked for.
+    let mut topics: Vec<ListOffsetsTopicResponse> = Vec::new();
+    let mut places: BTreeMap<&Str, usize> = BTreeMap::new();
+    for (_, name, response) in responses {
+        let place = *places.entry(name).or_insert_with(|| {
+            topics.push(ListOffsetsTopicResponse {
+                name: name.clone(),
+                partitions: Vec::new(),
+            });
+            topics.len() - 1
+        });
+        topics[place].partitions.push(response);
     }
     ListOffsetsResponse {
         topics,
@@ -175,10 +183,18 @@ async fn find(
     let number = PartitionId::new(asked.partition_index);
     let held = context.node.partition(topic, number);
     let held = held.map_err(|error| of_partition(&error))?;
-    look_up(&held, asked, (isolation, deadline), context.version).await
+    look_up(
+        &context.node.remote,
+        &held,
+        asked,
+        (isolation, deadline),
+        context.version,
+    )
+    .await
 }
 
 async fn look_up(
+    remote: &Arc<Remote>,
     partition: &Arc<Partition>,
     asked: &ListOffsetsPartition,
     (isolation, deadline): (IsolationLevel, Instant),
@@ -191,7 +207,7 @@ async fn look_up(
         .map_err(|error| of_partition(&error))?;
     let end = positions.end(isolation);
     let search = async |query| {
-        let hit = partition.search(query, end, deadline).await?;
+        let hit = remote.search(partition, query, end, deadline).await?;
         Ok(hit.map(|(offset, timestamp, epoch)| Found {
             offset,
             timestamp: Some(timestamp),
@@ -202,7 +218,7 @@ async fn look_up(
         LATEST if positions.has_caught_up => Ok(Some(Found::at(end, Some(positions.leader_epoch)))),
         LATEST => Ok(None),
         EARLIEST => {
-            let start = partition.await_start(positions, deadline).await?;
+            let start = remote.await_start(partition, positions, deadline).await?;
             Ok(Some(Found::in_log(partition, positions, start)))
         }
         EARLIEST_LOCAL => Ok(Some(Found::in_log(
@@ -211,7 +227,7 @@ async fn look_up(
             positions.log_start,
         ))),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
-            let found = tiered(partition, positions, asked.timestamp, deadline).await?;
+            let found = tiered(remote, partition, positions, asked.timestamp, deadline).await?;
             return Ok(found.filter(|found| found.offset < end));
         }
         MAX_TIMESTAMP => search(TimeQuery::Greatest).await,
@@ -233,6 +249,7 @@ const fn not_yet(version: i16) -> ErrorCode {
 
 /// The last offset in the store, or the first that is not there.
 async fn tiered(
+    remote: &Arc<Remote>,
     partition: &Arc<Partition>,
     positions: Positions,
     asked: i64,
@@ -244,7 +261,7 @@ async fn tiered(
     // A new partition has no manifest yet.
     let manifest = match positions.start {
         Some(_) => partition.manifest(),
-        None => Some(Box::pin(partition.await_manifest(deadline)).await?),
+        None => Some(Box::pin(remote.await_manifest(partition, deadline)).await?),
     };
     let last = manifest.and_then(|manifest| manifest.entries().next_back().copied());
     Ok(match asked {

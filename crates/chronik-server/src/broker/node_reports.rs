@@ -3,6 +3,9 @@
 //! ```text
 //! request:  version u8, scope u8
 //! response: version u8, software version string, usage, from version 1 on: option backup
+//! backup:   node i32, url string, store id uuid, interval i64, partitions i32, lag in offsets i64, lag in ms i64,
+//!           option lagging partition, age of the round i64, is behind bool, option error,
+//!           list of incomplete topic, list of shortened partition, from version 2 on: restore window i64
 //! ```
 //! Only nodes that have registered with support for level 2 of `chronik.version` are asked, and with
 //! version 1 or 2 only those that support level 11 or 12. The response has the request's version.
@@ -12,11 +15,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::{BrokerRegistration, Disk, MetadataImage, Usage};
+use chronik_protocol::Str;
 use chronik_protocol::generated::describe_operations_response::NodeBackup;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{ChronikVersion, CollectBTree, NodeId};
 
-use super::{Broker, backup};
+use super::Broker;
 use crate::peer::{Channel, PeerApiKey};
 
 const VERSION: u8 = 2;
@@ -64,7 +68,7 @@ impl NodeReport {
                 disks: disks.into_iter().collect_btree(),
                 sizes: sizes.collect_btree(),
             },
-            backup: broker.backup_status(image),
+            backup: None,
         }
     }
 
@@ -74,7 +78,7 @@ impl NodeReport {
         w.str(&self.version);
         self.usage.write(&mut w);
         if version >= 1 {
-            w.option(self.backup.as_ref(), |w, it| backup::write(w, it, version));
+            w.option(self.backup.as_ref(), |w, it| write_backup(w, it, version));
         }
         w.bytes.into()
     }
@@ -86,7 +90,7 @@ impl NodeReport {
             version: r.str()?,
             usage: Usage::read(&mut r)?,
             backup: if version >= 1 {
-                r.option(|r| backup::read(r, version))?
+                r.option(|r| read_backup(r, version))?
             } else {
                 None
             },
@@ -94,6 +98,46 @@ impl NodeReport {
         r.end()?;
         Ok(report)
     }
+}
+
+fn write_backup(w: &mut Writer, status: &NodeBackup, version: u8) {
+    w.i32(status.node_id);
+    w.str(&status.url);
+    w.uuid(status.store_id);
+    w.i64(status.interval_ms);
+    w.i32(status.partitions);
+    w.i64(status.lag_offsets);
+    w.i64(status.lag_ms);
+    w.option(status.lagging_partition.as_deref(), Writer::str);
+    w.i64(status.round_age_ms);
+    w.bool(status.behind);
+    w.option(status.error.as_deref(), Writer::str);
+    for names in [&status.incomplete_topics, &status.shortened_partitions] {
+        w.list(names.iter(), |w, name| w.str(name));
+    }
+    if version >= 2 {
+        w.i64(status.window_ms);
+    }
+}
+
+fn read_backup(r: &mut Reader<'_>, version: u8) -> Result<NodeBackup, DecodeError> {
+    let text = |r: &mut Reader<'_>| r.str().map(Str::from);
+    Ok(NodeBackup {
+        node_id: r.i32()?,
+        url: text(r)?,
+        store_id: r.uuid()?,
+        interval_ms: r.i64()?,
+        partitions: r.i32()?,
+        lag_offsets: r.i64()?,
+        lag_ms: r.i64()?,
+        lagging_partition: r.option(text)?,
+        round_age_ms: r.i64()?,
+        behind: r.bool()?,
+        error: r.option(text)?,
+        incomplete_topics: r.list(text)?,
+        shortened_partitions: r.list(text)?,
+        window_ms: if version >= 2 { r.i64()? } else { -1 },
+    })
 }
 
 fn read_version(r: &mut Reader<'_>) -> Result<u8, DecodeError> {
@@ -111,6 +155,7 @@ fn read_version(r: &mut Reader<'_>) -> Result<u8, DecodeError> {
 pub(crate) fn answer(
     broker: &Broker,
     image: &MetadataImage,
+    backup: Option<NodeBackup>,
     body: &[u8],
 ) -> Result<Bytes, DecodeError> {
     let mut r = Reader::new(body);
@@ -120,7 +165,8 @@ pub(crate) fn answer(
         what: "scope of a node report",
     })?;
     r.end()?;
-    Ok(NodeReport::of(broker, image, scope).encode(version))
+    let report = NodeReport::of(broker, image, scope);
+    Ok(NodeReport { backup, ..report }.encode(version))
 }
 
 /// The highest level of `chronik.version` that a broker supports.
@@ -136,7 +182,7 @@ pub(crate) fn reports(broker: &BrokerRegistration) -> bool {
 }
 
 impl Broker {
-    /// The reports of this node and of those others that answer within `limit`.
+    /// The reports of this node and of those others that answer within `limit`. Its own has no backup.
     pub(crate) async fn node_reports(
         &self,
         image: &MetadataImage,

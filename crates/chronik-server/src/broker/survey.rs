@@ -66,10 +66,15 @@ impl Survey {
         Some(&self.reports.get(&node)?.version)
     }
 
-    /// Of the nodes that have responded and have a store.
-    pub(crate) fn backups(&self) -> Vec<NodeBackup> {
-        let reports = self.reports.values();
-        reports.filter_map(|report| report.backup.clone()).collect()
+    /// Of the nodes that have responded and have a store, in the order of their ids. `own` is this node's.
+    pub(crate) fn backups(&self, own: Option<NodeBackup>) -> Vec<NodeBackup> {
+        let others = self
+            .reports
+            .values()
+            .filter_map(|report| report.backup.clone());
+        let mut backups: Vec<_> = others.chain(own).collect();
+        backups.sort_by_key(|backup| backup.node_id);
+        backups
     }
 
     /// Whether a node is active and, if it is new enough to report, has done so.

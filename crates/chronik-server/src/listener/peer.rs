@@ -401,7 +401,12 @@ async fn control(context: &PeerContext, peer: Identity, request: Request) -> Res
         }
         Some(PeerApiKey::NodeReport) => {
             let image = context.raft.image().borrow().clone();
-            let report = node_reports::answer(&context.node, &image, body);
+            let report = node_reports::answer(
+                &context.node,
+                &image,
+                context.node.remote.status(&image),
+                body,
+            );
             report.map_err(|error| error.to_string())
         }
         Some(PeerApiKey::TlsReport) => Box::pin(context.node.serve_tls_report(body)).await,

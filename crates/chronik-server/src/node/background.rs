@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use chronik_io::store::Store;
 use chronik_io::task::Owners;
 use chronik_raft::RaftNode;
 
@@ -12,9 +11,8 @@ use crate::metadata::{clock_check, lost_voters, membership};
 use crate::services::Services;
 use crate::tasks::lifecycle::{self, PreviousRun};
 use crate::tasks::{
-    alter_partition, backup, cleanup, credentials, history, liveness_probe, moves,
-    partition_maintenance, rebuilds, repair, retention, scrub, share, tls_renewal,
-    transaction_markers, vote_offer,
+    alter_partition, cleanup, credentials, history, liveness_probe, moves, partition_maintenance,
+    rebuilds, repair, retention, scrub, share, tls_renewal, transaction_markers, vote_offer,
 };
 use crate::telemetry::stalls;
 
@@ -59,8 +57,13 @@ pub(super) fn spawn_cluster_tasks(
 }
 
 /// The tasks that need only the broker and its services.
-pub(super) fn spawn_local_tasks(services: &Services, store: Option<Store>, tasks: &mut Owners) {
-    let Services { broker, shares, .. } = services;
+pub(super) fn spawn_local_tasks(services: &Services, tasks: &mut Owners) {
+    let Services {
+        broker,
+        remote,
+        shares,
+        ..
+    } = services;
     let node = Arc::clone(broker);
     tasks.spawn("disk space", async move { node.disk_space.watch().await });
     let node = Arc::clone(broker);
@@ -84,8 +87,12 @@ pub(super) fn spawn_local_tasks(services: &Services, store: Option<Store>, tasks
         "dead letters",
         share::write_dead_letters(Arc::clone(shares)),
     );
-    if let Some(store) = store {
-        tasks.spawn("backup", backup::run(Arc::clone(broker), store));
+    if remote.has_store() {
+        tasks.spawn("backup", crate::remote::run(Arc::clone(remote)));
+        tasks.spawn(
+            "evicted segments",
+            retention::free_evicted(Arc::clone(broker)),
+        );
     }
     tasks.spawn("scrub", scrub::run(Arc::clone(broker)));
     tasks.spawn("cleanup", cleanup::run(Arc::clone(broker)));

@@ -41,6 +41,7 @@ use crate::metadata::recovery::Recovery;
 use crate::net::bind::bind;
 use crate::peer::{Peers, Secret};
 use crate::registry::Registry;
+use crate::remote::Remote;
 use crate::replica::high_watermark_checkpoint::HighWatermarks;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::replication::Replication;
@@ -58,7 +59,6 @@ use crate::services::Services;
 use crate::share::Shares;
 use crate::tasks::lifecycle::PreviousRun;
 use crate::tasks::metadata_publisher;
-use crate::telemetry::backup::BackupProgress;
 use crate::telemetry::client_metrics::ClientMetrics;
 use crate::telemetry::clients::Clients;
 use crate::telemetry::health::{Health, Stage};
@@ -103,7 +103,7 @@ pub(super) async fn node(
             schema_bytes,
         ))
     });
-    let services = Arc::new(services(&broker, schemas.clone(), validation_bytes));
+    let services = Arc::new(services(&broker, schemas.clone(), validation_bytes, store));
     let _ = pages.node.set(Arc::clone(&services));
     listeners::log_addresses(&broker.config, &cluster.kafka, http, registry);
 
@@ -124,7 +124,7 @@ pub(super) async fn node(
     tasks.spawn("formation", cluster.formation.run());
     let (raft, previous_run) = (cluster.raft, storage.previous_run);
     background::spawn_cluster_tasks(&broker, &raft, cluster.sessions, &previous_run, &mut tasks);
-    background::spawn_local_tasks(&services, store, &mut tasks);
+    background::spawn_local_tasks(&services, &mut tasks);
     for (endpoint, listener) in broker.config.listeners.iter().zip(cluster.kafka_listeners) {
         let name = endpoint.name.clone().into();
         let accept = listener::kafka::accept(Arc::clone(&services), listener, name);
@@ -405,7 +405,6 @@ fn broker(
         peers: Arc::clone(peers),
         metrics: Metrics::new(),
         history: History::default(),
-        backup: BackupProgress::default(),
         clients: Clients::default(),
         client_metrics: ClientMetrics::new(budgets.client_metrics),
         refusals: Refusals::default(),
@@ -421,11 +420,19 @@ fn services(
     broker: &Arc<Broker>,
     schemas: Option<Arc<RegistryCoordinator>>,
     validation_bytes: usize,
+    store: Option<Store>,
 ) -> Services {
     let registry = Arc::new(Registry::new(Arc::clone(broker), schemas, validation_bytes));
+    let remote = Arc::new(Remote::new(Arc::clone(broker), store));
+    let shares = Shares::new(
+        Arc::clone(broker),
+        Arc::clone(&registry),
+        Arc::clone(&remote),
+    );
     Services {
         broker: Arc::clone(broker),
-        shares: Arc::new(Shares::new(Arc::clone(broker), Arc::clone(&registry))),
+        shares: Arc::new(shares),
+        remote,
         registry,
     }
 }

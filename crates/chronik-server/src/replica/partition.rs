@@ -51,7 +51,6 @@ pub(crate) use leader::{FollowerHandle, ReplicaFetchError, registration};
 pub(crate) use read::{ReadRequest, Records};
 pub use status::{Replica, ReplicaStatus};
 pub(crate) use storage::{CleanupStatus, TimeQuery};
-pub(crate) use tiering::{Archived, other_store};
 
 use crate::replica::high_watermark_checkpoint::HighWatermarks;
 use crate::replica::replication::fetcher::Source;

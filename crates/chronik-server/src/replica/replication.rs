@@ -38,7 +38,6 @@ pub(crate) use isr_proposals::Proposals;
 use recently_fenced::RecentlyFenced;
 use throttle::Throttles;
 
-use crate::replica::archive::Tier;
 use crate::replica::high_watermark_checkpoint::HighWatermarks;
 use crate::resources::disk_space::DiskSpace;
 use crate::telemetry::partition_changes::PartitionChanges;
@@ -77,8 +76,6 @@ pub(crate) struct Replication {
     pub(crate) rebuilds: DirtySet<TopicIdPartition>,
     /// While no rebuild can go on: the bytes that the smallest needs, and the bytes that it may use.
     pub(crate) rebuild_shortage: RwLock<Option<(u64, u64)>>,
-    /// The store of evicted records.
-    pub(crate) tier: Tier,
     coordinates_cleanup: AtomicBool,
 }
 
@@ -106,7 +103,6 @@ impl Replication {
             changes: PartitionChanges::default(),
             rebuilds: DirtySet::default(),
             rebuild_shortage: RwLock::default(),
-            tier: Tier::default(),
             coordinates_cleanup: AtomicBool::new(false),
         })
     }

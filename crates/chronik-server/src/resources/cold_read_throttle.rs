@@ -9,9 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use chronik_io::Clock;
-use chronik_io::sync::Mutex;
 use chronik_types::Instant;
 use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::pace::Pace;
 
 /// Without a setting each processor of the machine brings so much.
 const BYTES_PER_PROCESSOR: u64 = 40_000_000;
@@ -21,10 +22,7 @@ const QUIET: Duration = Duration::from_millis(100);
 /// See the module's documentation.
 pub(crate) struct ColdReadThrottle {
     turns: Semaphore,
-    /// Bytes per second; `None` is unbounded.
-    rate: Option<u64>,
-    /// When what was read so far may have been read.
-    due: Mutex<Instant>,
+    pace: Pace,
     /// When a producer last wrote.
     written: AtomicU64,
 }
@@ -34,17 +32,18 @@ impl ColdReadThrottle {
     pub(crate) fn new(rate: Option<u64>) -> Self {
         let processors = chronik_io::processors().max(1);
         let chosen = rate.unwrap_or(BYTES_PER_PROCESSOR * processors as u64);
+        let pace = Pace::default();
+        pace.set_rate(Some(chosen).filter(|rate| *rate > 0));
         Self {
             turns: Semaphore::new((processors / 2).max(1)),
-            rate: Some(chosen).filter(|rate| *rate > 0),
-            due: Mutex::new(Instant::from_nanos(0)),
+            pace,
             written: AtomicU64::new(0),
         }
     }
 
     /// Bytes per second; `None` is unlimited.
-    pub(crate) const fn rate(&self) -> Option<u64> {
-        self.rate
+    pub(crate) fn rate(&self) -> Option<u64> {
+        self.pace.rate()
     }
 
     /// A producer writes.
@@ -59,7 +58,7 @@ impl ColdReadThrottle {
             return None;
         }
         let turn = self.turns.acquire().await;
-        let due = *self.due.lock();
+        let due = self.pace.paid_at();
         while clock.now() < due && self.is_written(clock.now()) {
             clock.sleep_until(due.min(clock.now() + QUIET)).await;
         }
@@ -68,16 +67,11 @@ impl ColdReadThrottle {
 
     /// Counts what was read: the next turn comes later for it.
     pub(crate) fn spend(&self, now: Instant, bytes: usize) {
-        let Some(rate) = self.rate else { return };
-        let nanos = bytes as u128 * 1_000_000_000 / u128::from(rate);
-        let nanos = u64::try_from(nanos).unwrap_or(u64::MAX);
-        let mut due = self.due.lock();
-        // What was read before anybody wrote is not made up for.
-        let from = match self.is_written(now) {
-            true => now.max(*due),
-            false => now,
-        };
-        *due = Instant::from_nanos(from.as_nanos().saturating_add(nanos));
+        // What was read before a producer wrote is not made up for.
+        if !self.is_written(now) {
+            self.pace.forgive();
+        }
+        self.pace.spend(now, bytes as u64);
     }
 
     fn is_written(&self, now: Instant) -> bool {
@@ -94,7 +88,7 @@ mod tests {
     fn readers_share_a_rate_while_somebody_writes() {
         let reads = ColdReadThrottle::new(Some(1_000));
         let at = |ms: u64| Instant::from_nanos(ms * 1_000_000);
-        let due = || *reads.due.lock();
+        let due = || reads.pace.paid_at();
         reads.spend(at(5_000), 1_000);
         reads.spend(at(5_000), 100);
         assert_eq!(due(), at(5_100), "nobody writes");

@@ -1,16 +1,22 @@
 //! A limit in bytes per second for work that comes in large pieces.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use chronik_io::Clock;
 use chronik_io::sync::Mutex;
 use chronik_types::Instant;
 
-/// Unused time counts up to this long, so that a caller that looks once a second reaches the rate.
-const CREDIT_MAX: Duration = Duration::from_secs(1);
+/// A waiter notices a new rate within this time.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// A piece may begin once the earlier ones are paid for.
+/// A piece may begin once the earlier ones are paid for. Unused time is not saved up.
 #[derive(Default)]
-pub(crate) struct Pace(Mutex<State>);
+pub(crate) struct Pace {
+    state: Mutex<State>,
+    turns: tokio::sync::Mutex<()>,
+    waiters: AtomicUsize,
+}
 
 #[derive(Default)]
 struct State {
@@ -19,45 +25,101 @@ struct State {
     paid_at: Instant,
 }
 
+impl State {
+    fn nanos_for(&self, bytes: u64) -> u64 {
+        let nanos = |rate: u64| u128::from(bytes) * 1_000_000_000 / u128::from(rate.max(1));
+        (self.rate).map_or(0, |rate| u64::try_from(nanos(rate)).unwrap_or(u64::MAX))
+    }
+}
+
 impl Pace {
+    pub(crate) fn rate(&self) -> Option<u64> {
+        self.state.lock().rate
+    }
+
     /// A new rate forgets the debt of the old one.
     pub(crate) fn set_rate(&self, rate: Option<u64>) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if std::mem::replace(&mut state.rate, rate) != rate {
             state.paid_at = Instant::default();
         }
     }
 
-    pub(crate) fn is_open(&self, now: Instant) -> bool {
-        self.0.lock().paid_at <= now
+    /// When the pieces so far are paid for.
+    pub(crate) fn paid_at(&self) -> Instant {
+        self.state.lock().paid_at
+    }
+
+    /// Waits until the earlier pieces are paid for, in the order of arrival. The next turn begins once the result is
+    /// dropped.
+    pub(crate) async fn turn(&self, clock: &Clock) -> tokio::sync::MutexGuard<'_, ()> {
+        struct Waiting<'a>(&'a AtomicUsize);
+        impl Drop for Waiting<'_> {
+            fn drop(&mut self) {
+                self.0.fetch_sub(1, Relaxed);
+            }
+        }
+        self.waiters.fetch_add(1, Relaxed);
+        let _waiting = Waiting(&self.waiters);
+        let turn = self.turns.lock().await;
+        while clock.now() < self.paid_at() {
+            clock
+                .sleep_until(self.paid_at().min(clock.now() + SLEEP_MAX))
+                .await;
+        }
+        turn
+    }
+
+    /// Whether a caller waits for its turn.
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.waiters.load(Relaxed) > 0
     }
 
     pub(crate) fn spend(&self, now: Instant, bytes: u64) {
-        let mut state = self.0.lock();
-        let Some(rate) = state.rate else { return };
-        let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(rate.max(1));
-        let credit = u64::try_from(CREDIT_MAX.as_nanos()).unwrap_or(0);
-        let from = (state.paid_at.as_nanos()).max(now.as_nanos().saturating_sub(credit));
-        let nanos = u64::try_from(nanos).unwrap_or(u64::MAX);
-        state.paid_at = Instant::from_nanos(from.saturating_add(nanos));
+        let mut state = self.state.lock();
+        let from = state.paid_at.max(now).as_nanos();
+        state.paid_at = Instant::from_nanos(from.saturating_add(state.nanos_for(bytes)));
+    }
+
+    /// A piece for which `spent` bytes were paid has turned out to have `actual`.
+    pub(crate) fn correct(&self, spent: u64, actual: u64) {
+        let mut state = self.state.lock();
+        let paid_at = (state.paid_at.as_nanos()).saturating_add(state.nanos_for(actual));
+        state.paid_at = Instant::from_nanos(paid_at.saturating_sub(state.nanos_for(spent)));
+    }
+
+    /// The pieces so far count as paid for.
+    pub(crate) fn forgive(&self) {
+        self.state.lock().paid_at = Instant::default();
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures_util::future::join_all;
+
     use super::*;
 
-    #[test]
-    fn a_piece_waits_until_the_earlier_ones_are_paid_for() {
-        let (pace, at) = (Pace::default(), |s: u64| {
-            Instant::from_nanos(s * 1_000_000_000)
-        });
-        pace.spend(at(10), 1 << 40);
-        assert!(pace.is_open(at(10)));
+    #[tokio::test(start_paused = true)]
+    async fn pieces_take_turns_and_wait_until_the_earlier_ones_are_paid_for() {
+        let (pace, clock, order) = (Pace::default(), Clock::real(), Mutex::new(Vec::new()));
+        let began = clock.now();
+        pace.spend(began, 1 << 40);
         pace.set_rate(Some(100));
-        pace.spend(at(10), 400);
-        assert_eq!([12, 13].map(|s| pace.is_open(at(s))), [false, true]);
-        pace.set_rate(None);
-        assert!(pace.is_open(at(10)));
+        let upload = async |name: char| {
+            for _ in 0..2 {
+                let turn = pace.turn(&clock).await;
+                order
+                    .lock()
+                    .push((name, clock.now().since(began).as_secs()));
+                pace.spend(clock.now(), 100);
+                drop(turn);
+                pace.correct(100, 400);
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        join_all(['a', 'b'].map(upload)).await;
+        assert_eq!(*order.lock(), [('a', 0), ('b', 4), ('a', 8), ('b', 12)]);
+        assert!(!pace.has_waiters());
     }
 }

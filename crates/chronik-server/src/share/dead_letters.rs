@@ -23,7 +23,7 @@ use super::{PartitionKey, ShareConfig, ShareGroup, SharePartition, Shares, count
 use crate::append::append_batch;
 use crate::peer::{Channel, PeerApiKey};
 use crate::replica::error_code::{Failure, of_partition};
-use crate::replica::partition::Partition;
+use crate::replica::partition::{Partition, ReadRequest};
 use crate::replica::validator::{Allowance, AppendRequest};
 
 /// How the names of the headers with a schema id begin: Confluent's two, and Apicurio's.
@@ -234,19 +234,10 @@ impl Shares {
         if deleted > 0 {
             return Ok((&letters[..deleted], BTreeMap::new()));
         }
-        let (from, isolation) = (
-            Offset::new(letters[0].offset),
-            IsolationLevel::ReadUncommitted,
-        );
-        let (read, _) = source
-            .read_copy(
-                from,
-                READ_BYTES,
-                isolation,
-                positions,
-                &self.node.cold_reads,
-            )
-            .await?;
+        let from = Offset::new(letters[0].offset);
+        let request = ReadRequest::copy(from, READ_BYTES, IsolationLevel::ReadUncommitted);
+        let read = self.remote.read(source, request, positions).await?;
+        let read = read.records.into_copy();
         if read.is_empty() && (!positions.has_caught_up || from < source.log_offsets().log_start) {
             return Err(ErrorCode::OffsetNotAvailable);
         }

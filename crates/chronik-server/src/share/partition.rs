@@ -19,7 +19,7 @@ use chronik_types::{ErrorCode, Instant, LeaderEpoch, Offset};
 
 use super::{PartitionKey, ShareConfig, Shares, count};
 use crate::replica::error_code::of_partition;
-use crate::replica::partition::{FetchWaiter, Partition};
+use crate::replica::partition::{FetchWaiter, Partition, ReadRequest};
 use crate::resources::memory_budget::{Budget, Reservation};
 
 /// What a loaded partition takes besides its window, in bytes.
@@ -334,13 +334,12 @@ impl SharePartition {
                 continue;
             };
             let bytes = bytes.min(memory.bytes());
-            let (read, aborted) = match (self.log)
-                .read_copy(from, bytes, config.isolation, positions, &node.cold_reads)
-                .await
-            {
+            let request = ReadRequest::copy(from, bytes, config.isolation);
+            let (read, aborted) = match shares.remote.read(&self.log, request, positions).await {
+                Ok(read) => (read.records.into_copy(), read.aborted),
                 // Retention has deleted them meanwhile.
                 Err(ErrorCode::OffsetOutOfRange) => (Bytes::new(), Vec::new()),
-                read => read?,
+                Err(code) => return Err(code),
             };
             let (spans, places) = spans(&read, &aborted);
             sizes.note(&spans, &places);

@@ -15,6 +15,7 @@ use super::config::OffsetReset;
 use super::partition::OWN_BYTES;
 use super::{ShareConfig, ShareGroup, SharePartition, Shares, wire};
 use crate::peer::{Channel, PeerApiKey};
+use crate::remote::search_deadline;
 use crate::replica::partition::{Partition, TimeQuery};
 
 /// How long a save is retried, which outlasts the election of another coordinator.
@@ -121,9 +122,9 @@ impl Shares {
         let end = positions
             .has_caught_up
             .then(|| positions.end(config.isolation));
-        let deadline = Partition::search_deadline(self.node.env.clock.now());
+        let deadline = search_deadline(self.node.env.clock.now());
         match config.reset {
-            OffsetReset::Earliest => log.await_start(positions, deadline).await.ok(),
+            OffsetReset::Earliest => self.remote.await_start(log, positions, deadline).await.ok(),
             OffsetReset::Latest => end,
             OffsetReset::Ago(duration) => {
                 let duration = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
@@ -136,7 +137,7 @@ impl Shares {
                     .saturating_sub(duration)
                     .max(0);
                 let query = TimeQuery::AtOrAfter(Timestamp::from_millis(time));
-                match Box::pin(log.search(query, end?, deadline)).await {
+                match Box::pin(self.remote.search(log, query, end?, deadline)).await {
                     Ok(found) => found.map(|(offset, ..)| offset).or(end),
                     Err(_) if log.store().is_some() => None,
                     // A damaged segment must not keep the group from the others.

@@ -6,6 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_controller::MetadataImage;
+
 use crate::broker::Broker;
 use crate::replica::partition::Partition;
 
@@ -14,6 +16,9 @@ const FIRST_MAX: Duration = Duration::from_secs(30);
 
 /// The pause after a pass that a lack of disk space caused.
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(250);
+
+/// The longest pause between two checks for evicted segments.
+const EVICTED_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The shortest pause between two checks for expired producers.
 const EXPIRY_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -49,7 +54,23 @@ pub(crate) async fn run(node: &Broker) {
     }
 }
 
-pub(crate) async fn apply_all(node: &Broker, partitions: Vec<Arc<Partition>>) {
+/// Frees the segments of tiered partitions soon after their leaders have evicted them. It makes no request, so a store
+/// that hangs does not hold it up.
+pub(crate) async fn free_evicted(node: Arc<Broker>) {
+    let pause = (node.config.upload_interval / 4).min(EVICTED_PAUSE_MAX);
+    let mut images = node.image.clone();
+    let has_tier = |image: &Arc<MetadataImage>| {
+        (image.topics()).any(|topic| image.tiering_store(&topic.name).is_some())
+    };
+    while images.wait_for(has_tier).await.is_ok() {
+        tokio::time::sleep(pause).await;
+        let mut tiered = node.replicas.all();
+        tiered.retain(|partition| partition.store().is_some());
+        apply_all(&node, tiered).await;
+    }
+}
+
+async fn apply_all(node: &Broker, partitions: Vec<Arc<Partition>>) {
     let mut waiting = Vec::new();
     for partition in partitions {
         if apply(node, &partition).await {

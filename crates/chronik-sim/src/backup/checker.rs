@@ -217,6 +217,23 @@ impl Checker {
         Some(&newest.manifest)
     }
 
+    /// The version of a partition's greatest manifest, and the number of its objects that no manifest names.
+    pub(crate) fn unpublished(&self, place: Place) -> Option<(Version, usize)> {
+        let partition = self.partitions.get(&place)?;
+        let (newest, _) = partition.manifests.last_key_value()?;
+        let is_named = |suffix: &&u64| {
+            (partition.manifests.values().rev()).any(|landed| landed.reach.contains(suffix))
+        };
+        Some((
+            *newest,
+            partition
+                .stored
+                .iter()
+                .filter(|suffix| !is_named(suffix))
+                .count(),
+        ))
+    }
+
     /// The first thing that a quiet cluster has yet to upload or to delete.
     pub(crate) fn unfinished(
         &self,
@@ -381,16 +398,19 @@ impl Partition {
                 &landed.manifest,
                 landed.chunks.iter().map(|it| &chunks[&it.suffix]),
             );
-            // As a restore ends the transactions that are open at the manifest's end.
-            let aborted = parts.clone().next_back().map_or(&[][..], |it| &it.aborted);
-            let is_aborted = |producer| {
-                (aborted.iter())
-                    .any(|it| it.producer_id.get() == producer && it.last_offset >= manifest.end())
-            };
             // A new generation may have cut a chunk short.
-            let rows = (parts.zip(&landed.chunks)).flat_map(|(chunk, entry)| {
+            let parts = parts.zip(&landed.chunks);
+            let rows = parts.clone().flat_map(|(chunk, entry)| {
                 (chunk.rows.iter()).filter(|row| row.offset < entry.end.get())
             });
+            // As a restore ends the transactions that are open at the manifest's end: by the chunk of a record.
+            let is_aborted = |producer| {
+                let last = parts.clone().rev().find_map(|(chunk, entry)| {
+                    let mut rows = chunk.rows.iter().filter(|row| row.offset < entry.end.get());
+                    Some((chunk, rows.rfind(|row| row.producer == Some(producer))?))
+                });
+                last.is_some_and(|(chunk, row)| chunk.is_aborted(row))
+            };
             let mut stored = contents::visible(rows, is_aborted);
             stored.retain(|row| row.offset >= from.get());
             let state = |rows| contents::state(rows, manifest, committed.was_compacted);
@@ -421,7 +441,7 @@ async fn read_chunk(all: &Archive, place: Place, entry: &Entry) -> Result<Chunk,
     let mut reader = all.open_chunk(place, entry, Offset::ZERO).await?;
     let mut chunk = Chunk {
         rows: Vec::new(),
-        aborted: reader.aborted().to_vec(),
+        aborted: reader.aborted().entries().to_vec(),
     };
     while let Some(batches) = reader.next().await? {
         chunk.rows.extend(contents::rows(&batches).0);

@@ -14,7 +14,7 @@ pub(super) struct Row {
     pub(super) offset: i64,
     pub(super) epoch: i32,
     /// Of a transaction.
-    producer: Option<i64>,
+    pub(super) producer: Option<i64>,
     is_marker: bool,
     key: Option<Bytes>,
     value: Option<Bytes>,
@@ -123,6 +123,16 @@ pub(super) struct Chunk {
     pub(super) aborted: Vec<Aborted>,
 }
 
+impl Chunk {
+    /// By its footer.
+    pub(super) fn is_aborted(&self, row: &Row) -> bool {
+        self.aborted.iter().any(|it| {
+            Some(it.producer_id.get()) == row.producer
+                && (it.first_offset.get()..it.last_offset.get()).contains(&row.offset)
+        })
+    }
+}
+
 /// Everything that any leader of a partition has committed.
 #[derive(Default)]
 pub(super) struct Committed {
@@ -160,10 +170,7 @@ impl Committed {
             if self.rows.get(&(offset, row.epoch)) != Some(row) {
                 return Err(format!("no leader has committed its record at {offset}"));
             }
-            let is_aborted = chunk.aborted.iter().any(|it| {
-                Some(it.producer_id.get()) == row.producer
-                    && (it.first_offset.get()..it.last_offset.get()).contains(&offset)
-            });
+            let is_aborted = chunk.is_aborted(row);
             let is_visible =
                 visible.map(|all| all.binary_search_by_key(&offset, |it| it.offset).is_ok());
             if !row.is_marker && is_visible == Some(is_aborted) {

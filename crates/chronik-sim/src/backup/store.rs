@@ -1,4 +1,4 @@
-//! An object store whose requests are slow, fail, lose their response or land late.
+//! An object store whose requests are slow, hang, fail, lose their response or land late.
 //!
 //! Each machine has periods of its own. A write is on its way once it is requested, so it also lands after its
 //! process has died. Reads and listings show what has landed.
@@ -18,18 +18,20 @@ use chronik_settings::NodeConfig;
 use tokio::time::sleep;
 
 use crate::recorder::Recorder;
-use crate::trouble::{millis, pick};
+use crate::trouble::{coin, millis, pick};
 
 /// Stands for the machine of the clients.
 const CLIENTS: usize = usize::MAX;
 const LATE_MS_MAX: u64 = 6_000;
+/// A request that hangs fails after a time between these, as by the timeout of a store's client.
+const HANG_MS: (u64, u64) = (4_000, 12_000);
 
 /// How the store treats a machine's requests for a while.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Period {
+pub(crate) enum Period {
     Good,
     Slow,
-    /// Some requests fail, lose their response or land late.
+    /// Some requests hang, fail, lose their response or land late.
     Flaky,
     Down,
 }
@@ -59,6 +61,8 @@ struct State {
     /// Each with its end.
     periods: BTreeMap<usize, (Period, Duration)>,
     is_healed: bool,
+    /// The periods that a scenario has set, which count even while the store is healed.
+    scripted: BTreeMap<usize, Period>,
 }
 
 impl State {
@@ -88,6 +92,8 @@ pub(crate) struct SimStore {
     /// As the value of its setting.
     pub(crate) window_ms: &'static str,
     sizes: (u64, usize),
+    /// What each direction of a request takes at least.
+    distance: Duration,
 }
 
 impl SimStore {
@@ -101,8 +107,10 @@ impl SimStore {
             choose(&[4 << 10, 64 << 10]),
             pick(&rng, &[4, 8]).unwrap_or(4),
         );
+        // A store nearby has other races.
+        let distance = choose(&[25, 25, 25, 0]);
         recorder.note(format_args!(
-            "settings: backup every {interval} ms, window {window} ms, sizes {sizes:?}"
+            "settings: backup every {interval} ms, window {window} ms, sizes {sizes:?}, {distance} ms away"
         ));
         Self {
             state: Arc::default(),
@@ -111,6 +119,7 @@ impl SimStore {
             window: Duration::from_millis(window),
             window_ms,
             sizes,
+            distance: Duration::from_millis(distance),
             rng,
         }
     }
@@ -157,6 +166,18 @@ impl SimStore {
         self.lock().is_healed = is_healed;
     }
 
+    /// Sets a machine's period until the next call; `None` leaves it to chance again.
+    pub(crate) fn script(&self, machine: usize, period: Option<Period>) {
+        (self.recorder).note(format_args!(
+            "the store is to be {period:?} for machine {machine}"
+        ));
+        let scripted = &mut self.lock().scripted;
+        match period {
+            Some(period) => scripted.insert(machine, period),
+            None => scripted.remove(&machine),
+        };
+    }
+
     pub(super) fn keys(&self) -> Vec<String> {
         self.lock().live.keys().cloned().collect()
     }
@@ -183,6 +204,9 @@ impl SimStore {
 
     fn period(&self, machine: usize, now: Duration) -> Period {
         let mut state = self.lock();
+        if let Some(period) = state.scripted.get(&machine) {
+            return *period;
+        }
         if state.is_healed {
             return Period::Good;
         }
@@ -252,12 +276,17 @@ fn failure() -> io::Error {
 impl Remote {
     fn fate(&self, now: Duration) -> Fate {
         let (period, rng) = (self.store.period(self.machine, now), &self.store.rng);
-        let leg = || millis(rng, 0, if period == Period::Slow { 400 } else { 3 });
-        let (there, back) = (leg(), leg());
+        let leg =
+            || self.store.distance + millis(rng, 0, if period == Period::Slow { 400 } else { 3 });
+        let (there, mut back) = (leg(), leg());
         let (lands, succeeds) = match (period, rng.below(20)) {
             (Period::Down, _) | (Period::Flaky, 0) => (None, false),
             (Period::Flaky, 1) => (Some(there), false),
             (Period::Flaky, 2) => (Some(millis(rng, 10, LATE_MS_MAX)), false),
+            (Period::Flaky, 3) if rng.below(4) == 0 => {
+                back = millis(rng, HANG_MS.0, HANG_MS.1);
+                (coin(rng).then_some(there), false)
+            }
             _ => (Some(there), true),
         };
         Fate {

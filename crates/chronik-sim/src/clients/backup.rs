@@ -1,5 +1,5 @@
 //! The clients that the `backup` scenario adds: one restores the writers' topic under another name, again and
-//! again, and one writes to a topic that will lose records.
+//! again, and others write to the topics that will lose records or their leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,6 +18,8 @@ use crate::trouble::{coin, millis};
 
 /// Has one partition with two replicas.
 pub(crate) const LOSSY: &str = "lossy";
+/// Has one tiered partition, whose leader is cut off from the other nodes.
+pub(crate) const DEPOSED: &str = "deposed";
 const RESTORED: &str = "restored";
 /// How often an interrupted restore is run again.
 const ATTEMPTS: usize = 4;
@@ -177,6 +179,16 @@ impl BackupClients {
         ];
         configs.extend(tiering::EAGER.iter().filter(|_| is_tiered));
         self.clients.make_topic(LOSSY, 1, &configs).await;
+        self.write_steadily(LOSSY, 0).await
+    }
+
+    /// The same for the topic [`DEPOSED`], with records that soon fill several chunks.
+    pub(crate) async fn write_deposed(self) -> turmoil::Result {
+        self.clients.make_topic(DEPOSED, 1, &tiering::EAGER).await;
+        self.write_steadily(DEPOSED, 2 << 10).await
+    }
+
+    async fn write_steadily(&self, topic: &str, bytes: usize) -> turmoil::Result {
         loop {
             let options = ProducerOptions {
                 idempotent: false,
@@ -188,10 +200,10 @@ impl BackupClients {
                 sleep(Duration::from_millis(40)).await;
                 let record = ProducerRecord {
                     timestamp: Timestamp::from_millis(wall_millis()),
-                    value: Some(wall_millis().to_string().into()),
+                    value: Some(format!("{:bytes$}", wall_millis()).into()),
                     ..ProducerRecord::default()
                 };
-                let sent = async { producer.send(LOSSY, None, record).await.ok()?.await.ok() };
+                let sent = async { producer.send(topic, None, record).await.ok()?.await.ok() };
                 if self.is_writing.load(Ordering::Relaxed) && sent.await.is_none() {
                     break;
                 }

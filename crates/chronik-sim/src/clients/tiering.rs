@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_client::{Client, ClientError, ConfigChange, FetchedRecord, OffsetSpec};
+use chronik_client::{Client, ClientError, FetchedRecord, OffsetSpec};
 use chronik_types::{IsolationLevel, Offset, PartitionId};
 use tokio::time::sleep;
 
@@ -41,6 +41,7 @@ impl TieringClients {
             biased;
             () = stopping => {}
             () = Box::pin(self.tier_and_read()) => {}
+            () = Box::pin(self.clients.convert_repeatedly()) => {}
         }
         self.store.set_healed(true);
         Ok(())
@@ -50,9 +51,9 @@ impl TieringClients {
         let (rng, mut known) = (self.clients.rng(97), BTreeMap::new());
         // Half of the topics have records and a backup before.
         sleep(millis(&rng, 0, 6_000) * u32::from(coin(&rng))).await;
-        self.enable(TOPIC).await;
+        self.clients.alter(TOPIC, &EAGER).await;
         if self.has_deletions {
-            self.enable(RESTLESS).await;
+            self.clients.alter(RESTLESS, &EAGER).await;
         }
         loop {
             sleep(millis(&rng, 300, 2_000)).await;
@@ -65,18 +66,6 @@ impl TieringClients {
                 }
                 Err(error) => (self.clients.recorder).note(format_args!("no cold read: {error}")),
             }
-        }
-    }
-
-    async fn enable(&self, topic: &str) {
-        let set = |(name, value): (&str, &str)| ConfigChange::Set(name.into(), value.into());
-        // The topic or the feature level may still be missing.
-        while (self.clients.connect().await)
-            .alter_topic_configs(topic, &EAGER.map(set))
-            .await
-            .is_err()
-        {
-            sleep(Duration::from_millis(200)).await;
         }
     }
 

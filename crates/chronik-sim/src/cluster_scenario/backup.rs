@@ -1,9 +1,10 @@
 //! The `cluster` scenario (odd seeds) or the `transactions` scenario (even seeds), with a backup to a store
 //! that has faults of its own, a restore window of seconds, and restores meanwhile. In two of three seeds, topics
-//! are tiered, and a client reads their evicted records.
+//! are tiered, a client reads their evicted records, and another topic changes between compaction and tiering.
 //!
 //! ```text
-//! the other scenario ─► an unclean election loses backed-up records ─► the store heals
+//! the other scenario ─► a leader that is cut off still reaches the store ─► an unclean election loses
+//!      backed-up records ─► the store heals
 //!      ─► the clocks jump beyond all windows ─► uploads and sweeps end ─► a last restore ─► the checker
 //! ```
 //! Checked: I18 and I20 (`crate::backup`, `TieringClients`). Absent: quorum recoveries, and the restore of groups and users.
@@ -11,15 +12,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_remote::Place;
+use chronik_remote::{Place, Version};
 use chronik_server::Replica;
 use chronik_types::{CollectBTree, Offset, PartitionId};
 use tracing::Level;
 
 use super::schedule::{Schedule, Shape};
 use super::{FOUNDERS, Kind, is_whole, replicas, transactions};
-use crate::backup::{Checker, SimStore};
-use crate::clients::{BackupClients, LOSSY, TieringClients};
+use crate::backup::{Checker, Period, SimStore};
+use crate::clients::{BackupClients, DEPOSED, LOSSY, TieringClients};
 use crate::machine::{Plan, Variant, place};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
@@ -82,12 +83,69 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
             let schedule = shape.has_operations.then(|| Schedule::new(world, clients));
             super::all(world, clients, only, schedule.as_ref())?;
         }
+        if !shape.has_operations && seed / 2 % 3 == 0 {
+            depose_leader(world, &own, &store)?;
+        }
         if !shape.has_operations {
             store.set_healed(false);
             lose_records(world, &own, is_tiered)?;
         }
         finish(world, &store, own)
     })
+}
+
+/// A leader is cut off while its backup lags. Its successor uploads a part, and then only the deposed leader reaches the
+/// store. That one must neither evict by its own manifest, nor delete the chunks that the successor has yet to publish.
+fn depose_leader(
+    world: &mut World<'_>,
+    clients: &BackupClients,
+    store: &SimStore,
+) -> Result<(), Stuck> {
+    let writer = clients.clone();
+    world.start_in_background("deposed-writer", move || writer.clone().write_deposed());
+    clients.set_writing(true);
+    let state = |world: &World<'_>| {
+        let (topic, id) = (world.watch.newest()?.topic(DEPOSED)?, PartitionId::new(0));
+        Some(((topic.id, id), topic.partition(id)?.clone()))
+    };
+    let leader = |world: &World<'_>| state(world)?.1.leader.map(place);
+    world.until("the deposed topic is not tiered", |world| {
+        let newest = state(world).and_then(|(key, _)| world.backup.as_ref()?.newest(key));
+        newest.is_some_and(|manifest| manifest.may_have_evicted) && is_whole(world)
+    })?;
+    let (deposed, key) = (
+        leader(world).expect("the cluster is whole"),
+        state(world).expect("it is tiered").0,
+    );
+    let machines = 0..world.nodes().len();
+    (machines.clone()).for_each(|at| store.script(at, Some(Period::Down)));
+    world.run_for(millis(&world.rng, 1_500, 3_000))?;
+    clients.set_writing(false);
+    let unpublished = |world: &World<'_>| world.backup.as_ref()?.unpublished(key);
+    let before = unpublished(world).expect("it has a manifest");
+    let name = world.machines[deposed].name;
+    let links: Vec<_> = (world.others(deposed).into_iter())
+        .flat_map(|other| [(name, other), (other, name)])
+        .collect();
+    world.while_cut(&links, |world| {
+        world.until("the deposed leader has no successor", |world| {
+            leader(world).is_some_and(|at| at != deposed)
+        })?;
+        let successor = leader(world).expect("it was just elected");
+        store.script(successor, Some(Period::Slow));
+        let deadline = world.sim.elapsed() + Duration::from_secs(10);
+        world.until("the time does not pass", |world| {
+            let has_part = |(newest, count): (Version, usize)| {
+                newest.epoch > before.0.epoch && count > before.1
+            };
+            unpublished(world).is_some_and(has_part) || world.sim.elapsed() > deadline
+        })?;
+        store.script(successor, Some(Period::Down));
+        store.script(deposed, Some(Period::Good));
+        world.run_for(Duration::from_secs(9))
+    })?;
+    machines.for_each(|at| store.script(at, None));
+    world.until("the deposed leader does not return", is_whole)
 }
 
 /// The follower of a partition is down while the backup advances, and is then its only replica.

@@ -23,7 +23,7 @@ use super::schedule::{Schedule, Shape};
 use super::{
     FOUNDERS, Kind, by_bytes, compacted, ends_are_equal, is_whole, name, replicas, tell_ends,
 };
-use crate::clients::{Clients, KEYED, TransactionClients};
+use crate::clients::{CONVERTED, Clients, KEYED, TransactionClients};
 use crate::machine::{Plan, Variant};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
@@ -191,7 +191,7 @@ fn compare(replicas: &[Replica]) -> Result<(), String> {
     let starts = replicas.iter().map(|one| one.log.offsets().log_start);
     let start = starts.max().unwrap_or(Offset::ZERO);
     let topic = &replicas[0].log.key().topic;
-    if topic.as_str() == KEYED || topic.is_internal() {
+    if [KEYED, CONVERTED].contains(&topic.as_str()) || topic.is_internal() {
         let records = replicas
             .iter()
             .map(|one| compacted::records(&one.log, start));

@@ -58,6 +58,7 @@ impl Reader {
         let options = FetcherOptions {
             max_wait: Duration::from_millis(200),
             isolation: workload.isolation,
+            checks_aborted_list: true,
             ..FetcherOptions::default()
         };
         Ok(Self {
@@ -99,6 +100,7 @@ impl Reader {
                     }
                     ClientError::OffsetOutOfRange { .. } => "log truncated below a consumer",
                     ClientError::Batch { .. } => "corrupt record",
+                    ClientError::AbortedList { .. } => "clients disagree on aborted records",
                     _ => "read failed",
                 };
                 self.workload.recorder.named_violation(name, text);

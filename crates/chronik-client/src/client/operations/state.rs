@@ -29,6 +29,8 @@ pub struct Operations {
     pub advice: Option<String>,
     /// The topics with `chronik.remote.backup=false`.
     pub opted_out_topics: Vec<String>,
+    /// The topics with `remote.storage.enable=true`. Release 0.3.0 names none.
+    pub tiered_topics: Vec<String>,
 }
 
 /// One node in [`Operations`].
@@ -109,6 +111,11 @@ impl Operations {
             nodes: response.nodes.into_iter().map(node).collect(),
             moves: response.moves.into_iter().map(MoveProgress::read).collect(),
             advice: response.advice.map(|advice| advice.to_string()),
+            tiered_topics: response
+                .tiered_topics
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
             opted_out_topics: response
                 .opted_out_topics
                 .iter()

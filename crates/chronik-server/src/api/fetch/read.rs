@@ -7,21 +7,22 @@ use bytes::Bytes;
 use chronik_controller::MetadataImage;
 use chronik_controller::acl::Acls;
 use chronik_io::WaitCause;
-use chronik_log::{self as log, FileRegion};
+use chronik_log::FileRegion;
 use chronik_protocol::Str;
 use chronik_protocol::generated::fetch_request::FetchPartition;
 use chronik_protocol::generated::fetch_response::{
     AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
 };
-use chronik_types::{ErrorCode, IsolationLevel, LeaderEpoch, NodeId, Offset, PartitionId};
+use chronik_types::{ErrorCode, Instant, IsolationLevel, LeaderEpoch, NodeId, Offset, PartitionId};
 
 use super::super::access::TopicKey;
 use super::{Context, size};
 use crate::broker::fetch_session::{FetchKey, PartitionAnswer, Wanted};
 use crate::net::REGION_READ_BYTES;
+use crate::remote::Read;
 use crate::replica::error_code::{may_be_outdated, of_partition};
 use crate::replica::partition::{
-    Archived, CurrentLeader, Partition, PartitionError, Positions, ReadRequest, Records,
+    CurrentLeader, Partition, PartitionError, Positions, ReadRequest, Records,
 };
 use crate::resources::memory_budget::Reservation;
 
@@ -92,6 +93,8 @@ pub(super) struct Outcome {
     has_error: bool,
     /// Records from the store, of which a later look would find no more.
     has_evicted: bool,
+    /// Records from the store are about to be there, at the latest by this time.
+    awaited_until: Option<Instant>,
     /// The limit for `bytes`, if a lack of memory has lowered it.
     share: Option<usize>,
     /// A partition was refused, and a newer image may have another answer.
@@ -103,6 +106,28 @@ impl Outcome {
     pub(super) fn is_enough(&self, min_bytes: usize) -> bool {
         let is_short = self.has_evicted || (self.share.is_some() && self.bytes > 0);
         self.has_error || self.bytes >= min_bytes || is_short
+    }
+
+    /// Until when the fetch waits for evicted records, whatever else it has found. A consumer that fetches seldom
+    /// would otherwise get only local ones.
+    pub(super) fn awaits_store(&self) -> Option<Instant> {
+        (self.awaited_until).filter(|_| !self.has_evicted && !self.has_error)
+    }
+
+    /// Returns the records of a read, and adds the aborted transactions among them to `data`.
+    fn take_records(
+        &mut self,
+        read: Read,
+        is_committed: bool,
+        data: &mut PartitionData,
+    ) -> Records {
+        self.awaited_until = self.awaited_until.max(read.awaited_until);
+        let listed = read.aborted.iter().map(|aborted| AbortedTransaction {
+            producer_id: aborted.producer_id.get(),
+            first_offset: aborted.first_offset.get(),
+        });
+        data.aborted_transactions = is_committed.then(|| listed.collect());
+        read.records
     }
 
     /// Bytes of records that are in memory, and not sent from their file.
@@ -386,7 +411,8 @@ impl Plan {
             isolation: self.limits.isolation,
             is_copied: false,
         };
-        match read_records(context, held, read, positions, &mut data).await {
+        let read = context.node.remote.read(held, read, positions).await;
+        match read.map(|read| outcome.take_records(read, is_committed, &mut data)) {
             Ok(Records::Copied(records)) => {
                 outcome.has_evicted |= is_evicted && !records.is_empty();
                 data.records = Some(records);
@@ -419,54 +445,6 @@ impl Plan {
             return None;
         }
         registration.isr.iter().copied().find(is_near)
-    }
-}
-
-/// Reads a partition's records, and adds the aborted transactions among them to `data`.
-async fn read_records(
-    context: &Context,
-    partition: &Arc<Partition>,
-    request: ReadRequest,
-    positions: Positions,
-    data: &mut PartitionData,
-) -> Result<Records, ErrorCode> {
-    let (records, aborted) = match partition.read_archived(request, positions)? {
-        Archived::Read(batches, aborted) => (Records::Copied(batches), aborted),
-        Archived::Local(from) => {
-            read_local(
-                context,
-                partition,
-                ReadRequest { from, ..request },
-                positions,
-            )
-            .await?
-        }
-    };
-    if request.isolation == IsolationLevel::ReadCommitted {
-        let listed = aborted.iter().map(|aborted| AbortedTransaction {
-            producer_id: aborted.producer_id.get(),
-            first_offset: aborted.first_offset.get(),
-        });
-        data.aborted_transactions = Some(listed.collect());
-    }
-    Ok(records)
-}
-
-async fn read_local(
-    context: &Context,
-    partition: &Partition,
-    request: ReadRequest,
-    positions: Positions,
-) -> Result<(Records, Vec<log::AbortedTransaction>), ErrorCode> {
-    let (node, from) = (&context.node, request.from);
-    let mut records = partition.read(request, positions, &node.cold_reads).await?;
-    // A copy stays in memory until the client has read it, and a file region does not.
-    if node.budgets.replies.used() > node.budgets.replies.total() / 2 {
-        records = partition.prefer_zero_copy(records, from..positions.end(request.isolation));
-    }
-    match request.isolation {
-        IsolationLevel::ReadUncommitted => Ok((records, Vec::new())),
-        IsolationLevel::ReadCommitted => partition.with_aborted(records, from, positions).await,
     }
 }
 

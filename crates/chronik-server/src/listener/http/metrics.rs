@@ -30,7 +30,7 @@ pub(super) async fn render(node: &Services) -> String {
     log_metrics::add_integrity(&mut scrape, &node.replicas.logs().integrity_stats());
     node.groups.add_metrics(&mut scrape, &node.image()).await;
     node.shares.add_metrics(&mut scrape);
-    node.add_backup_metrics(&mut scrape);
+    node.remote.add_metrics(&mut scrape);
     node.transactions.add_metrics(&mut scrape).await;
     node.registry.add_metrics(&mut scrape).await;
     node.image_age().add_metrics(&mut scrape);

@@ -26,16 +26,13 @@ impl ReplicaManager {
         }
     }
 
-    /// Sets the rates of the replication throttles and of tiered storage.
+    /// Sets the rates of the replication throttles.
     pub(super) fn apply_rates(&self, image: &MetadataImage) {
         let (config, replication) = (&*self.config, &self.replication);
         let rates = BrokerSettings { image, config }.replication_rates();
         let may_grant = image.has_level(ChronikVersion::Operations);
         let now = replication.clock.now();
         replication.throttles.configure(now, rates, may_grant);
-        let [uploads, downloads] = BrokerSettings { image, config }.tiering_rates();
-        replication.tier.uploads.set_rate(uploads);
-        replication.tier.downloads.set_rate(downloads);
     }
 
     /// What is set for a topic, or else for its brokers, counts for its partitions.

@@ -11,7 +11,7 @@ use chronik_protocol::BatchIter;
 use chronik_types::{ErrorCode, IsolationLevel, LeaderEpoch, Offset};
 use chronik_variants::BrokenVariant;
 
-use super::{Archived, Partition, Positions};
+use super::{Partition, Positions};
 use crate::replica::error_code::of_read;
 use crate::resources::cold_read_throttle::ColdReadThrottle;
 
@@ -25,6 +25,19 @@ pub(crate) struct ReadRequest {
     pub(crate) isolation: IsolationLevel,
     /// Whether the records must be in memory, and not a file region.
     pub(crate) is_copied: bool,
+}
+
+impl ReadRequest {
+    /// For at least one batch, in memory.
+    pub(crate) const fn copy(from: Offset, max_bytes: usize, isolation: IsolationLevel) -> Self {
+        Self {
+            from,
+            max_bytes,
+            at_least_one: true,
+            isolation,
+            is_copied: true,
+        }
+    }
 }
 
 /// Whole batches.
@@ -42,7 +55,8 @@ impl Records {
         }
     }
 
-    fn into_copy(self) -> Bytes {
+    /// Of a read with [`ReadRequest::is_copied`].
+    pub(crate) fn into_copy(self) -> Bytes {
         match self {
             Self::Copied(bytes) => bytes,
             Self::ZeroCopy(_) => unreachable!("a copy was requested"),
@@ -137,36 +151,6 @@ impl Partition {
                 Ok((Records::Copied(Bytes::new()), Vec::new()))
             }
             Err(error) => Err(self.read_failed(&error)),
-        }
-    }
-
-    /// At least one batch in memory, unless evicted ones must be loaded first, and for `read_committed` the aborted
-    /// transactions among them.
-    pub(crate) async fn read_copy(
-        self: &Arc<Self>,
-        from: Offset,
-        max_bytes: usize,
-        isolation: IsolationLevel,
-        positions: Positions,
-        throttle: &ColdReadThrottle,
-    ) -> Result<(Bytes, Vec<AbortedTransaction>), ErrorCode> {
-        let mut request = ReadRequest {
-            from,
-            max_bytes,
-            at_least_one: true,
-            isolation,
-            is_copied: true,
-        };
-        let is_committed = isolation == IsolationLevel::ReadCommitted;
-        match self.read_archived(request, positions)? {
-            Archived::Read(batches, aborted) if is_committed => return Ok((batches, aborted)),
-            Archived::Read(batches, _) => return Ok((batches, Vec::new())),
-            Archived::Local(from) => request.from = from,
-        }
-        let batches = self.read(request, positions, throttle).await?.into_copy();
-        match is_committed {
-            true => (self.copy_with_aborted(batches, request.from, positions)).await,
-            false => Ok((batches, Vec::new())),
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! The log is private to `replica`, so that every append and truncation passes the replica state.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use chronik_io::task;
@@ -54,12 +55,14 @@ impl Partition {
         }
     }
 
-    /// Retention deletes the records from before this time.
-    pub(crate) fn expired_before(&self, now: Timestamp) -> Timestamp {
-        let retention = self.retention().0.and_then(|ms| i64::try_from(ms).ok());
-        retention.map_or_else(Timestamp::default, |ms| {
-            Timestamp::from_millis(now.as_millis().saturating_sub(ms))
-        })
+    /// The number of compactions since the node's start; `None` while one runs.
+    pub(crate) fn ended_compactions(&self) -> Option<u64> {
+        self.log.ended_compactions()
+    }
+
+    /// About the size of the records with these offsets on the disk.
+    pub(crate) fn bytes_within(&self, offsets: Range<Offset>) -> u64 {
+        self.log.bytes_within(offsets)
     }
 
     /// Bytes of this replica's segments.

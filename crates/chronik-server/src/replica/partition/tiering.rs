@@ -6,21 +6,19 @@
 //! ```
 //! Keeps I20: once its topic has a store, the log's start moves only in [`Partition::evict`], and the start that
 //! clients see only with a manifest. Only the leader knows that start, and only after it has read the manifest.
-
-mod read;
-mod search;
+//! Absent: the store (`remote`).
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use chronik_io::fs::Space;
-use chronik_remote::{Cause, Manifest};
+use chronik_io::task;
+use chronik_remote::Manifest;
 use chronik_settings::topic::Tiering;
 use chronik_types::{LeaderEpoch, Offset, Timestamp, Uuid};
 use chronik_variants::BrokenVariant;
 
-pub(crate) use self::read::Archived;
 use super::{Partition, State};
-use crate::replica::archive::ArchiveReader;
 use crate::resources::disk_space::filling_margin;
 
 /// An import waits while more than a segment and this much is due for eviction.
@@ -122,61 +120,41 @@ impl Partition {
     }
 
     /// The upload has read or stored the greatest manifest, while this node led without a break from `since` on.
-    pub(crate) fn set_manifest(&self, since: LeaderEpoch, manifest: &Manifest) {
+    pub(crate) fn set_manifest(&self, since: LeaderEpoch, manifest: Arc<Manifest>) {
         let mut state = self.lock();
         if state.led_since == since {
-            state.remote.manifest = state.store().map(|_| Arc::new(manifest.clone()));
+            state.remote.manifest = state.store().map(|_| manifest);
             state.wake_fetches();
         }
     }
 
-    fn reader(&self) -> Result<&ArchiveReader, String> {
-        let reader = self.replication.tier.reader();
-        reader.ok_or_else(|| "its leader has no chronik.remote.url".to_owned())
-    }
-
-    fn note_failure(&self, error: &str) {
-        let (text, now) = (
-            format!("{}: {error}", self.name()),
-            self.replication.clock.now(),
-        );
-        self.replication.tier.note_failure(text, now);
-    }
-
-    /// Raises an alert for an evicted record.
-    pub(crate) fn note_lost(&self, offset: Offset) {
-        self.note_failure(&format!(
-            "the object with offset {offset} is missing or corrupt"
-        ));
-    }
-
-    /// Reads the greatest manifest unless it is known, so that readers do not wait for the upload.
-    async fn load_manifest(&self) -> Result<Arc<Manifest>, String> {
-        if let Some(known) = self.manifest() {
-            return Ok(known);
-        }
-        let (archive, since) = (&self.reader()?.archive, self.led_since());
-        let (ids, newest) = tokio::join!(archive.store_ids(), archive.newest_manifest(self.key()));
-        let ids = ids.map_err(|error| error.to_string())?;
-        if let Some(id) = self.store().filter(|id| !ids.contains(id)) {
-            return Err(other_store(id));
-        }
-        let newest = match newest {
-            Err(error) if !matches!(error.cause, Cause::Corrupt(_)) => {
-                return Err(error.to_string());
-            }
-            newest => newest.ok().flatten(),
-        };
-        // Without one, no record counts as deleted and none can be read. The upload reports that, and replaces it.
-        let newest = Arc::new(newest.unwrap_or_else(|| Manifest {
-            may_have_evicted: true,
-            ..Manifest::default()
-        }));
+    /// As [`Self::set_manifest`] for a reader, whose manifest does not replace the upload's. Returns the one to use.
+    pub(crate) fn offer_manifest(
+        &self,
+        since: Option<LeaderEpoch>,
+        manifest: Arc<Manifest>,
+    ) -> Arc<Manifest> {
         let mut state = self.lock();
-        Ok(match since == Some(state.led_since) {
-            true => Arc::clone(state.remote.manifest.get_or_insert(newest)),
-            false => newest,
-        })
+        match since == Some(state.led_since) {
+            true => Arc::clone(state.remote.manifest.get_or_insert(manifest)),
+            false => manifest,
+        }
+    }
+
+    /// Evicted records have been loaded, or cannot be.
+    pub(crate) fn wake_fetches(&self) {
+        self.lock().wake_fetches();
+    }
+
+    /// The offset, timestamp and leader epoch of the first record from `from` on that is not older than `wanted`.
+    pub(crate) async fn search_batches(
+        &self,
+        batches: Bytes,
+        wanted: Timestamp,
+        from: Offset,
+    ) -> Option<(Offset, Timestamp, LeaderEpoch)> {
+        let log = Arc::clone(&self.log);
+        task::blocking(move || log.search_batches(&batches, wanted, from)).await
     }
 
     /// The end of what the local retention does not keep; `None` if the topic does not evict.
@@ -197,9 +175,10 @@ impl Partition {
             &self.replication.disk_space,
         );
         let is_filling = |space: Space| disk.usable(space) < filling_margin(space.total);
-        self.log.bytes_below(due.min(stable)) > self.log.config().segment_bytes + IMPORT_SLACK_BYTES
+        self.log.bytes_within(Offset::ZERO..due.min(stable))
+            > self.log.config().segment_bytes + IMPORT_SLACK_BYTES
             || (disk.latest().is_some_and(is_filling)
-                && self.log.bytes_below(stable) > IMPORT_SLACK_BYTES_MIN)
+                && self.log.bytes_within(Offset::ZERO..stable) > IMPORT_SLACK_BYTES_MIN)
     }
 
     /// Drops the records below `end` from all replicas. Every later leader must see a manifest that has them, or
@@ -216,11 +195,4 @@ impl Partition {
             }
         }
     }
-}
-
-/// Why a store that lacks a tiered topic's id is of no use.
-pub(crate) fn other_store(id: Uuid) -> String {
-    format!(
-        "its evicted records are in the store with the id {id}, which is not at chronik.remote.url"
-    )
 }

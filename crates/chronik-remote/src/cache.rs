@@ -1,0 +1,322 @@
+//! The evicted records that a node holds in memory, or is loading. No I/O.
+//!
+//! ```text
+//! planned ─ admit ─► loading ─► ready ─► dropped once it is read, or unused
+//!    └──────────────────┴─────► failed ─► removed by its load
+//! ```
+//! Keeps I14: the parts have at most the pool's size, and as much again for requests that hang; or there is only one.
+//! A part that a reader waits for displaces those that were read ahead, and stays until its reader returns.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use chronik_types::{CollectBTree, Instant, LeaderEpoch, Offset};
+
+use crate::object::Place;
+
+/// The parts that are loaded ahead of a sequential reader.
+pub const PARTS_AHEAD: u64 = 4;
+/// After this long without a response, a read no longer counts against the limits of the others.
+pub const READ_STALLS_AFTER: Duration = Duration::from_secs(1);
+const PART_BYTES: std::ops::RangeInclusive<u64> = 256 << 10..=4 << 20;
+/// What a part counts at least, which bounds their number.
+const CHARGE_MIN: u64 = 64 << 10;
+/// The parts that are planned or loading: of the node, and of one partition.
+const LOADS_MAX: usize = 2_048;
+const STREAM_LOADS_MAX: usize = 16;
+/// A fetch waits this long for a part that it has asked for, although it has other records. That is the default of
+/// Kafka's `remote.fetch.max.wait.ms`.
+const FETCH_WAIT_MAX: Duration = Duration::from_millis(500);
+/// After this long a part gives way to another reader.
+const IDLE: Duration = Duration::from_secs(2);
+/// After this long a finished part is dropped, and a load for which no reader has returned.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+/// An unfinished part is kept longer than a consumer may take between two polls.
+const UNFINISHED_IDLE_MAX: Duration = Duration::from_secs(600);
+/// Some clients repeat a failed fetch at once.
+const ERROR_PAUSE: Duration = Duration::from_millis(500);
+
+/// A partition while one node leads it without a break. Its offsets keep their records.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Stream {
+    /// The partition.
+    pub place: Place,
+    /// The leader epoch since which the node leads it.
+    pub since: LeaderEpoch,
+}
+
+/// Names a part.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct PartKey {
+    /// Its partition.
+    pub stream: Stream,
+    /// Its first offset.
+    pub offset: Offset,
+}
+
+impl PartKey {
+    /// Another offset of the same partition.
+    #[must_use]
+    pub const fn at(self, offset: Offset) -> Self {
+        Self { offset, ..self }
+    }
+}
+
+#[derive(Debug)]
+struct Part<T> {
+    /// The offset after it, and when it got its memory; `None` while it is planned.
+    admitted: Option<(Offset, Instant)>,
+    bytes: u64,
+    loaded: Option<T>,
+    begun_at: Instant,
+    /// When a reader is next told that the load has failed or hangs.
+    error_at: Option<Instant>,
+    used_at: Instant,
+    is_ahead: bool,
+    reads: u32,
+    has_led_on: bool,
+    is_finished: bool,
+}
+
+impl<T> Part<T> {
+    fn end(&self) -> Option<Offset> {
+        self.admitted.map(|(end, _)| end)
+    }
+
+    fn is_stalled(&self, now: Instant) -> bool {
+        let is_overdue = (self.admitted).is_some_and(|(_, at)| now.since(at) >= READ_STALLS_AFTER);
+        self.loaded.is_none() && (is_overdue || self.error_at.is_some())
+    }
+
+    /// The lowest is displaced first. A part that is read ahead displaces none that a reader is waiting for.
+    fn rank(&self, now: Instant, is_for_reader: bool) -> Option<u8> {
+        self.loaded.as_ref()?;
+        let (is_idle, is_unread) = (now.since(self.used_at) >= IDLE, self.reads == 0);
+        match (self.is_ahead && is_unread, is_idle) {
+            _ if self.is_finished => Some(0),
+            (true, true) => Some(1),
+            (false, true) if !is_unread => Some(2),
+            (true, false) => is_for_reader.then_some(3),
+            (false, true) => is_for_reader.then_some(4),
+            (false, false) => None,
+        }
+    }
+}
+
+/// What a reader gets.
+#[derive(Debug)]
+pub enum Lookup<T> {
+    /// The part, and the offset after it.
+    Ready(PartKey, T, Offset),
+    /// A fetch with other records still waits for the part until this time.
+    Pending(Option<Instant>),
+    /// The load has failed or hangs.
+    Failed,
+    /// The caller must load the part that begins at its offset. Otherwise as `Pending`.
+    Begun(Instant),
+}
+
+/// The parts of a node, each with a `T` once it is loaded.
+#[derive(Debug)]
+pub struct Cache<T> {
+    parts: BTreeMap<PartKey, Part<T>>,
+    pool: u64,
+    used: u64,
+    loads: usize,
+}
+
+impl<T: Clone> Cache<T> {
+    /// `pool` is in bytes.
+    #[must_use]
+    pub const fn new(pool: u64) -> Self {
+        Self {
+            parts: BTreeMap::new(),
+            pool,
+            used: 0,
+            loads: 0,
+        }
+    }
+
+    /// In bytes.
+    #[must_use]
+    pub const fn used(&self) -> u64 {
+        self.used
+    }
+
+    fn covering(&mut self, wanted: PartKey) -> Option<(PartKey, &mut Part<T>)> {
+        let mut earlier = self.parts.range_mut(wanted.at(Offset::ZERO)..=wanted);
+        let (key, part) = earlier.next_back()?;
+        (wanted.offset < part.end().unwrap_or_else(|| key.offset.next())).then_some((*key, part))
+    }
+
+    fn begin(&mut self, key: PartKey, is_ahead: bool, now: Instant) -> bool {
+        let own = self.parts.range(key.at(Offset::ZERO)..);
+        let own = own.take_while(|(other, _)| other.stream == key.stream);
+        let own_loads = own.filter(|(_, part)| part.loaded.is_none()).count();
+        if self.loads >= LOADS_MAX || own_loads >= STREAM_LOADS_MAX {
+            return false;
+        }
+        self.loads += 1;
+        let part = Part {
+            admitted: None,
+            bytes: 0,
+            loaded: None,
+            begun_at: now,
+            error_at: None,
+            used_at: now,
+            is_ahead,
+            reads: 0,
+            has_led_on: false,
+            is_finished: false,
+        };
+        assert!(self.parts.insert(key, part).is_none());
+        true
+    }
+
+    /// What a reader of this offset gets.
+    pub fn look_up(&mut self, wanted: PartKey, now: Instant) -> Lookup<T> {
+        let Some((key, part)) = self.covering(wanted) else {
+            return match self.begin(wanted, false, now) {
+                true => Lookup::Begun(now + FETCH_WAIT_MAX),
+                false => Lookup::Pending(None),
+            };
+        };
+        part.used_at = now;
+        match (&part.loaded, part.end(), part.error_at) {
+            (Some(loaded), Some(end), _) => Lookup::Ready(key, loaded.clone(), end),
+            (_, _, Some(at)) if at <= now => {
+                part.error_at = Some(now + ERROR_PAUSE);
+                Lookup::Failed
+            }
+            // The reader of a part that is read ahead has just had records, and returns soon.
+            (_, _, error_at) => {
+                let until = part.begun_at + FETCH_WAIT_MAX;
+                Lookup::Pending(
+                    (!part.is_ahead && error_at.is_none() && now < until).then_some(until),
+                )
+            }
+        }
+    }
+
+    /// Returns whether the reader turns out to be sequential, so that the next parts should be loaded.
+    pub fn on_read(&mut self, key: PartKey, is_finished: bool) -> bool {
+        let Some(part) = self.parts.get_mut(&key) else {
+            return false;
+        };
+        (part.reads, part.is_finished) = (part.reads.saturating_add(1), is_finished);
+        let is_sequential = part.is_ahead || part.reads > 1 || is_finished;
+        is_sequential && !std::mem::replace(&mut part.has_led_on, true)
+    }
+
+    /// Begins the first of the `count` parts from `key` on that is absent and below `end`. Returns it, and how
+    /// many are still to follow it.
+    pub fn begin_ahead(
+        &mut self,
+        mut key: PartKey,
+        count: u64,
+        end: Offset,
+        now: Instant,
+    ) -> Option<(PartKey, u64)> {
+        for left in (0..count).rev() {
+            match self.covering(key) {
+                _ if key.offset >= end => return None,
+                // A load that is being planned goes on by itself.
+                Some((_, part)) => key.offset = part.end()?,
+                None => return self.begin(key, true, now).then_some((key, left)),
+            }
+        }
+        None
+    }
+
+    /// A size with which every partition that is being read can be read ahead.
+    #[must_use]
+    pub fn part_bytes(&self, now: Instant) -> u64 {
+        let is_in_use = |part: &Part<T>| {
+            !part.is_finished && !part.is_stalled(now) && now.since(part.used_at) < IDLE_MAX
+        };
+        let in_use = self.parts.iter().filter(|(_, part)| is_in_use(part));
+        let streams: BTreeSet<_> = in_use.map(|(key, _)| key.stream).collect_btree();
+        let share = self.pool / (PARTS_AHEAD + 1) / (streams.len() as u64).max(1);
+        share.clamp(*PART_BYTES.start(), *PART_BYTES.end())
+    }
+
+    /// Gives a planned part its memory. False if there is none now.
+    pub fn admit(&mut self, key: PartKey, end: Offset, bytes: u64, now: Instant) -> bool {
+        let (bytes, is_for_reader) = (bytes.max(CHARGE_MIN), !self.parts[&key].is_ahead);
+        let stalled = self.parts.values().filter(|part| part.is_stalled(now));
+        let stalled = stalled.map(|part| part.bytes).sum::<u64>().min(self.pool);
+        while self.used > 0 && self.used + bytes > self.pool + stalled {
+            let ranked = (self.parts.iter()).filter_map(|(key, part)| {
+                Some((part.rank(now, is_for_reader)?, part.used_at, *key))
+            });
+            match ranked.min() {
+                Some((_, _, victim)) => self.remove(victim),
+                None => return false,
+            }
+        }
+        let part = self.parts.get_mut(&key).expect("only its load removes it");
+        (part.admitted, part.bytes) = (Some((end, now)), bytes);
+        self.used += bytes;
+        true
+    }
+
+    /// Whether a reader has asked for the part lately.
+    #[must_use]
+    pub fn is_wanted(&self, key: PartKey, now: Instant) -> bool {
+        let part = &self.parts[&key];
+        !part.is_ahead && now.since(part.used_at) < IDLE_MAX
+    }
+
+    /// From this time on, readers of the part get errors until it is loaded.
+    pub fn set_error_at(&mut self, key: PartKey, at: Option<Instant>) {
+        self.parts.entry(key).and_modify(|part| part.error_at = at);
+    }
+
+    /// The load of an admitted part has succeeded.
+    pub fn on_loaded(&mut self, key: PartKey, loaded: T, now: Instant) {
+        let part = self.parts.get_mut(&key).expect("only its load removes it");
+        (part.loaded, part.used_at) = (Some(loaded), now);
+        self.loads -= 1;
+    }
+
+    /// Drops a part, or ends its load.
+    pub fn remove(&mut self, key: PartKey) {
+        if let Some(part) = self.parts.remove(&key) {
+            self.used -= part.bytes;
+            self.loads -= usize::from(part.loaded.is_none());
+        }
+    }
+
+    /// Frees the parts that no reader uses.
+    pub fn expire(&mut self, now: Instant) {
+        let is_unused = |part: &Part<T>| {
+            let is_awaited = !part.is_finished && (!part.is_ahead || part.reads > 0);
+            let limit = if is_awaited {
+                UNFINISHED_IDLE_MAX
+            } else {
+                IDLE_MAX
+            };
+            part.loaded.is_some() && now.since(part.used_at) >= limit
+        };
+        let unused = self.parts.iter().filter(|(_, part)| is_unused(part));
+        for key in unused.map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.remove(key);
+        }
+        self.check_invariants();
+    }
+
+    /// Panics unless the totals are those of the parts, and within their limits.
+    pub fn check_invariants(&self) {
+        let parts = || self.parts.values();
+        assert_eq!(self.used, parts().map(|part| part.bytes).sum::<u64>());
+        assert_eq!(
+            self.loads,
+            parts().filter(|part| part.loaded.is_none()).count()
+        );
+        let admitted = parts().filter(|part| part.admitted.is_some()).count();
+        assert!(self.loads <= LOADS_MAX && (self.used <= 2 * self.pool || admitted == 1));
+    }
+}

@@ -1,0 +1,192 @@
+//! The partitions whose evicted records cannot be read, for the status. No I/O.
+//!
+//! Keeps: a problem lasts as long as its cause. It ends with the first read that succeeds in its place, and the node
+//! repeats that read itself, because the client may have given up.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chronik_types::{Instant, Offset};
+
+use crate::backoff::Backoff;
+use crate::object::Place;
+
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const OUTAGE_PAUSE_MAX: Duration = Duration::from_secs(4);
+/// Each check of a damaged part downloads it.
+const DAMAGE_PAUSE_MAX: Duration = Duration::from_secs(60);
+const LOG_PAUSE: Duration = Duration::from_secs(60);
+
+/// A read of evicted records that has failed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ReadProblem {
+    /// Where it began.
+    pub offset: Offset,
+    /// How much it read.
+    pub bytes: u64,
+    /// Whether an object is missing or corrupt, so that other offsets may well be readable.
+    pub is_damage: bool,
+    /// For the operator.
+    pub text: String,
+}
+
+#[derive(Debug)]
+struct Noted {
+    problem: ReadProblem,
+    backoff: Backoff,
+    is_checking: bool,
+}
+
+/// One problem for each partition.
+#[derive(Debug, Default)]
+pub struct ReadProblems {
+    problems: BTreeMap<Place, Noted>,
+    logged_at: Option<Instant>,
+}
+
+impl ReadProblems {
+    /// Returns whether the problem should be logged.
+    pub fn note(&mut self, now: Instant, place: Place, problem: ReadProblem) -> bool {
+        let is_new = self.problems.is_empty();
+        match self.problems.get_mut(&place) {
+            // Damage outlasts an outage.
+            Some(known) if known.problem.is_damage && !problem.is_damage => {}
+            Some(known) if known.problem.is_damage == problem.is_damage => known.problem = problem,
+            _ => {
+                let longest = match problem.is_damage {
+                    true => DAMAGE_PAUSE_MAX,
+                    false => OUTAGE_PAUSE_MAX,
+                };
+                let mut backoff = Backoff::new(FIRST_PAUSE, longest);
+                backoff.on_failure(now, "");
+                let noted = Noted {
+                    problem,
+                    backoff,
+                    is_checking: false,
+                };
+                self.problems.insert(place, noted);
+            }
+        }
+        let is_logged = is_new && self.logged_at.is_none_or(|at| now.since(at) >= LOG_PAUSE);
+        if is_logged {
+            self.logged_at = Some(now);
+        }
+        is_logged
+    }
+
+    /// A read of these offsets has succeeded. The other problems of an outage are checked again at once.
+    pub fn on_read(&mut self, place: Place, offsets: std::ops::Range<Offset>, bytes: u64) {
+        let is_solved = |noted: &Noted| {
+            let problem = &noted.problem;
+            !problem.is_damage || (offsets.contains(&problem.offset) && bytes >= problem.bytes)
+        };
+        if self.problems.get(&place).is_some_and(is_solved) {
+            self.end(place);
+        }
+    }
+
+    fn end(&mut self, place: Place) {
+        if (self.problems.remove(&place)).is_some_and(|noted| !noted.problem.is_damage) {
+            let others = self.problems.values_mut();
+            (others.filter(|noted| !noted.problem.is_damage)).for_each(|it| it.backoff.end_pause());
+        }
+    }
+
+    /// Drops the problems whose records no client can ask this node for.
+    pub fn retain(&mut self, is_evicted: impl Fn(Place, Offset) -> bool) {
+        (self.problems).retain(|place, noted| is_evicted(*place, noted.problem.offset));
+    }
+
+    /// The reads that the caller must repeat now.
+    pub fn begin_checks(&mut self, now: Instant) -> Vec<(Place, ReadProblem)> {
+        let mut due = Vec::new();
+        for (place, noted) in &mut self.problems {
+            if !noted.is_checking && !noted.backoff.is_paused(now) {
+                noted.is_checking = true;
+                due.push((*place, noted.problem.clone()));
+            }
+        }
+        due
+    }
+
+    /// The repeated read of `checked` has ended.
+    pub fn on_checked(
+        &mut self,
+        now: Instant,
+        place: Place,
+        checked: &ReadProblem,
+        result: Result<(), ReadProblem>,
+    ) {
+        let Some(noted) = self.problems.get_mut(&place) else {
+            return;
+        };
+        noted.is_checking = false;
+        noted.backoff.on_failure(now, "");
+        match result {
+            Ok(()) if noted.problem.offset == checked.offset => self.end(place),
+            Ok(()) => {}
+            Err(problem) => drop(self.note(now, place, problem)),
+        }
+    }
+
+    /// Whether the partition has one.
+    #[must_use]
+    pub fn has(&self, place: Place) -> bool {
+        self.problems.contains_key(&place)
+    }
+
+    /// The text of one problem, and the number of all.
+    #[must_use]
+    pub fn first(&self) -> Option<(&str, usize)> {
+        let first = self.problems.values().next()?;
+        Some((&first.problem.text, self.problems.len()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{PLACE, second};
+
+    fn problem(offset: i64, is_damage: bool) -> ReadProblem {
+        ReadProblem {
+            offset: Offset::new(offset),
+            bytes: 100,
+            is_damage,
+            text: format!("at {offset}"),
+        }
+    }
+
+    #[test]
+    fn an_outage_ends_with_any_read_and_damage_only_with_a_read_of_its_records() {
+        let (mut problems, offsets) = (ReadProblems::default(), |from, to| {
+            Offset::new(from)..Offset::new(to)
+        });
+        assert!(problems.note(second(0), PLACE, problem(5, false)));
+        problems.on_read(PLACE, offsets(20, 30), 100);
+        assert_eq!(problems.first(), None);
+
+        assert!(!problems.note(second(1), PLACE, problem(5, true)));
+        problems.note(second(2), PLACE, problem(25, false));
+        problems.on_read(PLACE, offsets(20, 30), 100);
+        problems.on_read(PLACE, offsets(5, 6), 10);
+        assert_eq!(problems.first(), Some(("at 5", 1)));
+        problems.on_read(PLACE, offsets(0, 10), 100);
+        assert_eq!(problems.first(), None);
+    }
+
+    #[test]
+    fn a_problem_is_checked_again_until_its_cause_is_gone() {
+        let (mut problems, mut checks) = (ReadProblems::default(), Vec::new());
+        problems.note(second(0), PLACE, problem(5, false));
+        for at in 0..20 {
+            for (place, checked) in problems.begin_checks(second(at)) {
+                assert!(problems.begin_checks(second(at + 100)).is_empty());
+                checks.push(at);
+                let result = (at >= 10).then_some(()).ok_or_else(|| checked.clone());
+                problems.on_checked(second(at), place, &checked, result);
+            }
+        }
+        assert_eq!((checks, problems.first()), (vec![1, 3, 7, 11], None));
+    }
+}

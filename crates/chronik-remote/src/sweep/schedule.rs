@@ -1,0 +1,234 @@
+//! When a leader sweeps its partition, and whether it may delete what the sweep has found. No I/O.
+//!
+//! ```text
+//! idle ─ the horizon has moved ─► list ─ take the claim ─ examine ─┬─► ask the upload for a manifest, idle
+//!                                                                  └─► fence ─ confirm the leadership ─ delete, idle
+//! ```
+//! Keeps I18: a leader deletes only after it has stored a manifest, and has confirmed that it still led then. So
+//! every later leader continues that manifest, and none had uploaded a chunk of the listing.
+//!
+//! Absent: a manifest that lands after a greater one may name deleted chunks. Only a restore of a time between the
+//! two reads it, and fails.
+
+use std::time::Duration;
+
+use chronik_types::{Instant, LeaderEpoch, Timestamp};
+use chronik_variants::BrokenVariant;
+
+use super::PartitionSweep;
+use crate::backoff::Backoff;
+use crate::upload::{Claim, Upload};
+
+/// A sweep that keeps failing is repeated after at most this many intervals, because it reads many manifests.
+const PAUSE_INTERVALS_MAX: u32 = 16;
+
+/// The pauses between the attempts of a sweep.
+#[must_use]
+pub fn sweep_backoff(interval: Duration) -> Backoff {
+    Backoff::new(interval, interval.saturating_mul(PAUSE_INTERVALS_MAX))
+}
+
+/// The error of a sweep that has failed twice in a row. One failed request is not worth an alert.
+#[must_use]
+pub fn repeated_error(backoff: &Backoff) -> Option<&str> {
+    backoff.error().filter(|_| backoff.failures() > 1)
+}
+
+/// What follows from the findings of a sweep.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SweepDecision {
+    /// The upload must store a manifest first, and then the sweep is repeated.
+    Postpone,
+    /// Another node leads, and sweeps.
+    Skip,
+    /// The garbage goes once [`PartitionSweep::may_delete`] says so.
+    Delete,
+}
+
+/// How a sweep has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SweepEnd {
+    /// Nothing more expires before the horizon reaches `next`.
+    Done {
+        /// That of the sweep.
+        horizon: Timestamp,
+        /// See [`PartitionSweep::next`].
+        next: Timestamp,
+    },
+    /// It is repeated after an interval.
+    Postponed,
+    /// The store lacks an evicted chunk. The sweep is repeated with growing pauses, to find any further ones.
+    Lost,
+}
+
+/// The sweeps of one partition, for as long as this node leads it without a break.
+#[derive(Debug)]
+pub struct SweepSchedule {
+    interval: Duration,
+    not_before: Instant,
+    /// The horizon of the last complete sweep, and the one at which the next is due.
+    swept: Option<(Timestamp, Timestamp)>,
+    is_running: bool,
+    backoff: Backoff,
+}
+
+impl PartitionSweep {
+    /// `epoch` is the leader epoch, if this node still leads.
+    fn is_own(&self, epoch: Option<LeaderEpoch>) -> bool {
+        let newest = self.newest.map_or(0, |version| i64::from(version.epoch));
+        epoch.is_some_and(|epoch| newest <= epoch.get().into())
+    }
+
+    /// Asks the upload for what must come before any deletion. `claim` is the one that was examined.
+    pub fn decide(
+        &self,
+        upload: &mut Upload,
+        claim: &Claim,
+        epoch: Option<LeaderEpoch>,
+    ) -> SweepDecision {
+        // Without a manifest of this leader, a late write of an earlier one could become the greatest.
+        let lacks_own =
+            self.newest < claim.own || (claim.own.is_none() && !self.garbage.is_empty());
+        match self.damage {
+            None if !lacks_own => return SweepDecision::Delete,
+            _ if !self.is_own(epoch) => return SweepDecision::Skip,
+            Some(damaged) => upload.request_repair(damaged),
+            None => upload.request_own_manifest(),
+        }
+        SweepDecision::Postpone
+    }
+
+    /// `confirmed` is the leader epoch, if this node leads by metadata that was confirmed a fence after the claim.
+    #[must_use]
+    pub fn may_delete(&self, confirmed: Option<LeaderEpoch>) -> bool {
+        self.is_own(confirmed) || BrokenVariant::SweepsWithoutLeadership.is_active()
+    }
+}
+
+impl SweepSchedule {
+    /// For a partition that this node leads from `now` on. The last writes of the previous leader have an interval
+    /// to land.
+    #[must_use]
+    pub fn new(interval: Duration, now: Instant) -> Self {
+        Self {
+            interval,
+            not_before: now + interval,
+            swept: None,
+            is_running: false,
+            backoff: sweep_backoff(interval),
+        }
+    }
+
+    /// Returns whether the caller must run a sweep now.
+    pub fn begin(&mut self, upload: &Upload, now: Instant, horizon: Timestamp) -> bool {
+        // A clock that is corrected moves the horizon back.
+        let has_moved = |(last, next)| horizon < last || (horizon > last && horizon >= next);
+        let is_due = !self.is_running
+            && now >= self.not_before
+            && !self.backoff.is_paused(now)
+            && upload.is_read()
+            && !upload.has_request()
+            && self.swept.is_none_or(has_moved);
+        self.is_running |= is_due;
+        self.check_invariants();
+        is_due
+    }
+
+    /// The sweep has ended.
+    pub fn on_ended(&mut self, now: Instant, end: Result<SweepEnd, String>) {
+        assert!(std::mem::take(&mut self.is_running), "no sweep was begun");
+        self.not_before = now + self.interval;
+        match end {
+            Ok(SweepEnd::Done { horizon, next }) => {
+                self.swept = Some((horizon, next));
+                self.backoff.on_success();
+            }
+            Ok(SweepEnd::Postponed) => self.backoff.on_success(),
+            Ok(SweepEnd::Lost) => {
+                self.backoff.on_failure(now, "");
+                self.backoff.on_progress();
+            }
+            Err(error) => self.backoff.on_failure(now, error),
+        }
+        self.check_invariants();
+    }
+
+    /// The store was replaced, so it may have any garbage.
+    pub const fn forget_store(&mut self) {
+        self.swept = None;
+    }
+
+    /// Why the last two sweeps have failed.
+    #[must_use]
+    pub fn error(&self) -> Option<&str> {
+        repeated_error(&self.backoff)
+    }
+
+    /// Panics if the state contradicts itself.
+    pub fn check_invariants(&self) {
+        assert!(self.backoff.error().is_none() || self.backoff.failures() > 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{second, time, version};
+    use crate::upload::tests::{INTERVAL, Leader};
+
+    fn found(newest_epoch: u32) -> PartitionSweep {
+        let mut found = PartitionSweep::default();
+        found.garbage.manifests.push(version(0, 0));
+        found.newest = Some(crate::Version {
+            epoch: newest_epoch,
+            ..version(5, 0)
+        });
+        found
+    }
+
+    #[test]
+    fn a_sweep_is_due_an_interval_after_the_election_and_then_once_something_can_have_expired() {
+        let (upload, mut schedule) = (
+            Leader::idle().upload,
+            SweepSchedule::new(INTERVAL, second(0)),
+        );
+        assert!(!schedule.begin(&upload, second(299), time(10)));
+        assert!(schedule.begin(&upload, second(300), time(10)));
+        assert!(!schedule.begin(&upload, second(900), time(10)));
+        let (horizon, next) = (time(10), time(30));
+        schedule.on_ended(second(900), Ok(SweepEnd::Done { horizon, next }));
+        let due = [10, 20, 30].map(|horizon| schedule.begin(&upload, second(1_200), time(horizon)));
+        assert_eq!(due, [false, false, true]);
+        for (at, error) in [(1_200, None), (1_500, Some("refused"))] {
+            schedule.on_ended(second(at), Err("refused".to_owned()));
+            assert_eq!(schedule.error(), error);
+            assert_eq!(
+                schedule.begin(&upload, second(at + 300), time(30)),
+                error.is_none()
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_confirmed_leader_with_a_manifest_of_its_own_deletes() {
+        let (mut upload, epoch) = (Leader::idle().upload, Some(LeaderEpoch::new(3)));
+        let none = Claim::default();
+        assert_eq!(
+            found(4).decide(&mut upload, &none, epoch),
+            SweepDecision::Skip
+        );
+        assert!(!upload.has_request());
+        let decision = found(3).decide(&mut upload, &none, epoch);
+        assert!(decision == SweepDecision::Postpone && upload.has_request());
+        let own = Claim {
+            own: Some(version(5, 0)),
+            ..none
+        };
+        assert_eq!(
+            found(3).decide(&mut upload, &own, epoch),
+            SweepDecision::Delete
+        );
+        assert!(found(3).may_delete(epoch));
+        assert!(!found(3).may_delete(None) && !found(4).may_delete(epoch));
+    }
+}

@@ -1,0 +1,508 @@
+//! The backup of one partition that a node leads: which request comes next, and what its outcome means. No I/O.
+//!
+//! ```text
+//! unread ─ ReadManifest ─┬───────────────────────► stored ─ compared with the log ─┬─► drafting
+//!   ▲                    └─► corrupt ─ Publish ───►   ▲ the log has lost records    └─► cutting ─ ReadPage ─► drafting
+//!   └─ the store has lost the manifest                └─ and has no new ones
+//!
+//! drafting, when due:  follow the log ─ StoreChunks … ─ StorePage ─ Publish ─ Merge
+//! ```
+//! The caller runs one [`Step`] at a time and reports its [`Outcome`]. The steps of a replacement run beside them.
+//!
+//! Keeps I18: a chunk has only records below the last stable offset, and a compacted topic's manifest reaches the
+//! cleaner's offset, because a shorter one would lack keys. Absent: what a manifest lists (`draft`).
+
+mod drafting;
+mod outcomes;
+mod replacement;
+mod resume;
+mod step;
+#[cfg(test)]
+pub(crate) mod tests;
+mod tiered;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chronik_types::{Instant, LeaderEpoch, Offset, Timestamp};
+
+use self::replacement::Replacement;
+pub use self::step::{
+    ChunkPlan, Effect, Failure, Outcome, Publication, Step, StoredChunks, StoredManifest, Track,
+};
+use crate::backoff::Backoff;
+use crate::draft::Draft;
+use crate::manifest::{Entry, Manifest, Page};
+use crate::node_index::IndexedPartition;
+use crate::object::{Place, Version};
+use crate::view::{PartitionView, Sample, UploadSettings};
+
+/// How long a loss of records is reported after the partition has gone on.
+const LOSS_SHOWN_MS: i64 = 24 * 3_600_000;
+
+/// What the store has of a partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Coverage {
+    /// It has the committed records below this offset.
+    pub end: Offset,
+    /// When it last had all of them, or else when this node became the leader.
+    pub whole_at: Timestamp,
+    /// False until it has had all of them once, and the node's index has named the partition.
+    pub is_complete: bool,
+    /// Whether it has records that the log has lately lost.
+    pub is_shortened: bool,
+}
+
+/// A manifest of a tiered partition that this leader has stored.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Published {
+    /// Its contents.
+    pub manifest: Arc<Manifest>,
+    /// When the store confirmed it.
+    pub at: Instant,
+    /// [`Upload::history`] at that time.
+    pub history: u64,
+}
+
+/// What a sweep must not delete, as of one moment.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Claim {
+    /// The last manifest that this leader has stored.
+    pub own: Option<Version>,
+    /// The suffixes of the chunks and pages that it has begun to store since then.
+    pub unpublished: BTreeSet<u64>,
+}
+
+#[derive(Debug)]
+enum State {
+    Unread,
+    /// The newest manifest is corrupt. This earlier one is stored again in its place.
+    Corrupt(Arc<Manifest>),
+    /// The newest manifest. With an offset, the log is a part of it and ended there.
+    Stored(Arc<Manifest>, Option<Offset>),
+    /// The draft must be cut at this offset, which may lie inside a page.
+    Cutting(Box<Draft>, Offset),
+    Drafting(Box<Draft>),
+}
+
+/// How far the log has been read for the draft.
+#[derive(Default, Debug)]
+struct Progress {
+    /// The latest time whose committed records the draft has.
+    reached: Option<Timestamp>,
+    /// Whether the last read ended at the last stable offset.
+    is_at_end: bool,
+    /// Whether the log has been read since a manifest was last requested.
+    has_read: bool,
+    /// Whether the last decision or step has left the store with the draft's records.
+    has_published: bool,
+}
+
+/// The upload of one partition, for as long as this node leads it without a break.
+#[derive(Debug)]
+pub struct Upload {
+    settings: UploadSettings,
+    state: State,
+    /// The step of the main track that is under way.
+    running: Option<Step>,
+    backoff: Backoff,
+    /// Whether the last failure was that of a chunk's write.
+    is_refused: bool,
+    /// The size of the next chunk. It is small after a failure, and grows again with each success.
+    chunk_bytes: u64,
+    effects: Vec<Effect>,
+    /// The greatest version in the store.
+    newest: Option<Version>,
+    /// Whether it permits eviction.
+    is_stored_flagged: bool,
+    /// The greatest that this node has tried to store. A write that fails may land later.
+    attempted: Option<Version>,
+    claim: Claim,
+    /// The suffixes of the objects that the running step stores.
+    storing: BTreeSet<u64>,
+    published: Option<Published>,
+    history: u64,
+    /// The store has the log's committed records below this offset.
+    end: Offset,
+    /// It has all that were committed before this time.
+    covered: Option<Timestamp>,
+    /// As `covered`, but it also advances between rounds.
+    whole_at: Timestamp,
+    is_indexed: bool,
+    /// The oldest and the newest sample that are not covered.
+    goals: Vec<Sample>,
+    needs_sample: bool,
+    /// Until then a transaction that was open at the newest sample may end, and needs no second manifest.
+    lingers_until: Instant,
+    progress: Progress,
+    /// Whether a manifest with the records so far is outstanding.
+    wants_manifest: bool,
+    /// Whether a long upload may publish its progress once more.
+    may_publish_part: bool,
+    /// Whether the next manifest is stored even if it has the same records.
+    must_publish: bool,
+    /// Whether a round has begun, after whose manifest chunks may be merged or replaced.
+    may_tidy: bool,
+    /// A chunk or a page that the store has lost.
+    damaged: Option<Entry>,
+    /// Whether the store may have lost all objects of the partition.
+    is_outdated: bool,
+    /// The first page of a tiered partition, in which retention may end; `None` if it could not be read.
+    first_page: Option<(Entry, Option<Page>)>,
+    replacement: Option<Box<Replacement>>,
+    /// The number of replacements so far.
+    replacements: u64,
+    /// The log's size at the last check, and its growth that is not uploaded.
+    size: u64,
+    grown: u64,
+    /// Reads below it are throttled. Later records are not, or the backup could never catch up.
+    backlog_end: Offset,
+    trim_wanted: Offset,
+    /// When the newest generation began.
+    lost_at: Option<Timestamp>,
+}
+
+impl Upload {
+    /// For a partition that this node has begun to lead.
+    #[must_use]
+    pub fn new(settings: UploadSettings, view: &PartitionView) -> Self {
+        Self {
+            settings,
+            state: State::Unread,
+            running: None,
+            backoff: Backoff::for_interval(settings.interval),
+            is_refused: false,
+            chunk_bytes: settings.sizes.chunk_bytes,
+            effects: Vec::new(),
+            newest: None,
+            is_stored_flagged: false,
+            attempted: None,
+            claim: Claim::default(),
+            storing: BTreeSet::new(),
+            published: None,
+            history: 0,
+            end: Offset::ZERO,
+            covered: None,
+            whole_at: view.wall,
+            is_indexed: false,
+            goals: Vec::new(),
+            needs_sample: true,
+            lingers_until: Instant::default(),
+            progress: Progress::default(),
+            wants_manifest: true,
+            may_publish_part: false,
+            must_publish: false,
+            may_tidy: false,
+            damaged: None,
+            is_outdated: false,
+            first_page: None,
+            replacement: None,
+            replacements: 0,
+            size: view.log.bytes,
+            grown: 0,
+            backlog_end: view.high_watermark,
+            trim_wanted: view.trim_wanted,
+            lost_at: None,
+        }
+    }
+
+    /// Called at each check of the partitions, also while a step is under way.
+    pub fn observe(&mut self, view: &PartitionView, is_round: bool) {
+        let size = std::mem::replace(&mut self.size, view.log.bytes);
+        self.grown += view.log.bytes.saturating_sub(size);
+        if std::mem::replace(&mut self.trim_wanted, view.trim_wanted) != view.trim_wanted {
+            // A trim is the remedy for lost objects, and its client waits.
+            self.is_refused = false;
+            self.backoff.end_pause();
+        }
+        if is_round {
+            self.request_records();
+            (self.needs_sample, self.may_tidy) = (true, true);
+            self.first_page.take_if(|(_, page)| page.is_none());
+        }
+        let Some(sample) = view.sample() else { return };
+        if self.covered.is_some() && sample.offset <= self.end {
+            self.whole_at = view.wall;
+        }
+        if std::mem::take(&mut self.needs_sample) {
+            if self.goals.is_empty() {
+                self.lingers_until = view.now + self.settings.margin();
+            }
+            self.goals.truncate(1);
+            self.goals.push(sample);
+        }
+    }
+
+    /// Asks for a manifest with the stable records so far, or with a part of them if they are many.
+    pub fn request_records(&mut self) {
+        if !self.wants_manifest {
+            self.progress.has_read = false;
+        }
+        if let Some(Step::Publish(publication)) = &mut self.running {
+            publication.is_done = false;
+        }
+        self.wants_manifest = true;
+        self.may_publish_part |= self.is_read();
+    }
+
+    /// Whether the last call of [`Self::request_records`] has not got all its records yet.
+    #[must_use]
+    pub const fn has_request_for_records(&self) -> bool {
+        self.wants_manifest
+    }
+
+    /// The next manifest is stored even if nothing has changed, so that this leader has one of its own.
+    pub const fn request_own_manifest(&mut self) {
+        self.must_publish = true;
+    }
+
+    /// The records of this chunk or page, and all later ones, are uploaded again as far as the log has them.
+    pub const fn request_repair(&mut self, damaged: Entry) {
+        (self.damaged, self.must_publish) = (Some(damaged), true);
+    }
+
+    /// Whether the manifest that [`Self::request_own_manifest`] or [`Self::request_repair`] asked for is outstanding.
+    #[must_use]
+    pub const fn has_request(&self) -> bool {
+        self.must_publish
+    }
+
+    /// The store was emptied or replaced, so the next step reads it again.
+    pub fn forget_store(&mut self) {
+        self.is_outdated = true;
+        self.covered = None;
+        self.backoff.end_pause();
+        self.withdraw_published();
+    }
+
+    /// No eviction may rely on the manifests so far.
+    fn withdraw_published(&mut self) {
+        self.published = None;
+        self.history += 1;
+    }
+
+    fn start_over(&mut self, view: &PartitionView) {
+        *self = Self {
+            attempted: self.attempted,
+            history: self.history + 1,
+            replacements: self.replacements,
+            whole_at: self.whole_at,
+            backoff: self.backoff.clone(),
+            effects: std::mem::take(&mut self.effects),
+            ..Self::new(self.settings, view)
+        };
+    }
+
+    /// The step to run now, if any. `epoch_at` gives the leader epoch of an offset in the log.
+    pub fn next_step(
+        &mut self,
+        view: &PartitionView,
+        epoch_at: impl Fn(Offset) -> Option<LeaderEpoch>,
+    ) -> Option<Step> {
+        if self.running.is_some() || self.backoff.is_paused(view.now) {
+            return None;
+        }
+        if self.is_outdated {
+            self.start_over(view);
+        }
+        self.is_refused = false;
+        if !self.is_due(view) {
+            return None;
+        }
+        let decided = match &view.obstacle {
+            Some(obstacle) => Err(obstacle.clone()),
+            None => self.decide(view, epoch_at),
+        };
+        match decided {
+            Ok(None) => self.backoff.on_success(),
+            Ok(step) => self.running = step,
+            Err(error) => self.backoff.on_failure(view.now, error),
+        }
+        self.check_invariants();
+        self.running.clone()
+    }
+
+    fn decide(
+        &mut self,
+        view: &PartitionView,
+        epoch_at: impl Fn(Offset) -> Option<LeaderEpoch>,
+    ) -> Result<Option<Step>, String> {
+        if let Some(step) = self.resume(view, epoch_at) {
+            return Ok(Some(step));
+        }
+        if matches!(self.state, State::Stored(..)) {
+            // The store has more than the log.
+            (self.wants_manifest, self.may_tidy, self.grown) = (false, false, 0);
+            self.goals.clear();
+            self.cover(view.wall, true);
+            return Ok(None);
+        }
+        self.draft_next(view)
+    }
+
+    fn is_due(&self, view: &PartitionView) -> bool {
+        let is_held = |goal: &Sample| view.last_stable_offset < goal.offset;
+        let lingers = view.now < self.lingers_until && self.goals.last().is_some_and(is_held);
+        let is_reachable = self.goals.first().is_some_and(|goal| !is_held(goal));
+        ((self.wants_manifest || self.may_tidy) && !lingers)
+            || is_reachable
+            || self.grown >= self.settings.sizes.chunk_bytes
+            || self.is_awaited(view)
+            || self.damaged.is_some()
+            || self.backoff.error().is_some()
+    }
+
+    /// Whether the running step should give way to a manifest, if it has not made a request yet.
+    #[must_use]
+    pub fn is_overtaken(&self, view: &PartitionView) -> bool {
+        self.is_outdated || (self.is_awaited(view) && self.is_publishable(view))
+    }
+
+    /// Keeps the sweep from an object that a step is about to store.
+    pub fn protect(&mut self, track: Track, suffix: u64) {
+        match track {
+            Track::Main => drop(self.storing.insert(suffix)),
+            Track::Replacement(id) => {
+                if let Some(replacement) = self.replacement.as_mut().filter(|it| it.id == id) {
+                    replacement.unpublished.insert(suffix);
+                }
+            }
+        }
+    }
+
+    /// What the caller must do for the calls so far.
+    pub fn take_effects(&mut self) -> Vec<Effect> {
+        std::mem::take(&mut self.effects)
+    }
+
+    /// See [`Claim`].
+    #[must_use]
+    pub fn claim(&self) -> Claim {
+        let mut claim = self.claim.clone();
+        claim.unpublished.extend(&self.storing);
+        let replacing = self.replacement.iter().flat_map(|it| &it.unpublished);
+        claim.unpublished.extend(replacing);
+        claim
+    }
+
+    /// The last manifest of a tiered partition that this leader has stored, unless its chunks are in doubt.
+    #[must_use]
+    pub const fn published(&self) -> Option<&Published> {
+        self.published.as_ref()
+    }
+
+    /// Changes whenever the manifests so far may name objects that the store has lost.
+    #[must_use]
+    pub const fn history(&self) -> u64 {
+        self.history
+    }
+
+    /// Whether the store has a manifest, as far as this leader knows.
+    #[must_use]
+    pub const fn has_manifest(&self) -> bool {
+        self.newest.is_some()
+    }
+
+    /// Whether the store's manifests have been read.
+    pub(crate) const fn is_read(&self) -> bool {
+        !matches!(self.state, State::Unread)
+    }
+
+    /// The number of pages and chunks that the store has, about.
+    #[must_use]
+    pub fn objects(&self) -> usize {
+        let manifest = match &self.state {
+            State::Unread => return 0,
+            State::Corrupt(manifest) | State::Stored(manifest, _) => manifest,
+            State::Cutting(draft, _) | State::Drafting(draft) => draft.manifest(),
+        };
+        manifest.pages.len() * (self.settings.sizes.page_chunks + 1) + manifest.chunks.len()
+    }
+
+    /// Whether a step of the main track is under way.
+    #[must_use]
+    pub const fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// Whether it is about to cover a time, and nothing has failed.
+    #[must_use]
+    pub fn is_working_towards(&self, time: Timestamp) -> bool {
+        self.is_running() && self.covered < Some(time) && self.backoff.error().is_none()
+    }
+
+    /// The number of failures in a row, if the store has refused a chunk and the pause after that is over.
+    #[must_use]
+    pub fn awaits_retry(&self, now: Instant) -> Option<u32> {
+        let is_ready = self.is_refused && !self.is_running() && !self.backoff.is_paused(now);
+        is_ready.then(|| self.backoff.failures())
+    }
+
+    /// Why the last step has failed.
+    #[must_use]
+    pub fn error(&self) -> Option<&str> {
+        let replacement = self.replacement.as_ref();
+        (self.backoff.error()).or_else(|| replacement?.backoff.error())
+    }
+
+    /// For the status.
+    #[must_use]
+    pub fn coverage(&self, now: Timestamp) -> Coverage {
+        let is_recent =
+            |at: Timestamp| now.as_millis().saturating_sub(at.as_millis()) < LOSS_SHOWN_MS;
+        Coverage {
+            end: self.end,
+            whole_at: self.whole_at,
+            is_complete: self.covered.is_some() && self.is_indexed,
+            is_shortened: matches!(self.state, State::Stored(_, Some(_)))
+                || self.lost_at.is_some_and(is_recent),
+        }
+    }
+
+    /// Its entry in the node's index; `None` while a restore could not tell whether the partition has records.
+    #[must_use]
+    pub fn indexed(&self, place: Place, sampled: Timestamp) -> Option<IndexedPartition> {
+        let covered = self.covered.unwrap_or_default();
+        let is_known = (self.newest.is_some() || self.covered.is_some()) && !self.is_outdated;
+        is_known.then(|| IndexedPartition {
+            place,
+            manifest: self.newest,
+            covered: (covered < sampled).then_some(covered),
+        })
+    }
+
+    /// An index with the entry of [`Self::indexed`] is stored.
+    pub const fn on_indexed(&mut self) {
+        self.is_indexed = true;
+    }
+
+    /// A manifest between two rounds needs no index of its own: a restore finds it by its listing.
+    fn cover(&mut self, time: Timestamp, is_of_round: bool) {
+        if is_of_round || self.covered.is_none() || !self.is_indexed {
+            self.effects.push(Effect::IndexChanged);
+        }
+        (self.covered, self.whole_at) = (Some(time), self.whole_at.max(time));
+    }
+
+    /// Panics if the state contradicts itself.
+    pub fn check_invariants(&self) {
+        assert!(self.goals.len() <= 2, "{:?}", self.goals);
+        assert!(self.running.is_some() || self.storing.is_empty());
+        assert!(self.claim.own <= self.attempted && self.claim.own <= self.newest);
+        assert!(self.published.is_none() || self.claim.own.is_some());
+        assert!((self.published.iter()).all(|published| published.history == self.history));
+        match &self.state {
+            State::Unread => assert!(self.replacement.is_none()),
+            State::Corrupt(_) | State::Stored(..) => {
+                assert!(self.newest.is_some() && self.replacement.is_none());
+            }
+            State::Cutting(draft, _) => draft.check_invariants(),
+            State::Drafting(draft) => {
+                draft.check_invariants();
+                if let Some(replacement) = &self.replacement {
+                    replacement.check_invariants(draft);
+                }
+            }
+        }
+    }
+}

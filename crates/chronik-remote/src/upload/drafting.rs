@@ -1,0 +1,203 @@
+//! The decisions of an upload that has a draft: what to drop from it, and when to store chunks and the manifest.
+
+use std::sync::Arc;
+
+use chronik_types::Timestamp;
+
+use super::{ChunkPlan, Effect, Progress, Publication, State, Step, Upload};
+use crate::draft::Draft;
+use crate::manifest::Entry;
+use crate::view::{PartitionView, Sample, TieringState};
+
+impl State {
+    pub(super) fn draft(&self) -> Option<&Draft> {
+        match self {
+            Self::Drafting(draft) => Some(draft),
+            Self::Unread | Self::Corrupt(_) | Self::Stored(..) | Self::Cutting(..) => None,
+        }
+    }
+
+    pub(super) fn draft_mut(&mut self) -> &mut Draft {
+        match self {
+            Self::Drafting(draft) => draft,
+            _ => unreachable!("the upload has a draft"),
+        }
+    }
+}
+
+impl Upload {
+    pub(super) fn draft_next(&mut self, view: &PartitionView) -> Result<Option<Step>, String> {
+        if let Some(damaged) = self.damaged.take() {
+            self.repair(view, damaged);
+            if let Some(step) = self.cut(None) {
+                return Ok(Some(step));
+            }
+        }
+        self.follow_log(view);
+        if let Some(step) = self.follow_tiering(view)? {
+            return Ok(Some(step));
+        }
+        let draft = self.state.draft_mut();
+        // A replacement must find the chunk that follows it.
+        let page = draft.full_page(self.settings.sizes);
+        if let Some(page) = page.filter(|_| self.replacement.is_none()) {
+            return Ok(Some(Step::StorePage(page)));
+        }
+        let position = draft.position();
+        if position >= view.last_stable_offset {
+            (self.progress.is_at_end, self.grown) = (true, 0);
+        }
+        self.note_reached(view.sample());
+        if let Some(publication) = self.publish_if_due(view) {
+            return Ok(Some(Step::Publish(publication)));
+        }
+        if std::mem::take(&mut self.progress.has_published)
+            && std::mem::take(&mut self.may_tidy)
+            && let Some(merge) = self.merge(view)
+        {
+            return Ok(Some(merge));
+        }
+        let is_behind = self.wants_manifest
+            || self.is_awaited(view)
+            || self.grown >= self.settings.sizes.chunk_bytes;
+        if is_behind && position < view.last_stable_offset {
+            return Ok(Some(Step::StoreChunks(ChunkPlan {
+                base: self.state.draft_mut().manifest().end(),
+                from: position,
+                upto: None,
+                chunk_bytes: self.chunk_bytes,
+                bytes_min: self.grown,
+                is_backlog: position < self.backlog_end,
+            })));
+        }
+        Ok(None)
+    }
+
+    /// Once per round, after its manifest.
+    fn merge(&mut self, view: &PartitionView) -> Option<Step> {
+        // Without a sweep the merged chunk would only be a second copy.
+        if !view.is_swept || self.replacement.is_some() {
+            return None;
+        }
+        let draft = self.state.draft_mut();
+        let run = draft.small_run(self.settings.sizes, view.retention_ms)?;
+        Some(Step::Merge(run, draft.manifest().log_start))
+    }
+
+    /// Drops what the log has deleted, and begins anew where the chunks differ too much from the log.
+    fn follow_log(&mut self, view: &PartitionView) {
+        let (draft, log) = (self.state.draft_mut(), &view.log);
+        if view.tiering != TieringState::Active {
+            draft.set_tiered(false, log);
+        }
+        if draft.follow(log) {
+            (self.progress, self.replacement) = (Progress::default(), None);
+        }
+        self.replace_if_due(view);
+        let draft = self.state.draft_mut();
+        if view.is_swept {
+            draft.expire_generations(log, view.expired_before());
+        }
+        if self.must_publish {
+            draft.touch();
+        }
+        let hold = self.removal_hold();
+        self.effects.push(Effect::LowerRemovalHold(hold));
+    }
+
+    /// The records are uploaded as in a first backup, so the status and a restore say that it is not finished, and a
+    /// new leader continues it.
+    fn repair(&mut self, view: &PartitionView, damaged: Entry) {
+        let (draft, log) = (self.state.draft_mut(), &view.log);
+        let mut offset = damaged.base;
+        if draft.manifest().may_have_evicted {
+            offset = offset.max(draft.manifest().log_start);
+            if offset < log.start {
+                self.effects.push(Effect::Lost(offset));
+                if damaged.is_page() || damaged.end <= log.start {
+                    return;
+                }
+            }
+            // `end` stays: another replica may have evicted more, so this manifest must never get shorter.
+            self.state = State::Cutting(Box::new(draft.clone()), offset.max(log.start));
+        } else {
+            draft.discard_from(offset, log);
+            self.end = draft.position();
+        }
+        self.withdraw_published();
+        self.effects.push(Effect::Repairing(offset));
+        (self.progress, self.replacement) = (Progress::default(), None);
+        (self.covered, self.wants_manifest) = (None, true);
+        self.backlog_end = view.high_watermark;
+    }
+
+    /// Notes the latest sample whose records the draft has.
+    pub(super) fn note_reached(&mut self, present: Option<Sample>) {
+        let position = self.state.draft_mut().position();
+        let samples = self.goals.iter().copied().chain(present);
+        let reached = samples.filter(|sample| sample.offset <= position);
+        self.progress.reached =
+            (reached.map(|sample| sample.time).max()).max(self.progress.reached);
+        self.wants_manifest |= position < self.end;
+    }
+
+    /// Whether the draft has as much as the stored manifest, and for a compacted log every key.
+    pub(super) fn is_publishable(&self, view: &PartitionView) -> bool {
+        let Some(position) = self.state.draft().map(Draft::position) else {
+            return false;
+        };
+        // A running compaction may have removed values for any record below the last stable offset.
+        position >= self.end.max(view.log.cleaned)
+            && (self.progress.is_at_end || !view.log.is_compacted)
+    }
+
+    /// Returns the manifest unless the stored one has the same records.
+    fn publish_if_due(&mut self, view: &PartitionView) -> Option<Publication> {
+        let position = self.state.draft_mut().position();
+        let is_reached = |goal: &Sample| goal.offset <= position;
+        let has_goal = self.goals.first().is_some_and(is_reached);
+        let is_reachable = |goal: &Sample| goal.offset <= view.last_stable_offset;
+        self.wants_manifest |= has_goal || self.goals.first().is_some_and(is_reachable);
+        let has_read = self.progress.has_read;
+        // A goal that was sampled after the last read needs another.
+        let has_reachable_goals = (self.goals.iter()).all(|it| is_reached(it) || !is_reachable(it));
+        let is_done = position >= view.last_stable_offset
+            || (has_read && self.progress.is_at_end && has_reachable_goals);
+        let is_due = is_done || has_goal || (has_read && self.may_publish_part);
+        if !((self.wants_manifest && is_due) || self.is_awaited(view)) || !self.is_publishable(view)
+        {
+            return None;
+        }
+        let is_done = is_done || (has_goal && self.goals.last().is_some_and(is_reached));
+        let covers = self.progress.reached;
+        let covered = covers.or(self.covered).unwrap_or_default();
+        let Some(manifest) = self.state.draft_mut().prepare_publication(covered) else {
+            self.on_current(covers, is_done);
+            return None;
+        };
+        Some(Publication {
+            manifest: Arc::new(manifest.clone()),
+            version: self.next_version(view),
+            previous: self.newest,
+            covers,
+            is_done,
+        })
+    }
+
+    /// The store's greatest manifest has the draft's records.
+    pub(super) fn on_current(&mut self, covers: Option<Timestamp>, is_done: bool) {
+        self.end = self.state.draft_mut().position();
+        let (end, goals) = (self.end, self.goals.len());
+        // A goal that was sampled meanwhile is covered by the next decision.
+        let covered = covers.or(self.covered);
+        (self.goals).retain(|goal| goal.offset > end || Some(goal.time) > covered);
+        if let Some(time) = covers {
+            self.cover(time, self.goals.len() < goals);
+        }
+        self.wants_manifest &= !is_done;
+        self.may_publish_part = false;
+        (self.progress.has_read, self.progress.has_published) = (false, true);
+        let hold = self.removal_hold();
+        self.effects.push(Effect::HoldRemoval(hold));
+    }
+}

@@ -1,0 +1,144 @@
+//! Uploads a compacted log anew while the manifests go on with its new records.
+//!
+//! ```text
+//! draft        ├─ old chunks ──────────────┼─ chunks of the rounds meanwhile ─┤
+//! replacement  ├─ from the compacted log ──┤ upto
+//! ```
+//! Keeps I18: the removal offset is held at the replacement's position, and the joined list is published only at the
+//! last stable offset. Absent: progress that outlives a change of leader.
+
+use std::collections::BTreeSet;
+
+use chronik_types::Offset;
+
+use super::{ChunkPlan, Effect, Failure, Outcome, Progress, Step, Track, Upload};
+use crate::backoff::Backoff;
+use crate::draft::Draft;
+use crate::manifest::Entry;
+use crate::view::{PartitionView, TieringState};
+
+#[derive(Debug)]
+pub(super) struct Replacement {
+    pub(super) id: u64,
+    draft: Draft,
+    /// The last chunk that it replaces.
+    last: Entry,
+    /// The suffixes of its objects.
+    pub(super) unpublished: BTreeSet<u64>,
+    pub(super) backoff: Backoff,
+    is_running: bool,
+}
+
+impl Replacement {
+    pub(super) fn is_complete(&self) -> bool {
+        !self.is_running && self.draft.position() >= self.last.end
+    }
+
+    pub(super) fn check_invariants(&self, main: &Draft) {
+        self.draft.check_invariants();
+        assert!(!main.manifest().may_have_evicted, "{main:?}");
+        assert!(self.last.end <= main.manifest().end(), "{self:?}");
+        let entries = self.draft.manifest().entries();
+        assert!(entries.clone().all(|entry| entry.end <= self.last.end));
+        assert!((entries.into_iter()).all(|entry| self.unpublished.contains(&entry.suffix)));
+    }
+}
+
+impl Upload {
+    /// Ends a replacement that is complete or of no use, and begins one if the chunks differ too much from the log.
+    pub(super) fn replace_if_due(&mut self, view: &PartitionView) {
+        let (draft, log) = (self.state.draft_mut(), &view.log);
+        let start = draft.manifest().log_start;
+        (self.replacement).take_if(|it| it.last.end <= start || it.draft.is_stale(log));
+        if let Some(done) = self.replacement.take_if(|it| it.is_complete())
+            && draft.splice(done.draft, &done.last)
+        {
+            self.claim.unpublished.extend(done.unpublished);
+            self.progress.is_at_end = false;
+        }
+        let is_needed = match view.tiering {
+            TieringState::Active => log.is_settled() && !draft.is_exact(log),
+            TieringState::Off | TieringState::Enabled => self.may_tidy && draft.is_outdated(log),
+        };
+        if !is_needed || self.replacement.is_some() || draft.manifest().may_have_evicted {
+            return;
+        }
+        let last = draft.manifest().entries().next_back().copied();
+        // A log that fits into one chunk delays no round.
+        let Some(last) = last.filter(|_| log.bytes > self.settings.sizes.chunk_bytes) else {
+            draft.restart(log);
+            self.progress = Progress::default();
+            return;
+        };
+        self.replacements += 1;
+        self.replacement = Some(Box::new(Replacement {
+            id: self.replacements,
+            draft: Draft::new(log),
+            last,
+            unpublished: BTreeSet::new(),
+            backoff: Backoff::for_interval(self.settings.interval),
+            is_running: false,
+        }));
+    }
+
+    /// The backup needs the tombstones and markers from this offset on.
+    pub(super) fn removal_hold(&self) -> Offset {
+        let replacing = self.replacement.as_ref().map(|it| &it.draft);
+        let drafts = self.state.draft().into_iter().chain(replacing);
+        drafts.map(Draft::position).min().unwrap_or_default()
+    }
+
+    /// The step of the replacement to run now, if any.
+    pub fn next_replacement_step(&mut self, view: &PartitionView) -> Option<(Track, Step)> {
+        let replacement = self.replacement.as_mut()?;
+        let is_paused = replacement.backoff.is_paused(view.now) || self.backoff.error().is_some();
+        if replacement.is_running || is_paused || view.obstacle.is_some() {
+            return None;
+        }
+        let (draft, upto) = (&mut replacement.draft, replacement.last.end);
+        draft.trim(view.log.start);
+        if draft.position() >= upto || draft.is_stale(&view.log) {
+            return None;
+        }
+        let step = match draft.full_page(self.settings.sizes) {
+            Some(page) => Step::StorePage(page),
+            None => Step::StoreChunks(ChunkPlan {
+                base: draft.manifest().end(),
+                from: draft.position(),
+                upto: Some(upto),
+                chunk_bytes: self.settings.sizes.chunk_bytes,
+                bytes_min: 0,
+                is_backlog: true,
+            }),
+        };
+        replacement.is_running = true;
+        Some((Track::Replacement(replacement.id), step))
+    }
+
+    pub(super) fn on_replacement_step_ended(
+        &mut self,
+        view: &PartitionView,
+        id: u64,
+        outcome: Result<Outcome, Failure>,
+    ) {
+        let Some(replacement) = self.replacement.as_mut().filter(|it| it.id == id) else {
+            return;
+        };
+        replacement.is_running = false;
+        let draft = &mut replacement.draft;
+        match outcome {
+            // Compaction may have removed a tombstone before it was read.
+            Ok(_) if draft.is_stale(&view.log) => return,
+            Ok(Outcome::Chunks(stored)) => draft.advance(&stored.chunks, stored.position),
+            Ok(Outcome::Stored(page)) => draft.on_page_stored(page),
+            Err(Failure::Overtaken) => return,
+            Err(Failure::Refused(error) | Failure::Other(error)) => {
+                return replacement.backoff.on_failure(view.now, error);
+            }
+            other => unreachable!("{other:?} is no outcome of a replacement's step"),
+        }
+        replacement.backoff.on_success();
+        let hold = self.removal_hold().min(self.end);
+        self.effects.push(Effect::HoldRemoval(hold));
+    }
+}

@@ -1,0 +1,329 @@
+//! Transcripts of the steps that an upload takes.
+
+use std::time::Duration;
+
+use super::*;
+use crate::chunk::Sizes;
+use crate::draft::LogView;
+use crate::tests::{second, time};
+use crate::view::TieringState;
+
+pub(crate) const INTERVAL: Duration = Duration::from_secs(300);
+/// A chunk holds 10 offsets.
+const OFFSET_BYTES: u64 = 1 << 20;
+pub(crate) const SETTINGS: UploadSettings = UploadSettings {
+    interval: INTERVAL,
+    sizes: Sizes {
+        chunk_bytes: 10 * OFFSET_BYTES,
+        page_chunks: 64,
+    },
+};
+
+/// A leader and a store that does what it is asked.
+pub(crate) struct Leader {
+    pub(crate) upload: Upload,
+    pub(crate) view: PartitionView,
+    stored: Option<StoredManifest>,
+    suffixes: u64,
+}
+
+impl Leader {
+    fn new() -> Self {
+        let view = PartitionView {
+            now: second(0),
+            wall: time(1),
+            trusted_wall: Some(time(1)),
+            is_swept: true,
+            log: LogView {
+                compactions: Some(0),
+                ..LogView::default()
+            },
+            leader_epoch: LeaderEpoch::new(3),
+            high_watermark: Offset::ZERO,
+            last_stable_offset: Offset::ZERO,
+            has_caught_up: true,
+            tiering: TieringState::Off,
+            trim_wanted: Offset::ZERO,
+            pending_trim: None,
+            retention_ms: None,
+            retention_bytes: None,
+            obstacle: None,
+        };
+        Self {
+            upload: Upload::new(SETTINGS, &view),
+            view,
+            stored: None,
+            suffixes: 0,
+        }
+    }
+
+    /// Of an empty partition whose store it has read.
+    pub(crate) fn idle() -> Self {
+        let mut leader = Self::new();
+        assert_eq!(leader.round(), "read");
+        leader
+    }
+
+    /// Of a tiered partition whose first `end` offsets are stored.
+    pub(crate) fn tiered(end: i64) -> Self {
+        let mut leader = Self::idle();
+        leader.view.tiering = TieringState::Active;
+        leader.append_to(end);
+        leader.round();
+        leader
+    }
+
+    pub(crate) fn append_to(&mut self, end: i64) {
+        let (view, end) = (&mut self.view, Offset::new(end));
+        view.log.bytes += (end.get() - view.log.end.get()).cast_unsigned() * OFFSET_BYTES;
+        (view.log.end, view.high_watermark, view.last_stable_offset) = (end, end, end);
+    }
+
+    pub(crate) fn pass(&mut self, seconds: u64) {
+        self.view.now = self.view.now + Duration::from_secs(seconds);
+        self.view.wall = time(self.view.wall.as_millis() + seconds.cast_signed() * 1_000);
+    }
+
+    fn next(&mut self) -> Option<Step> {
+        (self.upload).next_step(&self.view, |_| Some(LeaderEpoch::new(3)))
+    }
+
+    fn succeed(&mut self, track: Track, step: Step) -> String {
+        let (text, outcome) = match step {
+            Step::ReadManifest => ("read".to_owned(), Outcome::Manifest(self.stored.clone())),
+            Step::StoreChunks(plan) => {
+                let upto = plan.upto.unwrap_or(self.view.last_stable_offset);
+                let offsets = plan.chunk_bytes.div_ceil(OFFSET_BYTES).cast_signed();
+                let end = upto.min(plan.from.plus(offsets));
+                self.suffixes += 1;
+                self.upload.protect(track, self.suffixes);
+                let chunk = Entry {
+                    base: plan.base,
+                    end,
+                    bytes: (end.get() - plan.from.get()).cast_unsigned() * OFFSET_BYTES,
+                    footer_bytes: 1,
+                    max_timestamp: self.view.wall,
+                    last_epoch: LeaderEpoch::new(3),
+                    suffix: self.suffixes,
+                };
+                let stored = StoredChunks {
+                    chunks: vec![chunk],
+                    position: end,
+                    is_at_end: end == upto,
+                    sample: self.view.sample(),
+                };
+                (
+                    format!("chunk {}..{end}", plan.from),
+                    Outcome::Chunks(stored),
+                )
+            }
+            Step::Publish(publication) => {
+                let manifest = Manifest::clone(&publication.manifest);
+                let flag = if manifest.may_have_evicted {
+                    " tiered"
+                } else {
+                    ""
+                };
+                let text = format!("manifest {}..{}{flag}", manifest.log_start, manifest.end());
+                self.stored = Some(StoredManifest {
+                    newest: publication.version,
+                    is_corrupt: false,
+                    manifest,
+                });
+                (text, Outcome::Published(publication.version))
+            }
+            other => panic!("{other:?}"),
+        };
+        self.upload.on_step_ended(&self.view, track, Ok(outcome));
+        text
+    }
+
+    /// The main steps of one check.
+    pub(crate) fn check(&mut self, is_round: bool) -> String {
+        self.upload.observe(&self.view, is_round);
+        let mut steps = Vec::new();
+        while let Some(step) = self.next() {
+            steps.push(self.succeed(Track::Main, step));
+            assert!(steps.len() < 20, "{steps:?}");
+        }
+        steps.join(", ")
+    }
+
+    pub(crate) fn round(&mut self) -> String {
+        self.pass(300);
+        self.check(true)
+    }
+
+    fn replace_one(&mut self) -> Option<String> {
+        let (track, step) = self.upload.next_replacement_step(&self.view)?;
+        Some(self.succeed(track, step))
+    }
+
+    fn suffixes(&self) -> Vec<u64> {
+        let manifest = &self.stored.as_ref().unwrap().manifest;
+        manifest.chunks.iter().map(|chunk| chunk.suffix).collect()
+    }
+
+    /// The cleaner has run over the first `end` offsets, and left `left` of the log's.
+    fn compact(&mut self, end: i64, left: u64) {
+        let log = &mut self.view.log;
+        (log.cleaned, log.bytes) = (Offset::new(end), left * OFFSET_BYTES);
+        log.compactions = log.compactions.map(|count| count + 1);
+    }
+}
+
+#[test]
+fn full_chunks_go_up_between_rounds_and_an_idle_partition_makes_no_request() {
+    let mut leader = Leader::idle();
+    leader.append_to(13);
+    assert_eq!(leader.check(false), "chunk 0..10");
+    assert_eq!(leader.upload.claim().unpublished, [1].into());
+    assert_eq!(leader.round(), "chunk 10..13, manifest 0..13");
+    assert!(leader.upload.claim().unpublished.is_empty());
+    assert_eq!(leader.round(), "");
+    let indexed = leader.upload.indexed(crate::tests::PLACE, leader.view.wall);
+    assert_eq!(indexed.unwrap().covered, None);
+}
+
+#[test]
+fn records_behind_an_open_transaction_follow_as_soon_as_it_ends() {
+    let mut leader = Leader::idle();
+    leader.append_to(5);
+    leader.view.last_stable_offset = Offset::new(2);
+    assert_eq!(leader.round(), "");
+    leader.pass(2);
+    assert_eq!(leader.check(false), "chunk 0..2, manifest 0..2");
+    assert_eq!(leader.check(false), "");
+    leader.append_to(6);
+    assert_eq!(leader.check(false), "chunk 2..6, manifest 0..6");
+}
+
+#[test]
+fn a_refused_chunk_is_tried_again_in_a_small_size_after_growing_pauses() {
+    let (mut leader, mut attempts) = (Leader::idle(), Vec::new());
+    leader.append_to(15);
+    leader.upload.observe(&leader.view, true);
+    for at in 0..30 {
+        if let Some(Step::StoreChunks(plan)) = leader.next() {
+            attempts.push((at, plan.chunk_bytes >> 10));
+            let refused = Err(Failure::Refused("refused".to_owned()));
+            (leader.upload).on_step_ended(&leader.view, Track::Main, refused);
+        }
+        leader.pass(1);
+    }
+    assert_eq!(attempts, [(0, 10_240), (1, 40), (3, 40), (7, 40), (15, 40)]);
+    assert_eq!(leader.upload.error(), Some("refused"));
+    leader.pass(1);
+    let step = leader.next().unwrap();
+    leader.succeed(Track::Main, step);
+    assert_eq!(leader.upload.error(), None);
+    assert!(leader.check(false).ends_with("manifest 0..15"));
+}
+
+#[test]
+fn a_trim_overtakes_the_chunks_that_wait_for_their_turn() {
+    let mut leader = Leader::tiered(10);
+    leader.append_to(90);
+    leader.upload.observe(&leader.view, true);
+    assert!(matches!(leader.next(), Some(Step::StoreChunks(_))));
+    assert!(!leader.upload.is_overtaken(&leader.view));
+    let start = Offset::new(4);
+    (leader.view.trim_wanted, leader.view.pending_trim) = (start, Some(start));
+    assert!(leader.upload.is_overtaken(&leader.view));
+    (leader.upload).on_step_ended(&leader.view, Track::Main, Err(Failure::Overtaken));
+    assert!(
+        leader
+            .check(false)
+            .starts_with("manifest 4..10 tiered, chunk 10..20")
+    );
+}
+
+#[test]
+fn a_large_compacted_log_keeps_its_rounds_while_it_is_uploaded_anew() {
+    let mut leader = Leader::idle();
+    leader.view.log.is_compacted = true;
+    leader.append_to(30);
+    leader.round();
+    leader.compact(30, 11);
+    assert_eq!(leader.round(), "");
+    assert_eq!(leader.replace_one().unwrap(), "chunk 0..10");
+    leader.append_to(32);
+    assert_eq!(leader.round(), "chunk 30..32, manifest 0..32");
+    assert_eq!(leader.upload.claim().unpublished, [4].into());
+    let held = Effect::HoldRemoval(Offset::new(10));
+    assert!(
+        leader
+            .upload
+            .take_effects()
+            .ends_with(&[held, Effect::LowerRemovalHold(Offset::new(10))])
+    );
+    while leader.replace_one().is_some() {}
+    leader.view.log.bytes = 32 * OFFSET_BYTES;
+    assert_eq!(leader.round(), "manifest 0..32");
+    assert_eq!(leader.suffixes(), [4, 6, 7, 5]);
+}
+
+#[test]
+fn a_formerly_compacted_log_is_uploaded_anew_before_it_may_be_evicted() {
+    for left in [9, 15] {
+        let mut leader = Leader::idle();
+        leader.view.log.is_compacted = true;
+        leader.append_to(20);
+        leader.round();
+        leader.view.log.is_compacted = false;
+        (leader.view.tiering, leader.view.log.compactions) = (TieringState::Active, None);
+        assert_eq!(leader.round(), "");
+        leader.view.log.compactions = Some(0);
+        leader.compact(20, left);
+        let mut steps = leader.check(false);
+        while leader.replace_one().is_some() {
+            assert!(!steps.contains("manifest"), "{steps}");
+            steps += &leader.check(false);
+        }
+        assert!(steps.ends_with("manifest 0..20 tiered"), "{steps}");
+        assert_eq!(leader.suffixes(), [3, 4]);
+    }
+}
+
+#[test]
+fn a_trim_does_not_wait_for_the_new_upload_of_a_formerly_compacted_log() {
+    let mut leader = Leader::idle();
+    leader.append_to(20);
+    leader.round();
+    leader.compact(20, 15);
+    let start = Offset::new(4);
+    leader.view.tiering = TieringState::Active;
+    (leader.view.trim_wanted, leader.view.pending_trim) = (start, Some(start));
+    assert_eq!(leader.check(false), "manifest 4..20");
+    assert!(leader.upload.published().is_some());
+}
+
+#[test]
+fn a_store_that_lacks_evicted_records_stops_the_upload_until_they_are_trimmed() {
+    let mut leader = Leader::tiered(10);
+    (leader.view.log.start, leader.stored) = (Offset::new(10), None);
+    leader.upload.forget_store();
+    leader.append_to(12);
+    assert_eq!(leader.round(), "read");
+    let error = leader.upload.error().unwrap();
+    assert!(error.starts_with("the store lacks the evicted offsets 0 to 9"));
+    let start = Offset::new(10);
+    (leader.view.trim_wanted, leader.view.pending_trim) = (start, Some(start));
+    assert!(leader.check(false).ends_with("manifest 10..12 tiered"));
+    assert_eq!(leader.upload.error(), None);
+}
+
+#[test]
+fn a_repair_never_shortens_a_tiered_manifest() {
+    let mut leader = Leader::tiered(30);
+    let second_chunk = leader.stored.as_ref().unwrap().manifest.chunks[1];
+    let history = leader.upload.history();
+    leader.view.log.start = Offset::new(15);
+    leader.upload.request_repair(second_chunk);
+    assert_eq!(
+        leader.check(false),
+        "chunk 15..25, chunk 25..30, manifest 0..30 tiered"
+    );
+    assert!(leader.upload.history() > history);
+    assert!((leader.upload.take_effects()).contains(&Effect::Lost(Offset::new(10))));
+}

@@ -1,0 +1,85 @@
+//! The backup and tiered storage: everything that this node does with the store of `chronik.remote.url`
+//! (decisions 0042, 0044 and 0046).
+//!
+//! - `supervisor`: the rounds, and the jobs that each check of the partitions starts.
+//! - `led`: the state machines of one partition. `upload`, `eviction` and `sweep` make their requests.
+//! - `store_check`, `catalog`, `offsets`, `index`, `store_marks`: the objects of the node and the cluster.
+//! - `reader`: evicted records for clients.
+//! - `status`: what the operator sees.
+//!
+//! Keeps: no partition waits for another's request, except for a free slot (`lane`). Nothing else waits for the
+//! store, except readers of evicted records, the removal of tombstones, for a limited time, and all deletion from
+//! tiered topics. Absent: the decisions (`chronik-remote`).
+
+mod catalog;
+mod context;
+mod eviction;
+mod index;
+mod jobs;
+mod lane;
+mod led;
+mod offsets;
+mod reader;
+mod status;
+mod store_check;
+mod store_marks;
+mod supervisor;
+mod sweep;
+mod upload;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use chronik_io::store::Store;
+use chronik_io::sync::Mutex;
+use chronik_remote::{Archive, Counters, Place};
+
+use self::led::Led;
+use self::reader::Reader;
+pub(crate) use self::reader::{Read, search_deadline};
+use self::status::Facts;
+pub(crate) use self::supervisor::run;
+use crate::broker::Broker;
+
+/// The backup and the tier of one node. A node without a store has one too, which serves only local records.
+pub(crate) struct Remote {
+    node: Arc<Broker>,
+    store: Option<Store>,
+    archive: OnceLock<Archive>,
+    requests: Arc<Counters>,
+    /// The partitions that this node leads and backs up, as of the last check.
+    led: Mutex<BTreeMap<Place, Arc<Led>>>,
+    facts: Mutex<Facts>,
+    reader: Reader,
+}
+
+impl Remote {
+    pub(crate) fn new(node: Arc<Broker>, store: Option<Store>) -> Self {
+        Self {
+            reader: Reader::new(node.config.memory_budget() as u64 / 4),
+            node,
+            store,
+            archive: OnceLock::new(),
+            requests: Arc::default(),
+            led: Mutex::default(),
+            facts: Mutex::default(),
+        }
+    }
+
+    pub(crate) const fn has_store(&self) -> bool {
+        self.store.is_some()
+    }
+
+    /// This cluster's part of the store; `None` without a store, and until the cluster has its id.
+    fn archive(&self) -> Option<&Archive> {
+        self.archive.get().or_else(|| {
+            let (store, cluster) = (self.store.as_ref()?, self.node.image().cluster_id()?);
+            let open = || Archive::new(store, cluster, Arc::clone(&self.requests));
+            Some(self.archive.get_or_init(open))
+        })
+    }
+
+    fn all_led(&self) -> Vec<Arc<Led>> {
+        self.led.lock().values().cloned().collect()
+    }
+}

@@ -1,0 +1,218 @@
+//! Writes the catalog while this node is the controller: in each round in which the metadata has changed, and
+//! sooner for new and deleted topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_controller::topic_config::TOPIC_CONFIGS;
+use chronik_controller::{MetadataImage, TopicImage, tiering, topic_import};
+use chronik_io::task;
+use chronik_remote::{
+    ArchiveError, Backoff, Catalog, CatalogTopic, Cause, Folder, Setting, Version,
+};
+use chronik_settings::NodeConfig;
+use chronik_settings::broker::Origin;
+use chronik_settings::topic::effective;
+use chronik_types::{CollectBTree, Instant, LeaderEpoch, LogIndex, Timestamp, TopicId, Uuid};
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::context::{Context, Tick};
+use super::jobs::hedged;
+
+/// Of the topics that have objects and are in no catalog.
+const LISTS_AT_ONCE: usize = 16;
+/// Of a topic that no catalog has, whatever names its directory holds.
+const PARTITIONS_MAX: i32 = 100_000;
+
+/// What this node knows of one store, in one term as the controller.
+struct CatalogWriter {
+    store_changes: u64,
+    backoff: Backoff,
+    /// The beginning of the last round whose catalog is stored, or that needs none.
+    round: Option<Timestamp>,
+    written: Option<Written>,
+}
+
+/// The last catalog.
+struct Written {
+    version: Version,
+    /// Of its image.
+    applied: Option<LogIndex>,
+    at: Instant,
+    /// The ids of its topics.
+    known: BTreeSet<Uuid>,
+    counts: BTreeMap<TopicId, usize>,
+}
+
+/// Runs until it is aborted.
+pub(super) async fn run(context: &Context) {
+    let (mut ticks, mut writer) = (context.subscribe(), CatalogWriter::new(context, 0));
+    loop {
+        let tick = ticks.next().await;
+        if context.remote.facts.lock().store_id.is_none() {
+            continue;
+        }
+        if writer.store_changes != tick.store_changes || !context.is_controller() {
+            writer = CatalogWriter::new(context, tick.store_changes);
+        }
+        if !context.is_controller() {
+            writer.report(context, Some(tick.round));
+        } else if !writer.backoff.is_paused(context.now()) {
+            let written = Box::pin(writer.write_if_due(context, tick)).await;
+            writer.backoff.note(context.now(), written);
+            writer.report(context, writer.round);
+        }
+    }
+}
+
+fn partition_counts(image: &MetadataImage) -> BTreeMap<TopicId, usize> {
+    let topics = image.topics().filter(|it| image.is_backed_up(&it.name));
+    topics
+        .map(|it| (it.id, it.partition_count()))
+        .collect_btree()
+}
+
+impl CatalogWriter {
+    fn new(context: &Context, store_changes: u64) -> Self {
+        Self {
+            store_changes,
+            backoff: Backoff::for_interval(context.settings.interval),
+            round: None,
+            written: None,
+        }
+    }
+
+    /// Gives the status and the index what is stored.
+    fn report(&self, context: &Context, round: Option<Timestamp>) {
+        let newest = self.written.as_ref().map(|written| written.version);
+        let mut facts = context.remote.facts.lock();
+        if facts.store_changes != self.store_changes {
+            return;
+        }
+        facts.catalog_round = facts.catalog_round.max(round);
+        facts.catalog_error = self.backoff.error().map(str::to_owned);
+        if std::mem::replace(&mut facts.catalog, newest) != newest {
+            let counts = self.written.as_ref().map(|written| written.counts.clone());
+            facts.cataloged = counts.unwrap_or_default();
+            drop(facts);
+            context.on_index_changed();
+        }
+    }
+
+    async fn write_if_due(&mut self, context: &Context, tick: Tick) -> Result<(), ArchiveError> {
+        let (image, is_round) = (context.node.image(), self.round != Some(tick.round));
+        let is_due = match &self.written {
+            None => true,
+            Some(written) if is_round => {
+                written.applied != image.applied() || is_superseded(context, written).await?
+            }
+            Some(written) => {
+                written.applied != image.applied()
+                    && context.now() >= written.at + context.settings.interval / 10
+                    && partition_counts(&image) != written.counts
+            }
+        };
+        if !is_due || self.write(context).await? {
+            self.round = Some(tick.round);
+        }
+        Ok(())
+    }
+
+    /// Returns false if this node is no longer the controller.
+    async fn write(&mut self, context: &Context) -> Result<bool, ArchiveError> {
+        let (archive, node) = (&context.archive, context.node.clone());
+        let versions = hedged(|| archive.versions(Folder::Catalog)).await?;
+        let mut before = Catalog::default();
+        for version in versions.iter().rev() {
+            match hedged(|| archive.get(Folder::Catalog, *version)).await {
+                Err(error) if matches!(error.cause, Cause::Corrupt(_)) => {}
+                read => {
+                    before = read?;
+                    break;
+                }
+            }
+        }
+        let stored = hedged(|| archive.topics()).await?;
+        // After the reads, so that the image has every topic that they have shown, unless it is gone.
+        if !node.confirm_metadata().await || !context.is_controller() {
+            return Ok(false);
+        }
+        let image = node.image();
+        let known: BTreeSet<_> = before.topics.iter().map(|it| it.id.get()).collect_btree();
+        let unknown = stored.difference(&known).copied().map(TopicId::new);
+        let unknown = unknown.filter(|id| image.topic_by_id(*id).is_none());
+        let lists: Vec<_> = unknown.map(|id| unnamed(context, id)).collect();
+        let unnamed: Vec<_> = stream::iter(lists)
+            .buffered(LISTS_AT_ONCE)
+            .try_collect()
+            .await?;
+        before.topics.extend(unnamed);
+        let version = context.next_version(versions.last().copied(), LeaderEpoch::new(0));
+        let horizon = context.horizon().map(|it| it.time).unwrap_or_default();
+        let (applied, counts) = (image.applied(), partition_counts(&image));
+        let catalog = task::blocking(move || {
+            let departed = before.departed(&image, &stored, (version.time, horizon));
+            catalog(&image, &node.config, departed)
+        })
+        .await;
+        archive.put(Folder::Catalog, version, &catalog).await?;
+        self.written = Some(Written {
+            version,
+            applied,
+            at: context.now(),
+            known: catalog.topics.iter().map(|it| it.id.get()).collect_btree(),
+            counts,
+        });
+        Ok(true)
+    }
+}
+
+/// Whether a late write has left a greater catalog, or objects of a topic that this one lacks.
+async fn is_superseded(context: &Context, written: &Written) -> Result<bool, ArchiveError> {
+    let archive = &context.archive;
+    let (versions, topics) = (
+        hedged(|| archive.versions(Folder::Catalog)),
+        hedged(|| archive.topics()),
+    );
+    let (versions, topics) = tokio::try_join!(biased; versions, topics)?;
+    Ok(versions.last() != Some(&written.version) || !topics.is_subset(&written.known))
+}
+
+async fn unnamed(context: &Context, id: TopicId) -> Result<CatalogTopic, ArchiveError> {
+    let last = context.archive.partitions(id).await?.pop();
+    let partitions = last.map_or(0, |it| it.get().clamp(0, PARTITIONS_MAX) + 1);
+    Ok(CatalogTopic::unnamed(id, partitions))
+}
+
+fn catalog(image: &MetadataImage, config: &NodeConfig, departed: Vec<CatalogTopic>) -> Catalog {
+    let topics = image.topics().filter(|topic| !topic.name.is_internal());
+    let topics = topics.map(|topic| describe(image, config, topic));
+    Catalog {
+        nodes: image.brokers().map(|broker| broker.node).collect(),
+        topics: topics.chain(departed).collect(),
+        image: image.encode(),
+    }
+}
+
+fn describe(image: &MetadataImage, config: &NodeConfig, topic: &TopicImage) -> CatalogTopic {
+    let settings = TOPIC_CONFIGS.iter().filter_map(|row| {
+        let found = effective(image, config, &topic.name, row.name)?;
+        let is_own = found.origin == Origin::Topic;
+        let is_state =
+            [topic_import::SOURCE, topic_import::PROMOTED, tiering::STORE].contains(&row.name);
+        (row.applies_to_all_topics() || (is_own && !is_state)).then(|| Setting {
+            name: row.name.to_owned(),
+            value: found.value.to_owned(),
+            is_own,
+        })
+    });
+    // A partition that is being moved has more.
+    let replicas = topic.partitions().map(|(_, it)| it.replicas.len()).min();
+    CatalogTopic {
+        id: topic.id,
+        name: topic.name.to_string(),
+        partitions: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
+        replication_factor: replicas.and_then(|it| it.try_into().ok()).unwrap_or(1),
+        deleted: None,
+        settings: settings.collect(),
+    }
+}

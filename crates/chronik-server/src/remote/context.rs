@@ -1,0 +1,156 @@
+//! What the jobs of a node with a store share.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use chronik_io::sync::Mutex;
+use chronik_remote::{Archive, Horizon, Rounds, Sizes, UploadSettings, Version, WriteGate};
+use chronik_settings::broker::BrokerSettings;
+use chronik_types::{Instant, LeaderEpoch, Timestamp};
+use tokio::sync::{Semaphore, watch};
+
+use super::Remote;
+use super::lane::{Lane, Limits};
+use crate::broker::Broker;
+use crate::resources::pace::Pace;
+
+/// The weight of a full chunk in [`Context::chunks`].
+pub(super) const CHUNK_WEIGHT: u32 = 128;
+/// One connection to a bucket is slower than a node, so a node with the memory for it uses several.
+const FULL_CHUNKS: std::ops::RangeInclusive<u64> = 2..=4;
+const MEMORY_PER_FULL_CHUNK: u64 = 256 << 20;
+const STALLED_FULL_CHUNKS: u32 = 3;
+const REQUESTS: Limits = Limits {
+    active: 32,
+    stalled: 256,
+};
+const SWEEPS: Limits = Limits {
+    active: 8,
+    stalled: 8,
+};
+/// What a full chunk may take beyond a small request.
+const TRANSFER: Duration = Duration::from_secs(1);
+
+/// One check of the partitions, which also wakes the loops of the node's own objects.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct Tick {
+    /// When the present round began.
+    pub(super) round: Timestamp,
+    /// How often the store was emptied or replaced. Whatever was known of it is void once this changes.
+    pub(super) store_changes: u64,
+}
+
+pub(super) struct Context {
+    pub(super) remote: Arc<Remote>,
+    pub(super) node: Arc<Broker>,
+    pub(super) archive: Archive,
+    pub(super) settings: UploadSettings,
+    pub(super) ticks: watch::Sender<Tick>,
+    pub(super) rounds: Mutex<Rounds>,
+    /// For manifests, lists and small chunks, so that none of them waits behind a large chunk.
+    pub(super) requests: Lane,
+    pub(super) chunks: Lane,
+    pub(super) sweeps: Lane,
+    /// Held while a large chunk is read under the throttle, so that such reads leave slots to new records.
+    pub(super) backlog_reads: Semaphore,
+    /// Held by the sweep of a partition whose listing is large.
+    pub(super) large_sweep: Semaphore,
+    /// `remote.log.manager.copy.max.bytes.per.second`
+    pub(super) pace: Pace,
+    pub(super) gate: Mutex<WriteGate>,
+}
+
+impl Context {
+    pub(super) fn new(remote: Arc<Remote>, archive: Archive) -> Self {
+        let node = Arc::clone(&remote.node);
+        let sizes = node
+            .config
+            .backup_sizes
+            .map(|(chunk_bytes, page_chunks)| Sizes {
+                chunk_bytes,
+                page_chunks,
+            });
+        let settings = UploadSettings {
+            interval: node.config.upload_interval,
+            sizes: sizes.unwrap_or_default(),
+        };
+        // The simulation sets the sizes, and must not depend on its machine.
+        let memory = chronik_io::memory_bytes().filter(|_| sizes.is_none());
+        let full = (memory.unwrap_or(0) / MEMORY_PER_FULL_CHUNK)
+            .clamp(*FULL_CHUNKS.start(), *FULL_CHUNKS.end());
+        let full = u32::try_from(full).expect("it is at most 4");
+        let chunks = Limits {
+            active: full * CHUNK_WEIGHT,
+            stalled: STALLED_FULL_CHUNKS * CHUNK_WEIGHT,
+        };
+        Self {
+            ticks: watch::Sender::default(),
+            rounds: Mutex::new(Rounds::new(settings.interval)),
+            requests: Lane::new(REQUESTS, settings.tick()),
+            chunks: Lane::new(chunks, settings.tick() + TRANSFER),
+            sweeps: Lane::new(SWEEPS, settings.tick() + TRANSFER),
+            backlog_reads: Semaphore::new(full as usize / 2),
+            large_sweep: Semaphore::new(1),
+            pace: Pace::default(),
+            gate: Mutex::new(WriteGate::new(settings.interval)),
+            remote,
+            node,
+            archive,
+            settings,
+        }
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        self.node.env.clock.now()
+    }
+
+    /// With a clock that is far behind, a new object would look as if it had left the restore window.
+    pub(super) fn wall(&self) -> Timestamp {
+        self.node.env.clock.latest_wall()
+    }
+
+    /// `None` while nothing may be deleted.
+    pub(super) fn horizon(&self) -> Option<Horizon> {
+        let (config, image) = (&self.node.config, &*self.node.image());
+        let window = BrokerSettings { image, config }.restore_window()?;
+        Some(Horizon::new(self.node.env.clock.trusted_wall()?, window))
+    }
+
+    pub(super) fn is_controller(&self) -> bool {
+        self.node.controller.current_leader() == Some(self.node.config.node_id)
+    }
+
+    pub(super) fn suffix(&self) -> u64 {
+        self.node.env.rng.next_u64()
+    }
+
+    pub(super) fn next_version(&self, previous: Option<Version>, epoch: LeaderEpoch) -> Version {
+        let epoch = u32::try_from(epoch.get()).unwrap_or(0);
+        Version::after(previous, epoch, self.wall(), self.suffix())
+    }
+
+    /// The number of objects that this node has stored.
+    pub(super) fn stored(&self) -> u64 {
+        self.remote.requests.stored.load(Relaxed)
+    }
+
+    /// The node's index should be written again.
+    pub(super) fn on_index_changed(&self) {
+        self.rounds.lock().on_changed(self.now());
+    }
+
+    pub(super) fn subscribe(&self) -> Ticks {
+        Ticks(self.ticks.subscribe())
+    }
+}
+
+/// The ticks for one loop. It misses those that pass while it is busy.
+pub(super) struct Ticks(watch::Receiver<Tick>);
+
+impl Ticks {
+    pub(super) async fn next(&mut self) -> Tick {
+        (self.0.changed().await).expect("the context outlives its loops");
+        *self.0.borrow_and_update()
+    }
+}

@@ -1,0 +1,157 @@
+//! Checks the store for the evictions that are due, and moves the log starts. Absent: when and how far
+//! (`chronik-remote`: `eviction`), and freeing the segments (`tasks/retention.rs`).
+
+pub(super) mod pressure;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chronik_remote::{
+    ArchiveError, Entry, EvictionCheck, EvictionView, Finding, Findings, PartitionView, Place,
+    StoreIds, TieringState,
+};
+use chronik_types::NodeId;
+use futures_util::future::{join_all, try_join_all};
+use futures_util::{StreamExt, stream};
+
+use super::context::Context;
+use super::jobs::hedged;
+use super::led::{Led, Machines};
+
+/// Of one partition.
+const REQUESTS_AT_ONCE: usize = 8;
+/// A smaller log is not worth a manifest, however full the disk is.
+const PRESSURE_BYTES_MIN: u64 = 1 << 20;
+
+/// What the checks of one tick share.
+struct Store {
+    ids: StoreIds,
+    /// The nodes that have written to it.
+    nodes: BTreeSet<NodeId>,
+}
+
+pub(super) fn log_failure(error: &str) {
+    tracing::warn!(event = "remote_eviction_failed", %error, "cannot evict the records of tiered topics; retrying");
+}
+
+fn replicas(context: &Context, (topic, id): Place) -> Vec<NodeId> {
+    let image = context.node.image();
+    let state = image
+        .topic_by_id(topic)
+        .and_then(|topic| topic.partition(id));
+    state
+        .map(|state| state.replicas.clone())
+        .unwrap_or_default()
+}
+
+/// The check that a partition needs now, if any.
+pub(super) fn next_check(
+    context: &Context,
+    led: &Led,
+    machines: &mut Machines,
+    view: &PartitionView,
+) -> Option<EvictionCheck> {
+    if view.tiering != TieringState::Active {
+        machines.eviction.on_untiered();
+        return None;
+    }
+    let filling = context.remote.facts.lock().filling.clone();
+    let is_short_of_space = view.log.bytes >= PRESSURE_BYTES_MIN
+        && !filling.is_empty()
+        && (replicas(context, led.place()).iter()).any(|node| filling.contains(node));
+    // Without a trusted clock no record is too old.
+    let evictable =
+        (led.partition).evictable(view.trusted_wall.unwrap_or_default(), is_short_of_space);
+    let due_end = evictable
+        .unwrap_or(view.log.start)
+        .min(view.last_stable_offset);
+    let view = EvictionView {
+        now: view.now,
+        log_start: view.log.start,
+        high_watermark: view.high_watermark,
+        due_end,
+        due_bytes: led.partition.bytes_within(view.log.start..due_end),
+        is_short_of_space,
+        pending_trim: view.pending_trim,
+    };
+    machines.eviction.next_check(&mut machines.upload, &view)
+}
+
+/// Each partition evicts as soon as its own chunks are found.
+pub(super) async fn run(context: &Context, checks: Vec<(Arc<Led>, EvictionCheck)>) {
+    let archive = &context.archive;
+    let listed = async {
+        let (ids, nodes) = (hedged(|| archive.store_ids()), hedged(|| archive.nodes()));
+        let (ids, nodes) = tokio::try_join!(biased; ids, nodes)?;
+        Ok::<_, ArchiveError>(Store { ids, nodes })
+    };
+    let confirmed = Box::pin(context.node.confirm_metadata());
+    let (store, is_confirmed) = tokio::join!(biased; context.requests.run(listed), confirmed);
+    let store = store.map_err(|error| error.to_string());
+    let evictions =
+        (checks.iter()).map(|(led, check)| evict(context, led, check, &store, is_confirmed));
+    join_all(evictions.collect::<Vec<_>>()).await;
+}
+
+async fn evict(
+    context: &Context,
+    led: &Led,
+    check: &EvictionCheck,
+    store: &Result<Store, String>,
+    is_confirmed: bool,
+) {
+    let chunks = match store {
+        Ok(store) => Box::pin(find_chunks(context, led, check, store)).await,
+        Err(error) => Err(error.clone()),
+    };
+    let machines = &mut *led.lock();
+    let is_leading = is_confirmed && led.positions().is_some() && led.partition.store().is_some();
+    let findings = Findings { is_leading, chunks };
+    let upload = &mut machines.upload;
+    if let Some(evict) = (machines.eviction).on_checked(upload, context.now(), check, findings) {
+        led.partition.evict(evict.start, evict.end);
+    }
+}
+
+/// Records can go if they are in chunks that are in a store that every replica sees.
+async fn find_chunks(
+    context: &Context,
+    led: &Led,
+    check: &EvictionCheck,
+    store: &Store,
+) -> Result<Vec<Finding>, String> {
+    (led.partition.store()).map_or(Ok(()), |id| store.ids.check(id))?;
+    if !check.needs_chunks() {
+        return Ok(Vec::new());
+    }
+    let (archive, place) = (&context.archive, led.place());
+    if let Some(node) = (replicas(context, place).iter()).find(|node| !store.nodes.contains(node)) {
+        return Ok(vec![Finding::Unknown(format!(
+            "its replica on node {node} has written nothing to this store; give all nodes the same chronik.remote.url"
+        ))]);
+    }
+    let find = async move |chunk: Entry| match archive.has_chunk(place, &chunk).await {
+        Ok(true) => Finding::Present(chunk),
+        Ok(false) => Finding::Missing(chunk),
+        Err(error) => Finding::Unknown(error.to_string()),
+    };
+    let requests = async {
+        let pages = check.pages();
+        let reads: Vec<_> = pages.iter().map(|page| archive.page(place, page)).collect();
+        match try_join_all(reads).await {
+            Ok(pages) => {
+                let finds: Vec<_> = check
+                    .chunks(pages)
+                    .into_iter()
+                    .map(|chunk| find(chunk))
+                    .collect();
+                stream::iter(finds)
+                    .buffered(REQUESTS_AT_ONCE)
+                    .collect()
+                    .await
+            }
+            Err(error) => vec![Finding::Unknown(error.to_string())],
+        }
+    };
+    Ok(context.requests.run(requests).await)
+}

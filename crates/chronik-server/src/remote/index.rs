@@ -1,0 +1,98 @@
+//! Writes this node's index. Absent: when (`chronik-remote`: `rounds`).
+
+use chronik_remote::{ArchiveError, Folder, IndexedPartition, NodeIndex, Version};
+use chronik_types::{LeaderEpoch, PartitionId, Timestamp};
+
+use super::context::Context;
+
+/// The newest snapshots of group offsets, and the partitions.
+type Lists = (Vec<(PartitionId, Version)>, Vec<IndexedPartition>);
+
+#[derive(Default)]
+struct IndexWriter {
+    store_changes: u64,
+    newest: Option<Version>,
+    /// The last index with lists of its own.
+    base: Option<(Version, Lists)>,
+}
+
+/// Runs until it is aborted.
+pub(super) async fn run(context: &Context) {
+    let (mut ticks, mut writer) = (context.subscribe(), IndexWriter::default());
+    loop {
+        let store_changes = ticks.next().await.store_changes;
+        if writer.store_changes != store_changes {
+            writer = IndexWriter {
+                store_changes,
+                ..IndexWriter::default()
+            };
+        }
+        let Some(awaited) = context.rounds.lock().awaited() else {
+            continue;
+        };
+        let mut led = context.remote.all_led();
+        let is_writing = context.remote.facts.lock().is_writing(awaited.began);
+        let is_busy = is_writing
+            || (led.iter()).any(|led| led.lock().upload.is_working_towards(awaited.sampled));
+        let Some(sampled) = context.rounds.lock().begin_index(context.now(), is_busy) else {
+            continue;
+        };
+        let mut partitions = Vec::new();
+        led.retain(|led| {
+            let indexed = led.lock().upload.indexed(led.place(), sampled);
+            partitions.extend(indexed);
+            // One that has a manifest and no time yet is not complete.
+            indexed.is_some_and(|entry| entry.covered != Some(Timestamp::default()))
+        });
+        let written = Box::pin(writer.write(context, sampled, partitions)).await;
+        if written.is_ok() {
+            led.iter().for_each(|led| led.lock().upload.on_indexed());
+        }
+        let (round, error) = {
+            let mut rounds = context.rounds.lock();
+            rounds.on_index_written(context.now(), written);
+            (rounds.indexed(), rounds.error().map(str::to_owned))
+        };
+        let mut facts = context.remote.facts.lock();
+        (facts.indexed_round, facts.index_error) = (round.map(|round| round.began), error);
+    }
+}
+
+impl IndexWriter {
+    async fn write(
+        &mut self,
+        context: &Context,
+        sampled: Timestamp,
+        partitions: Vec<IndexedPartition>,
+    ) -> Result<(), ArchiveError> {
+        let (archive, folder) = (&context.archive, Folder::Node(context.node.config.node_id));
+        let (catalog, lists) = {
+            let facts = context.remote.facts.lock();
+            let snapshots = facts.snapshots.iter().map(|(id, version)| (*id, *version));
+            (facts.catalog, (snapshots.collect(), partitions))
+        };
+        if self.newest.is_none() {
+            self.newest = archive.versions(folder).await?.pop_last();
+        }
+        let mut index = NodeIndex {
+            sampled,
+            catalog,
+            ..NodeIndex::default()
+        };
+        match &self.base {
+            Some((base, same)) if *same == lists && archive.has(folder, *base).await? => {
+                index.base = Some(*base);
+            }
+            // The sweep relies on this: no index names a base from before another one with lists.
+            _ => (self.base, (index.groups, index.partitions)) = (None, lists),
+        }
+        let version = context.next_version(self.newest, LeaderEpoch::new(0));
+        // A write that fails may have stored the object.
+        self.newest = Some(version);
+        archive.put(folder, version, &index).await?;
+        if index.base.is_none() {
+            self.base = Some((version, (index.groups, index.partitions)));
+        }
+        Ok(())
+    }
+}

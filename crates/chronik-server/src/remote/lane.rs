@@ -1,0 +1,120 @@
+//! Limits the work that waits for the store, so that requests that hang do not hold up the others.
+//!
+//! Work gets its slot in the order of arrival. Once its request is overdue, it moves to a second pool and frees the
+//! slot. Both pools are bounded, and so are the memory, the connections and the threads of the requests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+pub(super) struct Lane {
+    active: Arc<Semaphore>,
+    stalled: Arc<Semaphore>,
+    patience: Duration,
+}
+
+/// The sizes of a lane's pools, in the unit of its slots' weights.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    pub(super) active: u32,
+    pub(super) stalled: u32,
+}
+
+pub(super) struct Slot {
+    active: OwnedSemaphorePermit,
+    stalled: Arc<Semaphore>,
+    patience: Duration,
+}
+
+impl Lane {
+    /// A request is overdue after `patience`.
+    pub(super) fn new(limits: Limits, patience: Duration) -> Self {
+        Self {
+            active: Arc::new(Semaphore::new(limits.active as usize)),
+            stalled: Arc::new(Semaphore::new(limits.stalled as usize)),
+            patience,
+        }
+    }
+
+    fn slot(&self, active: OwnedSemaphorePermit) -> Slot {
+        Slot {
+            active,
+            stalled: Arc::clone(&self.stalled),
+            patience: self.patience,
+        }
+    }
+
+    /// `weight` is at most the size of either pool.
+    pub(super) async fn enter(&self, weight: u32) -> Slot {
+        let permit = Arc::clone(&self.active).acquire_many_owned(weight).await;
+        self.slot(permit.expect("the semaphore is never closed"))
+    }
+
+    /// `None` unless a slot is free at once.
+    pub(super) fn try_enter(&self, weight: u32) -> Option<Slot> {
+        let permit = Arc::clone(&self.active).try_acquire_many_owned(weight);
+        permit.ok().map(|permit| self.slot(permit))
+    }
+
+    /// Makes requests in a slot of weight 1.
+    pub(super) async fn run<T>(&self, requests: impl Future<Output = T>) -> T {
+        self.enter(1).await.hold(requests).await
+    }
+}
+
+impl Slot {
+    /// Keeps at most this weight.
+    pub(super) fn shrink_to(&mut self, weight: u32) {
+        let spare = self.active.num_permits().saturating_sub(weight as usize);
+        drop(self.active.split(spare));
+    }
+
+    /// Makes requests, and then frees the slot.
+    pub(super) async fn hold<T>(self, requests: impl Future<Output = T>) -> T {
+        let (mut requests, weight) = (Box::pin(requests), self.active.num_permits());
+        let moved = async {
+            tokio::time::sleep(self.patience).await;
+            let weight = u32::try_from(weight).unwrap_or(u32::MAX);
+            self.stalled.acquire_many(weight).await
+        };
+        let _stalled = tokio::select! {
+            biased;
+            response = &mut requests => return response,
+            stalled = moved => stalled,
+        };
+        drop(self.active);
+        requests.await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use tokio::time::{Instant, timeout};
+
+    use super::*;
+    use crate::remote::jobs::Jobs;
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_that_hang_free_their_slots_until_the_second_pool_is_full() {
+        let (active, stalled, second) = (2, 3, Duration::from_secs(1));
+        let (lane, began) = (
+            Lane::new(Limits { active, stalled }, second),
+            Instant::now(),
+        );
+        let mut jobs = Jobs::default();
+        for _ in 0..4 {
+            jobs.start(lane.run(pending()));
+        }
+        jobs.run_during(tokio::time::sleep(second / 2)).await;
+        jobs.run_during(lane.run(ready(()))).await;
+        assert_eq!(began.elapsed().as_secs(), 2);
+
+        jobs.start(lane.run(pending()));
+        jobs.run_during(tokio::time::sleep(second * 9)).await;
+        let blocked = timeout(second * 9, lane.run(ready(())));
+        assert!(jobs.run_during(blocked).await.is_err());
+    }
+}

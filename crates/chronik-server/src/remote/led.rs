@@ -1,0 +1,128 @@
+//! A partition that this node leads and backs up: its state machines, what they see, and their effects.
+
+use std::sync::Arc;
+
+use chronik_io::sync::{Mutex, MutexGuard};
+use chronik_remote::{
+    Eviction, LogView, PartitionView, Place, SweepSchedule, TieringState, Upload,
+};
+use chronik_types::{LeaderEpoch, Offset};
+
+use super::context::Context;
+use super::upload;
+use crate::metadata::quorum::UNHEARD_MAX;
+use crate::replica::partition::{Partition, Positions};
+
+pub(super) struct Led {
+    pub(super) partition: Arc<Partition>,
+    /// The leader epoch since which this node leads without a break.
+    pub(super) since: LeaderEpoch,
+    /// The partition's own lock may be taken under this one.
+    machines: Mutex<Machines>,
+}
+
+pub(super) struct Machines {
+    pub(super) upload: Upload,
+    pub(super) eviction: Eviction,
+    pub(super) sweep: SweepSchedule,
+}
+
+impl Led {
+    /// `None` unless this node leads the partition, and backs it up.
+    pub(super) fn new(context: &Context, partition: Arc<Partition>) -> Option<Self> {
+        let (since, settings) = (partition.led_since()?, context.settings);
+        let view = view(context, &partition, since)?;
+        let machines = Machines {
+            upload: Upload::new(settings, &view),
+            // A controller that is cut off still responds for this long.
+            eviction: Eviction::new(settings, UNHEARD_MAX),
+            sweep: SweepSchedule::new(settings.interval, view.now),
+        };
+        Some(Self {
+            partition,
+            since,
+            machines: Mutex::new(machines),
+        })
+    }
+
+    pub(super) fn place(&self) -> Place {
+        self.partition.key()
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Machines> {
+        self.machines.lock()
+    }
+
+    /// `None` if another node has led since, or the log is offline.
+    pub(super) fn positions(&self) -> Option<Positions> {
+        let positions = self.partition.positions(None).ok()?;
+        (self.partition.led_since() == Some(self.since)).then_some(positions)
+    }
+
+    /// Shows the machines the partition as it is now, and carries out the upload's effects. `None` if the partition
+    /// is no longer this node's to back up.
+    pub(super) fn update<T>(
+        &self,
+        context: &Context,
+        change: impl FnOnce(&mut Machines, &PartitionView) -> T,
+    ) -> Option<T> {
+        let mut machines = self.lock();
+        let view = view(context, &self.partition, self.since)?;
+        let result = change(&mut machines, &view);
+        for effect in machines.upload.take_effects() {
+            upload::carry_out(context, self, effect);
+        }
+        Some(result)
+    }
+}
+
+fn view(context: &Context, partition: &Partition, since: LeaderEpoch) -> Option<PartitionView> {
+    // Before the log: once the topic has its store, the log's start stays.
+    let tiering = partition.tiering();
+    let store = tiering.and_then(|tiering| tiering.store);
+    // Before the positions: a sample has every record that was committed until its time.
+    let (wall, positions) = (context.wall(), partition.positions(None).ok());
+    if partition.led_since() != Some(since) || !partition.is_backed_up() {
+        return None;
+    }
+    let (offsets, compacted) = (partition.log_offsets(), partition.compacted());
+    let (trim_wanted, pending_trim) = match store {
+        Some(_) => (partition.trim_wanted(), partition.unapplied_trim()),
+        None => (Offset::ZERO, None),
+    };
+    let (retention_ms, retention_bytes) = partition.retention();
+    let obstacle = match positions {
+        Some(_) => store.and_then(|id| context.remote.facts.lock().store_ids.check(id).err()),
+        None => Some("its log is offline".to_owned()),
+    };
+    Some(PartitionView {
+        now: context.now(),
+        wall,
+        trusted_wall: context.node.env.clock.trusted_wall(),
+        is_swept: context.remote.facts.lock().is_swept,
+        log: LogView {
+            start: offsets.log_start,
+            end: offsets.log_end,
+            bytes: partition.size_bytes(),
+            is_compacted: partition.is_compacted(),
+            compactions: partition.ended_compactions(),
+            cleaned: compacted.cleaned,
+            removal: compacted.removal,
+            awaits_trim: pending_trim.is_some() && trim_wanted > Offset::ZERO,
+        },
+        leader_epoch: positions.map_or(since, |positions| positions.leader_epoch),
+        high_watermark: positions.map_or(offsets.log_start, |positions| positions.high_watermark),
+        last_stable_offset: positions.map_or(offsets.log_start, upload::stable_end),
+        has_caught_up: positions.is_some_and(|positions| positions.has_caught_up),
+        tiering: match (tiering, store) {
+            (None, _) => TieringState::Off,
+            (Some(_), None) => TieringState::Enabled,
+            (Some(_), Some(_)) => TieringState::Active,
+        },
+        trim_wanted,
+        pending_trim,
+        retention_ms,
+        retention_bytes,
+        obstacle,
+    })
+}

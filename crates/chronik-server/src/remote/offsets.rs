@@ -1,0 +1,210 @@
+//! Writes the offsets of the groups that this node coordinates, for each shard in which they have changed.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+
+use chronik_io::sync::Mutex;
+use chronik_remote::{ArchiveError, Backoff, Cause, Folder, GroupOffsets, Snapshot, Version};
+use chronik_settings::internal_topics::CONSUMER_OFFSETS;
+use chronik_types::{CollectBTree, LeaderEpoch, PartitionId, Timestamp};
+
+use super::context::Context;
+
+#[derive(Default)]
+pub(super) struct OffsetsWriter {
+    shards: BTreeMap<PartitionId, Arc<Mutex<Shard>>>,
+    /// The beginning of the present round.
+    round: Timestamp,
+}
+
+struct Shard {
+    /// The leader epoch of its partition.
+    epoch: LeaderEpoch,
+    /// The beginning of the last round as of which the store has it.
+    round: Option<Timestamp>,
+    /// While its groups cannot be read: the round in which that began, and why.
+    unreadable: Option<(Timestamp, String)>,
+    /// `None` until the store has been read, and after a write that has failed.
+    stored: Option<Stored>,
+    is_writing: bool,
+    backoff: Backoff,
+}
+
+/// The newest snapshot, and the digest of its groups.
+#[derive(Clone, Copy)]
+struct Stored {
+    version: Option<Version>,
+    digest: u64,
+}
+
+/// The groups of a shard as they were read.
+pub(super) struct Write {
+    id: PartitionId,
+    shard: Arc<Mutex<Shard>>,
+    groups: Vec<GroupOffsets>,
+    round: Timestamp,
+    time: Timestamp,
+}
+
+fn digest(groups: &[GroupOffsets]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    groups.hash(&mut hasher);
+    hasher.finish()
+}
+
+impl OffsetsWriter {
+    fn follow_coordinators(&mut self, context: &Context) {
+        let (node, image) = (&context.node, context.node.image());
+        let (topic, mut before) = (
+            image.topic(CONSUMER_OFFSETS),
+            std::mem::take(&mut self.shards),
+        );
+        for id in node.groups.shards() {
+            let state = topic.and_then(|topic| topic.partition(id));
+            let Some(state) = state.filter(|state| state.leader == Some(node.config.node_id))
+            else {
+                continue;
+            };
+            let known = before.remove(&id).filter(|shard| {
+                let shard = shard.lock();
+                shard.epoch == state.leader_epoch || shard.is_writing
+            });
+            let shard = known.unwrap_or_else(|| {
+                Arc::new(Mutex::new(Shard {
+                    epoch: state.leader_epoch,
+                    round: None,
+                    unreadable: None,
+                    stored: None,
+                    is_writing: false,
+                    backoff: Backoff::for_interval(context.settings.interval),
+                }))
+            });
+            self.shards.insert(id, shard);
+        }
+    }
+
+    /// Reads the shards that the store does not have as of this round. Makes no request to the store.
+    pub(super) async fn read_due(&mut self, context: &Context, round: Timestamp) -> Vec<Write> {
+        self.round = round;
+        self.follow_coordinators(context);
+        let (node, mut writes) = (&context.node, Vec::new());
+        for (id, shard) in &self.shards {
+            let is_due = |shard: &Shard| {
+                shard.round != Some(round)
+                    && !shard.is_writing
+                    && !shard.backoff.is_paused(context.now())
+            };
+            if !is_due(&shard.lock()) {
+                continue;
+            }
+            let read = node.groups.offsets_to_back_up(*id, node.image()).await;
+            let mut state = shard.lock();
+            let unreadable = state.unreadable.take();
+            match read {
+                Ok(groups) if state.stored.is_some_and(|it| it.digest == digest(&groups)) => {
+                    state.round = Some(round);
+                }
+                Ok(groups) => {
+                    state.is_writing = true;
+                    writes.push(Write {
+                        id: *id,
+                        shard: Arc::clone(shard),
+                        groups,
+                        round,
+                        time: context.wall(),
+                    });
+                }
+                // It may be loading, and stays due.
+                Err(code) => {
+                    let error =
+                        format!("cannot read the groups of {CONSUMER_OFFSETS}-{id} ({code})");
+                    state.unreadable = Some((unreadable.map_or(round, |(since, _)| since), error));
+                }
+            }
+        }
+        writes
+    }
+
+    /// Gives the status and the index what is stored.
+    pub(super) fn report(&self, context: &Context) {
+        let (mut round, mut error, mut snapshots) = (Some(self.round), None, Vec::new());
+        for (id, shard) in &self.shards {
+            let shard = shard.lock();
+            round = round.min(shard.round);
+            let overdue = shard
+                .unreadable
+                .as_ref()
+                .filter(|(since, _)| *since != self.round);
+            let own = (shard.backoff.error()).or_else(|| overdue.map(|(_, error)| error.as_str()));
+            error = error.or_else(|| own.map(str::to_owned));
+            snapshots.extend(
+                shard
+                    .stored
+                    .and_then(|it| it.version)
+                    .map(|version| (*id, version)),
+            );
+        }
+        let snapshots = snapshots.into_iter().collect_btree();
+        let mut facts = context.remote.facts.lock();
+        facts.offsets_round = facts.offsets_round.max(round);
+        facts.offsets_error = error;
+        if facts.snapshots != snapshots {
+            facts.snapshots = snapshots;
+            drop(facts);
+            context.on_index_changed();
+        }
+    }
+}
+
+impl Write {
+    pub(super) async fn run(self, context: &Context) {
+        let (shard, round) = (Arc::clone(&self.shard), self.round);
+        let written = context.requests.run(self.write(context)).await;
+        let mut shard = shard.lock();
+        // A write that fails may have stored the object.
+        shard.stored = shard.backoff.note(context.now(), written);
+        shard.round = shard.stored.map(|_| round).or(shard.round);
+        shard.is_writing = false;
+    }
+
+    async fn write(self, context: &Context) -> Result<Stored, ArchiveError> {
+        let (folder, digest) = (Folder::Groups(self.id), digest(&self.groups));
+        let (known, epoch) = {
+            let shard = self.shard.lock();
+            (shard.stored, shard.epoch)
+        };
+        let before = match known {
+            Some(stored) => stored,
+            None => newest(context, folder).await?,
+        };
+        if digest == before.digest {
+            return Ok(before);
+        }
+        let (previous, groups) = (before.version, self.groups);
+        let mut version = context.next_version(previous, epoch);
+        // The coordinator's state counts even if a recovery has lowered the leader epoch.
+        version.epoch = version
+            .epoch
+            .max(previous.map_or(0, |previous| previous.epoch));
+        version.time = self.time;
+        (context
+            .archive
+            .put(folder, version, &Snapshot { previous, groups }))
+        .await?;
+        let version = Some(version);
+        Ok(Stored { version, digest })
+    }
+}
+
+async fn newest(context: &Context, folder: Folder) -> Result<Stored, ArchiveError> {
+    let version = context.archive.versions(folder).await?.pop_last();
+    let digest = match version {
+        None => digest(&[]),
+        Some(version) => match context.archive.get::<Snapshot>(folder, version).await {
+            Err(error) if matches!(error.cause, Cause::Corrupt(_)) => 0,
+            read => digest(&read?.groups),
+        },
+    };
+    Ok(Stored { version, digest })
+}

@@ -1,0 +1,293 @@
+//! Reads for consumers, from the log or from the store. A read never waits for the store: it starts a load, which
+//! wakes the parked fetches.
+//!
+//! Keeps I20: evicted records and their aborted transactions come from one verified chunk, and whatever cannot be
+//! read is a retriable error. Absent: which parts are kept (`chronik-remote`: `cache`).
+
+mod lists;
+mod load;
+mod search;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_io::sync::Mutex;
+use chronik_log::AbortedTransaction;
+use chronik_protocol::BatchIter;
+use chronik_remote::{
+    Cache, ChunkIndex, Lookup, PARTS_AHEAD, PartKey, Place, READ_STALLS_AFTER, ReadProblem,
+    ReadProblems, Stream,
+};
+use chronik_types::{ErrorCode, Instant, IsolationLevel, Offset};
+use tokio::sync::Semaphore;
+
+use self::lists::Lists;
+pub(crate) use self::search::search_deadline;
+use super::Remote;
+use super::jobs::Jobs;
+use super::lane::{Lane, Limits};
+use crate::replica::partition::{Partition, Positions, ReadRequest, Records};
+use crate::resources::pace::Pace;
+
+/// After this long without a response from the store, readers get errors.
+const RESPONSE_MAX: Duration = Duration::from_secs(10);
+const LOADS: Limits = Limits {
+    active: 64,
+    stalled: 448,
+};
+const SEARCHES: Limits = Limits {
+    active: 64,
+    stalled: 384,
+};
+
+/// What the partitions of a node share to read evicted records.
+pub(super) struct Reader {
+    cache: Mutex<Cache<Loaded>>,
+    lists: Lists,
+    loads: Lane,
+    searches: Lane,
+    /// Limits the searches of each partition that has one.
+    searching: Mutex<BTreeMap<Place, Arc<Semaphore>>>,
+    /// `remote.log.manager.fetch.max.bytes.per.second`. Loads also get their memory in the order of its turns.
+    pub(super) pace: Pace,
+    problems: Mutex<ReadProblems>,
+}
+
+/// Verified batches. The first may begin before the part's offset.
+#[derive(Clone)]
+struct Loaded {
+    batches: Bytes,
+    index: Arc<ChunkIndex>,
+}
+
+/// What a consumer gets from one partition.
+pub(crate) struct Read {
+    pub(crate) records: Records,
+    /// Among the records; empty for `read_uncommitted`.
+    pub(crate) aborted: Vec<AbortedTransaction>,
+    /// The records are being loaded. A fetch that has others should still wait for them until this time.
+    pub(crate) awaited_until: Option<Instant>,
+}
+
+impl Read {
+    const fn nothing(awaited_until: Option<Instant>) -> Self {
+        Self {
+            records: Records::Copied(Bytes::new()),
+            aborted: Vec::new(),
+            awaited_until,
+        }
+    }
+}
+
+impl Reader {
+    /// `pool` is the memory for records, in bytes.
+    pub(super) fn new(pool: u64) -> Self {
+        Self {
+            cache: Mutex::new(Cache::new(pool)),
+            lists: Lists::default(),
+            loads: Lane::new(LOADS, READ_STALLS_AFTER),
+            searches: Lane::new(SEARCHES, READ_STALLS_AFTER),
+            searching: Mutex::default(),
+            pace: Pace::default(),
+            problems: Mutex::default(),
+        }
+    }
+
+    pub(super) fn cached_bytes(&self) -> u64 {
+        self.cache.lock().used()
+    }
+
+    /// Why evicted records cannot be read now.
+    pub(super) fn error(&self) -> Option<String> {
+        match self.problems.lock().first()? {
+            (text, 1) => Some(text.to_owned()),
+            (text, count) => Some(format!("{text} (one of {count} partitions)")),
+        }
+    }
+}
+
+/// The batches of a part that a request gets, and whether the part has no more below `upto`.
+fn select(batches: &Bytes, request: ReadRequest, upto: Offset) -> (Bytes, bool) {
+    let headers = BatchIter::new(batches).map_while(Result::ok);
+    let wanted = headers
+        .skip_while(|(_, header)| header.next_offset() <= request.from.get())
+        .take_while(|(_, header)| header.base_offset < upto.get());
+    let mut taken = 0..0;
+    for (at, header) in wanted {
+        let start = if taken.is_empty() { at } else { taken.start };
+        let is_forced = taken.is_empty() && request.at_least_one;
+        if at + header.size() - start > request.max_bytes && !is_forced {
+            return (batches.slice(taken), false);
+        }
+        taken = start..at + header.size();
+    }
+    (batches.slice(taken), true)
+}
+
+impl Remote {
+    /// Reads committed batches, up to the high watermark or the last stable offset in `positions`.
+    pub(crate) async fn read(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        mut request: ReadRequest,
+        positions: Positions,
+    ) -> Result<Read, ErrorCode> {
+        if let Some(read) = self.read_evicted(partition, &mut request, positions)? {
+            return Ok(read);
+        }
+        let (node, from) = (&self.node, request.from);
+        let mut records = partition.read(request, positions, &node.cold_reads).await?;
+        // A copy stays in memory until the client has read it, and a file region does not.
+        if !request.is_copied && node.budgets.replies.used() > node.budgets.replies.total() / 2 {
+            records = partition.prefer_zero_copy(records, from..positions.end(request.isolation));
+        }
+        let (records, aborted) = match request.isolation {
+            IsolationLevel::ReadUncommitted => (records, Vec::new()),
+            IsolationLevel::ReadCommitted => {
+                partition.with_aborted(records, from, positions).await?
+            }
+        };
+        Ok(Read {
+            records,
+            aborted,
+            awaited_until: None,
+        })
+    }
+
+    /// Serves a read that begins below the log's start. All evicted records are stable. `None` if the log decides,
+    /// perhaps from a later offset on.
+    fn read_evicted(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        request: &mut ReadRequest,
+        positions: Positions,
+    ) -> Result<Option<Read>, ErrorCode> {
+        let (reader, place) = (&self.reader, partition.key());
+        while positions.is_evicted(request.from) {
+            let since = partition
+                .led_since()
+                .ok_or(ErrorCode::NotLeaderOrFollower)?;
+            if request.max_bytes == 0 && !request.at_least_one {
+                return Ok(Some(Read::nothing(None)));
+            }
+            if let Err(problem) = self.archive_for(request.from) {
+                self.note_problem(partition, problem);
+                return Err(ErrorCode::KafkaStorageError);
+            }
+            let wanted = PartKey {
+                stream: Stream { place, since },
+                offset: request.from,
+            };
+            // The other partitions of a fetch do not wait for one that is known to fail.
+            let pending = |until: Option<Instant>| {
+                Ok(Some(Read::nothing(
+                    until.filter(|_| !reader.problems.lock().has(place)),
+                )))
+            };
+            let found = reader
+                .cache
+                .lock()
+                .look_up(wanted, self.node.env.clock.now());
+            let (key, loaded, part_end) = match found {
+                Lookup::Ready(key, loaded, end) => (key, loaded, end),
+                Lookup::Pending(until) => return pending(until),
+                Lookup::Failed => return Err(ErrorCode::KafkaStorageError),
+                Lookup::Begun(until) => {
+                    self.spawn_load(partition, wanted, 0);
+                    return pending(Some(until));
+                }
+            };
+            let upto = part_end.min(positions.log_start);
+            let (mut batches, is_finished) = select(&loaded.batches, *request, upto);
+            let selected = batches.len();
+            let aborted = match request.isolation {
+                IsolationLevel::ReadCommitted => loaded.index.aborted().list_for(&mut batches),
+                IsolationLevel::ReadUncommitted => Vec::new(),
+            };
+            if (reader.cache.lock()).on_read(key, is_finished && batches.len() == selected) {
+                self.read_ahead(partition, key.at(part_end), PARTS_AHEAD);
+            }
+            if !batches.is_empty() || !is_finished {
+                let aborted = aborted.into_iter().map(|listed| AbortedTransaction {
+                    producer_id: listed.producer_id,
+                    first_offset: listed.first_offset,
+                    last_offset: listed.last_offset,
+                    last_stable_offset: listed.first_offset,
+                });
+                return Ok(Some(Read {
+                    // A slice would keep the whole part in memory, outside the pool.
+                    records: Records::Copied(Bytes::copy_from_slice(&batches)),
+                    aborted: aborted.collect(),
+                    awaited_until: None,
+                }));
+            }
+            // The offsets up to there have no records, as after an import of a compacted topic.
+            request.from = upto;
+        }
+        Ok(None)
+    }
+
+    fn note_problem(&self, partition: &Partition, problem: ReadProblem) {
+        let (problem, now) = (named(partition, problem), self.node.env.clock.now());
+        let error = problem.text.clone();
+        if self
+            .reader
+            .problems
+            .lock()
+            .note(now, partition.key(), problem)
+        {
+            tracing::error!(event = "remote_read_failed", %error, "cannot read records that have left the disks; their consumers wait");
+        }
+    }
+
+    /// Raises an alert for an evicted record.
+    pub(super) fn note_lost(&self, partition: &Partition, offset: Offset) {
+        let problem = ReadProblem {
+            offset: offset.max(partition.known_start().unwrap_or_default()),
+            bytes: 0,
+            is_damage: true,
+            text: format!("the object with offset {offset} is missing or corrupt"),
+        };
+        self.note_problem(partition, problem);
+    }
+
+    /// Frees unused parts, and repeats the reads that have failed.
+    pub(super) fn maintain_reader<'a>(&'a self, jobs: &Jobs<'a>) {
+        let (reader, now) = (&self.reader, self.node.env.clock.now());
+        reader.cache.lock().expire(now);
+        (reader.searching.lock()).retain(|_, turns| Arc::strong_count(turns) > 1);
+        let partition = |(topic, id): Place| self.node.replicas.get(topic, id).ok();
+        let mut problems = reader.problems.lock();
+        problems.retain(|place, offset| {
+            let positions = partition(place).and_then(|partition| partition.positions(None).ok());
+            positions.is_some_and(|positions| positions.is_evicted(offset))
+        });
+        for (place, problem) in problems.begin_checks(now) {
+            let partition = partition(place);
+            jobs.start(async move {
+                let result = match &partition {
+                    Some(partition) => {
+                        let result = reader.loads.run(self.read_again(partition, &problem)).await;
+                        result.map_err(|problem| named(partition, problem))
+                    }
+                    None => Ok(()),
+                };
+                (reader.problems.lock()).on_checked(
+                    self.node.env.clock.now(),
+                    place,
+                    &problem,
+                    result,
+                );
+            });
+        }
+    }
+}
+
+fn named(partition: &Partition, problem: ReadProblem) -> ReadProblem {
+    ReadProblem {
+        text: format!("{}: {}", partition.name(), problem.text),
+        ..problem
+    }
+}

@@ -1,0 +1,71 @@
+//! Finds out in each round whether the store was emptied or replaced, or has lost a topic's objects.
+
+use std::time::Duration;
+
+use chronik_remote::{ArchiveError, Backoff, StoreIds};
+
+use super::context::Context;
+use super::jobs::hedged;
+
+/// Nodes that start together each create an id, so a new one is read again after this time.
+const SETTLE_MAX: Duration = Duration::from_secs(1);
+
+/// Runs until it is aborted. Nothing is uploaded before its first success.
+pub(super) async fn run(context: &Context) {
+    let (mut ticks, facts) = (context.subscribe(), &context.remote.facts);
+    let (mut backoff, mut checked) = (Backoff::for_interval(context.settings.interval), None);
+    loop {
+        let tick = ticks.next().await;
+        if checked == Some(tick) || backoff.is_paused(context.now()) {
+            continue;
+        }
+        let result = Box::pin(check(context)).await;
+        checked = backoff.note(context.now(), result).map(|()| tick);
+        let mut facts = facts.lock();
+        facts.store_error = backoff.error().map(str::to_owned);
+        if checked.is_some() && facts.store_changes == tick.store_changes {
+            facts.checked_round = Some(tick.round);
+        }
+    }
+}
+
+async fn check(context: &Context) -> Result<(), ArchiveError> {
+    let (archive, remote) = (&context.archive, &context.remote);
+    let read_ids = || hedged(|| archive.ensure_id(context.node.env.rng.uuid()));
+    let mut stored = remote.all_led();
+    stored.retain(|led| led.lock().upload.has_manifest());
+    let (mut ids, topics) = tokio::try_join!(biased; read_ids(), hedged(|| archive.topics()))?;
+    let known = remote.facts.lock().store_id;
+    if known.is_some_and(|id| ids.check(id).is_ok()) {
+        // An idle partition would not notice that its topic's objects were removed.
+        stored.retain(|led| !topics.contains(&led.place().0.get()));
+        stored
+            .iter()
+            .for_each(|led| led.lock().upload.forget_store());
+    } else {
+        // Tiered partitions stop at once.
+        remote.facts.lock().store_ids = ids;
+        tokio::time::sleep(context.settings.interval.min(SETTLE_MAX)).await;
+        ids = read_ids().await?;
+        if known.is_some() {
+            forget_store(context, &ids);
+        }
+    }
+    let mut facts = remote.facts.lock();
+    (facts.store_id, facts.store_ids) = (ids.least(), ids);
+    Ok(())
+}
+
+fn forget_store(context: &Context, ids: &StoreIds) {
+    tracing::warn!(event = "remote_store_changed", store_id = %ids.least().unwrap_or_default(), "the backup's store has another id; uploading what it lacks");
+    for led in context.remote.all_led() {
+        let mut machines = led.lock();
+        machines.upload.forget_store();
+        machines.sweep.forget_store();
+    }
+    let mut facts = context.remote.facts.lock();
+    facts.store_changes += 1;
+    (facts.marked, facts.catalog) = (None, None);
+    facts.snapshots.clear();
+    facts.cataloged.clear();
+}

@@ -1,0 +1,129 @@
+//! On the controller: gives a topic with `remote.storage.enable=true` its store's id, after which it may evict.
+//!
+//! Keeps I20: every partition has a manifest by then, so one without any has lost it. And none is from an earlier
+//! time of tiering, whose records were deleted with its end.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::{
+    AlterConfigOp, ConfigAlteration, ConfigResource, ControllerRequest, IncrementalAlterConfigs,
+    TopicImage, tiering,
+};
+use chronik_io::sync::Mutex;
+use chronik_remote::Backoff;
+use chronik_types::{CollectBTree, TopicId, Uuid};
+use futures_util::future::join_all;
+
+use super::context::Context;
+use super::jobs::Jobs;
+
+/// Of one topic.
+const READS_AT_ONCE: usize = 16;
+const PAUSE_MAX: Duration = Duration::from_secs(4);
+const SUBMIT_TIMEOUT_MS: i32 = 10_000;
+
+/// A topic that waits for its mark.
+struct Unmarked {
+    /// How many of its partitions in a row are ready.
+    ready: usize,
+    is_checking: bool,
+    backoff: Backoff,
+}
+
+/// Runs until it is aborted. The uploads report a store that fails.
+pub(super) async fn run(context: &Context) {
+    let (mut ticks, mut jobs) = (context.subscribe(), Jobs::default());
+    let (mut unmarked, mut applied) = (BTreeMap::<TopicId, Arc<Mutex<Unmarked>>>::new(), None);
+    loop {
+        jobs.run_during(ticks.next()).await;
+        let (image, store) = (context.node.image(), context.remote.facts.lock().store_id);
+        let Some(store) = store.filter(|_| context.is_controller()) else {
+            (unmarked, applied) = (BTreeMap::new(), None);
+            continue;
+        };
+        if std::mem::replace(&mut applied, image.applied()) != image.applied() {
+            let topics = image.topics().filter(|topic| {
+                image.has_tiering(&topic.name) && image.tiering_store(&topic.name).is_none()
+            });
+            let new = || {
+                Arc::new(Mutex::new(Unmarked {
+                    ready: 0,
+                    is_checking: false,
+                    backoff: Backoff::new(
+                        context.settings.tick(),
+                        PAUSE_MAX.min(context.settings.interval),
+                    ),
+                }))
+            };
+            let topics =
+                topics.map(|topic| (topic.id, unmarked.remove(&topic.id).unwrap_or_else(new)));
+            unmarked = topics.collect_btree();
+        }
+        for (id, topic) in &unmarked {
+            let mut state = topic.lock();
+            if !state.is_checking && !state.backoff.is_paused(context.now()) {
+                state.is_checking = true;
+                jobs.start(check(context, *id, Arc::clone(topic), store));
+            }
+        }
+    }
+}
+
+async fn check(context: &Context, id: TopicId, state: Arc<Mutex<Unmarked>>, store: Uuid) {
+    let (image, mut ready) = (context.node.image(), state.lock().ready);
+    if let Some(topic) = image.topic_by_id(id) {
+        ready += context
+            .requests
+            .run(count_ready(context, topic, ready))
+            .await;
+        // The loop has dropped the state if tiering was turned off meanwhile.
+        if ready == topic.partition_count() && Arc::strong_count(&state) > 1 {
+            mark(context, topic, store).await;
+        }
+    }
+    let mut state = state.lock();
+    if std::mem::replace(&mut state.ready, ready) < ready {
+        state.backoff.on_success();
+    }
+    state.backoff.on_failure(context.now(), "");
+    state.is_checking = false;
+}
+
+/// How many partitions in a row are ready, after the first `skipped`.
+async fn count_ready(context: &Context, topic: &TopicImage, skipped: usize) -> usize {
+    let ids: Vec<_> = topic.partitions().skip(skipped).map(|(id, _)| id).collect();
+    let mut count = 0;
+    // No read is dropped, because the slot stands for them.
+    for ids in ids.chunks(READS_AT_ONCE) {
+        let reads = ids
+            .iter()
+            .map(|id| context.archive.newest_manifest((topic.id, *id)));
+        for read in join_all(reads.collect::<Vec<_>>()).await {
+            match read {
+                Ok(Some(manifest)) if !manifest.may_have_evicted => count += 1,
+                Ok(_) | Err(_) => return count,
+            }
+        }
+    }
+    count
+}
+
+/// The next check repeats a change that has failed.
+async fn mark(context: &Context, topic: &TopicImage, store: Uuid) {
+    // The change names the topic, which may have been deleted and created again meanwhile.
+    if context.node.image().topic_by_id(topic.id).is_none() {
+        return;
+    }
+    let set = AlterConfigOp::Set(Some(store.to_string()));
+    let request = ControllerRequest::IncrementalAlterConfigs(IncrementalAlterConfigs {
+        resources: vec![ConfigAlteration {
+            resource: ConfigResource::Topic(topic.name.clone()),
+            ops: vec![(tiering::STORE.to_owned(), set)],
+            replace: false,
+        }],
+        validate_only: false,
+    });
+    let _ = Box::pin(context.node.submit(request, SUBMIT_TIMEOUT_MS)).await;
+}

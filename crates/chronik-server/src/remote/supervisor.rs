@@ -1,0 +1,206 @@
+//! The task of a node with a store: begins the rounds, checks the partitions, and starts the jobs that are due.
+//!
+//! Between rounds, a check finds full chunks while they are in the page cache, the partitions of a new leader, and
+//! records to evict. Keeps: its own loop never waits for the store.
+
+use std::sync::Arc;
+
+use chronik_remote::{Horizon, Round};
+use chronik_settings::broker::BrokerSettings;
+use chronik_types::{ChronikVersion, CollectBTree};
+
+use super::context::{Context, Tick};
+use super::jobs::Jobs;
+use super::led::Led;
+use super::offsets::OffsetsWriter;
+use super::{Remote, catalog, eviction, index, store_check, store_marks, sweep, upload};
+
+/// Runs until it is aborted.
+pub(crate) async fn run(remote: Arc<Remote>) {
+    let node = &remote.node;
+    let mut images = node.image.clone();
+    let ready = images.wait_for(|image| {
+        node.replicas.broker_epoch(image).is_some() && image.has_level(ChronikVersion::Backup)
+    });
+    if ready.await.is_err() {
+        return;
+    }
+    let (Some(store), Some(archive)) = (&remote.store, remote.archive()) else {
+        return;
+    };
+    let context = &Context::new(Arc::clone(&remote), archive.clone());
+    remote.facts.lock().started = Some(context.wall());
+    tracing::info!(event = "remote_backup_started", url = %store.url, "backing up topics and group offsets");
+    tokio::join!(
+        biased;
+        Box::pin(store_check::run(context)),
+        Box::pin(catalog::run(context)),
+        Box::pin(index::run(context)),
+        Box::pin(store_marks::run(context)),
+        Box::pin(sweep::run(context)),
+        Box::pin(eviction::pressure::run(context)),
+        Box::pin(supervise(context)),
+    );
+}
+
+async fn supervise(context: &Context) {
+    let (remote, settings) = (&context.remote, context.settings);
+    let (mut jobs, mut offsets) = (Jobs::default(), OffsetsWriter::default());
+    let (mut tick, mut reported) = (Tick::default(), Reported::default());
+    loop {
+        follow_settings(context);
+        remote.maintain_reader(&jobs);
+        let (has_id, store_changes) = {
+            let facts = remote.facts.lock();
+            (facts.store_id.is_some(), facts.store_changes)
+        };
+        if std::mem::replace(&mut tick.store_changes, store_changes) != store_changes {
+            offsets = OffsetsWriter::default();
+            context.rounds.lock().restart();
+        }
+        if has_id {
+            let (began, wall) = (context.now(), context.wall());
+            let is_round = context.rounds.lock().begin(wall);
+            if is_round {
+                tick.round = wall;
+                context.ticks.send_replace(tick);
+            }
+            for write in jobs.run_during(offsets.read_due(context, tick.round)).await {
+                jobs.start(write.run(context));
+            }
+            if is_round {
+                let clock = &context.node.env.clock;
+                jobs.run_during(clock.sleep_until(began + settings.margin()))
+                    .await;
+                let (began, sampled) = (wall, context.wall());
+                (context.rounds.lock()).on_sampled(context.now(), Round { began, sampled });
+            }
+            check_partitions(context, &jobs, is_round);
+            offsets.report(context);
+        }
+        context.ticks.send_replace(tick);
+        reported.log_changes(remote);
+        let until_round = context.rounds.lock().until_next(context.wall());
+        jobs.run_during(tokio::time::sleep(settings.tick().min(until_round)))
+            .await;
+    }
+}
+
+fn follow_settings(context: &Context) {
+    let (config, image) = (&context.node.config, &*context.node.image());
+    let [uploads, downloads] = BrokerSettings { image, config }.tiering_rates();
+    context.pace.set_rate(uploads);
+    context.remote.reader.pace.set_rate(downloads);
+    let is_swept = context.horizon().is_some();
+    context.remote.facts.lock().is_swept = is_swept;
+}
+
+/// Follows the partitions that this node leads.
+fn follow_leaders(context: &Context) -> Vec<Arc<Led>> {
+    let known = context.remote.led.lock().clone();
+    let led = context
+        .node
+        .replicas
+        .all()
+        .into_iter()
+        .filter_map(|partition| {
+            let since = partition.led_since()?;
+            let is_same =
+                |led: &&Arc<Led>| Arc::ptr_eq(&led.partition, &partition) && led.since == since;
+            match known.get(&partition.key()).filter(is_same) {
+                // Two uploads of one leader must not run at the same time, also if the topic opts out and in again.
+                Some(led) if partition.is_backed_up() || led.lock().upload.is_running() => {
+                    Some(Arc::clone(led))
+                }
+                Some(_) => None,
+                None => Led::new(context, partition).map(Arc::new),
+            }
+        });
+    let led: Vec<_> = led.collect();
+    *context.remote.led.lock() =
+        (led.iter().map(|led| (led.place(), Arc::clone(led)))).collect_btree();
+    led
+}
+
+fn check_partitions<'a>(context: &'a Context, jobs: &Jobs<'a>, is_round: bool) {
+    let (horizon, scanned) = (sweep::marked_horizon(context), context.wall());
+    let (mut refused, mut evictions) = (Vec::new(), Vec::new());
+    for led in follow_leaders(context) {
+        led.update(context, |machines, view| {
+            machines.upload.observe(view, is_round);
+            let check = eviction::next_check(context, &led, machines, view);
+            evictions.extend(check.map(|check| (Arc::clone(&led), check)));
+            match machines.upload.awaits_retry(view.now) {
+                Some(failures) => refused.push((failures, Arc::clone(&led))),
+                None => upload::start_main(context, jobs, &led, machines, view),
+            }
+            upload::start_replacement(context, jobs, &led, machines, view);
+            let is_due = |horizon: &Horizon| {
+                (machines.sweep).begin(&machines.upload, view.now, horizon.time)
+            };
+            if let Some(horizon) = horizon.filter(is_due) {
+                jobs.start(sweep::partition(context, Arc::clone(&led), horizon));
+            }
+        });
+    }
+    // The partitions take turns to test a store that refuses every write.
+    refused.sort_by_key(|(failures, _)| *failures);
+    for (_, led) in refused {
+        if context
+            .gate
+            .lock()
+            .admit_retry(context.now(), context.stored())
+        {
+            led.update(context, |machines, view| {
+                upload::start_main(context, jobs, &led, machines, view);
+            });
+        }
+    }
+    if !evictions.is_empty() {
+        jobs.start(eviction::run(context, evictions));
+    }
+    context.remote.facts.lock().scanned = Some(scanned);
+}
+
+/// Which failures have been logged, and have not ended yet.
+#[derive(Default)]
+struct Reported {
+    upload: bool,
+    eviction: bool,
+    sweep: bool,
+}
+
+impl Reported {
+    fn log_changes(&mut self, remote: &Remote) {
+        let errors = remote.errors();
+        match (
+            std::mem::replace(&mut self.upload, errors.upload.is_some()),
+            errors.upload,
+        ) {
+            (false, Some(error)) => {
+                tracing::warn!(event = "remote_upload_failed", %error, "cannot upload to the backup; retrying");
+            }
+            (true, None) => {
+                tracing::info!(
+                    event = "remote_upload_recovered",
+                    "uploads to the backup succeed again"
+                );
+            }
+            (false, None) | (true, Some(_)) => {}
+        }
+        if !std::mem::replace(&mut self.eviction, errors.eviction.is_some()) {
+            errors
+                .eviction
+                .as_deref()
+                .into_iter()
+                .for_each(eviction::log_failure);
+        }
+        if !std::mem::replace(&mut self.sweep, errors.sweep.is_some()) {
+            errors
+                .sweep
+                .as_deref()
+                .into_iter()
+                .for_each(sweep::log_failure);
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Deletes what has left the restore window: each leader in its partitions, the controller everything else.
+//!
+//! Absent: when a partition is swept, and what its leader may delete (`chronik-remote`: `sweep/schedule.rs`).
+
+use std::future::ready;
+use std::sync::Arc;
+
+use chronik_remote::{
+    ArchiveError, Backoff, Horizon, Sweep, SweepDecision, SweepEnd, repeated_error, sweep_backoff,
+};
+use chronik_types::{Instant, Timestamp, TopicId};
+use futures_util::{StreamExt, stream};
+
+use super::context::Context;
+use super::led::Led;
+use crate::metadata::quorum::UNHEARD_MAX;
+
+/// Only one partition with more objects is swept at a time. Its listing takes 16 bytes for each.
+const LARGE_OBJECTS: usize = 16 << 10;
+const TOPICS_AT_ONCE: usize = 4;
+/// Of each deleted topic.
+const PARTITIONS_AT_ONCE: usize = 4;
+
+pub(super) fn log_failure(error: &str) {
+    tracing::warn!(event = "remote_sweep_failed", %error, "cannot delete expired objects from the backup; retrying");
+}
+
+/// The horizon by which this node may delete now: its mark is stored.
+pub(super) fn marked_horizon(context: &Context) -> Option<Horizon> {
+    let (horizon, time) = (context.horizon()?, context.remote.facts.lock().marked?);
+    (time <= horizon.time).then_some(Horizon { time, ..horizon })
+}
+
+/// Work that is done once for each horizon, and at most once in each interval.
+struct PerHorizon {
+    /// The last horizon, and the number of changes of the store until then.
+    done: Option<(Timestamp, u64)>,
+    not_before: Instant,
+    backoff: Backoff,
+}
+
+impl PerHorizon {
+    fn new(context: &Context) -> Self {
+        Self {
+            done: None,
+            not_before: context.now() + context.settings.interval,
+            backoff: sweep_backoff(context.settings.interval),
+        }
+    }
+
+    /// Returns whether the work was due, and has succeeded.
+    async fn run_if_due(
+        &mut self,
+        context: &Context,
+        due: (Timestamp, u64),
+        work: impl Future<Output = Result<(), ArchiveError>>,
+    ) -> bool {
+        let now = context.now();
+        if self.done == Some(due) || now < self.not_before || self.backoff.is_paused(now) {
+            return false;
+        }
+        self.not_before = now + context.settings.interval;
+        let result = Box::pin(work).await;
+        self.done = self.backoff.note(context.now(), result).map(|()| due);
+        self.done.is_some()
+    }
+
+    fn error(&self) -> Option<String> {
+        repeated_error(&self.backoff).map(str::to_owned)
+    }
+}
+
+/// Stores the marks, and on the controller deletes what belongs to no partition. Runs until it is aborted.
+pub(super) async fn run(context: &Context) {
+    tokio::join!(biased; mark(context), sweep_cluster(context));
+}
+
+async fn mark(context: &Context) {
+    let (mut ticks, mut marks) = (context.subscribe(), PerHorizon::new(context));
+    loop {
+        let tick = ticks.next().await;
+        let horizon = context.horizon();
+        if let Some(horizon) = horizon {
+            let put = async { context.archive.mark(horizon.time, context.suffix()).await };
+            if marks
+                .run_if_due(context, (horizon.time, tick.store_changes), put)
+                .await
+            {
+                let mut facts = context.remote.facts.lock();
+                facts.marked = (facts.store_changes == tick.store_changes).then_some(horizon.time);
+            }
+        }
+        context.remote.facts.lock().mark_error = horizon.and_then(|_| marks.error());
+    }
+}
+
+async fn sweep_cluster(context: &Context) {
+    let (mut ticks, mut sweeps) = (context.subscribe(), PerHorizon::new(context));
+    loop {
+        let tick = ticks.next().await;
+        let horizon = marked_horizon(context).filter(|_| context.is_controller());
+        if let Some(horizon) = horizon {
+            let sweep = &Sweep::after_mark(&context.archive, horizon);
+            let work = async {
+                let versions = sweep.delete_versions(context.suffix());
+                let (versions, topics) =
+                    tokio::join!(biased; versions, delete_topics(context, sweep));
+                versions.and(topics)
+            };
+            sweeps
+                .run_if_due(context, (horizon.time, tick.store_changes), work)
+                .await;
+        }
+        context.remote.facts.lock().sweep_error = horizon.and_then(|_| sweeps.error());
+    }
+}
+
+/// One that fails does not stop the others.
+async fn all<F: Future<Output = Result<(), ArchiveError>>>(
+    work: Vec<F>,
+    at_once: usize,
+) -> Result<(), ArchiveError> {
+    let results = stream::iter(work).buffer_unordered(at_once);
+    results
+        .fold(Ok(()), |first, result| ready(first.and(result)))
+        .await
+}
+
+async fn delete_topics(context: &Context, sweep: &Sweep) -> Result<(), ArchiveError> {
+    let mut topics = sweep.expired_topics().await?;
+    // A rollback of the nodes' disks may have brought it back.
+    topics.retain(|topic| context.node.image().topic_by_id(*topic).is_none());
+    let deletions = topics
+        .into_iter()
+        .map(|topic| delete_topic(context, sweep, topic));
+    all(deletions.collect(), TOPICS_AT_ONCE).await
+}
+
+async fn delete_topic(
+    context: &Context,
+    sweep: &Sweep,
+    topic: TopicId,
+) -> Result<(), ArchiveError> {
+    let partitions = context.archive.partitions(topic).await?.into_iter();
+    let deletions = partitions.map(|id| Box::pin(sweep.delete_partition((topic, id))));
+    all(deletions.collect(), PARTITIONS_AT_ONCE).await
+}
+
+/// Sweeps a partition whose schedule has begun a sweep.
+pub(super) async fn partition(context: &Context, led: Arc<Led>, horizon: Horizon) {
+    let end = Box::pin(examine_and_delete(context, &led, horizon)).await;
+    let end = end.map_err(|error| error.to_string());
+    led.lock().sweep.on_ended(context.now(), end);
+}
+
+async fn examine_and_delete(
+    context: &Context,
+    led: &Led,
+    horizon: Horizon,
+) -> Result<SweepEnd, ArchiveError> {
+    let (node, place) = (&context.node, led.place());
+    let objects = led.lock().upload.objects();
+    let _large = match objects > LARGE_OBJECTS {
+        true => context.large_sweep.acquire().await.ok(),
+        false => None,
+    };
+    let slot = context.sweeps.enter(1).await;
+    // The window may have become longer while it waited.
+    let Some(present) = marked_horizon(context).filter(|present| present.time >= horizon.time)
+    else {
+        return Ok(SweepEnd::Postponed);
+    };
+    let sweep = Sweep::after_mark(&context.archive, present);
+    let examined = slot.hold(async {
+        let mut listing = sweep.list(place, objects).await?;
+        let (claim, claimed) = (led.lock().upload.claim(), context.now());
+        if led.partition.store().is_some() {
+            listing.evicted_end = led.partition.log_offsets().log_start;
+        }
+        let found = sweep.examine(listing, &claim).await?;
+        Ok::<_, ArchiveError>((found, claim, claimed))
+    });
+    let (found, claim, claimed) = examined.await?;
+    let epoch = || led.positions().map(|positions| positions.leader_epoch);
+    let done = SweepEnd::Done {
+        horizon: present.time,
+        next: found.next,
+    };
+    let decision = found.decide(&mut led.lock().upload, &claim, epoch());
+    match decision {
+        SweepDecision::Postpone => return Ok(SweepEnd::Postponed),
+        SweepDecision::Skip => return Ok(done),
+        SweepDecision::Delete => {}
+    }
+    if !found.garbage.is_empty() {
+        // A controller that is cut off still responds for this long.
+        node.env.clock.sleep_until(claimed + UNHEARD_MAX).await;
+        let is_confirmed = node.confirm_metadata().await;
+        if !found.may_delete(epoch().filter(|_| is_confirmed)) {
+            return Ok(SweepEnd::Postponed);
+        }
+    }
+    let deleted = async {
+        sweep.delete(place, &found.garbage).await?;
+        sweep.clean(place, false).await
+    };
+    context.sweeps.run(deleted).await?;
+    Ok(found.lost.map_or(done, |offset| {
+        context.remote.note_lost(&led.partition, offset);
+        SweepEnd::Lost
+    }))
+}

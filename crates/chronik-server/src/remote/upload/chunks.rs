@@ -1,0 +1,308 @@
+//! Stores chunks: new ones from the log, and merged ones from the store.
+
+use chronik_log::ReadError;
+use chronik_remote::{
+    Aborted, Cause, ChunkBuilder, ChunkPlan, Entry, Failure, Outcome, Sample, StoredChunks,
+};
+use chronik_types::Offset;
+use futures_util::{StreamExt, stream};
+use tokio::sync::SemaphorePermit;
+
+use super::{Job, failed, stable_end};
+use crate::remote::context::CHUNK_WEIGHT;
+use crate::remote::lane::Slot;
+use crate::replica::partition::Positions;
+
+/// A chunk is read in this many parts.
+const READS_PER_CHUNK: u64 = 16;
+/// A chunk of at most this weight counts as a small request.
+const SMALL_WEIGHT: u32 = 2;
+/// The full chunks of one partition that are on their way at a time.
+const CHUNKS_AT_ONCE: usize = 4;
+/// Under a rate limit a chunk has this many seconds' worth; only one while other partitions wait.
+const PACED_SECONDS: u64 = 8;
+
+/// The slot of one chunk, and its turn to read old records.
+struct Permits<'a> {
+    slot: Slot,
+    _backlog: Option<SemaphorePermit<'a>>,
+}
+
+/// A chunk that is read, and the offset after its batches.
+struct Read {
+    chunk: ChunkBuilder,
+    position: Offset,
+    slot: Slot,
+}
+
+/// Reads consecutive chunks.
+struct Source<'a> {
+    job: Job<'a>,
+    positions: Positions,
+    /// Of the next chunk. `upto` is set.
+    plan: ChunkPlan,
+    /// For the first chunk. Further ones are read only while slots are free.
+    permits: Option<Permits<'a>>,
+    further: usize,
+}
+
+impl<'a> Job<'a> {
+    fn weight(self, bytes: u64) -> u32 {
+        let weight = bytes.saturating_mul(CHUNK_WEIGHT.into());
+        let weight = weight.div_ceil(self.context.settings.sizes.chunk_bytes);
+        u32::try_from(weight).map_or(CHUNK_WEIGHT, |weight| weight.clamp(1, CHUNK_WEIGHT))
+    }
+
+    fn bytes_of(self, weight: u32) -> u64 {
+        self.context.settings.sizes.chunk_bytes * u64::from(weight) / u64::from(CHUNK_WEIGHT)
+    }
+
+    async fn permits(self, bytes: u64, is_backlog: bool) -> Permits<'a> {
+        let (context, weight) = (self.context, self.weight(bytes));
+        let (backlog, slot) = match (weight > SMALL_WEIGHT, is_backlog) {
+            (false, _) => (None, context.requests.enter(1).await),
+            (true, false) => (None, context.chunks.enter(weight).await),
+            (true, true) => {
+                let backlog = context.backlog_reads.acquire().await.ok();
+                (backlog, context.chunks.enter(weight).await)
+            }
+        };
+        Permits {
+            slot,
+            _backlog: backlog,
+        }
+    }
+
+    fn free_permits(self, is_backlog: bool) -> Option<Permits<'a>> {
+        let backlog = is_backlog.then(|| self.context.backlog_reads.try_acquire());
+        Some(Permits {
+            _backlog: backlog.transpose().ok()?,
+            slot: self.context.chunks.try_enter(CHUNK_WEIGHT)?,
+        })
+    }
+
+    /// The rate that the partition's uploads share, if it is tiered.
+    fn rate(self) -> Option<u64> {
+        (self.context.pace.rate()).filter(|_| self.led.partition.tiering().is_some())
+    }
+
+    /// About the size of the records that a plan covers.
+    fn pending_bytes(self, plan: &ChunkPlan) -> u64 {
+        let partition = &self.led.partition;
+        let upto = plan.upto.unwrap_or_else(|| partition.high_watermark());
+        partition.bytes_within(plan.from..upto).max(plan.bytes_min)
+    }
+
+    pub(super) async fn store_chunks(self, mut plan: ChunkPlan) -> Result<Outcome, Failure> {
+        let (context, pace) = (self.context, &self.context.pace);
+        if self.rate().is_none() {
+            return self
+                .read_and_store(plan, CHUNKS_AT_ONCE)
+                .await
+                .map(Outcome::Chunks);
+        }
+        let turn = self
+            .unless_overtaken(pace.turn(&context.node.env.clock))
+            .await?;
+        let seconds = if pace.has_waiters() { 1 } else { PACED_SECONDS };
+        let paced = self
+            .rate()
+            .map_or(u64::MAX, |rate| rate.saturating_mul(seconds));
+        plan.chunk_bytes = plan.chunk_bytes.min(paced.max(self.bytes_of(1)));
+        // The next turn need not wait for the read.
+        let estimate = self.pending_bytes(&plan).min(plan.chunk_bytes);
+        pace.spend(context.now(), estimate);
+        drop(turn);
+        let stored = self.read_and_store(plan, 1).await;
+        match &stored {
+            Ok(stored) => pace.correct(
+                estimate,
+                stored.chunks.iter().map(|chunk| chunk.bytes).sum(),
+            ),
+            Err(Failure::Refused(_)) => {}
+            Err(_) => pace.correct(estimate, 0),
+        }
+        stored.map(Outcome::Chunks)
+    }
+
+    async fn read_and_store(
+        self,
+        mut plan: ChunkPlan,
+        count: usize,
+    ) -> Result<StoredChunks, Failure> {
+        let context = self.context;
+        // The log may grow until the slot is free.
+        let expected = self.pending_bytes(&plan).saturating_mul(2);
+        plan.chunk_bytes = plan
+            .chunk_bytes
+            .min(expected.max(self.bytes_of(SMALL_WEIGHT)));
+        let permits = self.unless_overtaken(self.permits(plan.chunk_bytes, plan.is_backlog));
+        let permits = permits.await?;
+        if context.gate.lock().is_closed(context.stored()) {
+            plan.chunk_bytes = plan.chunk_bytes.min(context.settings.sizes.probe_bytes());
+        }
+        let (time, positions) = (context.wall(), self.led.positions());
+        let positions = positions.ok_or(Failure::Overtaken)?;
+        let upto = *plan.upto.get_or_insert_with(|| stable_end(positions));
+        let offset = positions.high_watermark;
+        let mut stored = StoredChunks {
+            chunks: Vec::new(),
+            position: plan.from,
+            is_at_end: false,
+            sample: positions.has_caught_up.then_some(Sample { time, offset }),
+        };
+        let source = Source {
+            job: self,
+            positions,
+            plan,
+            permits: Some(permits),
+            further: count - 1,
+        };
+        let puts = stream::unfold(source, Source::next).map(move |read| self.put(read));
+        let puts = puts.buffered(CHUNKS_AT_ONCE).boxed();
+        let puts: Vec<_> = puts.collect().await;
+        for put in puts {
+            match put {
+                Ok((chunk, position)) => {
+                    stored.chunks.extend(chunk);
+                    stored.position = position;
+                }
+                // The next step meets the failure again if it lasts.
+                Err(_) if !stored.chunks.is_empty() => break,
+                Err(failure) => return Err(failure),
+            }
+        }
+        stored.is_at_end = stored.position >= upto;
+        Ok(stored)
+    }
+
+    async fn put(self, read: Result<Read, Failure>) -> Result<(Option<Entry>, Offset), Failure> {
+        let Read {
+            chunk,
+            position,
+            mut slot,
+        } = read?;
+        if chunk.bytes() == 0 {
+            return Ok((None, position));
+        }
+        slot.shrink_to(self.weight(chunk.bytes()));
+        let entry = slot.hold(self.put_chunk(chunk)).await?;
+        Ok((Some(entry), position))
+    }
+
+    async fn put_chunk(self, chunk: ChunkBuilder) -> Result<Entry, Failure> {
+        // Once another node leads, the log may have been truncated during the read.
+        self.led.positions().ok_or(Failure::Overtaken)?;
+        self.protect(chunk.suffix());
+        let put = self.context.archive.put_chunk(self.led.place(), chunk);
+        put.await
+            .map_err(|error| Failure::Refused(error.to_string()))
+    }
+
+    /// The batches come from the store, because compaction may have changed the log since.
+    pub(super) async fn merge(self, run: Vec<Entry>, start: Offset) -> Result<Outcome, Failure> {
+        let (context, pace) = (self.context, &self.context.pace);
+        let bytes = run.iter().map(|chunk| chunk.bytes).sum();
+        if self.rate().is_some() {
+            // Under a rate limit, new records come first.
+            if pace.has_waiters() {
+                return Err(Failure::Overtaken);
+            }
+            let _turn = self
+                .unless_overtaken(pace.turn(&context.node.env.clock))
+                .await?;
+            pace.spend(context.now(), bytes);
+        }
+        let permits = self.unless_overtaken(self.permits(bytes, false)).await?;
+        let merge = async {
+            let merged = context
+                .archive
+                .merge(self.led.place(), &run, start, context.suffix());
+            match merged.await {
+                Ok(chunk) => self.put_chunk(chunk).await.map(Outcome::Stored),
+                Err((chunk, error)) => Err(match error.cause {
+                    Cause::Missing | Cause::Corrupt(_) => Failure::Damaged(chunk),
+                    Cause::Newer(_) | Cause::Store(_) => failed(error),
+                }),
+            }
+        };
+        permits.slot.hold(merge).await
+    }
+}
+
+impl Source<'_> {
+    async fn next(mut self) -> Option<(Result<Read, Failure>, Self)> {
+        let permits = match self.permits.take() {
+            Some(permits) => permits,
+            None => {
+                let full = self.job.context.settings.sizes.chunk_bytes;
+                self.further = self.further.checked_sub(1)?;
+                if self.plan.chunk_bytes < full || self.job.pending_bytes(&self.plan) < full {
+                    return None;
+                }
+                self.job.free_permits(self.plan.is_backlog)?
+            }
+        };
+        let read = Box::pin(self.read_chunk()).await.map(|chunk| Read {
+            chunk,
+            position: self.plan.from,
+            slot: permits.slot,
+        });
+        match &read {
+            Ok(read) => (self.plan.base, self.plan.bytes_min) = (read.chunk.end(), 0),
+            Err(_) => self.further = 0,
+        }
+        Some((read, self))
+    }
+
+    /// Reads until the chunk is full or the plan's end is reached, and advances the plan's position.
+    async fn read_chunk(&mut self) -> Result<ChunkBuilder, Failure> {
+        let (context, partition, plan) =
+            (self.job.context, &self.job.led.partition, &mut self.plan);
+        let (clock, throttle) = (&context.node.env.clock, &context.node.cold_reads);
+        let read_bytes =
+            (context.settings.sizes.chunk_bytes / READS_PER_CHUNK).min(plan.chunk_bytes);
+        let read_bytes = usize::try_from(read_bytes).unwrap_or(usize::MAX);
+        let upto = plan.upto.expect("it was set before the first read");
+        let mut chunk = ChunkBuilder::new(plan.base, context.suffix());
+        while plan.from < upto && chunk.bytes() < plan.chunk_bytes {
+            let turn = match plan.is_backlog {
+                true => throttle.turn(clock).await,
+                false => None,
+            };
+            let read = partition.read_for_follower(plan.from..upto, read_bytes, false);
+            let read = read.await.map_err(|error| match error {
+                ReadError::OutOfRange { .. } | ReadError::Closed => Failure::Overtaken,
+                ReadError::Corrupt { .. }
+                | ReadError::File(_)
+                | ReadError::UnknownOutcomes { .. } => Failure::Other(error.to_string()),
+            })?;
+            if turn.is_some() {
+                throttle.spend(clock.now(), read.batches.len());
+            }
+            drop(turn);
+            if read.batches.is_empty() {
+                // Compaction has removed the rest.
+                plan.from = upto;
+                break;
+            }
+            let outcomes = partition.copy_with_aborted(read.batches, plan.from, self.positions);
+            let (batches, aborted) = outcomes.await.map_err(|code| {
+                Failure::Other(format!(
+                    "cannot read the outcomes of its transactions ({code})"
+                ))
+            })?;
+            if batches.is_empty() {
+                return Err(Failure::Overtaken);
+            }
+            let aborted = aborted.into_iter().map(|transaction| Aborted {
+                first_offset: transaction.first_offset,
+                last_offset: transaction.last_offset,
+                producer_id: transaction.producer_id,
+            });
+            chunk.push(batches, aborted);
+            plan.from = read.next_offset;
+        }
+        Ok(chunk)
+    }
+}

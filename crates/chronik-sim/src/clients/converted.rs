@@ -1,0 +1,158 @@
+//! A topic that is compacted, then tiered, then compacted again, for as long as the `backup` scenario runs.
+//!
+//! I20: once a read has had neither a value nor its tombstone, no later read has the value.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_client::{
+    ClientError, ConfigChange, OffsetSpec, Producer, ProducerOptions, ProducerRecord,
+};
+use chronik_io::Rng;
+use chronik_types::{CollectBTree, IsolationLevel, Offset, PartitionId, Timestamp};
+use tokio::time::{Instant, sleep};
+
+use super::{Clients, read_all, tiering};
+use crate::machine::wall_millis;
+use crate::trouble::{coin, millis};
+
+pub(crate) const CONVERTED: &str = "converted";
+const PARTITION: PartitionId = PartitionId::new(0);
+const COMPACTED: [(&str, &str); 6] = [
+    ("cleanup.policy", "compact"),
+    ("remote.storage.enable", "false"),
+    ("remote.log.delete.on.disable", "true"),
+    ("segment.ms", "200"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+    ("delete.retention.ms", "50"),
+];
+const DELETED: (&str, &str) = ("cleanup.policy", "delete");
+
+/// The offsets of a value and of its tombstone.
+struct Erasure {
+    value: Offset,
+    tombstone: Offset,
+}
+
+#[derive(Default)]
+struct Model {
+    erasures: Vec<Erasure>,
+    /// The values that compaction has removed together with their tombstones.
+    gone: BTreeSet<Offset>,
+}
+
+impl Clients {
+    /// Returns once the topic has these settings. It or the feature level may still be missing.
+    pub(super) async fn alter(&self, topic: &str, configs: &[(&str, &str)]) {
+        let set = |(name, value): &(&str, &str)| ConfigChange::Set((*name).into(), (*value).into());
+        let changes: Vec<_> = configs.iter().map(set).collect();
+        while (self
+            .connect()
+            .await
+            .alter_topic_configs(topic, &changes)
+            .await)
+            .is_err()
+        {
+            sleep(Duration::from_millis(200)).await;
+        }
+    }
+
+    /// Never returns.
+    pub(super) async fn convert_repeatedly(&self) {
+        let (rng, mut model) = (self.rng(98), Model::default());
+        self.make_topic(CONVERTED, 1, &COMPACTED[..1]).await;
+        loop {
+            self.alter(CONVERTED, &COMPACTED).await;
+            self.use_for(millis(&rng, 2_000, 6_000), &rng, &mut model)
+                .await;
+            if coin(&rng) {
+                self.alter(CONVERTED, &[DELETED]).await;
+                self.use_for(millis(&rng, 0, 1_500), &rng, &mut model).await;
+            }
+            self.alter(CONVERTED, &[&tiering::EAGER[..], &[DELETED]].concat())
+                .await;
+            let gone = model.gone.len();
+            (self.recorder).note(format_args!(
+                "{CONVERTED} is tiered, with {gone} erased values"
+            ));
+            self.use_for(millis(&rng, 5_000, 12_000), &rng, &mut model)
+                .await;
+        }
+    }
+
+    async fn use_for(&self, time: Duration, rng: &Rng, model: &mut Model) {
+        let until = Instant::now() + time;
+        while Instant::now() < until {
+            let used = async {
+                model.erasures.extend(self.erase_one(rng).await?);
+                self.check_erasures(model).await
+            };
+            if let Err(error) = Box::pin(used).await {
+                self.recorder.note(format_args!("{CONVERTED}: {error}"));
+            }
+            sleep(millis(rng, 100, 500)).await;
+        }
+    }
+
+    /// Writes a key that stays, and one that it erases.
+    async fn erase_one(&self, rng: &Rng) -> Result<Option<Erasure>, ClientError> {
+        let options = ProducerOptions {
+            idempotent: false,
+            delivery_timeout: Duration::ZERO,
+            ..ProducerOptions::default()
+        };
+        let producer = Producer::new(self.connect().await, options).await?;
+        let send = async |key: u64, value: Option<Bytes>| {
+            let record = ProducerRecord {
+                timestamp: Timestamp::from_millis(wall_millis()),
+                key: Some(key.to_string().into()),
+                value,
+                ..ProducerRecord::default()
+            };
+            let delivery = producer.send(CONVERTED, Some(PARTITION), record).await?;
+            Ok::<_, ClientError>(delivery.await.map_err(|error| error.cause)?.offset)
+        };
+        send(rng.next_u64(), Some(vec![7; 700].into())).await?;
+        let key = rng.next_u64();
+        let (value, tombstone) = (
+            send(key, Some("secret".into())).await?,
+            send(key, None).await?,
+        );
+        Ok((value.zip(tombstone)).map(|(value, tombstone)| Erasure { value, tombstone }))
+    }
+
+    async fn check_erasures(&self, model: &mut Model) -> Result<(), ClientError> {
+        let client = self.connect().await;
+        let records = read_all(
+            &client,
+            CONVERTED,
+            PARTITION,
+            IsolationLevel::ReadUncommitted,
+        )
+        .await?;
+        let offsets: BTreeSet<_> = records.iter().map(|record| record.offset).collect_btree();
+        if let Some(offset) = offsets.intersection(&model.gone).next() {
+            (self.recorder).violation(format_args!(
+                "I20: {CONVERTED}: the erased value at offset {offset} has returned"
+            ));
+            model.gone.clear();
+        }
+        // Records below the start may return with a new leader.
+        let listed = client
+            .list_offsets(CONVERTED, &[(PARTITION, OffsetSpec::Earliest)])
+            .await?;
+        let Some(start) = listed[&PARTITION].map(|listed| listed.offset) else {
+            return Ok(());
+        };
+        let first = offsets.first().map_or(start, |first| start.max(*first));
+        let gone = model.erasures.iter().filter(|erasure| {
+            erasure.value >= first
+                && Some(&erasure.tombstone) < offsets.last()
+                && !offsets.contains(&erasure.value)
+                && !offsets.contains(&erasure.tombstone)
+        });
+        model.gone.extend(gone.map(|erasure| erasure.value));
+        Ok(())
+    }
+}
