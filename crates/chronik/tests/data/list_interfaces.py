@@ -9,10 +9,12 @@ import json
 import os
 import re
 import socket
+import string
 import struct
 import subprocess
 import sys
 import tempfile
+import time
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
@@ -103,6 +105,18 @@ group reset-offsets s --topic t --to earliest --execute
 group delete-offsets s --topic t
 bench share --records 100 --warmup 0s --partitions 1
 verify --duration 1s --partitions 1 --groups 1 --consumers 1 --group-protocol consumer --share-groups 1""".splitlines()
+# `$NAME` stands for the value of that variable.
+WITH_BACKUP = """remote check --url $STORE
+remote status --wait 30s
+topic describe t
+remote restore t --as u --dry-run
+remote restore t --as u
+migrate plan t --from $CHRONIK_BOOTSTRAP -b $TARGET
+migrate copy t --once --from $CHRONIK_BOOTSTRAP -b $TARGET
+migrate status t --from $CHRONIK_BOOTSTRAP -b $TARGET
+migrate verify t --from $CHRONIK_BOOTSTRAP -b $TARGET
+migrate promote t --idle 0s --from $CHRONIK_BOOTSTRAP -b $TARGET
+migrate back t --idle 0s --from $CHRONIK_BOOTSTRAP -b $TARGET""".splitlines()
 REGISTRY_ROUTES = """/ /subjects /subjects/t-value/versions /subjects/t-value/versions/1
 /subjects/t-value/versions/1/schema /subjects/t-value/versions/1/referencedby /schemas /schemas/types /schemas/ids/1
 /schemas/ids/1/schema /schemas/ids/1/subjects /schemas/ids/1/versions /config /mode /contexts /v1/metadata/id
@@ -183,7 +197,7 @@ def keys(value: object, prefix: str = "") -> set[str]:
 def outputs(lines: list[str], variables: dict) -> dict:
     rows = {}
     for line in lines:
-        done = run(f"{line} --json", check=False, **variables)
+        done = run(f"{string.Template(line).substitute(variables)} --json", check=False, **variables)
         assert done.stdout, f"{line}: {done.stderr}"
         rows[f"{line} --json"] = sorted(keys([json.loads(text) for text in done.stdout.splitlines()]))
     return rows
@@ -282,6 +296,24 @@ def registry_node() -> None:
         section("registry json", about, outputs(WITH_REGISTRY, variables))
 
 
+def backup_node(known: set[str]) -> set[str]:
+    store = f"file://{Path('store').resolve()}"
+    given = [f"chronik.remote.url={store}", "chronik.remote.upload.interval.ms=200"]
+    with node("backup", "PLAINTEXT", given) as (kafka, http), node("target", "PLAINTEXT", []) as (target, _):
+        variables = {"CHRONIK_BOOTSTRAP": kafka, "STORE": store, "TARGET": target}
+        run("topic create t --partitions 1 -c remote.storage.enable=true -c local.retention.ms=1", **variables)
+        run("produce t", stdin="a\n", **variables)
+        run("group reset-offsets g --topic t --to earliest --execute", **variables)
+        while '"local_start_offset":1' not in run("topic describe t --json", **variables).stdout:
+            time.sleep(0.1)
+        about = "command, with the evicted topic t, the group g and an empty target: keys"
+        section("backup json", about, outputs(WITH_BACKUP, variables))
+        served = metrics(f"http://{http}")
+        rows = {name: labels for name, labels in served.items() if name not in known and "remote" in name}
+        section("backup metrics", "series: labels", rows)
+    return set(rows)
+
+
 def documented_metrics(served: set[str]) -> dict:
     found = re.findall(r"`(chronik_\w+)(?:\{([\w,]*)\})?`", (SOURCE / "docs/metrics.md").read_text())
     rest = [(name, labels) for name, labels in sorted(found) if not {name, f"{name}_count"} & served]
@@ -317,6 +349,7 @@ def main() -> None:
     served = open_node()
     served |= secured_node(served)
     registry_node()
+    served |= backup_node(served)
     section("documented metrics", "series that those nodes do not have: labels", documented_metrics(served))
     section("log events", "event: fields", events())
     section("loggers", "logger: its events", loggers(events()))

@@ -3,8 +3,9 @@
 //! The client test `backup.restores` has the main path, with three nodes, real clients and killed leaders.
 
 mod secured;
+mod status;
 mod stores;
-mod tiering;
+pub(crate) mod tiering;
 mod window;
 
 use std::path::{Path, PathBuf};
@@ -31,7 +32,7 @@ struct Site {
     dir: tempfile::TempDir,
 }
 
-fn start_backed_up(data: &Path, store: &Path) -> Node {
+pub(crate) fn start_backed_up(data: &Path, store: &Path) -> Node {
     start_with_window(data, store, 86_400_000)
 }
 

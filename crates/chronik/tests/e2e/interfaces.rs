@@ -16,14 +16,16 @@ use chronik_testkit::http::get_ok;
 use chronik_types::{PartitionId, TransactionVersion};
 use serde_json::Value;
 
+use crate::backup;
 use crate::node::{BINARY, Node, data_dir};
 use crate::registry::{self, Registry};
 
 /// The preview, and every release.
-const LISTS: [&str; 3] = [
+const LISTS: [&str; 4] = [
     include_str!("../data/interfaces-67ca4b9.txt"),
     include_str!("../data/interfaces-58fd2c22.txt"),
     include_str!("../data/interfaces-bbbae4e2.txt"),
+    include_str!("../data/interfaces-1dbe90f2.txt"),
 ];
 
 /// What stands before the colon, and the words after it.
@@ -143,7 +145,13 @@ fn check_json(name: &str, dir: &Path, variables: &[(&str, &str)]) {
     }
     for (line, keys) in rows {
         let mut command = Command::new(BINARY);
-        command.args(line.split(' ')).current_dir(dir);
+        let value = |word: &'static str| {
+            let found = variables
+                .iter()
+                .find(|(name, _)| word.strip_prefix('$') == Some(name));
+            found.map_or(word, |(_, value)| value)
+        };
+        command.args(line.split(' ').map(value)).current_dir(dir);
         command.env("XDG_CONFIG_HOME", dir);
         let output = command.envs(variables.iter().copied()).output().unwrap();
         let found = json_keys(std::str::from_utf8(&output.stdout).unwrap());
@@ -299,6 +307,29 @@ fn every_json_key_and_route_of_the_registry_and_of_share_groups_is_served() {
         ("CHRONIK_REGISTRY_URL", url.as_str()),
     ];
     check_json("registry json", dir.path(), &addresses);
+}
+
+#[test]
+fn every_json_key_and_metric_of_the_backup_and_of_a_migration_is_served() {
+    let dir = data_dir();
+    let store = dir.path().join("store");
+    let node = backup::start_backed_up(&dir.path().join("data"), &store);
+    let target = Node::start(&dir.path().join("target"));
+    node.run(&format!("topic create t {}", backup::tiering::TIERED), "");
+    node.run("produce t", "a\n");
+    node.run(
+        "group reset-offsets g --topic t --to earliest --execute",
+        "",
+    );
+    backup::tiering::until_evicted(&node, "t");
+    let url = format!("file://{}", store.display());
+    let variables = [
+        ("CHRONIK_BOOTSTRAP", node.kafka.as_str()),
+        ("STORE", url.as_str()),
+        ("TARGET", target.kafka.as_str()),
+    ];
+    check_json("backup json", dir.path(), &variables);
+    check_metrics("backup metrics", &node);
 }
 
 /// The nodes of the other tests have no series of these metrics.

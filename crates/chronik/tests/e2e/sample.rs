@@ -5,12 +5,15 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::slice::from_ref;
 
-use chronik_client::{Client, TransactionalProducer};
+use chronik_client::{
+    Client, Fetcher, FetcherOptions, PartitionRange, Start, Stop, TransactionalProducer,
+};
 use chronik_testkit::Launcher;
-use chronik_types::TransactionVersion;
+use chronik_types::{IsolationLevel, PartitionId, TransactionVersion};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::backup;
 use crate::node::{BINARY, Node, data_dir};
 use crate::registry::{self, Registry};
 
@@ -177,6 +180,62 @@ fn a_directory_of_release_0_1_0_keeps_its_users_acls_quotas_and_transactions() {
     run(BINARY, &["log", "check", &path("data")], None);
     let read = Secured::start(dir.path()).json_as("alice", LEDGER);
     assert_eq!(read.as_array().unwrap().len(), 9, "{read}");
+}
+
+/// The values of a topic's committed records. The read fails unless Java's consumer and librdkafka would agree.
+async fn committed_values(node: &Node, topic: &str) -> Value {
+    let client = Client::connect(from_ref(&node.kafka)).await.unwrap();
+    let range = PartitionRange {
+        topic: topic.to_owned(),
+        partition: PartitionId::new(0),
+        start: Start::Earliest,
+        stop: Stop::HighWatermark,
+    };
+    let options = FetcherOptions {
+        isolation: IsolationLevel::ReadCommitted,
+        checks_aborted_list: true,
+        ..FetcherOptions::default()
+    };
+    let mut fetcher = Fetcher::open(client, from_ref(&range), options)
+        .await
+        .unwrap();
+    let mut values = Vec::new();
+    while let Some(record) = fetcher.next().await.unwrap() {
+        values.push(String::from_utf8(record.value.unwrap().into()).unwrap());
+    }
+    values.into()
+}
+
+#[tokio::test]
+async fn a_directory_of_release_0_3_0_serves_its_evicted_records_and_continues_its_backup() {
+    let dir = unpack("release-0.3.0.tar.gz");
+    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
+    let (settings, url) = (
+        path("chronik.toml"),
+        format!("chronik.remote.url=file://{}", path("backup")),
+    );
+    let node = Node::start_with(
+        &dir.path().join("data"),
+        &["--config", &settings, "--set", &url],
+    );
+    let expected = std::fs::read_to_string(path("expected.json")).unwrap();
+    let expected: Value = serde_json::from_str(&expected).unwrap();
+    assert_eq!(committed_values(&node, "orders").await, expected["orders"]);
+
+    node.run("topic alter orders --config local.retention.ms=1", "");
+    backup::tiering::until_evicted(&node, "orders");
+    node.run("remote status --wait 30s", "");
+    let target = Node::start(&dir.path().join("target"));
+    target.run(
+        &format!("remote restore --all --from {}", path("backup")),
+        "",
+    );
+    for (topic, values) in expected.as_object().unwrap() {
+        assert_eq!(committed_values(&node, topic).await, *values);
+        assert_eq!(committed_values(&target, topic).await, *values);
+    }
+    let client = Client::connect(from_ref(&target.kafka)).await.unwrap();
+    assert_eq!(crate::migrate::committed(&client, "billing").await, [10]);
 }
 
 #[test]

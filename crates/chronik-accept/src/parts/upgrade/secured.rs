@@ -1,6 +1,7 @@
 //! The rolling upgrade of a cluster that uses TLS between its nodes, logins, ACLs, quotas and
 //! transactions. If the old release has them, it also uses consumer and share groups and the schema registry.
-//! Otherwise the registry is switched on after `cluster upgrade`, node by node.
+//! Otherwise the registry is switched on after `cluster upgrade`, node by node. A release with a backup
+//! also has a tiered topic.
 //!
 //! ```text
 //! transactions begin ─► three nodes are replaced ─► the controller goes back and forward
@@ -12,6 +13,7 @@
 
 mod schemas;
 mod security;
+mod tiering;
 mod transactions;
 
 use std::path::Path;
@@ -24,6 +26,7 @@ use crate::load::connect;
 use crate::{Failure, Outcome, Setup, tools};
 use schemas::Schemas;
 use security::Security;
+use tiering::Tiering;
 use transactions::OpenTransactions;
 
 /// What must keep working in every phase.
@@ -31,6 +34,7 @@ struct Checks<'a> {
     clients: &'a Clients,
     security: Security<'a>,
     schemas: Option<Schemas>,
+    tiering: Option<Tiering<'a>>,
     transactions: OpenTransactions<'a>,
 }
 
@@ -44,6 +48,9 @@ impl<'a> Checks<'a> {
         self.security.check(cluster, phase, outcome).await?;
         if let Some(schemas) = &mut self.schemas {
             schemas.check(&self.security, phase, outcome).await?;
+        }
+        if let Some(tiering) = &mut self.tiering {
+            Box::pin(tiering.check(phase, outcome)).await?;
         }
         self.transactions.extend(phase, outcome).await
     }
@@ -90,6 +97,9 @@ pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failur
     let has_registry = tools::run(Command::new(old).args(["schema", "--help"])).is_ok();
     let schemas = has_registry.then(|| Schemas::configure(&mut cluster));
     let schemas = schemas.transpose()?;
+    let has_backup = tools::run(Command::new(old).args(["remote", "--help"])).is_ok();
+    let tiering = has_backup.then(|| Tiering::configure(setup, old, &mut cluster));
+    let tiering = tiering.transpose()?;
     let (clients, mut topics) = start_old(&mut cluster, old).await?;
     let mut outcome = Outcome::default();
     let rolled = async {
@@ -97,6 +107,7 @@ pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failur
             clients: &clients,
             security,
             schemas,
+            tiering,
             transactions: OpenTransactions::begin(&cluster, cli(setup, &cluster)).await?,
         };
         checks.security.add_application_user().await?;
@@ -131,6 +142,9 @@ pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failur
                 .await?;
         }
         checks.transactions.end(&mut outcome).await?;
+        if let Some(tiering) = &checks.tiering {
+            Box::pin(tiering.restore(&mut outcome)).await?;
+        }
         for application in applications {
             application.finish(&mut outcome)?;
         }

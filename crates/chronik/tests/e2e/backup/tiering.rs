@@ -9,7 +9,7 @@ use chronik_types::{ErrorCode, Timestamp};
 use super::*;
 use crate::bench::FIRST;
 
-const TIERED: &str =
+pub(crate) const TIERED: &str =
     "--partitions 1 --config remote.storage.enable=true --config local.retention.ms=1";
 
 fn described(node: &Node, topic: &str) -> Value {
@@ -18,7 +18,7 @@ fn described(node: &Node, topic: &str) -> Value {
 }
 
 #[track_caller]
-fn until_evicted(node: &Node, topic: &str) {
+pub(crate) fn until_evicted(node: &Node, topic: &str) {
     until("all records leave the disk", || {
         let partition = described(node, topic);
         partition["size_bytes"] == 0 && partition["local_start_offset"] == partition["end_offset"]
@@ -27,7 +27,7 @@ fn until_evicted(node: &Node, topic: &str) {
 
 impl Site {
     /// The topic `orders`, whose records `a` to `c` are only in the store.
-    fn tiered() -> Self {
+    pub(super) fn tiered() -> Self {
         let site = Self::new();
         site.source
             .run(&format!("topic create orders {TIERED}"), "");
@@ -238,6 +238,27 @@ async fn a_damaged_or_replaced_store_holds_consumers_up_until_it_is_mended() {
     site.source.run("topic trim orders --offset 4", "");
     until_evicted(&site.source, "orders");
     assert_eq!(read(&site.source, "orders"), "4=e");
+}
+
+#[tokio::test]
+async fn a_fetch_that_finds_local_records_waits_for_the_evicted_ones_too() {
+    let site = Site::tiered();
+    site.fill("plain", "x\n");
+    let client = connect(&site.source).await;
+    let topics = client.all_topics().await.unwrap();
+    let mut request = wire::fetch_request("plain", 0, 1 << 20);
+    request
+        .topics
+        .extend(wire::fetch_request("orders", 0, 1 << 20).topics);
+    for (asked, name) in request.topics.iter_mut().zip(["plain", "orders"]) {
+        asked.topic_id = topics[name].id.unwrap().get();
+    }
+    let connection = client.connection(&site.source.kafka).await.unwrap();
+    let began = Instant::now();
+    let response = connection.ask(&request).await.unwrap();
+    let has_records = |at: usize| response.responses[at].partitions[0].records != Some("".into());
+    // On a busy machine the load may take longer than the fetch waits.
+    assert!(has_records(0) && (has_records(1) || began.elapsed() >= Duration::from_millis(500)));
 }
 
 #[test]

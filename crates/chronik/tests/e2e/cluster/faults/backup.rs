@@ -115,3 +115,19 @@ async fn nodes_with_different_stores_or_none_are_a_problem() {
         "{said}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_that_only_one_node_has_yet_is_a_warning_and_does_not_cover_the_others() {
+    let dir = data_dir();
+    let mut cluster = Cluster::start_with(&impatient());
+    create(&cluster, "uncovered", "3").await;
+    assert_eq!(cluster.take(1).terminate(), Some(0));
+    let url = format!("chronik.remote.url=file://{}", dir.path().display());
+    cluster.nodes.launcher_mut(1).args(["--set", &url]);
+    cluster.restart(1);
+    let said = cluster.node(2).run("cluster status --wait-healthy 60s", "");
+    assert!(said.contains("node 3 backs nothing up"), "{said}");
+    let (code, said) = cluster.node(2).command(&["remote", "status"]);
+    let lost = "would be lost now: up to all records of 1 partition that no node backs up";
+    assert!(code == Some(1) && said.contains(lost), "{said}");
+}

@@ -1,0 +1,134 @@
+//! A tiered topic of the upgraded cluster: in each phase every partition evicts new records, and serves all earlier
+//! ones. So each release continues and reads the objects of the other.
+
+use std::path::Path;
+
+use chronik_client::{
+    Fetcher, FetcherOptions, PartitionRange, ProducerOptions, ProducerRecord, Start, Stop,
+};
+use chronik_types::PartitionId;
+use tempfile::TempDir;
+
+use super::security::eventually;
+use crate::cli::Cli;
+use crate::cluster::{Cluster, NODES, index};
+use crate::load::{connect, in_time};
+use crate::{Failure, Outcome, Setup};
+
+const TOPIC: &str = "tiered";
+const RESTORED: &str = "tiered-restored";
+const PARTITIONS: i32 = 3;
+
+pub(super) struct Tiering<'a> {
+    /// The old release's commands must work with nodes of both.
+    old: Cli<'a>,
+    _store: TempDir,
+    /// The values of each partition.
+    written: Vec<String>,
+}
+
+impl<'a> Tiering<'a> {
+    /// Gives the nodes a store. No node may be running.
+    pub(super) fn configure(
+        setup: &Setup,
+        old: &'a Path,
+        cluster: &mut Cluster,
+    ) -> Result<Self, Failure> {
+        let store = setup.folder("upgrade-store")?;
+        for id in NODES {
+            let launcher = cluster.nodes.launcher_mut(index(id));
+            launcher.setting(
+                "chronik.remote.url",
+                format!("file://{}", store.path().display()),
+            );
+            launcher.setting("chronik.remote.upload.interval.ms", "1000");
+            launcher.setting("chronik.remote.restore.window.ms", "20000");
+        }
+        let (binary, bootstrap) = (old, cluster.bootstrap());
+        Ok(Self {
+            old: Cli { binary, bootstrap },
+            _store: store,
+            written: Vec::new(),
+        })
+    }
+
+    pub(super) async fn check(
+        &mut self,
+        phase: &str,
+        outcome: &mut Outcome,
+    ) -> Result<(), Failure> {
+        if self.written.is_empty() {
+            let configs = "-c remote.storage.enable=true -c local.retention.ms=1";
+            (self.old).run(&format!(
+                "topic create {TOPIC} --partitions {PARTITIONS} {configs}"
+            ))?;
+        }
+        let client = connect(&self.old.bootstrap).await?;
+        let producer = chronik_client::Producer::new(client, ProducerOptions::default()).await?;
+        for id in (0..PARTITIONS).map(PartitionId::new) {
+            let record = ProducerRecord {
+                timestamp: chronik_verify::content::now(),
+                value: Some(phase.to_owned().into()),
+                ..ProducerRecord::default()
+            };
+            let delivery = producer.send(TOPIC, Some(id), record).await?;
+            delivery.await.map_err(|error| error.cause)?;
+        }
+        self.written.push(phase.to_owned());
+        eventually(|| self.check_evicted()).await?;
+        self.judge(TOPIC, &format!("evicted records with {phase}"), outcome)
+            .await
+    }
+
+    fn check_evicted(&self) -> Result<(), Failure> {
+        let described = self.old.json(&format!("topic describe {TOPIC}"))?;
+        let mut partitions = described[0]["partitions"].as_array().into_iter().flatten();
+        match partitions.find(|partition| partition["local_start_offset"] != self.written.len()) {
+            Some(partition) => Err(Failure::new(format!("{partition} has not evicted"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Restores the topic under another name, with the old release's command.
+    pub(super) async fn restore(&self, outcome: &mut Outcome) -> Result<(), Failure> {
+        self.old.run("remote status --wait 60s")?;
+        (self.old).run(&format!(
+            "remote restore {TOPIC} --as {RESTORED} --no-groups"
+        ))?;
+        self.judge(RESTORED, "a restore of the tiered topic", outcome)
+            .await
+    }
+
+    async fn judge(&self, topic: &str, what: &str, outcome: &mut Outcome) -> Result<(), Failure> {
+        let (client, mut faults) = (connect(&self.old.bootstrap).await?, Vec::new());
+        for partition in (0..PARTITIONS).map(PartitionId::new) {
+            let range = [PartitionRange {
+                topic: topic.to_owned(),
+                partition,
+                start: Start::Earliest,
+                stop: Stop::HighWatermark,
+            }];
+            let read = async {
+                let mut fetcher =
+                    Fetcher::open(client.clone(), &range, FetcherOptions::default()).await?;
+                let mut values = Vec::new();
+                while let Some(record) = fetcher.next().await? {
+                    values.push(
+                        String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned(),
+                    );
+                }
+                Ok::<_, Failure>(values)
+            };
+            let values = in_time("the records of a tiered partition", Box::pin(read)).await??;
+            faults.extend(
+                (values != self.written).then(|| format!("{topic}-{partition} has {values:?}")),
+            );
+        }
+        let measured = match faults.is_empty() {
+            true => format!("{} records in each partition", self.written.len()),
+            false => faults.join("; "),
+        };
+        outcome.judge(what, "all are read back", measured, faults.is_empty());
+        Ok(())
+    }
+}
