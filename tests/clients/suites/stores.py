@@ -1,4 +1,7 @@
-"""MinIO and Azurite on loopback, with static keys. Each is installed below target/ when it is first needed."""
+"""MinIO and Azurite on loopback, with static keys. Each is installed below target/ when it is first needed.
+
+MinIO is reached through a `FarStore`, so each request takes 50 ms.
+"""
 
 import base64
 import hashlib
@@ -11,6 +14,7 @@ from contextlib import ExitStack
 from email.utils import formatdate
 from pathlib import Path
 
+from far_store import FarStore
 from harness import Context, Started, eventually
 
 from suites.mirror_maker import reserve_port
@@ -34,20 +38,28 @@ def directory(context: Context, _: ExitStack) -> tuple[str, dict[str, str]]:
 
 
 def minio(context: Context, ports: ExitStack) -> tuple[str, dict[str, str]]:
-    return running_minio(context, ports)[1]
+    return far_store(context, ports, "minio")[1]
 
 
-def running_minio(context: Context, ports: ExitStack) -> tuple[Started, tuple[str, dict[str, str]]]:
+def far_store(context: Context, cleanup: ExitStack, kind: str) -> tuple[FarStore, tuple[str, dict[str, str]]]:
+    """Its objects are in MinIO, or in this process if `kind` is "memory"."""
+    store = FarStore(start_minio(context, cleanup) if kind == "minio" else None)
+    cleanup.callback(store.close)
+    keys = {"AWS_ACCESS_KEY_ID": ACCOUNT, "AWS_SECRET_ACCESS_KEY": SECRET}
+    return store, (f"s3://{BUCKET}/chronik", {"AWS_ENDPOINT_URL": store.url, **keys})
+
+
+def start_minio(context: Context, ports: ExitStack) -> str:
+    """Returns its address."""
     prefix = TOOLS / "minio"
     install = ["micromamba", "create", "-y", "-q", "-p", str(prefix), "-c", "conda-forge", MINIO]
     address, data = f"127.0.0.1:{free_port(ports)}", context.path("minio")
     os.makedirs(f"{data}/{BUCKET}")
     options = [f"MINIO_ROOT_USER={ACCOUNT}", f"MINIO_ROOT_PASSWORD={SECRET}", "MINIO_UPDATE=off", "MINIO_BROWSER=off"]
     server = [installed(prefix / "bin/minio", install), "server", data, "--address", address]
-    started = Started(context, ["env", *options, *server])
+    Started(context, ["env", *options, *server])
     eventually("MinIO is ready", lambda: succeeds(urllib.request.Request(f"http://{address}/minio/health/cluster")), 60)
-    keys = {"AWS_ACCESS_KEY_ID": ACCOUNT, "AWS_SECRET_ACCESS_KEY": SECRET}
-    return started, (f"s3://{BUCKET}/chronik", {"AWS_ENDPOINT_URL": f"http://{address}", **keys})
+    return address
 
 
 class Bucket:

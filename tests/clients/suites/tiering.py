@@ -3,7 +3,6 @@
 import json
 import os
 import shutil
-import signal
 import subprocess
 import threading
 import time
@@ -12,6 +11,7 @@ from pathlib import Path
 
 from confluent_kafka import KafkaError, KafkaException, Producer, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
+from far_store import HANG
 from harness import RECORDS, Context, eventually, test
 from records import Record
 
@@ -206,14 +206,13 @@ class SmallNodes(Nodes):
         super().start(*ids)
 
 
-@test("tiering.outgrows", RECORDS, [], 1500, ["directory", "minio"], alone=True, registry=True, long=["minio"])
+@test("tiering.outgrows", RECORDS, [], 1500, ["memory", "minio"], alone=True, registry=True, long=["minio"])
 def outgrows(context: Context, kind: str) -> None:
     """With MinIO the topic grows to ten times all three disks, every disk is replaced, and the store stops."""
     is_long = kind == "minio"
     total = 30 * DISK_BYTES if is_long else 16 << 20
     with ExitStack() as cleanup:
-        started = stores.running_minio(context, cleanup) if is_long else (None, stores.directory(context, cleanup))
-        store, (url, variables) = started
+        store, (url, variables) = stores.far_store(context, cleanup, kind)
         settings = {
             "offsets.topic.num.partitions": 1,
             "transaction.state.log.num.partitions": 1,
@@ -252,9 +251,9 @@ def outgrows(context: Context, kind: str) -> None:
         assert not load.failure, load.failure
         until_evicted(cluster, before["local_start_offset"])
 
-        if store:
-            store.program.send_signal(signal.SIGSTOP)
-            threading.Timer(30, store.program.send_signal, [signal.SIGCONT]).start()
+        if is_long:
+            until = time.monotonic() + 30
+            store.fault = lambda request: HANG if request.time < until else None
         assert read_committed(cluster) == load.committed
         expected = sorted(number for numbers in load.committed for number in numbers)
         assert read_shared(cluster, len(expected)) == expected
