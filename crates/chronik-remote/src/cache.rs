@@ -231,7 +231,8 @@ impl<T: Clone> Cache<T> {
         None
     }
 
-    /// A size with which every partition that is being read can be read ahead.
+    /// A size with which every partition that is being read can be read ahead. Parts shrink as more requests hang, so that
+    /// hundreds of those leave memory to the others.
     #[must_use]
     pub fn part_bytes(&self, now: Instant) -> u64 {
         let is_in_use = |part: &Part<T>| {
@@ -239,15 +240,22 @@ impl<T: Clone> Cache<T> {
         };
         let in_use = self.parts.iter().filter(|(_, part)| is_in_use(part));
         let streams: BTreeSet<_> = in_use.map(|(key, _)| key.stream).collect_btree();
-        let share = self.pool / (PARTS_AHEAD + 1) / (streams.len() as u64).max(1);
+        let share = (self.pool - self.stalled_bytes(now))
+            / (PARTS_AHEAD + 1)
+            / (streams.len() as u64).max(1);
         share.clamp(*PART_BYTES.start(), *PART_BYTES.end())
+    }
+
+    /// The memory of the requests that hang, as far as it is beside the pool.
+    fn stalled_bytes(&self, now: Instant) -> u64 {
+        let stalled = self.parts.values().filter(|part| part.is_stalled(now));
+        stalled.map(|part| part.bytes).sum::<u64>().min(self.pool)
     }
 
     /// Gives a planned part its memory. False if there is none now.
     pub fn admit(&mut self, key: PartKey, end: Offset, bytes: u64, now: Instant) -> bool {
         let (bytes, is_for_reader) = (bytes.max(CHARGE_MIN), !self.parts[&key].is_ahead);
-        let stalled = self.parts.values().filter(|part| part.is_stalled(now));
-        let stalled = stalled.map(|part| part.bytes).sum::<u64>().min(self.pool);
+        let stalled = self.stalled_bytes(now);
         while self.used > 0 && self.used + bytes > self.pool + stalled {
             let ranked = (self.parts.iter()).filter_map(|(key, part)| {
                 Some((part.rank(now, is_for_reader)?, part.used_at, *key))

@@ -3,11 +3,14 @@
 //! Keeps: no batch is returned that begins at or beyond the end of the chunk's entry.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_protocol::BatchIter;
 use chronik_types::codec::DecodeError;
 use chronik_types::{Offset, Timestamp};
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
 
 use crate::aborted::AbortedSet;
 use crate::archive::{Archive, ArchiveError, CHUNKS};
@@ -176,6 +179,38 @@ impl Archive {
             index,
         })
     }
+
+    /// The batches of consecutive chunks from the block with `from` on, in their order. `at_once` footers and as many
+    /// parts of about 1 MiB are read ahead.
+    pub fn read_chunks(
+        &self,
+        place: Place,
+        chunks: Vec<Entry>,
+        from: Offset,
+        at_once: usize,
+    ) -> BoxStream<'_, Result<Bytes, ArchiveError>> {
+        let open = move |chunk| async move { self.open_chunk(place, &chunk, from).await };
+        let readers = stream::iter(chunks).map(open).buffered(at_once);
+        let parts = readers.flat_map(|reader| {
+            let parts: Vec<_> = match reader {
+                Ok(mut reader) => {
+                    let spans: Vec<_> = std::iter::from_fn(|| reader.next_span()).collect();
+                    let reader = Arc::new(reader);
+                    (spans
+                        .into_iter()
+                        .map(|span| Ok((Arc::clone(&reader), span))))
+                    .collect()
+                }
+                Err(error) => vec![Err(error)],
+            };
+            stream::iter(parts)
+        });
+        let reads = parts.map(|part| async move {
+            let (reader, span) = part?;
+            reader.read(&span).await
+        });
+        reads.buffered(at_once).boxed()
+    }
 }
 
 /// Reads the batches of one chunk in their order.
@@ -198,18 +233,24 @@ impl ChunkReader<'_> {
 
     /// The next whole batches, checked; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ArchiveError> {
+        match self.next_span() {
+            Some(span) => self.read(&span).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    fn next_span(&mut self) -> Option<Span> {
+        let span = self.index.span(self.next?, READ_BYTES);
+        self.next = (span.end < self.index.entry.end).then_some(span.end);
+        Some(span)
+    }
+
+    async fn read(&self, span: &Span) -> Result<Bytes, ArchiveError> {
         let (archive, index) = (self.archive, &self.index);
-        let Some(span) = self.next.map(|from| index.span(from, READ_BYTES)) else {
-            return Ok(None);
+        let Some(whole) = &self.whole else {
+            return archive.read_span(index, span).await;
         };
-        let batches = match &self.whole {
-            Some(whole) => {
-                let bytes = whole.slice(usize::try_from(span.positions.start).unwrap_or(0)..);
-                (index.checked(&span, bytes)).map_err(|it| archive.undecodable(&index.key, it))?
-            }
-            None => archive.read_span(index, &span).await?,
-        };
-        self.next = (span.end < index.entry.end).then_some(span.end);
-        Ok(Some(batches))
+        let bytes = whole.slice(usize::try_from(span.positions.start).unwrap_or(0)..);
+        (index.checked(span, bytes)).map_err(|error| archive.undecodable(&index.key, error))
     }
 }

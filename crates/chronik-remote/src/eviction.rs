@@ -154,6 +154,8 @@ pub struct Eviction {
     backoff: Backoff,
     /// Whether the last failure would stop a deletion too.
     is_store_unusable: bool,
+    /// Whether a disk is filling while no manifest permits eviction yet.
+    is_waiting_for_upload: bool,
 }
 
 impl Eviction {
@@ -170,18 +172,21 @@ impl Eviction {
             pending_trim: None,
             backoff: Backoff::for_interval(settings.interval),
             is_store_unusable: false,
+            is_waiting_for_upload: false,
         }
     }
 
     /// Why the records that are due cannot go.
     #[must_use]
     pub fn error(&self) -> Option<&str> {
-        self.backoff.error()
+        let reason =
+            "a disk is filling, but the partition was compacted and must be uploaded anew first";
+        (self.backoff.error()).or_else(|| self.is_waiting_for_upload.then_some(reason))
     }
 
     /// The topic is not tiered, so nothing is due.
     pub fn on_untiered(&mut self) {
-        self.waiting = None;
+        (self.waiting, self.is_waiting_for_upload) = (None, false);
         self.backoff.on_success();
     }
 
@@ -191,6 +196,7 @@ impl Eviction {
         upload: &mut Upload,
         view: &EvictionView,
     ) -> Option<EvictionCheck> {
+        self.is_waiting_for_upload = view.is_short_of_space && upload.is_replacing();
         if self.is_checking {
             return None;
         }

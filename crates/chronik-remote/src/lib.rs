@@ -59,7 +59,7 @@ pub use point::{Backup, Choice, Offsets, PartitionPoint};
 pub use read_problems::{ReadProblem, ReadProblems};
 pub use rounds::{Round, Rounds};
 pub use sweep::schedule::{SweepDecision, SweepEnd, SweepSchedule, repeated_error, sweep_backoff};
-pub use sweep::{Garbage, Listing, PartitionSweep, Sweep};
+pub use sweep::{Garbage, Listing, PageListing, PartitionSweep, Sweep};
 pub use upload::{
     ChunkPlan, Claim, Coverage, Effect, Failure, Outcome, Publication, Published, Step,
     StoredChunks, StoredManifest, Track, Upload,

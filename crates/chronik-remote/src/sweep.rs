@@ -17,6 +17,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::archive::{Archive, ArchiveError, CHUNKS, Cause, PAGES, REQUESTS_AT_ONCE, prefix_of};
 use crate::catalog::Catalog;
+use crate::chunk::Sizes;
 use crate::horizon::Horizon;
 use crate::manifest::{Entry, Manifest, Name};
 use crate::node_index::NodeIndex;
@@ -28,9 +29,26 @@ const SNAPSHOTS_BEFORE_HORIZON: usize = 2;
 /// The manifests of one partition that are read side by side, and how many pages they name together at most.
 const MANIFESTS_AT_ONCE: std::ops::RangeInclusive<usize> = 2..=16;
 const MANIFEST_PAGES_AT_ONCE: usize = 32 << 10;
+/// Their chunks take 256 KiB in a listing.
+const LARGE_PAGES: usize = 256;
 const FOLDERS_AT_ONCE: usize = 8;
 /// The chunks that a manifest has and the listing lacks are looked for, up to this many.
 const UNLISTED_MAX: usize = 256;
+
+/// The pages that a partition has in the store. They tell how long its list of chunks is.
+#[derive(Debug)]
+pub struct PageListing {
+    place: Place,
+    pages: Vec<Name>,
+}
+
+impl PageListing {
+    /// Whether its chunks take so much memory that only one such partition should be listed at a time.
+    #[must_use]
+    pub const fn is_large(&self) -> bool {
+        self.pages.len() > LARGE_PAGES
+    }
+}
 
 /// The pages and chunks that a partition has in the store.
 #[derive(Debug)]
@@ -152,12 +170,20 @@ impl Sweep {
             .await
     }
 
-    /// Only these objects can be garbage, so later uploads are safe. `expected` is about their number.
-    pub async fn list(&self, place: Place, expected: usize) -> Result<Listing, ArchiveError> {
+    /// The first step of a partition's sweep or deletion.
+    pub async fn list_pages(&self, place: Place) -> Result<PageListing, ArchiveError> {
+        let pages = self.archive.names(place, PAGES, 0).await?;
+        Ok(PageListing { place, pages })
+    }
+
+    /// Only these objects can be garbage, so later uploads are safe.
+    pub async fn list(&self, pages: PageListing) -> Result<Listing, ArchiveError> {
+        let PageListing { place, pages } = pages;
+        let expected = (pages.len() + 2) * Sizes::default().page_chunks;
         Ok(Listing {
             place,
             evicted_end: Offset::ZERO,
-            pages: self.archive.names(place, PAGES, 0).await?,
+            pages,
             chunks: self.archive.names(place, CHUNKS, expected).await?,
         })
     }
@@ -373,11 +399,12 @@ impl Sweep {
     }
 
     /// Deletes all objects of a partition of an expired topic. Its topic's directory goes with the last.
-    pub async fn delete_partition(&self, place: Place) -> Result<(), ArchiveError> {
+    pub async fn delete_partition(&self, pages: PageListing) -> Result<(), ArchiveError> {
+        let place = pages.place;
         let (folder, (topic, partition)) = (Folder::Manifests(place), place);
         let versions = self.archive.versions(folder).await?;
         self.delete_all(&folder.to_string(), versions).await?;
-        let Listing { pages, chunks, .. } = self.list(place, 0).await?;
+        let Listing { pages, chunks, .. } = self.list(pages).await?;
         let garbage = Garbage {
             manifests: Vec::new(),
             pages,

@@ -152,6 +152,8 @@ pub struct Upload {
     replacement: Option<Box<Replacement>>,
     /// The number of replacements so far.
     replacements: u64,
+    /// After one was given up, the next begins no earlier.
+    replaces_from: Instant,
     /// The log's size at the last check, and its growth that is not uploaded.
     size: u64,
     grown: u64,
@@ -198,6 +200,7 @@ impl Upload {
             first_page: None,
             replacement: None,
             replacements: 0,
+            replaces_from: Instant::default(),
             size: view.log.bytes,
             grown: 0,
             backlog_end: view.high_watermark,
@@ -208,8 +211,7 @@ impl Upload {
 
     /// Called at each check of the partitions, also while a step is under way.
     pub fn observe(&mut self, view: &PartitionView, is_round: bool) {
-        let size = std::mem::replace(&mut self.size, view.log.bytes);
-        self.grown += view.log.bytes.saturating_sub(size);
+        self.note_growth(view);
         if std::mem::replace(&mut self.trim_wanted, view.trim_wanted) != view.trim_wanted {
             // A trim is the remedy for lost objects, and its client waits.
             self.is_refused = false;
@@ -231,6 +233,11 @@ impl Upload {
             self.goals.truncate(1);
             self.goals.push(sample);
         }
+    }
+
+    fn note_growth(&mut self, view: &PartitionView) {
+        let size = std::mem::replace(&mut self.size, view.log.bytes);
+        self.grown += view.log.bytes.saturating_sub(size);
     }
 
     /// Asks for a manifest with the stable records so far, or with a part of them if they are many.
@@ -406,17 +413,6 @@ impl Upload {
     /// Whether the store's manifests have been read.
     pub(crate) const fn is_read(&self) -> bool {
         !matches!(self.state, State::Unread)
-    }
-
-    /// The number of pages and chunks that the store has, about.
-    #[must_use]
-    pub fn objects(&self) -> usize {
-        let manifest = match &self.state {
-            State::Unread => return 0,
-            State::Corrupt(manifest) | State::Stored(manifest, _) => manifest,
-            State::Cutting(draft, _) | State::Drafting(draft) => draft.manifest(),
-        };
-        manifest.pages.len() * (self.settings.sizes.page_chunks + 1) + manifest.chunks.len()
     }
 
     /// Whether a step of the main track is under way.

@@ -313,6 +313,33 @@ def store_refuses(context: Context, kind: str) -> None:
         here.until_backed_up()
 
 
+@test("backup.opts_out_during_sweep", RECORDS, [], 200, long=True, **OWN_NODES)
+def opts_out_during_sweep(context: Context) -> None:
+    """The sweep of the first upload lists a chunk that the second has not published yet."""
+    with site(context, 500, **{"chronik.remote.restore.window.ms": 2_000}) as here:
+        key, listing, has_chunk = here.create("orders", 1, {}), threading.Event(), threading.Event()
+        here.fill("orders", 1, 1, 10)
+        here.until_backed_up()
+
+        def delay(request: Request) -> None:
+            if request.method == "LIST" and f"{key}0/chunks" in request.key and not listing.is_set():
+                listing.set()
+                has_chunk.wait(15)
+            elif request.method == "PUT" and f"{key}0/manifests" in request.key and listing.is_set():
+                if not has_chunk.is_set():
+                    has_chunk.set()
+                    time.sleep(6)
+
+        here.store.fault = delay
+        assert listing.wait(WAIT_SECONDS)
+        for value in ["false", "true"]:
+            assert not alter(here.context, "orders", {"chronik.remote.backup": value})
+            time.sleep(1)
+        here.fill("orders", 1, 1, 10)
+        here.until_backed_up()
+        assert not [it for it in here.store.requests if it.method == "DELETE" and f"{key}0/chunks" in it.key]
+
+
 @test("tiering.replay", RECORDS, [], 200, long=True, **OWN_NODES)
 def replay(context: Context) -> None:
     """Records that arrive with timestamps beyond the local retention wait for their segment's end."""

@@ -14,7 +14,7 @@ use chronik_remote::{ArchiveError, Cause, Manifest, Place};
 use chronik_types::{
     CollectBTree, Offset, ProducerId, TransactionMarker, TransactionResult, TransactionVersion,
 };
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{PARTITIONS_AT_ONCE, PlannedTopic, Restore};
 use crate::endpoint::{Fault, Partition, Results, with_nothing};
@@ -23,8 +23,13 @@ use crate::{CopyProgress, Error, TopicCopy};
 
 /// Small chunks are joined into requests of this size.
 const REQUEST_BYTES: usize = 512 << 10;
+/// With a slow store they are sent after this time, so that the restore makes progress and its connection stays open.
+const JOIN_TIME_MAX: Duration = Duration::from_millis(500);
 /// Of one partition.
 const REQUESTS_IN_FLIGHT: usize = 3;
+/// The reads of the store that the partitions share, and the most of one. Each holds up to about 1 MiB.
+const READS_AT_ONCE: usize = 48;
+const PARTITION_READS_MAX: usize = 16;
 const RETRY_WAIT: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -178,11 +183,14 @@ impl Restore<'_> {
                     .iter()
                     .for_each(|(imported, _)| job.end.set(imported.end));
             }
+            let reads =
+                (READS_AT_ONCE / pending.len().min(PARTITIONS_AT_ONCE)).min(PARTITION_READS_MAX);
             let attempts = pending
                 .into_iter()
                 .zip(probed)
                 .map(|(job, probed)| async move {
-                    let imported = async { self.import_partition(job, probed?, bytes).await };
+                    let imported =
+                        async { self.import_partition(job, probed?, bytes, reads).await };
                     imported.await.err().map(|fault| (job, fault))
                 });
             let faults: Vec<_> = stream::iter(attempts)
@@ -218,6 +226,7 @@ impl Restore<'_> {
         job: &Job<'_>,
         (found, connection): (Imported, Connection),
         bytes: &Cell<u64>,
+        reads_at_once: usize,
     ) -> Result<(), Fault> {
         let (archive, manifest) = (&self.backup.archive, job.manifest);
         let mut pipeline = Pipeline {
@@ -229,17 +238,19 @@ impl Restore<'_> {
         };
         let from = Offset::new(found.end).max(manifest.log_start);
         let (mut joined, mut end) = (Vec::<Bytes>::new(), found.end);
-        for chunk in archive.chunks(job.place, manifest, from).await? {
-            let mut reader = archive.open_chunk(job.place, &chunk, from).await?;
-            while let Some(batches) = reader.next().await? {
-                let headers = BatchIter::new(&batches).map_while(Result::ok);
-                let mut new = headers.filter(|(_, it)| it.next_offset() > from.get());
-                let Some(first) = new.next() else { continue };
-                end = new.last().unwrap_or(first).1.next_offset();
-                joined.push(batches.slice(first.0..));
-                if joined.iter().map(Bytes::len).sum::<usize>() >= REQUEST_BYTES {
-                    pipeline.send(concatenated(&mut joined), end).await?;
-                }
+        let chunks = archive.chunks(job.place, manifest, from).await?;
+        let mut sent_at = self.target.clock.now();
+        let mut parts = archive.read_chunks(job.place, chunks, from, reads_at_once);
+        while let Some(batches) = parts.try_next().await? {
+            let headers = BatchIter::new(&batches).map_while(Result::ok);
+            let mut new = headers.filter(|(_, it)| it.next_offset() > from.get());
+            let Some(first) = new.next() else { continue };
+            end = new.last().unwrap_or(first).1.next_offset();
+            joined.push(batches.slice(first.0..));
+            let is_due = self.target.clock.now().since(sent_at) >= JOIN_TIME_MAX;
+            if is_due || joined.iter().map(Bytes::len).sum::<usize>() >= REQUEST_BYTES {
+                sent_at = self.target.clock.now();
+                pipeline.send(concatenated(&mut joined), end).await?;
             }
         }
         if end < manifest.end().get() {

@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::{ObjectStore, Visitor};
 use crate::fs::IoFuture;
@@ -58,6 +58,34 @@ impl Limit {
     }
 }
 
+/// The side of a request that waits for its thread. Once it is gone, the thread holds a share of the limit.
+struct Caller {
+    share: Arc<OnceLock<OwnedSemaphorePermit>>,
+    given_up: Arc<Semaphore>,
+    bytes: u32,
+}
+
+impl Caller {
+    async fn wait_for_share(&self) {
+        if let Ok(permit) = Arc::clone(&self.given_up)
+            .acquire_many_owned(self.bytes)
+            .await
+        {
+            drop(self.share.set(permit));
+        }
+    }
+}
+
+impl Drop for Caller {
+    fn drop(&mut self) {
+        if self.share.get().is_none()
+            && let Ok(permit) = Arc::clone(&self.given_up).try_acquire_many_owned(self.bytes)
+        {
+            drop(self.share.set(permit));
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Directory {
     root: PathBuf,
@@ -93,16 +121,17 @@ impl Directory {
             }
             request(&path)
         };
-        // The thread holds its share of the limit until it ends.
-        let (share, given_up) = (Arc::new(OnceLock::new()), Arc::clone(&self.given_up));
-        let held = Arc::clone(&share);
-        let spawned = thread.spawn(move || drop((reply.send(checked()), held)));
+        let bytes = u32::try_from(limit.bytes).unwrap_or(u32::MAX);
+        let caller = Caller {
+            share: Arc::default(),
+            given_up: Arc::clone(&self.given_up),
+            bytes: bytes.clamp(GIVEN_UP_BYTES_MIN, GIVEN_UP_BYTES_MAX),
+        };
+        let share = Arc::clone(&caller.share);
+        let spawned = thread.spawn(move || drop((reply.send(checked()), share)));
         let give_up = async move {
             tokio::time::sleep(limit.time).await;
-            let bytes = u32::try_from(limit.bytes).unwrap_or(u32::MAX);
-            let permit =
-                given_up.acquire_many_owned(bytes.clamp(GIVEN_UP_BYTES_MIN, GIVEN_UP_BYTES_MAX));
-            drop(share.set(permit.await));
+            caller.wait_for_share().await;
             io::Error::new(
                 ErrorKind::TimedOut,
                 "the store's directory does not respond",

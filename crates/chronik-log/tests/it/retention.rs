@@ -160,7 +160,12 @@ async fn local_retention_goes_by_whole_segments_and_a_start_inside_the_active_on
     let log = (manager.create(key("orders", 0), Durability::QuorumFsync, hourly())).unwrap();
     // Two batches fill a segment.
     for _ in 0..6 {
-        append(&log, batch(1, &[7; 1500], THEN, None)).unwrap();
+        let written = log.append(AppendAsLeader {
+            now: after(0),
+            leader_epoch: LeaderEpoch::new(0),
+            batch: batch(1, &[7; 1500], THEN, None).freeze(),
+        });
+        written.unwrap();
     }
     let (size, at) = (log.size_bytes(), Offset::new);
     let due = |now, ms, bytes, is_short| {

@@ -117,10 +117,26 @@ fn loads_that_hang_leave_the_pool_to_other_partitions() {
         assert!(matches!(cache.look_up(key, now), Lookup::Begun(_)));
         assert!(cache.admit(key, Offset::new(10), MIB, now));
     }
-    assert_eq!(cache.part_bytes(at(2_000)), 4 * MIB);
     assert!(demand(&mut cache, key(80, 0), at(2_000)));
     let begun = (10..99)
         .filter(|offset| matches!(cache.look_up(key(0, *offset), at(2_000)), Lookup::Begun(_)));
     assert_eq!(begun.count(), STREAM_LOADS_MAX - 1);
+    cache.check_invariants();
+}
+
+#[test]
+fn hundreds_of_loads_that_hang_one_after_another_leave_memory_for_the_next() {
+    let mut cache = Cache::<()>::new(64 * MIB);
+    for partition in 0..250 {
+        let (key, now) = (
+            key(partition, 0),
+            at(u64::from(partition.unsigned_abs()) * 1_100),
+        );
+        assert!(matches!(cache.look_up(key, now), Lookup::Begun(_)));
+        assert!(
+            cache.admit(key, Offset::new(10), cache.part_bytes(now), now),
+            "{partition}"
+        );
+    }
     cache.check_invariants();
 }

@@ -153,6 +153,14 @@ impl SweepSchedule {
         self.check_invariants();
     }
 
+    /// The store responds again after an outage, so a sweep that has failed need not wait.
+    pub fn on_store_recovered(&mut self) {
+        if self.backoff.error().is_some() {
+            self.backoff.end_pause();
+            self.not_before = Instant::default();
+        }
+    }
+
     /// The store was replaced, so it may have any garbage.
     pub const fn forget_store(&mut self) {
         self.swept = None;
@@ -207,6 +215,8 @@ mod tests {
                 error.is_none()
             );
         }
+        schedule.on_store_recovered();
+        assert!(schedule.begin(&upload, second(1_501), time(30)));
     }
 
     #[test]

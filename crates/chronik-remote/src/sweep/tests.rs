@@ -25,7 +25,10 @@ async fn chunk(archive: &Archive, offset: u8) -> Entry {
 
 async fn examine(sweep: &Sweep, own: Option<Version>, unpublished: &[u64]) -> PartitionSweep {
     let unpublished = unpublished.iter().copied().collect_btree();
-    let listing = sweep.list(PLACE, 0).await.unwrap();
+    let listing = sweep
+        .list(sweep.list_pages(PLACE).await.unwrap())
+        .await
+        .unwrap();
     sweep
         .examine(listing, &Claim { own, unpublished })
         .await
@@ -103,7 +106,10 @@ async fn only_what_no_manifest_of_the_window_names_is_garbage() {
     assert!(found.garbage.is_empty());
 
     std::fs::write(partition.join("chunks/cut.partial"), "").unwrap();
-    sweep.delete_partition(PLACE).await.unwrap();
+    sweep
+        .delete_partition(sweep.list_pages(PLACE).await.unwrap())
+        .await
+        .unwrap();
     assert!(archive.topics().await.unwrap().is_empty());
 }
 

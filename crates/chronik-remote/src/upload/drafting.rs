@@ -27,6 +27,7 @@ impl State {
 
 impl Upload {
     pub(super) fn draft_next(&mut self, view: &PartitionView) -> Result<Option<Step>, String> {
+        self.note_growth(view);
         if let Some(damaged) = self.damaged.take() {
             self.repair(view, damaged);
             if let Some(step) = self.cut(None) {

@@ -104,6 +104,7 @@ impl Upload {
     }
 
     fn on_chunks_stored(&mut self, view: &PartitionView, stored: StoredChunks) {
+        self.note_growth(view);
         let draft = self.state.draft_mut();
         // Compaction may have removed a tombstone before it was read.
         if draft.is_stale(&view.log) {

@@ -17,6 +17,10 @@ use crate::draft::Draft;
 use crate::manifest::Entry;
 use crate::view::{PartitionView, TieringState};
 
+/// After this many failures in a row, which take about an hour, a replacement is given up for an interval. It would
+/// otherwise keep tombstones for ever.
+const FAILURES_MAX: u32 = 120;
+
 #[derive(Debug)]
 pub(super) struct Replacement {
     pub(super) id: u64,
@@ -50,6 +54,13 @@ impl Upload {
         let (draft, log) = (self.state.draft_mut(), &view.log);
         let start = draft.manifest().log_start;
         (self.replacement).take_if(|it| it.last.end <= start || it.draft.is_stale(log));
+        if (self
+            .replacement
+            .take_if(|it| it.backoff.failures() >= FAILURES_MAX))
+        .is_some()
+        {
+            self.replaces_from = view.now + self.settings.interval;
+        }
         if let Some(done) = self.replacement.take_if(|it| it.is_complete())
             && draft.splice(done.draft, &done.last)
         {
@@ -60,7 +71,8 @@ impl Upload {
             TieringState::Active => log.is_settled() && !draft.is_exact(log),
             TieringState::Off | TieringState::Enabled => self.may_tidy && draft.is_outdated(log),
         };
-        if !is_needed || self.replacement.is_some() || draft.manifest().may_have_evicted {
+        let may_begin = self.replacement.is_none() && view.now >= self.replaces_from;
+        if !is_needed || !may_begin || draft.manifest().may_have_evicted {
             return;
         }
         let last = draft.manifest().entries().next_back().copied();
@@ -79,6 +91,10 @@ impl Upload {
             backoff: Backoff::for_interval(self.settings.interval),
             is_running: false,
         }));
+    }
+
+    pub(crate) const fn is_replacing(&self) -> bool {
+        self.replacement.is_some()
     }
 
     /// The backup needs the tombstones and markers from this offset on.

@@ -165,7 +165,7 @@ impl Leader {
     }
 
     /// The cleaner has run over the first `end` offsets, and left `left` of the log's.
-    fn compact(&mut self, end: i64, left: u64) {
+    pub(crate) fn compact(&mut self, end: i64, left: u64) {
         let log = &mut self.view.log;
         (log.cleaned, log.bytes) = (Offset::new(end), left * OFFSET_BYTES);
         log.compactions = log.compactions.map(|count| count + 1);
@@ -296,6 +296,37 @@ fn a_trim_does_not_wait_for_the_new_upload_of_a_formerly_compacted_log() {
     (leader.view.trim_wanted, leader.view.pending_trim) = (start, Some(start));
     assert_eq!(leader.check(false), "manifest 4..20");
     assert!(leader.upload.published().is_some());
+}
+
+#[test]
+fn retention_by_size_does_not_count_the_values_that_compaction_has_removed() {
+    let mut leader = Leader::idle();
+    leader.append_to(40);
+    leader.round();
+    leader.compact(40, 20);
+    leader.view.tiering = TieringState::Active;
+    leader.view.retention_bytes = Some(25 * OFFSET_BYTES);
+    assert_eq!(leader.round(), "");
+    assert_eq!(leader.replace_one().unwrap(), "chunk 0..10");
+}
+
+#[test]
+fn a_new_upload_that_keeps_failing_stops_holding_the_tombstones() {
+    let mut leader = Leader::idle();
+    leader.view.log.is_compacted = true;
+    leader.append_to(30);
+    leader.round();
+    leader.compact(30, 11);
+    leader.round();
+    for _ in 0..120 {
+        let (track, _) = leader.upload.next_replacement_step(&leader.view).unwrap();
+        let failed = Err(Failure::Other("unreadable".to_owned()));
+        leader.upload.on_step_ended(&leader.view, track, failed);
+        leader.pass(30);
+    }
+    leader.upload.take_effects();
+    leader.round();
+    assert!((leader.upload.take_effects()).contains(&Effect::HoldRemoval(Offset::new(30))));
 }
 
 #[test]

@@ -108,9 +108,11 @@ impl Upload {
         if let (Some(entry), None) = (first, &self.first_page) {
             return Ok(Some(Step::ReadPage(*entry)));
         }
+        // Chunks from before a compaction are larger than the records that count.
+        let bytes = (view.retention_bytes).filter(|_| draft.manifest().may_have_evicted);
         let retention = Retention {
             expired_before: view.expired_before(),
-            bytes: (view.retention_bytes).map(|most| most.saturating_sub(self.grown)),
+            bytes: bytes.map(|most| most.saturating_sub(self.grown)),
         };
         let page = self.first_page.as_ref().and_then(|(_, page)| page.as_ref());
         draft.trim(draft.retained_start(page, retention));

@@ -1,6 +1,7 @@
 //! A partition that this node leads and backs up: its state machines, what they see, and their effects.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_remote::{
@@ -17,6 +18,7 @@ pub(super) struct Led {
     pub(super) partition: Arc<Partition>,
     /// The leader epoch since which this node leads without a break.
     pub(super) since: LeaderEpoch,
+    is_retired: AtomicBool,
     /// The partition's own lock may be taken under this one.
     machines: Mutex<Machines>,
 }
@@ -41,6 +43,7 @@ impl Led {
         Some(Self {
             partition,
             since,
+            is_retired: AtomicBool::new(false),
             machines: Mutex::new(machines),
         })
     }
@@ -53,10 +56,17 @@ impl Led {
         self.machines.lock()
     }
 
-    /// `None` if another node has led since, or the log is offline.
+    /// Its jobs must not act any more. If the topic opts out and in again, this node has a second upload in the same
+    /// leader epoch, whose chunks they do not know.
+    pub(super) fn retire(&self) {
+        self.is_retired.store(true, Relaxed);
+    }
+
+    /// `None` if it is retired, another node has led since, or the log is offline.
     pub(super) fn positions(&self) -> Option<Positions> {
         let positions = self.partition.positions(None).ok()?;
-        (self.partition.led_since() == Some(self.since)).then_some(positions)
+        (self.partition.led_since() == Some(self.since) && !self.is_retired.load(Relaxed))
+            .then_some(positions)
     }
 
     /// Shows the machines the partition as it is now, and carries out the upload's effects. `None` if the partition
@@ -67,7 +77,8 @@ impl Led {
         change: impl FnOnce(&mut Machines, &PartitionView) -> T,
     ) -> Option<T> {
         let mut machines = self.lock();
-        let view = view(context, &self.partition, self.since)?;
+        let view = view(context, &self.partition, self.since)
+            .filter(|_| !self.is_retired.load(Relaxed))?;
         let result = change(&mut machines, &view);
         for effect in machines.upload.take_effects() {
             upload::carry_out(context, self, effect);

@@ -183,7 +183,7 @@ impl Remote {
             // The other partitions of a fetch do not wait for one that is known to fail.
             let pending = |until: Option<Instant>| {
                 Ok(Some(Read::nothing(
-                    until.filter(|_| !reader.problems.lock().has(place)),
+                    until.filter(|_| !self.has_read_problem(partition)),
                 )))
             };
             let found = reader
@@ -227,6 +227,11 @@ impl Remote {
             request.from = upto;
         }
         Ok(None)
+    }
+
+    /// Whether the last read of a partition's evicted records has failed.
+    pub(crate) fn has_read_problem(&self, partition: &Partition) -> bool {
+        self.reader.problems.lock().has(partition.key())
     }
 
     fn note_problem(&self, partition: &Partition, problem: ReadProblem) {

@@ -34,6 +34,8 @@ pub(super) struct Facts {
     pub(super) store_ids: StoreIds,
     /// How often the store was emptied or replaced.
     pub(super) store_changes: u64,
+    /// How often its uploads have succeeded again after a failure.
+    pub(super) recoveries: u64,
     /// Whether this node deletes what has left the restore window.
     pub(super) is_swept: bool,
     /// The horizon of the last mark that it has stored.

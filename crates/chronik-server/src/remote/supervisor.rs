@@ -3,6 +3,7 @@
 //! Between rounds, a check finds full chunks while they are in the page cache, the partitions of a new leader, and
 //! records to evict. Keeps: its own loop never waits for the store.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_remote::{Horizon, Round};
@@ -117,8 +118,17 @@ fn follow_leaders(context: &Context) -> Vec<Arc<Led>> {
             }
         });
     let led: Vec<_> = led.collect();
-    *context.remote.led.lock() =
-        (led.iter().map(|led| (led.place(), Arc::clone(led)))).collect_btree();
+    let present = led.iter().map(|led| (led.place(), Arc::clone(led)));
+    let present: BTreeMap<_, _> = present.collect_btree();
+    for (place, former) in &known {
+        if !present
+            .get(place)
+            .is_some_and(|led| Arc::ptr_eq(led, former))
+        {
+            former.retire();
+        }
+    }
+    *context.remote.led.lock() = present;
     led
 }
 
@@ -181,6 +191,8 @@ impl Reported {
                 tracing::warn!(event = "remote_upload_failed", %error, "cannot upload to the backup; retrying");
             }
             (true, None) => {
+                remote.facts.lock().recoveries += 1;
+                (remote.all_led().iter()).for_each(|led| led.lock().sweep.on_store_recovered());
                 tracing::info!(
                     event = "remote_upload_recovered",
                     "uploads to the backup succeed again"

@@ -6,17 +6,17 @@ use std::future::ready;
 use std::sync::Arc;
 
 use chronik_remote::{
-    ArchiveError, Backoff, Horizon, Sweep, SweepDecision, SweepEnd, repeated_error, sweep_backoff,
+    ArchiveError, Backoff, Horizon, PageListing, Place, Sweep, SweepDecision, SweepEnd,
+    repeated_error, sweep_backoff,
 };
 use chronik_types::{Instant, Timestamp, TopicId};
 use futures_util::{StreamExt, stream};
+use tokio::sync::SemaphorePermit;
 
 use super::context::Context;
 use super::led::Led;
 use crate::metadata::quorum::UNHEARD_MAX;
 
-/// Only one partition with more objects is swept at a time. Its listing takes 16 bytes for each.
-const LARGE_OBJECTS: usize = 16 << 10;
 const TOPICS_AT_ONCE: usize = 4;
 /// Of each deleted topic.
 const PARTITIONS_AT_ONCE: usize = 4;
@@ -37,6 +37,8 @@ struct PerHorizon {
     done: Option<(Timestamp, u64)>,
     not_before: Instant,
     backoff: Backoff,
+    /// The number of outages that had ended before the last attempt.
+    recoveries: u64,
 }
 
 impl PerHorizon {
@@ -45,6 +47,7 @@ impl PerHorizon {
             done: None,
             not_before: context.now() + context.settings.interval,
             backoff: sweep_backoff(context.settings.interval),
+            recoveries: 0,
         }
     }
 
@@ -55,8 +58,11 @@ impl PerHorizon {
         due: (Timestamp, u64),
         work: impl Future<Output = Result<(), ArchiveError>>,
     ) -> bool {
-        let now = context.now();
-        if self.done == Some(due) || now < self.not_before || self.backoff.is_paused(now) {
+        let (now, recoveries) = (context.now(), context.remote.facts.lock().recoveries);
+        let has_recovered = std::mem::replace(&mut self.recoveries, recoveries) != recoveries;
+        let is_paused = now < self.not_before || self.backoff.is_paused(now);
+        if self.done == Some(due) || (is_paused && !(has_recovered && self.backoff.failures() > 0))
+        {
             return false;
         }
         self.not_before = now + context.settings.interval;
@@ -142,8 +148,28 @@ async fn delete_topic(
     topic: TopicId,
 ) -> Result<(), ArchiveError> {
     let partitions = context.archive.partitions(topic).await?.into_iter();
-    let deletions = partitions.map(|id| Box::pin(sweep.delete_partition((topic, id))));
+    let deletions = partitions.map(|id| Box::pin(delete_partition(context, sweep, (topic, id))));
     all(deletions.collect(), PARTITIONS_AT_ONCE).await
+}
+
+async fn delete_partition(
+    context: &Context,
+    sweep: &Sweep,
+    place: Place,
+) -> Result<(), ArchiveError> {
+    let pages = sweep.list_pages(place).await?;
+    let _large = turn_if_large(context, &pages).await;
+    sweep.delete_partition(pages).await
+}
+
+async fn turn_if_large<'a>(
+    context: &'a Context,
+    pages: &PageListing,
+) -> Option<SemaphorePermit<'a>> {
+    match pages.is_large() {
+        true => context.large_sweep.acquire().await.ok(),
+        false => None,
+    }
 }
 
 /// Sweeps a partition whose schedule has begun a sweep.
@@ -159,11 +185,9 @@ async fn examine_and_delete(
     horizon: Horizon,
 ) -> Result<SweepEnd, ArchiveError> {
     let (node, place) = (&context.node, led.place());
-    let objects = led.lock().upload.objects();
-    let _large = match objects > LARGE_OBJECTS {
-        true => context.large_sweep.acquire().await.ok(),
-        false => None,
-    };
+    let sweep = Sweep::after_mark(&context.archive, horizon);
+    let pages = context.sweeps.run(sweep.list_pages(place)).await?;
+    let _large = turn_if_large(context, &pages).await;
     let slot = context.sweeps.enter(1).await;
     // The window may have become longer while it waited.
     let Some(present) = marked_horizon(context).filter(|present| present.time >= horizon.time)
@@ -172,7 +196,7 @@ async fn examine_and_delete(
     };
     let sweep = Sweep::after_mark(&context.archive, present);
     let examined = slot.hold(async {
-        let mut listing = sweep.list(place, objects).await?;
+        let mut listing = sweep.list(pages).await?;
         let (claim, claimed) = (led.lock().upload.claim(), context.now());
         if led.partition.store().is_some() {
             listing.evicted_end = led.partition.log_offsets().log_start;

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use chronik_coordinator::{Reply, Request, ShareOperation, ShareRequest, ShareResult};
 use chronik_protocol::Str;
 use chronik_types::{CONSUMER_OFFSETS, ErrorCode, Offset, PartitionId, Timestamp, TopicId};
+use futures_util::{StreamExt, stream};
 
 use super::config::OffsetReset;
 use super::partition::OWN_BYTES;
@@ -20,6 +21,8 @@ use crate::replica::partition::{Partition, TimeQuery};
 
 /// How long a save is retried, which outlasts the election of another coordinator.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// For the first offset of a partition whose evicted records cannot be read.
+const FAILING_START_MAX: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_millis(50);
 /// The snapshots of one request are split into batches of about this size.
 const BATCH_BYTES: usize = 256 << 10;
@@ -40,7 +43,7 @@ impl Shares {
         let Ok(_alone) = group.loading.try_lock() else {
             return Vec::new();
         };
-        let (mut refused, mut loads) = (Vec::new(), Vec::new());
+        let (mut refused, mut starts) = (Vec::new(), Vec::new());
         for log in logs
             .iter()
             .filter(|log| group.partition(log.key()).is_none())
@@ -49,12 +52,20 @@ impl Shares {
                 self.warn_of_load(group, "the memory for sessions is used up");
                 break;
             };
-            if let Some((leader_epoch, start)) =
-                log.led_since().zip(self.first_offset(log, config).await)
-            {
-                loads.push((Arc::clone(log), leader_epoch, start, memory));
-            }
+            starts.push(async move {
+                let leader_epoch = log.led_since()?;
+                let start = Box::pin(self.first_offset(log, config));
+                // The group's other partitions do not wait again for one whose reads are known to fail.
+                let start = match self.remote.has_read_problem(log) {
+                    true => tokio::time::timeout(FAILING_START_MAX, start).await.ok()?,
+                    false => start.await,
+                };
+                Some((Arc::clone(log), leader_epoch, start?, memory))
+            });
         }
+        // Each may wait for the store.
+        let loads: Vec<_> = stream::iter(starts).buffered(LOADS_MAX).collect().await;
+        let mut loads: Vec<_> = loads.into_iter().flatten().collect();
         let mut length = LOADS_MAX;
         while !loads.is_empty() {
             length = length.min(loads.len());

@@ -276,8 +276,10 @@ fn failure() -> io::Error {
 impl Remote {
     fn fate(&self, now: Duration) -> Fate {
         let (period, rng) = (self.store.period(self.machine, now), &self.store.rng);
-        let leg =
-            || self.store.distance + millis(rng, 0, if period == Period::Slow { 400 } else { 3 });
+        // The window is so short that a restore from afar would hardly ever end while the nodes sweep.
+        let is_near = self.machine == CLIENTS && !self.store.lock().is_healed;
+        let distance = self.store.distance * u32::from(!is_near);
+        let leg = || distance + millis(rng, 0, if period == Period::Slow { 400 } else { 3 });
         let (there, mut back) = (leg(), leg());
         let (lands, succeeds) = match (period, rng.below(20)) {
             (Period::Down, _) | (Period::Flaky, 0) => (None, false),

@@ -11,7 +11,7 @@ use chronik_client::{
 };
 use chronik_io::Rng;
 use chronik_types::{CollectBTree, IsolationLevel, Offset, PartitionId, Timestamp};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::{Clients, read_all, tiering};
 use crate::machine::wall_millis;
@@ -82,8 +82,8 @@ impl Clients {
     }
 
     async fn use_for(&self, time: Duration, rng: &Rng, model: &mut Model) {
-        let until = Instant::now() + time;
-        while Instant::now() < until {
+        let until = wall_millis() + i64::try_from(time.as_millis()).unwrap_or(0);
+        while wall_millis() < until {
             let used = async {
                 model.erasures.extend(self.erase_one(rng).await?);
                 self.check_erasures(model).await

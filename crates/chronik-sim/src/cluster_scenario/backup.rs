@@ -83,7 +83,7 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
             let schedule = shape.has_operations.then(|| Schedule::new(world, clients));
             super::all(world, clients, only, schedule.as_ref())?;
         }
-        if !shape.has_operations && seed / 2 % 3 == 0 {
+        if !shape.has_operations && (seed / 2).is_multiple_of(3) {
             depose_leader(world, &own, &store)?;
         }
         if !shape.has_operations {

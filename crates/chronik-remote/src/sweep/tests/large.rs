@@ -123,7 +123,9 @@ async fn a_sweep_of_15_tib_keeps_16_bytes_per_chunk_and_reads_its_pages_side_by_
     let archive = Archive::new(&store, ClusterId::new(Uuid::ZERO), Arc::default());
     let (time, now, began) = (time(10), time(100), tokio::time::Instant::now());
     let sweep = Sweep::after_mark(&archive, Horizon { time, now });
-    let listing = sweep.list(PLACE, 980_000).await.unwrap();
+    let pages = sweep.list_pages(PLACE).await.unwrap();
+    assert!(pages.is_large());
+    let listing = sweep.list(pages).await.unwrap();
     assert!(listing.chunks.capacity() * size_of::<Name>() <= 17 << 20);
     let found = sweep.examine(listing, &Claim::default()).await.unwrap();
     sweep.delete(PLACE, &found.garbage).await.unwrap();
