@@ -3,6 +3,9 @@
 //! Keeps I20: the manifest reaches the log's start, and only retention and DeleteRecords move its own start. It
 //! permits eviction only once its chunks have no record that compaction has removed from the log. A store that has
 //! lost evicted records stops the upload, so that they can be put back.
+//!
+//! Limit: a replica may have deleted records just before the topic got its store, without the others. If it becomes
+//! the leader before the manifest reaches its start, it takes these records for lost ones and asks for a trim.
 
 use chronik_types::Offset;
 

@@ -54,6 +54,8 @@ struct Partition {
     manifests: BTreeMap<Version, Landed>,
     /// The suffixes of its objects in the store.
     stored: BTreeSet<u64>,
+    /// The greatest start of a replica that could not evict: the records below it were deleted there.
+    deleted: Offset,
 }
 
 pub(crate) struct Checker {
@@ -320,10 +322,14 @@ impl Checker {
 
 impl Partition {
     /// After a loss of records, a replica of the earlier history may have evicted more.
-    fn lacks_evicted(&self, replica: &Replica) -> Option<String> {
+    fn lacks_evicted(&mut self, replica: &Replica) -> Option<String> {
+        let start = replica.log.offsets().log_start;
+        if !replica.may_evict {
+            self.deleted = self.deleted.max(start);
+        }
         let newest = &self.manifests.last_key_value()?.1.manifest;
-        let (start, end) = (replica.log.offsets().log_start, newest.end());
-        (newest.may_have_evicted && newest.earlier.is_empty() && start > end)
+        let end = newest.end();
+        (newest.may_have_evicted && newest.earlier.is_empty() && start > end.max(self.deleted))
             .then(|| format!("a replica starts at {start}, and its manifest ends at {end}"))
     }
 

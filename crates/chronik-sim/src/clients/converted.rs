@@ -2,7 +2,7 @@
 //!
 //! I20: once a read has had neither a value nor its tombstone, no later read has the value.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +29,9 @@ const COMPACTED: [(&str, &str); 6] = [
 ];
 const DELETED: (&str, &str) = ("cleanup.policy", "delete");
 
+/// A value is erased after this many later ones, so that it reaches the backup before compaction removes it.
+const LIVE_VALUES: usize = 3;
+
 /// The offsets of a value and of its tombstone.
 struct Erasure {
     value: Offset,
@@ -37,6 +40,8 @@ struct Erasure {
 
 #[derive(Default)]
 struct Model {
+    /// The keys that are not erased yet, with the offsets of their values.
+    live: VecDeque<(u64, Offset)>,
     erasures: Vec<Erasure>,
     /// The values that compaction has removed together with their tombstones.
     gone: BTreeSet<Offset>,
@@ -64,8 +69,14 @@ impl Clients {
         self.make_topic(CONVERTED, 1, &COMPACTED[..1]).await;
         loop {
             self.alter(CONVERTED, &COMPACTED).await;
-            self.use_for(millis(&rng, 2_000, 6_000), &rng, &mut model)
-                .await;
+            let gone = model.gone.len();
+            for _ in 0..6 {
+                self.use_for(millis(&rng, 1_000, 3_000), &rng, &mut model)
+                    .await;
+                if model.gone.len() > gone {
+                    break;
+                }
+            }
             if coin(&rng) {
                 self.alter(CONVERTED, &[DELETED]).await;
                 self.use_for(millis(&rng, 0, 1_500), &rng, &mut model).await;
@@ -85,7 +96,7 @@ impl Clients {
         let until = wall_millis() + i64::try_from(time.as_millis()).unwrap_or(0);
         while wall_millis() < until {
             let used = async {
-                model.erasures.extend(self.erase_one(rng).await?);
+                self.erase_one(rng, model).await?;
                 self.check_erasures(model).await
             };
             if let Err(error) = Box::pin(used).await {
@@ -95,8 +106,8 @@ impl Clients {
         }
     }
 
-    /// Writes a key that stays, and one that it erases.
-    async fn erase_one(&self, rng: &Rng) -> Result<Option<Erasure>, ClientError> {
+    /// Writes a key that stays and one to erase later, and erases an earlier one.
+    async fn erase_one(&self, rng: &Rng, model: &mut Model) -> Result<(), ClientError> {
         let options = ProducerOptions {
             idempotent: false,
             delivery_timeout: Duration::ZERO,
@@ -115,11 +126,15 @@ impl Clients {
         };
         send(rng.next_u64(), Some(vec![7; 700].into())).await?;
         let key = rng.next_u64();
-        let (value, tombstone) = (
-            send(key, Some("secret".into())).await?,
-            send(key, None).await?,
-        );
-        Ok((value.zip(tombstone)).map(|(value, tombstone)| Erasure { value, tombstone }))
+        let value = send(key, Some("secret".into())).await?;
+        model.live.extend(value.map(|value| (key, value)));
+        if model.live.len() > LIVE_VALUES
+            && let Some((key, value)) = model.live.pop_front()
+            && let Some(tombstone) = send(key, None).await?
+        {
+            model.erasures.push(Erasure { value, tombstone });
+        }
+        Ok(())
     }
 
     async fn check_erasures(&self, model: &mut Model) -> Result<(), ClientError> {

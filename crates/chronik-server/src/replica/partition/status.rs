@@ -31,6 +31,8 @@ pub struct Replica {
     pub log: Arc<PartitionLog>,
     /// `None` between two roles.
     pub status: Option<ReplicaStatus>,
+    /// Whether its topic is tiered and has a store, so that it may evict records.
+    pub may_evict: bool,
 }
 
 impl Partition {
@@ -39,6 +41,7 @@ impl Partition {
         Replica {
             status: self.status(),
             log: Arc::clone(&self.log),
+            may_evict: self.store().is_some(),
         }
     }
 
