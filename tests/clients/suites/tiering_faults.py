@@ -193,7 +193,7 @@ def one_request_hangs(context: Context, kind: str) -> None:
         chunks = f"{stuck}0/chunks"
 
         def hang_first(request: Request) -> str | None:
-            """The first write of the one partition's chunks, of an index and of a catalog, and the first check of the store."""
+            """The first write of one partition's chunks, of an index and of a catalog, and the first store check."""
             for method, part in [("PUT", chunks), ("PUT", "/nodes/"), ("PUT", "/catalog/"), ("LIST", "/id/")]:
                 if request.method == method and part in request.key and hung.setdefault(part, request) is request:
                     return HANG
@@ -271,7 +271,7 @@ def throttled(context: Context) -> None:
 
 @test("tiering.reads_hang", RECORDS, [], 200, **OWN_NODES)
 def reads_hang(context: Context) -> None:
-    """The store's client gives a request up after 20 seconds, so no request is repeated before the healthy read ends."""
+    """The store's client gives a request up after 20 seconds, so none is repeated before the healthy read ends."""
     with site(context, 1_000) as here:
         stuck = here.create("stuck", 80, EAGER)
         here.create("healthy", 1, EAGER)

@@ -1,8 +1,8 @@
 //! Replicas of a compacted partition, record by record: each is compacted at its own time.
 //!
 //! I2: no two hold different records at one offset. I1 and I11: what one of them holds, or what was
-//! acknowledged, another lacks only for a later record of the same key. An unclean election may have
-//! taken both.
+//! acknowledged, another lacks only for a later record of the same key, or as a tombstone that went with
+//! all earlier ones. An unclean election may have taken any record.
 
 use std::collections::BTreeMap;
 
@@ -45,6 +45,8 @@ pub(super) fn judge(
                 Some(there) if there == record => {}
                 Some(_) => return Err(format!("replica {at} has another record at {offset}")),
                 None if was_unclean => {}
+                None if record.value.is_none()
+                    && replica.values().all(|other| other.key != record.key) => {}
                 None if replica
                     .range(offset..)
                     .any(|(_, later)| later.key == record.key) => {}
@@ -59,13 +61,13 @@ pub(super) fn judge(
 mod tests {
     use super::*;
 
-    /// A letter is the key of a record, a blank a gap.
+    /// A letter is the key of a record, a capital that of a tombstone, a blank a gap.
     fn log(keys: &str) -> Records {
-        let record = |(offset, key)| Record {
+        let record = |(offset, key): (i64, u8)| Record {
             offset,
             timestamp: 0,
-            key: Some(vec![key].into()),
-            value: None,
+            key: Some(vec![key.to_ascii_lowercase()].into()),
+            value: key.is_ascii_lowercase().then(|| "value".into()),
             headers: Vec::new(),
         };
         let there = (0..).zip(keys.bytes()).filter(|(_, key)| *key != b' ');
@@ -77,6 +79,9 @@ mod tests {
         for (replicas, acknowledged, is_right, is_right_if_unclean) in [
             (["aba", " ba"], "aba", true, true),
             (["aba", "a a"], "", false, true),
+            ([" Ab", "  b"], "", true, true),
+            ([" Ab", "a b"], "", false, true),
+            (["aAb", "  b"], "", false, true),
             (["a a", "a a"], " b", false, true),
             (["aba", "aba"], " c", false, true),
             (["aba", "bba"], "", false, false),
