@@ -10,6 +10,7 @@ use chronik_types::PartitionId;
 use tempfile::TempDir;
 
 use super::security::eventually;
+use super::transactions;
 use crate::cli::Cli;
 use crate::cluster::{Cluster, NODES, index};
 use crate::load::{connect, in_time};
@@ -58,6 +59,11 @@ impl<'a> Tiering<'a> {
         outcome: &mut Outcome,
     ) -> Result<(), Failure> {
         if self.written.is_empty() {
+            // Its transactions stay open for many intervals, which the status would report as a backup that is behind.
+            (self.old).run(&format!(
+                "config set --topic {} chronik.remote.backup=false",
+                transactions::TOPIC
+            ))?;
             let configs = "-c remote.storage.enable=true -c local.retention.ms=1";
             (self.old).run(&format!(
                 "topic create {TOPIC} --partitions {PARTITIONS} {configs}"

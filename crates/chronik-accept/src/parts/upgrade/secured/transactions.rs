@@ -17,7 +17,7 @@ use crate::cluster::Cluster;
 use crate::load::{connect, in_time};
 use crate::{Failure, Outcome};
 
-const TOPIC: &str = "ledger";
+pub(super) const TOPIC: &str = "ledger";
 /// One for each node to lead.
 const PARTITIONS: i32 = 3;
 /// The default of `transaction.max.timeout.ms`.
