@@ -91,11 +91,14 @@ mod tests {
         let filter = "chronik_server::replication::fetcher";
         let expected = format!("chronik_server::replica::replication::fetcher,{filter}");
         assert_eq!(with_logger_aliases(filter), expected);
+        let filter = "chronik_server::tasks=warn";
+        let expected = format!("chronik_server::remote=warn,{filter}");
+        assert_eq!(with_logger_aliases(filter), expected);
     }
 
     #[test]
     fn a_filter_without_former_names_is_unchanged() {
-        let filter = "info,chronik_server=debug,chronik_server::tasks=warn,openraft=error";
+        let filter = "info,chronik_server=debug,chronik_server::remote=warn,openraft=error";
         assert_eq!(with_logger_aliases(filter), filter);
     }
 }
