@@ -1,4 +1,4 @@
-//! When work that has failed is tried again. No I/O.
+//! Exponential backoff for failed requests to the object store. No I/O.
 
 use std::time::Duration;
 

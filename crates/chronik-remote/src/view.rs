@@ -1,4 +1,4 @@
-//! What the state machines of a partition's leader get to see: the partition, the clocks, and the node's settings.
+//! The inputs of a partition leader's state machines: the partition's state, the clocks, and the node's settings.
 
 use std::time::Duration;
 

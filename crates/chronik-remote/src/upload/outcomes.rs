@@ -1,4 +1,4 @@
-//! What the outcome of a step changes in its upload.
+//! State transitions of a partition's upload when a request to the object store succeeds or fails.
 
 use std::sync::Arc;
 

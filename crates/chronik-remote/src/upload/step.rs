@@ -1,4 +1,4 @@
-//! What an upload asks its caller to do, and what it is told afterwards.
+//! The interface of the upload state machine: its requests to the object store, and their results.
 
 use std::sync::Arc;
 

@@ -200,19 +200,15 @@ impl Reported {
             }
             (false, None) | (true, Some(_)) => {}
         }
-        if !std::mem::replace(&mut self.eviction, errors.eviction.is_some()) {
-            errors
-                .eviction
-                .as_deref()
-                .into_iter()
-                .for_each(eviction::log_failure);
+        if !std::mem::replace(&mut self.eviction, errors.eviction.is_some())
+            && let Some(error) = &errors.eviction
+        {
+            eviction::log_failure(error);
         }
-        if !std::mem::replace(&mut self.sweep, errors.sweep.is_some()) {
-            errors
-                .sweep
-                .as_deref()
-                .into_iter()
-                .for_each(sweep::log_failure);
+        if !std::mem::replace(&mut self.sweep, errors.sweep.is_some())
+            && let Some(error) = &errors.sweep
+        {
+            sweep::log_failure(error);
         }
     }
 }
