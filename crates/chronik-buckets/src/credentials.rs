@@ -3,6 +3,10 @@
 //! The library would ask the instance-metadata service whenever it finds no credentials, so they are looked for
 //! here first.
 
+mod aws;
+mod encryption;
+mod process;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,13 +19,15 @@ use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 
+use self::process::Process;
 use crate::connector::Connector;
+use crate::dialer::Dialer;
 use crate::{Access, Client};
 
 /// The callers repeat what fails, and report it meanwhile.
 const RETRIES_MAX: usize = 3;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
-const PROFILE_BYTES_MAX: usize = 1 << 20;
+const FILE_BYTES_MAX: usize = 4 << 20;
 /// Each names a file. The errors of the library would repeat a value that is the file's content instead.
 const FILE_OPTIONS: [&str; 9] = [
     "aws_ca_bundle",
@@ -40,7 +46,7 @@ const FILE_OPTIONS: [&str; 9] = [
 struct Options(BTreeMap<String, String>);
 
 impl Options {
-    fn of(access: &Access, prefix: &str) -> Result<Self, String> {
+    fn named(access: &Access, prefix: &str) -> Self {
         let mut options = Self::default();
         for (name, value) in access
             .variables
@@ -49,6 +55,12 @@ impl Options {
         {
             options.or(&name.to_ascii_lowercase(), Some(value));
         }
+        options
+    }
+
+    /// As [`Self::named`], and fails for a file that is missing.
+    fn of(access: &Access, prefix: &str) -> Result<Self, String> {
+        let options = Self::named(access, prefix);
         let is_no_file = |name: &&str| {
             options
                 .get(name)
@@ -113,22 +125,23 @@ pub(crate) fn client(bucket: &Bucket, access: &Access) -> Result<Client, String>
         retry_timeout: RETRY_TIME_MAX,
         ..RetryConfig::default()
     };
-    let options = match bucket.cloud {
-        Cloud::S3 => aws(access)?,
+    encryption::check(bucket.cloud, &Options::named(access, "AWS_"))?;
+    let mut options = match bucket.cloud {
+        Cloud::S3 => aws::options(access)?,
         Cloud::Google => google(access)?,
         Cloud::Azure => azure(access)?,
     };
     options.check()?;
-    let connector = Connector::new(
-        options.get("aws_ca_bundle"),
-        access.allows_instance_credentials,
-    )?;
+    let dialer = Dialer::new(options.get("aws_ca_bundle"), &access.variables)?;
+    let connector = Connector::new(dialer, access.allows_instance_credentials);
+    let mut s3 = AmazonS3Builder::new();
+    if let Some(command) = options.0.remove(aws::PROCESS_OPTION) {
+        s3 = s3.with_credentials(Arc::new(Process::new(&command)?));
+    }
     let built: object_store::Result<Client> = match bucket.cloud {
         Cloud::S3 => (options
             .known()
-            .fold(AmazonS3Builder::new(), |it, (key, value)| {
-                it.with_config(key, value)
-            }))
+            .fold(s3, |it, (key, value)| it.with_config(key, value)))
         .with_bucket_name(&bucket.name)
         .with_retry(retry)
         .with_http_connector(connector)
@@ -177,86 +190,26 @@ fn check_endpoint(endpoint: Option<&String>, variable: &str) -> Result<(), Strin
     }
 }
 
-fn aws(access: &Access) -> Result<Options, String> {
-    const ROLES: &[&[&str]] = &[
-        &["aws_web_identity_token_file", "aws_role_arn"],
-        &["aws_container_credentials_relative_uri"],
-        &[
-            "aws_container_credentials_full_uri",
-            "aws_container_authorization_token_file",
-        ],
-    ];
-    const KEYS: &[&[&str]] = &[&["aws_access_key_id"], &["aws_secret_access_key"]];
-    let mut options = Options::of(access, "AWS_")?;
-    let profile = options
-        .get("aws_profile")
-        .map_or("default", String::as_str)
-        .to_owned();
-    let default_region = options.0.remove("aws_default_region");
-    options.or("aws_region", default_region);
-    let takes_keys = !options.has_any(KEYS) && !options.has_any(&ROLES[..1]);
-    for (variable, default) in [
-        ("aws_shared_credentials_file", ".aws/credentials"),
-        ("aws_config_file", ".aws/config"),
-    ] {
-        let Some(path) = options
-            .get(variable)
-            .map(PathBuf::from)
-            .or_else(|| in_home(access, default))
-        else {
-            continue;
-        };
-        for (name, value) in read_profile(&path, &profile)? {
-            match name.as_str() {
-                "aws_access_key_id" | "aws_secret_access_key" | "aws_session_token"
-                    if takes_keys =>
-                {
-                    options.or(&name, Some(value));
-                }
-                "region" | "endpoint_url" | "ca_bundle" => {
-                    options.or(&format!("aws_{name}"), Some(value))
-                }
-                _ => {}
-            }
-        }
-    }
-    let variables = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_SHARED_CREDENTIALS_FILE";
-    require(
-        options.has_any(KEYS) || options.has_any(ROLES),
-        access,
-        variables,
-    )?;
-    let endpoints = ["aws_endpoint_url_s3", "aws_endpoint_url", "aws_endpoint"];
-    let endpoint = endpoints
-        .into_iter()
-        .find_map(|name| options.get(name))
-        .cloned();
-    check_endpoint(endpoint.as_ref(), "AWS_ENDPOINT_URL")?;
-    // TLS protects the body already, and its SHA-256 costs more CPU than the rest of an upload.
-    let is_encrypted = endpoint.is_none_or(|url| url.starts_with("https"));
-    options.or("aws_unsigned_payload", Some(is_encrypted.to_string()));
-    // Not every compatible store has the bulk request.
-    options.or("aws_disable_bulk_delete", Some("true"));
-    Ok(options)
-}
-
-/// The keys of one section in a file of the AWS command line.
-fn read_profile(path: &Path, profile: &str) -> Result<Vec<(String, String)>, String> {
+pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     let unreadable =
         |error: &dyn std::fmt::Display| format!("cannot read {}: {error}", path.display());
     let file = RealDisk::new().open(path, OpenMode::Read);
-    let bytes = file.and_then(|file| read_up_to(&*file, 0, PROFILE_BYTES_MAX));
+    let bytes = file.and_then(|file| read_up_to(&*file, 0, FILE_BYTES_MAX));
     let bytes = bytes.map_err(|error| unreadable(&error))?;
-    let text = chronik_io::text::decode_config(&bytes).map_err(|error| unreadable(&error))?;
-    let (mut keys, mut is_wanted) = (Vec::new(), false);
-    for line in text.lines().map(str::trim) {
-        if let Some((section, _)) = line.strip_prefix('[').and_then(|it| it.split_once(']')) {
-            is_wanted = section.trim().trim_start_matches("profile ").trim() == profile;
-        } else if let Some((name, value)) = line.split_once('=').filter(|_| is_wanted) {
-            keys.push((name.trim().to_ascii_lowercase(), value.to_owned()));
-        }
+    chronik_io::text::decode_config(&bytes).map_err(|error| unreadable(&error))
+}
+
+/// The library would report a field that is missing.
+fn check_google_type(text: &str, variable: &str) -> Result<(), String> {
+    let json = serde_json::from_str::<serde_json::Value>(text).unwrap_or_default();
+    match json["type"].as_str() {
+        None | Some("service_account" | "authorized_user") => Ok(()),
+        Some(other) => Err(format!(
+            "{} has credentials of the type {:.60}, which is not supported; use the key of a service account, or on GKE and Compute Engine chronik.remote.instance.credentials=true",
+            variable.to_ascii_uppercase(),
+            other.escape_debug().to_string()
+        )),
     }
-    Ok(keys)
 }
 
 fn google(access: &Access) -> Result<Options, String> {
@@ -277,6 +230,17 @@ fn google(access: &Access) -> Result<Options, String> {
         &["google_bearer_token"],
     ]);
     require(is_found, access, "GOOGLE_APPLICATION_CREDENTIALS")?;
+    for name in FILE_OPTIONS
+        .into_iter()
+        .filter(|it| it.starts_with("google"))
+    {
+        if let Some(path) = options.get(name) {
+            check_google_type(&read_text(Path::new(path))?, name)?;
+        }
+    }
+    if let Some(key) = options.get("google_service_account_key") {
+        check_google_type(key, "google_service_account_key")?;
+    }
     check_endpoint(options.get("google_base_url"), "GOOGLE_BASE_URL")?;
     Ok(options)
 }

@@ -7,6 +7,8 @@ use std::io;
 
 use crate::Access;
 
+/// In the place of a store's name in the library's errors.
+pub(crate) const PROCESS: &str = "credential_process";
 const FIELD_CHARS_MAX: usize = 200;
 /// Parts of the names of variables whose values are secret.
 const SECRET_NAMES: [&str; 5] = ["SECRET", "TOKEN", "KEY", "SAS", "CONNECTION_STRING"];
@@ -55,6 +57,13 @@ pub(crate) fn is_beyond_end(error: &object_store::Error) -> bool {
 }
 
 pub(crate) fn of_request(error: &object_store::Error, access: &Access) -> io::Error {
+    if let object_store::Error::Generic {
+        store: PROCESS,
+        source,
+    } = error
+    {
+        return io::Error::other(hidden(format!("{PROCESS} {source}"), access));
+    }
     let whole = error.to_string();
     // The library writes "Error performing <method> <URL> in <time> - <cause>".
     let request = whole
@@ -72,6 +81,10 @@ pub(crate) fn of_request(error: &object_store::Error, access: &Access) -> io::Er
         _ if cause.starts_with("401") || cause.starts_with("403") => (
             io::ErrorKind::PermissionDenied,
             "; check the credentials and their permissions",
+        ),
+        _ if cause.contains("invalid peer certificate") => (
+            io::ErrorKind::Other,
+            "; for an S3 store with a CA of its own, set AWS_CA_BUNDLE",
         ),
         _ if cause.contains("region") => (io::ErrorKind::Other, "; check AWS_REGION"),
         _ => (io::ErrorKind::Other, ""),

@@ -1,10 +1,11 @@
 //! Stores in S3, Google Cloud Storage and Azure Blob Storage, through the `object_store` crate.
 //!
 //! Keeps: no error has a secret, and no request goes to instance metadata unless that is allowed. Hashing, TLS
-//! and the reading of credentials run on a thread of the store's own. Absent: proxies and multipart uploads.
+//! and the reading of credentials run on a thread of the store's own. Absent: SOCKS proxies and multipart uploads.
 
 mod connector;
 mod credentials;
+mod dialer;
 mod errors;
 #[cfg(test)]
 mod tests;
@@ -101,6 +102,10 @@ impl Shared {
     }
 }
 
+fn failed<T>() -> io::Result<T> {
+    Err(io::Error::other("the store's client has failed"))
+}
+
 impl BucketStore {
     fn run<T: Send + 'static, F: Future<Output = object_store::Result<T>> + Send>(
         &self,
@@ -110,16 +115,19 @@ impl BucketStore {
         let shared = Arc::clone(&self.shared);
         let path = Path::from(format!("{}/{key}", shared.bucket.prefix));
         let work = async move {
+            let built = chronik_io::task::isolated(async { shared.client() }).await;
+            let client = built.unwrap_or_else(failed)?;
             let attempt = async {
-                let result = request(shared.client()?, path).await;
+                let result = request(Arc::clone(&client), path).await;
                 result.map_err(|error| errors::of_request(&error, &shared.access))
             };
             // The store's responses are input, so a panic of their parser fails only the request.
-            let result = chronik_io::task::isolated(attempt).await;
-            let result =
-                result.unwrap_or_else(|| Err(io::Error::other("the store's client has failed")));
+            let result = chronik_io::task::isolated(attempt)
+                .await
+                .unwrap_or_else(failed);
             if (result.as_ref()).is_err_and(|it| it.kind() != io::ErrorKind::NotFound) {
-                *shared.client.lock() = None;
+                // Once for all its requests, or each would run `credential_process`.
+                shared.client.lock().take_if(|it| Arc::ptr_eq(it, &client));
             }
             result
         };

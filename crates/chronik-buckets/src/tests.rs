@@ -1,7 +1,9 @@
 //! Requests and errors against a scripted server on loopback. The client test `backup.restores` has real stores.
 
+mod access;
+
 use chronik_io::net;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::*;
 
@@ -67,7 +69,7 @@ impl Server {
 }
 
 async fn serve(
-    mut socket: net::TcpStream,
+    mut socket: impl AsyncRead + AsyncWrite + Unpin,
     script: Script,
     heads: Arc<Mutex<Vec<String>>>,
 ) -> io::Result<()> {
@@ -236,11 +238,8 @@ async fn instance_metadata_is_asked_only_if_that_is_allowed() {
     };
     assert!(credentials::client(&google, &Access::default()).is_err());
     let address = chronik_http::Url::parse("http://metadata.google.internal/").unwrap();
-    assert!(
-        !connector::Connector::new(None, false)
-            .unwrap()
-            .may_reach(&address)
-    );
+    let dialer = dialer::Dialer::new(None, &BTreeMap::new()).unwrap();
+    assert!(!connector::Connector::new(dialer, false).may_reach(&address));
     assert!(server.heads.lock().is_empty());
 
     server

@@ -37,3 +37,4 @@ pub use session::RECORD_BYTES;
 pub use settings::{Store, StoreKind, TlsSettings};
 pub use stores::Stores;
 pub use stream::{CHUNK_BYTES, ReadHalf, TlsReader, TlsWriter, WriteHalf};
+pub use verify::server_verifier;

@@ -129,6 +129,18 @@ pub(crate) struct ServerVerifier {
     pub(crate) skip_host_name_check: bool,
 }
 
+/// Accepts a server that has one of these certificates, or one that they have signed, and the right name.
+#[must_use]
+pub fn server_verifier(
+    trusted: Vec<CertificateDer<'static>>,
+    provider: &Arc<CryptoProvider>,
+) -> Arc<dyn ServerCertVerifier> {
+    Arc::new(ServerVerifier {
+        trust: Trust::new(trusted, provider),
+        skip_host_name_check: false,
+    })
+}
+
 impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,

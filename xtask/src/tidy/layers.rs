@@ -51,7 +51,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("chronik-http", &["chronik-io"]),
     (
         "chronik-buckets",
-        &["chronik-types", "chronik-io", "chronik-http"],
+        &["chronik-types", "chronik-io", "chronik-http", "chronik-tls"],
     ),
     (
         "chronik-settings",
