@@ -77,7 +77,7 @@ fn replicas_option() -> Arg {
     option("replication-factor", "N", help).value_parser(value_parser!(i16).range(1..))
 }
 
-fn rate_option(help: &'static str) -> Arg {
+pub(crate) fn rate_option(help: &'static str) -> Arg {
     let parse = |text: &str| match quota_value("consumer_byte_rate", text)? {
         // A bare `50` is far more often a missing unit.
         rate if rate < 1000.0 => Err("the least is 1kB; write a unit, as in 50MB".to_owned()),
@@ -162,7 +162,7 @@ pub(crate) fn explain(error: Error) -> Failure {
             _ => error.to_string(),
         },
         Error::Target(cause) => format!("target: {}", cluster::words(cause)),
-        Error::Failed(_) => error.to_string(),
+        Error::Ambiguous(_) | Error::Failed(_) => error.to_string(),
     })
 }
 

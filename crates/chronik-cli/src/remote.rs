@@ -1,13 +1,19 @@
 //! `chronik remote`: the state of the backup, and restoring from it.
 
 mod check;
+mod damage;
+mod list;
+mod moment;
 mod restore;
 mod status;
 mod store;
+mod verify;
+mod window;
 
 use clap::{ArgMatches, Command};
 
 pub use self::store::open_store;
+pub(crate) use self::window::confirm_shorter_window;
 use crate::Outcome;
 
 pub(crate) fn command() -> Command {
@@ -15,13 +21,21 @@ pub(crate) fn command() -> Command {
         .about("Check the backup in chronik.remote.url, and restore topics from it")
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommands([status::command(), check::command(), restore::command()])
+        .subcommands([
+            status::command(),
+            check::command(),
+            list::command(),
+            verify::command(),
+            restore::command(),
+        ])
 }
 
 pub(crate) fn run(args: &ArgMatches) -> Outcome {
     match args.subcommand().expect("clap requires a subcommand") {
         ("status", args) => status::run(args),
         ("check", args) => check::run(args),
+        ("list", args) => list::run(args),
+        ("verify", args) => verify::run(args),
         (_, args) => restore::run(args),
     }
 }

@@ -52,7 +52,8 @@ const OTHER_OPTIONS: [(&str, &str); 24] = [
 ];
 
 /// Words of other tools for the words of commands.
-const OTHER_WORDS: [(&str, &str); 14] = [
+const OTHER_WORDS: [(&str, &str); 15] = [
+    ("backup", "remote"),
     ("consumer-group", "group"),
     ("transaction", "txn"),
     ("console-consumer", "consume"),
@@ -196,6 +197,9 @@ fn meant(root: &Command, args: &[OsString]) -> Option<String> {
     if let Some((_, path)) = complete.min() {
         return Some(path.join(" "));
     }
+    if matches!(words[..], [_, _, "remote", ..]) && paths.iter().any(|path| path[0] == "remote") {
+        return Some("remote".to_owned());
+    }
     // `chronik status` lacks the word `cluster`.
     paths.retain(|path| path.last() == words.first());
     let of_cluster = paths.iter().find(|path| path[0] == "cluster");
@@ -267,6 +271,10 @@ mod tests {
             ),
             ("group ls", "`chronik group list`"),
             ("topic read a", "`chronik consume`"),
+            ("backup", "`chronik remote`"),
+            ("backup create a", "`chronik remote`"),
+            ("backup restore a", "`chronik remote restore`"),
+            ("restore a", "`chronik remote restore`"),
             ("status", "`chronik cluster status`"),
             ("consume a --max-messages 1", "use `--count`"),
             ("consume a --property print.key=true", "use `--show-key`"),

@@ -10,6 +10,7 @@ mod bulk;
 mod commits;
 mod configs;
 pub(crate) mod coordinator;
+mod flush_backup;
 mod group_states;
 mod groups;
 mod log;

@@ -37,7 +37,8 @@ pub const DEFAULTS: [&str; 5] = [
 ];
 
 const NO_STORE: &str = "Tiered Storage functionality is disabled in the broker. \
-                        Topic cannot be configured with remote log storage.";
+                        Topic cannot be configured with remote log storage. \
+                        Set chronik.remote.url on every node.";
 const NOT_DELETED: &str = "It is invalid to disable remote storage without deleting remote data. \
     If you want to keep the remote data and turn to read only, please set \
     `remote.storage.enable=true,remote.log.copy.disable=true`. If you want to disable remote storage and \

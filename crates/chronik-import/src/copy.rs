@@ -12,7 +12,6 @@
 mod cursor;
 mod locate;
 mod progress;
-mod throttle;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,12 +26,12 @@ use tokio::task::JoinSet;
 
 use crate::endpoint::{Fault, Partition, Results, Route, Side};
 use crate::requests::{self, FetchLimits, Import, Imported};
+use crate::throttle::Throttle;
 use crate::{Migration, TopicCopy};
 use cursor::{Cursor, Fetched, Step};
 use locate::{Located, locate};
 use progress::Meter;
 pub use progress::{CopyProgress, CopyReport};
-use throttle::Throttle;
 
 /// The Fetch responses that a lane holds or waits for.
 const RESPONSES_PER_LANE: usize = 3;

@@ -21,6 +21,7 @@ mod selection;
 mod settings;
 mod standby;
 mod target;
+mod throttle;
 mod topics;
 mod verify;
 
@@ -37,7 +38,9 @@ pub use plan::{Finding, MovePlan, PlanOptions, TopicPlan, plan};
 pub use promote::{PromoteOptions, Promoted};
 pub use quiet::QuietOptions;
 pub use restore::{
-    PlannedTopic, Restore, RestoreOptions, Restored, SecurityPlan, TargetState, acl_binding,
+    DamagedObject, ListedCluster, ListedTopic, Moment, PlannedTopic, Restore, RestoreOptions,
+    Restored, SecurityPlan, Source, TargetState, Verified, VerifiedTopic, VerifyOptions,
+    acl_binding, deleted_topics, list_backups, verify_backups,
 };
 pub use selection::{Pattern, Selection};
 pub use standby::{Forced, ForcedTopic, Standby, TopicState, TopicStatus};
@@ -76,6 +79,10 @@ pub trait Observer {
     fn following(&self, _: &Followed) {}
     /// How many records have been copied back.
     fn returning(&self, _: u64) {}
+    /// Of how many partitions the manifests have been read from a backup, and how many there are.
+    fn planning(&self, _: usize, _: usize) {}
+    /// How many bytes of a backup have been checked, and how many there are.
+    fn checking(&self, _: u64, _: u64) {}
 }
 
 /// Why a step failed.
@@ -85,6 +92,8 @@ pub enum Error {
     Source(ClientError),
     /// A request to the target failed.
     Target(ClientError),
+    /// A name means several topics of a backup.
+    Ambiguous(Vec<ListedTopic>),
     /// The cause and, where there is one, the remedy.
     Failed(String),
 }
@@ -94,6 +103,14 @@ impl fmt::Display for Error {
         match self {
             Self::Source(error) => write!(f, "source: {error}"),
             Self::Target(error) => write!(f, "target: {error}"),
+            Self::Ambiguous(topics) => {
+                let name = topics.first().map_or("", |it| &it.topic.name);
+                write!(
+                    f,
+                    "the backup has {} topics named {name}; restore one by its id",
+                    topics.len()
+                )
+            }
             Self::Failed(text) => f.write_str(text),
         }
     }

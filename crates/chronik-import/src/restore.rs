@@ -7,15 +7,23 @@
 //! state is the target's, so every step can be interrupted and run again.
 
 mod checks;
+mod damage;
+mod hedged;
+mod list;
 mod offsets;
+mod pin;
 mod plan;
 mod records;
 mod registry;
 mod retention;
 mod security;
 mod select;
+mod source;
+mod transactions;
+mod verify;
 mod window;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -23,32 +31,44 @@ use chronik_client::{Client, ConfigChange};
 use chronik_controller::registry_topic;
 use chronik_io::store::Store;
 use chronik_remote::{ArchiveError, Backup};
-use chronik_types::{CollectBTree, Timestamp};
-use futures_util::{StreamExt, TryStreamExt, stream};
+use chronik_types::CollectBTree;
 
+pub use self::damage::DamagedObject;
+pub use self::list::{ListedCluster, ListedTopic, deleted_topics, list_backups};
 pub use self::plan::{PlannedTopic, RestoreOptions, TargetState};
 pub use self::security::{SecurityPlan, acl_binding};
+pub use self::source::{Moment, Source};
+pub use self::verify::{Verified, VerifiedTopic, VerifyOptions, verify_backups};
 use crate::endpoint::{Endpoint, Partition, Side};
 use crate::target::NewCopy;
 use crate::topics::TOPICS_PER_REQUEST;
 use crate::{Error, Observer, TopicCopy, settings};
 
-/// Partitions that are read at a time.
-const PARTITIONS_AT_ONCE: usize = 16;
+/// Adds the remedy for an object that is missing or corrupt.
+fn explained(error: &ArchiveError) -> String {
+    match error.is_damage() {
+        true => format!(
+            "{error}. Put the object back, or pass --skip-damaged to restore everything else"
+        ),
+        false => error.to_string(),
+    }
+}
 
 impl From<ArchiveError> for Error {
     fn from(error: ArchiveError) -> Self {
-        Self::Failed(error.to_string())
+        Self::Failed(explained(&error))
     }
 }
 
 /// A backup, and the cluster to fill from it.
 pub struct Restore<'a> {
     backup: Backup,
+    is_at_relative: bool,
     /// The topics of the target's own backup, if the same store has one beside `backup`.
     own_topics: Vec<String>,
     target: Endpoint,
     observer: &'a dyn Observer,
+    damaged: RefCell<Vec<DamagedObject>>,
 }
 
 /// What a restore has done.
@@ -68,17 +88,22 @@ impl<'a> Restore<'a> {
     /// Opens the backup of the named cluster, or else of the only one that is meant, as it was at a time or is now.
     pub async fn open(
         store: &Store,
-        (cluster, at): (Option<&str>, Option<Timestamp>),
+        source: &Source,
         target: Client,
         observer: &'a dyn Observer,
     ) -> Result<Self, Error> {
-        let own = target.cluster().id.clone();
-        let backup = select::backup(store, (cluster, own.as_deref()), at).await?;
-        let unnamed = own.as_deref().filter(|_| cluster.is_none());
+        let (store, own) = (
+            &hedged::hedged(store, target.clock()),
+            target.cluster().id.clone(),
+        );
+        let backup = source.only(store, own.as_deref()).await?;
+        let unnamed = own.as_deref().filter(|_| source.cluster.is_none());
         Ok(Self {
-            own_topics: select::own_topics(store, unnamed, backup.archive.cluster())
+            own_topics: source::own_topics(store, unnamed, backup.archive.cluster())
                 .await
                 .unwrap_or_default(),
+            is_at_relative: source.at.is_some_and(|at| at.is_relative),
+            damaged: RefCell::default(),
             backup,
             target: Endpoint::new(target, Side::Target),
             observer,
@@ -90,13 +115,49 @@ impl<'a> Restore<'a> {
         self.backup.archive.cluster().to_string()
     }
 
-    /// Fails for the first chunk of a plan that the store lacks. Reads no records.
-    pub async fn find_chunks(&self, plan: &[PlannedTopic]) -> Result<(), Error> {
-        let partitions = plan.iter().flat_map(PlannedTopic::partitions);
-        let archive = &self.backup.archive;
-        let found = partitions.map(|(place, point)| archive.find_chunks(place, &point.manifest));
-        let found = stream::iter(found).buffered(PARTITIONS_AT_ONCE);
-        Ok(found.try_collect::<()>().await?)
+    /// The objects that were passed over so far.
+    pub fn damaged(&self) -> Vec<DamagedObject> {
+        self.damaged.borrow().clone()
+    }
+
+    /// At once, because a run that resumes does not come to the object again.
+    fn report(&self, damaged: impl IntoIterator<Item = DamagedObject>) {
+        for object in damaged {
+            self.observer.notice(&object.to_string());
+            self.damaged.borrow_mut().push(object);
+        }
+    }
+
+    fn warn_of_damage(&self, plan: &[&PlannedTopic]) {
+        for text in damage::consequences(plan, &self.damaged.borrow()) {
+            self.observer.warning(&text);
+        }
+    }
+
+    /// Looks for the chunks of a plan, and reads the groups' offsets. Reads no records, and changes nothing.
+    pub async fn rehearse(
+        &self,
+        plan: &[PlannedTopic],
+        options: &RestoreOptions,
+    ) -> Result<(), Error> {
+        let plan: Vec<_> = (plan.iter().filter(|it| it.state != TargetState::Restored)).collect();
+        let partitions = plan.iter().flat_map(|topic| {
+            let name = &topic.original.name;
+            topic
+                .partitions()
+                .map(move |(place, point)| (name, place, point))
+        });
+        let (partitions, backup) = (partitions.collect::<Vec<_>>(), &self.backup);
+        let reads = partitions.iter().map(|(_, place, point)| {
+            (backup.archive).missing_chunks(*place, &point.manifest, backup.on_damage)
+        });
+        let found = source::read_all(reads, self.observer).await?;
+        for ((name, place, _), missing) in partitions.iter().zip(found) {
+            self.report((missing?.into_iter()).map(|it| damage::of_records(name, place.1, it)));
+        }
+        self.read_offsets(&plan, options).await?;
+        self.warn_of_damage(&plan);
+        Ok(())
     }
 
     /// Carries a plan out. A topic that cannot be restored does not stop the others.
@@ -116,7 +177,8 @@ impl<'a> Restore<'a> {
         let mut topics = self.await_topics(&plan).await?;
         self.replace_settings(&plan, options).await?;
         (restored.bytes, restored.failed) = self.import_records(&topics).await;
-        if !restored.failed.is_empty() {
+        self.warn_of_damage(&plan);
+        if !restored.failed.is_empty() || !self.damaged.borrow().is_empty() {
             self.warn_if_overtaken().await;
         }
         topics.retain(|(planned, _)| !restored.failed.contains_key(&planned.name));

@@ -128,6 +128,8 @@ pub mod fetch_snapshot_request;
 pub mod fetch_snapshot_response;
 pub mod find_coordinator_request;
 pub mod find_coordinator_response;
+pub mod flush_backup_request;
+pub mod flush_backup_response;
 pub mod get_telemetry_subscriptions_request;
 pub mod get_telemetry_subscriptions_response;
 pub mod group_metadata_key;
@@ -385,6 +387,8 @@ pub use fetch_snapshot_request::FetchSnapshotRequest;
 pub use fetch_snapshot_response::FetchSnapshotResponse;
 pub use find_coordinator_request::FindCoordinatorRequest;
 pub use find_coordinator_response::FindCoordinatorResponse;
+pub use flush_backup_request::FlushBackupRequest;
+pub use flush_backup_response::FlushBackupResponse;
 pub use get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;
 pub use get_telemetry_subscriptions_response::GetTelemetrySubscriptionsResponse;
 pub use group_metadata_key::GroupMetadataKey;
@@ -648,6 +652,8 @@ macro_rules! for_each_message {
                     FetchSnapshotResponse
                     FindCoordinatorRequest
                     FindCoordinatorResponse
+                    FlushBackupRequest
+                    FlushBackupResponse
                     GetTelemetrySubscriptionsRequest
                     GetTelemetrySubscriptionsResponse
                     GroupMetadataKey

@@ -60,6 +60,14 @@ pub struct ArchiveError {
     pub cause: Cause,
 }
 
+impl ArchiveError {
+    /// Whether the object is missing or corrupt, so that another attempt would not help.
+    #[must_use]
+    pub const fn is_damage(&self) -> bool {
+        matches!(self.cause, Cause::Missing | Cause::Corrupt(_))
+    }
+}
+
 impl fmt::Display for ArchiveError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let url = &self.url;
@@ -112,7 +120,7 @@ impl StoreIds {
     }
 }
 
-/// The clusters that have a catalog in a store.
+/// The clusters that have a catalog or an index in a store.
 pub async fn clusters(store: &Store) -> Result<Vec<ClusterId>, ArchiveError> {
     let names = store.objects.list("").await.map_err(|error| ArchiveError {
         url: store.url.to_string(),
@@ -121,7 +129,7 @@ pub async fn clusters(store: &Store) -> Result<Vec<ClusterId>, ArchiveError> {
     let mut found = Vec::new();
     for id in names.iter().filter_map(|name| name.parse().ok()) {
         let archive = Archive::new(store, ClusterId::new(id), Arc::default());
-        if !archive.versions(Folder::Catalog).await?.is_empty() {
+        if archive.has_backup().await? {
             found.push(archive.cluster);
         }
     }
@@ -169,7 +177,7 @@ impl Archive {
         )
     }
 
-    fn error(&self, key: &str, cause: Cause) -> ArchiveError {
+    pub(crate) fn error(&self, key: &str, cause: Cause) -> ArchiveError {
         let url = format!("{}/{key}", self.url);
         ArchiveError { url, cause }
     }
@@ -191,7 +199,11 @@ impl Archive {
         Ok(())
     }
 
-    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ArchiveError> {
+    pub(crate) async fn get_range(
+        &self,
+        key: &str,
+        range: Range<u64>,
+    ) -> Result<Bytes, ArchiveError> {
         self.counters.gets.fetch_add(1, Relaxed);
         let read = self.store.get(key, range).await;
         let bytes = read.as_ref().map_or(0, Bytes::len);
@@ -264,6 +276,11 @@ impl Archive {
         } else {
             sort()
         })
+    }
+
+    /// Whether the cluster has stored a catalog or an index.
+    pub async fn has_backup(&self) -> Result<bool, ArchiveError> {
+        Ok(!self.versions(Folder::Catalog).await?.is_empty() || !self.nodes().await?.is_empty())
     }
 
     /// The topics that have objects.
@@ -498,16 +515,6 @@ impl Archive {
                 .find(ends_after)
                 .copied()),
             None => Ok(manifest.chunks.iter().find(ends_after).copied()),
-        }
-    }
-
-    /// Fails for the first chunk of a manifest that the store does not list.
-    pub async fn find_chunks(&self, place: Place, manifest: &Manifest) -> Result<(), ArchiveError> {
-        let chunks = self.chunks(place, manifest, Offset::ZERO).await?;
-        let listed = self.names(place, CHUNKS, chunks.len()).await?;
-        match (chunks.iter()).find(|chunk| listed.binary_search(&chunk.name()).is_err()) {
-            Some(lost) => Err(self.error(&self.entry_key(place, CHUNKS, lost), Cause::Missing)),
-            None => Ok(()),
         }
     }
 }

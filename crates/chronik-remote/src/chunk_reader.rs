@@ -3,14 +3,11 @@
 //! Keeps: no batch is returned that begins at or beyond the end of the chunk's entry.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_protocol::BatchIter;
 use chronik_types::codec::DecodeError;
 use chronik_types::{Offset, Timestamp};
-use futures_util::StreamExt;
-use futures_util::stream::{self, BoxStream};
 
 use crate::aborted::AbortedSet;
 use crate::archive::{Archive, ArchiveError, CHUNKS};
@@ -179,38 +176,6 @@ impl Archive {
             index,
         })
     }
-
-    /// The batches of consecutive chunks from the block with `from` on, in their order. `at_once` footers and as many
-    /// parts of about 1 MiB are read ahead.
-    pub fn read_chunks(
-        &self,
-        place: Place,
-        chunks: Vec<Entry>,
-        from: Offset,
-        at_once: usize,
-    ) -> BoxStream<'_, Result<Bytes, ArchiveError>> {
-        let open = move |chunk| async move { self.open_chunk(place, &chunk, from).await };
-        let readers = stream::iter(chunks).map(open).buffered(at_once);
-        let parts = readers.flat_map(|reader| {
-            let parts: Vec<_> = match reader {
-                Ok(mut reader) => {
-                    let spans: Vec<_> = std::iter::from_fn(|| reader.next_span()).collect();
-                    let reader = Arc::new(reader);
-                    (spans
-                        .into_iter()
-                        .map(|span| Ok((Arc::clone(&reader), span))))
-                    .collect()
-                }
-                Err(error) => vec![Err(error)],
-            };
-            stream::iter(parts)
-        });
-        let reads = parts.map(|part| async move {
-            let (reader, span) = part?;
-            reader.read(&span).await
-        });
-        reads.buffered(at_once).boxed()
-    }
 }
 
 /// Reads the batches of one chunk in their order.
@@ -234,23 +199,48 @@ impl ChunkReader<'_> {
     /// The next whole batches, checked; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ArchiveError> {
         match self.next_span() {
-            Some(span) => self.read(&span).await.map(Some),
+            Some(span) => self.check(&span, self.fetch(&span).await?).map(Some),
             None => Ok(None),
         }
     }
 
-    fn next_span(&mut self) -> Option<Span> {
+    pub(crate) fn next_span(&mut self) -> Option<Span> {
         let span = self.index.span(self.next?, READ_BYTES);
         self.next = (span.end < self.index.entry.end).then_some(span.end);
         Some(span)
     }
 
-    async fn read(&self, span: &Span) -> Result<Bytes, ArchiveError> {
-        let (archive, index) = (self.archive, &self.index);
-        let Some(whole) = &self.whole else {
-            return archive.read_span(index, span).await;
-        };
-        let bytes = whole.slice(usize::try_from(span.positions.start).unwrap_or(0)..);
-        (index.checked(span, bytes)).map_err(|error| archive.undecodable(&index.key, error))
+    /// The bytes of a span, unchecked.
+    pub(crate) async fn fetch(&self, span: &Span) -> Result<Bytes, ArchiveError> {
+        let (key, positions) = (&self.index.key, span.positions.clone());
+        match &self.whole {
+            Some(whole) => Ok(part(whole, positions)),
+            None => self.archive.get_exact(key, positions).await,
+        }
     }
+
+    /// The whole batches in the bytes of a span.
+    pub(crate) fn check(&self, span: &Span, bytes: Bytes) -> Result<Bytes, ArchiveError> {
+        let checked = self.index.checked(span, bytes);
+        checked.map_err(|error| self.archive.undecodable(&self.index.key, error))
+    }
+
+    /// The blocks of a span that lie before the chunk's end, each with its part of the span's bytes.
+    pub(crate) fn blocks(&self, span: &Span, bytes: &Bytes) -> Vec<(Span, Bytes)> {
+        let blocks = span.blocks.clone().map(|at| self.index.span_of(at..at + 1));
+        let with_bytes = |block: Span| {
+            let start = block.positions.start - span.positions.start;
+            let bytes = part(bytes, start..start + block.bytes());
+            (block, bytes)
+        };
+        blocks
+            .filter(|it| it.first < it.end)
+            .map(with_bytes)
+            .collect()
+    }
+}
+
+fn part(bytes: &Bytes, positions: Range<u64>) -> Bytes {
+    let within = |at: u64| usize::try_from(at).unwrap_or(usize::MAX).min(bytes.len());
+    bytes.slice(within(positions.start)..within(positions.end))
 }

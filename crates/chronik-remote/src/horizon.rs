@@ -2,7 +2,7 @@
 //!
 //! A restore of a time reads the greatest version that was written until then. So the versions below the one
 //! that was in force at the horizon are never read again. A sweep stores a mark with its horizon before it
-//! deletes anything, and a restore refuses the times before the latest mark.
+//! deletes anything, unless the store is full, and a restore refuses the times before the latest mark.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

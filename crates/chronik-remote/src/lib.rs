@@ -11,7 +11,7 @@
 //!                                            chunks/<offset>-<suffix>
 //! ```
 //! Keeps: no key is used twice, and of several versions the greatest counts. Only `archive`, `check`, `chunk_reader`,
-//! `point` and `sweep` make requests.
+//! `point`, `records`, `salvage` and `sweep` make requests.
 //!
 //! A node's decisions are state machines without I/O: for each partition that it leads `upload`, `eviction` and
 //! `sweep/schedule`, and for the node `rounds`, `cache` and `read_problems` (decision 0046).
@@ -24,6 +24,7 @@ mod catalog;
 mod check;
 mod chunk;
 mod chunk_reader;
+mod damage;
 mod draft;
 mod eviction;
 mod horizon;
@@ -33,7 +34,9 @@ mod object;
 mod offsets;
 mod point;
 mod read_problems;
+mod records;
 mod rounds;
+mod salvage;
 mod sweep;
 #[cfg(test)]
 mod tests;
@@ -48,6 +51,7 @@ pub use catalog::{Catalog, CatalogTopic, Setting};
 pub use check::check;
 pub use chunk::{ChunkBuilder, Sizes};
 pub use chunk_reader::{ChunkIndex, ChunkReader, Span};
+pub use damage::{Damage, OnDamage};
 pub use draft::LogView;
 pub use eviction::{Evict, Eviction, EvictionCheck, EvictionView, Finding, Findings};
 pub use horizon::Horizon;
@@ -55,8 +59,9 @@ pub use manifest::{Entry, Generation, Manifest, Page};
 pub use node_index::{IndexedPartition, NodeIndex};
 pub use object::{Folder, Object, Place, Version};
 pub use offsets::{GroupOffsets, Position, Snapshot};
-pub use point::{Backup, Choice, Offsets, PartitionPoint};
+pub use point::{Backup, Choice, Fingerprint, Offsets, PartitionPoint};
 pub use read_problems::{ReadProblem, ReadProblems};
+pub use records::{Piece, Reading};
 pub use rounds::{Round, Rounds};
 pub use sweep::schedule::{SweepDecision, SweepEnd, SweepSchedule, repeated_error, sweep_backoff};
 pub use sweep::{Garbage, Listing, PageListing, PartitionSweep, Sweep};

@@ -172,6 +172,13 @@ impl Manifest {
         );
     }
 
+    /// Drops the records below an offset, which is at most its end.
+    pub fn start_at(&mut self, offset: Offset) {
+        self.log_start = self.log_start.max(offset);
+        self.pages.retain(|page| page.end > offset);
+        self.chunks.retain(|chunk| chunk.end > offset);
+    }
+
     /// Of all its batches.
     #[must_use]
     pub fn bytes(&self) -> u64 {

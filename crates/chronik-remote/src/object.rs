@@ -15,6 +15,8 @@ use crc_fast::{CrcAlgorithm, Digest};
 
 const MAGIC: &[u8; 4] = b"CHRB";
 const FORMAT: u8 = 1;
+/// Records may look like a header too, and each attempt computes a checksum.
+const HEADERS_TRIED_MAX: usize = 8;
 
 /// A partition of a topic.
 pub type Place = (TopicId, PartitionId);
@@ -64,6 +66,14 @@ pub(crate) fn unseal<T: Object>(key: &str, bytes: &[u8]) -> Result<T, DecodeErro
     }
     let object = T::read(&mut r)?;
     r.end().map(|()| object)
+}
+
+/// The object with which `bytes` end, and its position.
+pub(crate) fn find_sealed<T: Object>(key: &str, bytes: &[u8]) -> Option<(usize, T)> {
+    let header = [&MAGIC[..], &[T::KIND, FORMAT]].concat();
+    let starts = bytes.windows(header.len()).enumerate().rev();
+    let starts = starts.filter(|(_, window)| *window == header);
+    (starts.take(HEADERS_TRIED_MAX)).find_map(|(at, _)| Some((at, unseal(key, &bytes[at..]).ok()?)))
 }
 
 /// Where the versions of one thing are.

@@ -1,18 +1,23 @@
 //! Chooses the objects that a restore reads.
 //!
-//! Keeps: an object that a node's index or a later snapshot names is read or reported, never passed over
-//! for an older one. The indexes are read before any listing, so a cluster may go on writing meanwhile.
+//! Keeps: an object that a node's index or a later snapshot names is read or reported, never passed over in silence.
+//! The indexes are read before any listing, so a cluster may go on writing meanwhile.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod groups;
 
-use chronik_types::{CollectBTree, NodeId, PartitionId, Timestamp};
+use std::collections::{BTreeMap, BTreeSet, btree_map};
 
-use crate::archive::{Archive, ArchiveError, Cause};
+use chronik_types::{CollectBTree, NodeId, PartitionId, Timestamp, TopicId};
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+pub use self::groups::Offsets;
+use crate::archive::{Archive, ArchiveError, REQUESTS_AT_ONCE};
 use crate::catalog::{Catalog, CatalogTopic};
+use crate::damage::OnDamage;
 use crate::manifest::{Generation, Manifest};
 use crate::node_index::NodeIndex;
-use crate::object::{Folder, Place, Version};
-use crate::offsets::{GroupOffsets, Snapshot};
+use crate::object::{Folder, Object, Place, Version};
 
 /// A deletion is noticed within an interval, in which a node writes few indexes.
 const INDEXES_BEFORE_DELETION: usize = 4;
@@ -22,30 +27,55 @@ const INDEXES_BEFORE_DELETION: usize = 4;
 pub struct Choice {
     /// Ignores those that were written later.
     pub until: Option<Timestamp>,
+    /// Ignores those with another fingerprint. A manifest can land after one with a later time.
+    pub fingerprint: Option<Fingerprint>,
     /// Counted from 1. A partition with fewer generations gives its newest.
     pub generation: Option<usize>,
+}
+
+/// A few bits that tell a manifest from those just after it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Fingerprint {
+    /// At most 8.
+    pub bits: u32,
+    /// Has that many bits.
+    pub value: u8,
+}
+
+impl Fingerprint {
+    /// `None` stands for a partition without a manifest.
+    #[must_use]
+    pub fn of(version: Option<Version>, bits: u32) -> Self {
+        let number = version.map_or(0, |it| it.sequence.wrapping_add(1));
+        let value = (number % (1 << bits)).to_le_bytes()[0];
+        Self { bits, value }
+    }
+}
+
+impl Choice {
+    fn admits(self, version: Version) -> bool {
+        self.until.is_none_or(|until| version.time <= until)
+            && (self.fingerprint).is_none_or(|it| Fingerprint::of(Some(version), it.bits) == it)
+    }
 }
 
 /// What a restore brings back of a partition.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PartitionPoint {
-    /// The newest version within [`Choice::until`]; `None` for a partition without records.
+    /// The newest version within the [`Choice`], also if it is damaged; `None` for a partition without records.
     pub newest: Option<Version>,
+    /// When its oldest manifest was written.
+    pub first_upload: Option<Timestamp>,
     /// The generations before that of `newest`.
     pub earlier: Vec<Generation>,
     /// That of the chosen generation, with the latest covered time that is known for it.
     pub manifest: Manifest,
     /// False if no node has ever reported the partition, so that it may have had records.
     pub is_known: bool,
-}
-
-/// What a restore brings back of the groups.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Offsets {
-    /// In no order.
-    pub groups: Vec<GroupOffsets>,
-    /// Whether some are newer than was asked for, because the older ones have left the restore window.
-    pub are_too_new: bool,
+    /// The manifests that were passed over for an older one, or for none.
+    pub damaged: Vec<ArchiveError>,
+    /// Whether the chunks of those were looked for by their names.
+    pub is_extended: bool,
 }
 
 /// A cluster's backup, as of its newest catalog or of a time.
@@ -61,10 +91,25 @@ pub struct Backup {
     pub at: Option<Timestamp>,
     /// Earlier times, and the topics that were deleted earlier, cannot be restored.
     pub horizon: Timestamp,
+    /// Applies to all objects.
+    pub on_damage: OnDamage,
+    /// The indexes that were passed over for older ones.
+    pub damaged_indexes: Vec<ArchiveError>,
+    /// The catalogs that were passed over. The topics that `catalog` would lack are in it under their ids.
+    pub damaged_catalogs: Vec<ArchiveError>,
+    catalogs: Vec<Version>,
     indexes: BTreeMap<NodeId, BTreeSet<Version>>,
     /// The manifests that nodes name, each with its covered time.
     manifests: BTreeMap<Place, Vec<(Option<Version>, Timestamp)>>,
     snapshots: BTreeMap<PartitionId, Version>,
+}
+
+/// The indexes of a node.
+struct Indexes {
+    versions: BTreeSet<Version>,
+    /// The newest that is intact.
+    newest: Option<NodeIndex>,
+    damaged: Vec<ArchiveError>,
 }
 
 impl Backup {
@@ -73,6 +118,7 @@ impl Backup {
     pub async fn open(
         archive: Archive,
         at: Option<Timestamp>,
+        on_damage: OnDamage,
     ) -> Result<Option<Self>, ArchiveError> {
         let horizon = archive.horizon().await?;
         if at.is_some_and(|at| at < horizon) {
@@ -82,33 +128,37 @@ impl Backup {
             archive,
             horizon,
             at,
+            on_damage,
             catalog: Catalog::default(),
             written: Timestamp::default(),
+            catalogs: Vec::new(),
+            damaged_indexes: Vec::new(),
+            damaged_catalogs: Vec::new(),
             indexes: BTreeMap::new(),
             manifests: BTreeMap::new(),
             snapshots: BTreeMap::new(),
         };
-        let mut named = None;
-        for node in backup
-            .archive
-            .list("nodes")
-            .await?
-            .into_iter()
-            .map(NodeId::new)
-        {
-            let versions = backup.versions(Folder::Node(node)).await?;
-            if let Some(&newest) = versions.last() {
-                named = named.max(backup.read_index(node, newest, |_| true).await?);
+        let (nodes, mut named) = (backup.archive.nodes().await?, None);
+        let reads: Vec<_> = nodes.iter().map(|it| backup.read_indexes(*it)).collect();
+        for (node, found) in nodes.into_iter().zip(try_join_all(reads).await?) {
+            backup.damaged_indexes.extend(found.damaged);
+            if let Some(index) = found.newest {
+                named = named.max(index.catalog);
+                backup.note(index);
+            }
+            if let Some(newest) = found.versions.last() {
                 backup.written = backup.written.max(newest.time);
-                backup.indexes.insert(node, versions);
+                backup.indexes.insert(node, found.versions);
             }
         }
-        let listed = backup.versions(Folder::Catalog).await?.pop_last();
-        let Some(version) = named.max(listed) else {
+        let mut catalogs = backup.versions(Folder::Catalog).await?;
+        catalogs.extend(named.max(catalogs.last().copied()));
+        let Some(newest) = catalogs.last() else {
             return Ok(None);
         };
-        backup.catalog = backup.archive.get(Folder::Catalog, version).await?;
-        backup.written = backup.written.max(version.time);
+        backup.written = backup.written.max(newest.time);
+        backup.catalogs.extend(&catalogs);
+        backup.read_catalog(catalogs).await?;
         Ok(Some(backup))
     }
 
@@ -118,30 +168,121 @@ impl Backup {
         Ok(versions)
     }
 
-    /// Notes the objects that an index names, and returns its catalog.
+    /// The greatest of these versions that can be read.
+    async fn newest_intact<T: Object>(
+        &self,
+        folder: Folder,
+        mut versions: BTreeSet<Version>,
+        damaged: &mut Vec<ArchiveError>,
+    ) -> Result<Option<T>, ArchiveError> {
+        while let Some(version) = versions.pop_last() {
+            let read = self.archive.get(folder, version).await;
+            if let Some(object) = self.on_damage.pass(read, damaged)? {
+                return Ok(Some(object));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn read_catalog(&mut self, versions: BTreeSet<Version>) -> Result<(), ArchiveError> {
+        let mut damaged = Vec::new();
+        let read = self.newest_intact(Folder::Catalog, versions, &mut damaged);
+        self.catalog = read.await?.unwrap_or_default();
+        self.damaged_catalogs = damaged;
+        if self.damaged_catalogs.is_empty() {
+            return Ok(());
+        }
+        let mut counts = BTreeMap::<TopicId, i32>::new();
+        for (topic, partition) in self.manifests.keys() {
+            counts.insert(*topic, partition.get().saturating_add(1));
+        }
+        for topic in &mut self.catalog.topics {
+            topic.partitions = topic.partitions.max(counts.remove(&topic.id).unwrap_or(0));
+        }
+        let unnamed = counts.into_iter();
+        (self.catalog.topics).extend(unnamed.map(|(id, count)| CatalogTopic::unnamed(id, count)));
+        Ok(())
+    }
+
+    async fn read_indexes(&self, node: NodeId) -> Result<Indexes, ArchiveError> {
+        let versions = self.versions(Folder::Node(node)).await?;
+        let (mut untried, mut damaged, mut newest) = (versions.clone(), Vec::new(), None);
+        while let Some(version) = untried.pop_last().filter(|_| newest.is_none()) {
+            let read = self.read_index(node, version).await;
+            let read = read.map_err(|(version, error)| {
+                // The indexes after a base all name it.
+                untried.retain(|it| *it < version);
+                error
+            });
+            newest = self.on_damage.pass(read, &mut damaged)?;
+        }
+        Ok(Indexes {
+            versions,
+            newest,
+            damaged,
+        })
+    }
+
+    /// An index with the lists of its base. An error comes with the version that has it.
     async fn read_index(
-        &mut self,
+        &self,
         node: NodeId,
         version: Version,
-        is_wanted: impl Fn(Place) -> bool,
-    ) -> Result<Option<Version>, ArchiveError> {
-        let mut index: NodeIndex = self.archive.get(Folder::Node(node), version).await?;
-        let (sampled, catalog) = (index.sampled, index.catalog);
+    ) -> Result<NodeIndex, (Version, ArchiveError)> {
+        let get = |version| async move {
+            let read = self.archive.get::<NodeIndex>(Folder::Node(node), version);
+            read.await.map_err(|error| (version, error))
+        };
+        let mut index = get(version).await?;
         if let Some(base) = index.base {
-            index = self.archive.get(Folder::Node(node), base).await?;
+            let base = get(base).await?;
+            (index.groups, index.partitions) = (base.groups, base.partitions);
         }
-        for partition in index.partitions.iter().filter(|it| is_wanted(it.place)) {
-            let named = (partition.manifest, partition.covered.unwrap_or(sampled));
-            self.manifests
-                .entry(partition.place)
-                .or_default()
-                .push(named);
+        Ok(index)
+    }
+
+    /// Notes the objects that an index names.
+    fn note(&mut self, index: NodeIndex) {
+        for partition in &index.partitions {
+            let covered = partition.covered.unwrap_or(index.sampled);
+            let named = self.manifests.entry(partition.place).or_default();
+            named.push((partition.manifest, covered));
         }
         for (shard, version) in index.groups {
             let newest = self.snapshots.entry(shard).or_insert(version);
             *newest = version.max(*newest);
         }
-        Ok(catalog)
+    }
+
+    /// For each topic, when the oldest catalog that has it was written.
+    pub async fn first_cataloged(
+        &self,
+        topics: &[CatalogTopic],
+    ) -> Result<Vec<Timestamp>, ArchiveError> {
+        let (mut known, mut times) = (BTreeMap::<usize, BTreeSet<TopicId>>::new(), Vec::new());
+        for topic in topics {
+            // The newest has it, and most topics are in the oldest.
+            let (mut low, mut high) = (0, self.catalogs.len() - 1);
+            while low < high {
+                let middle = if low == 0 { 0 } else { low.midpoint(high) };
+                if let btree_map::Entry::Vacant(entry) = known.entry(middle) {
+                    let read = self
+                        .archive
+                        .get(Folder::Catalog, self.catalogs[middle])
+                        .await;
+                    let catalog: Catalog = OnDamage::Skip
+                        .pass(read, &mut Vec::new())?
+                        .unwrap_or_default();
+                    entry.insert(catalog.topics.iter().map(|it| it.id).collect_btree());
+                }
+                match known[&middle].contains(&topic.id) {
+                    true => high = middle,
+                    false => low = middle + 1,
+                }
+            }
+            times.push(self.catalogs[low].time);
+        }
+        Ok(times)
     }
 
     /// The catalog's nodes that have never written to this store.
@@ -149,18 +290,32 @@ impl Backup {
         (self.catalog.nodes.iter().copied()).filter(|node| !self.indexes.contains_key(node))
     }
 
-    /// Reads the last indexes that had a deleted topic. Call it before [`Self::partition`].
-    pub async fn recall(&mut self, topic: &CatalogTopic) -> Result<(), ArchiveError> {
-        let Some(deleted) = topic.deleted else {
-            return Ok(());
-        };
-        for (node, versions) in self.indexes.clone() {
-            let before = versions.into_iter().rev().filter(|it| it.time <= deleted);
-            for version in before.take(INDEXES_BEFORE_DELETION) {
-                (self.read_index(node, version, |place| place.0 == topic.id)).await?;
-                if version.time <= self.horizon {
-                    break;
+    /// Reads the last indexes that had the deleted ones of these topics. Call it before [`Self::partition`].
+    pub async fn recall(&mut self, topics: &[CatalogTopic]) -> Result<(), ArchiveError> {
+        let mut wanted = BTreeMap::<(NodeId, Version), BTreeSet<TopicId>>::new();
+        for (id, deleted) in topics.iter().filter_map(|it| Some((it.id, it.deleted?))) {
+            for (node, versions) in &self.indexes {
+                let before = versions.iter().rev().filter(|it| it.time <= deleted);
+                for version in before.take(INDEXES_BEFORE_DELETION) {
+                    wanted.entry((*node, *version)).or_default().insert(id);
+                    if version.time <= self.horizon {
+                        break;
+                    }
                 }
+            }
+        }
+        let backup = &*self;
+        let reads = stream::iter(wanted).map(|((node, version), topics)| async move {
+            let read = backup.read_index(node, version).await.map(|mut index| {
+                index.partitions.retain(|it| topics.contains(&it.place.0));
+                index
+            });
+            Ok(read.map_err(|(_, error)| error))
+        });
+        let reads: Vec<_> = reads.buffered(REQUESTS_AT_ONCE).try_collect().await?;
+        for read in reads {
+            if let Some(index) = self.on_damage.pass(read, &mut self.damaged_indexes)? {
+                self.note(index);
             }
         }
         Ok(())
@@ -175,81 +330,39 @@ impl Backup {
         let (folder, named) = (Folder::Manifests(place), self.manifests.get(&place));
         let named = named.map_or(&[][..], Vec::as_slice);
         let listed = self.versions(folder).await?;
-        let versions = listed.into_iter().chain(named.iter().filter_map(|it| it.0));
-        let newest =
-            (versions.filter(|it| choice.until.is_none_or(|until| it.time <= until))).max();
-        let mut manifest = match newest {
-            Some(version) => self.archive.get(folder, version).await?,
-            None => Manifest::default(),
+        let versions = (listed.iter().copied()).chain(named.iter().filter_map(|it| it.0));
+        let newest = versions.filter(|it| choice.admits(*it)).max();
+        let up_to = |version: Option<Version>| {
+            let mut versions = listed.clone();
+            versions.retain(|it| Some(*it) < version);
+            versions.extend(version);
+            versions
         };
-        let earlier = std::mem::take(&mut manifest.earlier);
+        let mut damaged = Vec::new();
+        let read = self.newest_intact(folder, up_to(newest), &mut damaged);
+        let mut manifest: Manifest = read.await?.unwrap_or_default();
+        let earlier = manifest.earlier.clone();
         let generation = (choice.generation).and_then(|number| earlier.get(number.checked_sub(1)?));
-        match generation {
-            Some(generation) => manifest = self.archive.get(folder, generation.manifest).await?,
-            None => {
-                let times = named.iter().filter(|it| it.0 == newest).map(|it| it.1);
-                manifest.covered = times.fold(manifest.covered, Timestamp::max);
-            }
+        // The name of a chunk does not say when it was uploaded.
+        let is_extended = !damaged.is_empty() && self.at.is_none() && generation.is_none();
+        if let Some(generation) = generation {
+            let read = self.newest_intact(folder, up_to(Some(generation.manifest)), &mut damaged);
+            manifest = read.await?.unwrap_or_default();
+            manifest.earlier.clone_from(&earlier);
+        } else if damaged.is_empty()
+            || (is_extended && self.archive.extend(place, &mut manifest).await?)
+        {
+            let times = named.iter().filter(|it| it.0 == newest).map(|it| it.1);
+            manifest.covered = times.fold(manifest.covered, Timestamp::max);
         }
         Ok(PartitionPoint {
             is_known: newest.is_some() || !named.is_empty(),
             newest,
+            first_upload: listed.first().map(|it| it.time),
             earlier,
             manifest,
+            damaged,
+            is_extended,
         })
     }
-
-    /// The offsets that were committed before `covered`, so that the restored partitions have whatever the
-    /// groups produced from the records before them.
-    ///
-    /// A later snapshot gives the offsets that a group did not have yet, and those that were set back since.
-    pub async fn offsets(&self, covered: Timestamp) -> Result<Offsets, ArchiveError> {
-        let listed = self.archive.list("groups").await?;
-        let shards = listed.into_iter().map(PartitionId::new);
-        let shards: BTreeSet<_> = shards.chain(self.snapshots.keys().copied()).collect_btree();
-        let mut offsets = Offsets::default();
-        for shard in shards {
-            let folder = Folder::Groups(shard);
-            let mut versions = self.versions(folder).await?;
-            // A former coordinator's index may name one that was swept.
-            let named = self.snapshots.get(&shard).copied();
-            versions.extend(named.max(versions.last().copied()));
-            let Some(&newest) = versions.last() else {
-                continue;
-            };
-            let mut snapshot: Snapshot = self.archive.get(folder, newest).await?;
-            let later = versions.iter().rev().take_while(|it| it.time > covered);
-            if let Some(&first_later) = later.last() {
-                if first_later != newest {
-                    snapshot = merged(self.archive.get(folder, first_later).await?, snapshot);
-                }
-                if let Some(previous) = snapshot.previous {
-                    match self.archive.get(folder, previous).await {
-                        Err(error) if error.cause == Cause::Missing && covered < self.horizon => {
-                            offsets.are_too_new = true;
-                        }
-                        read => snapshot = merged(read?, snapshot),
-                    }
-                }
-            }
-            offsets.groups.extend(snapshot.groups);
-        }
-        Ok(offsets)
-    }
-}
-
-/// The earlier snapshot, with the positions that only the later one has, and its lower offsets.
-fn merged(mut earlier: Snapshot, later: Snapshot) -> Snapshot {
-    let mut groups = BTreeMap::<String, GroupOffsets>::new();
-    for mut group in earlier.groups.drain(..).chain(later.groups) {
-        let before = groups.remove(&group.name);
-        group
-            .positions
-            .extend(before.into_iter().flat_map(|it| it.positions));
-        group.positions.sort_by_key(|it| (it.place, it.offset));
-        group.positions.dedup_by_key(|it| it.place);
-        groups.insert(group.name.clone(), group);
-    }
-    earlier.groups.extend(groups.into_values());
-    earlier
 }

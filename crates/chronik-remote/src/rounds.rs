@@ -74,7 +74,7 @@ impl Rounds {
         std::mem::replace(&mut self.number, number) != number
     }
 
-    /// The store was replaced, so another round begins at once.
+    /// Another round begins at once: on request, or because the store was replaced.
     pub const fn restart(&mut self) {
         self.number = None;
     }

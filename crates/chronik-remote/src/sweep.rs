@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::future::ready;
 
-use chronik_types::{Offset, PartitionId, Timestamp, TopicId};
+use chronik_types::{CollectBTree, Offset, PartitionId, Timestamp, TopicId};
 use chronik_variants::BrokenVariant;
 use futures_util::stream::{FuturesOrdered, FuturesUnordered};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -89,6 +89,8 @@ pub struct PartitionSweep {
     pub lost: Option<Offset>,
     /// Nothing more expires before the horizon reaches this time.
     pub next: Timestamp,
+    /// Whether [`Sweep::spare_unnamed`] has left garbage for a later sweep.
+    pub is_partial: bool,
 }
 
 /// What manifests name.
@@ -102,7 +104,16 @@ struct Reach<'a> {
     unlisted: [Vec<Entry>; 2],
 }
 
-impl Reach<'_> {
+impl<'a> Reach<'a> {
+    fn new(listing: &'a Listing) -> Self {
+        Self {
+            listing,
+            is_named: vec![false; listing.chunks.len()],
+            pages: BTreeMap::new(),
+            unlisted: Default::default(),
+        }
+    }
+
     /// Returns whether the listing has it.
     fn add_chunk(&mut self, chunk: &Entry) -> bool {
         let found = self.listing.chunks.binary_search(&chunk.name());
@@ -128,7 +139,7 @@ impl Reach<'_> {
     }
 }
 
-/// Deletes by one horizon, whose mark is stored.
+/// Deletes by one horizon.
 #[derive(Debug)]
 pub struct Sweep {
     archive: Archive,
@@ -136,7 +147,7 @@ pub struct Sweep {
 }
 
 impl Sweep {
-    /// The caller has stored the horizon with [`Archive::mark`].
+    /// The caller has stored the horizon with [`Archive::mark`], unless the store refuses that.
     #[must_use]
     pub fn after_mark(archive: &Archive, horizon: Horizon) -> Self {
         let archive = archive.clone();
@@ -199,12 +210,7 @@ impl Sweep {
         let floor = claim.own.map_or(floor, |own| floor.min(Some(own)));
         let (mut expired, kept): (BTreeSet<_>, BTreeSet<_>) =
             versions.iter().partition(|it| Some(**it) < floor);
-        let mut reach = Reach {
-            listing: &listing,
-            is_named: vec![false; listing.chunks.len()],
-            pages: BTreeMap::new(),
-            unlisted: Default::default(),
-        };
+        let mut reach = Reach::new(&listing);
         let newest = self.read_manifests(&mut reach, kept, &mut expired).await?;
         let first = self.horizon.first_inside(&versions);
         let mut found = PartitionSweep {
@@ -235,6 +241,30 @@ impl Sweep {
             };
         }
         Ok(found)
+    }
+
+    /// Leaves only the garbage that an expired manifest names. A late manifest of an earlier leader may name the rest.
+    pub async fn spare_unnamed(
+        &self,
+        place: Place,
+        found: &mut PartitionSweep,
+    ) -> Result<(), ArchiveError> {
+        let garbage = &mut found.garbage;
+        let mut listing = Listing {
+            place,
+            pages: std::mem::take(&mut garbage.pages),
+            chunks: std::mem::take(&mut garbage.chunks),
+            evicted_end: Offset::ZERO,
+        };
+        let (mut reach, expired) = (Reach::new(&listing), garbage.manifests.iter().copied());
+        self.read_manifests(&mut reach, expired.collect_btree(), &mut BTreeSet::new())
+            .await?;
+        self.read_pages(&mut reach, &Manifest::default()).await?;
+        let (pages, mut is_named) = (reach.pages, reach.is_named.into_iter());
+        listing.pages.retain(|name| pages.contains_key(name));
+        listing.chunks.retain(|_| is_named.next() == Some(true));
+        (garbage.pages, garbage.chunks, found.is_partial) = (listing.pages, listing.chunks, true);
+        Ok(())
     }
 
     /// Adds what the kept manifests and their generations name. Returns the newest.
@@ -345,7 +375,17 @@ impl Sweep {
             // A sweep with a wrong clock has kept only what was then the newest.
             self.archive.mark(horizon.now, suffix).await?;
         }
-        marks.retain(|it| it.time < horizon.time || is_wrong(it));
+        // The latest stays also if the store has refused the mark of this horizon.
+        let latest = marks
+            .iter()
+            .filter(|it| !is_wrong(it))
+            .map(|it| it.time)
+            .max();
+        let kept = match marks.iter().any(is_wrong) {
+            true => horizon.time,
+            false => latest.unwrap_or_default().min(horizon.time),
+        };
+        marks.retain(|it| it.time < kept || is_wrong(it));
         self.delete_all(&Folder::Horizon.to_string(), marks).await?;
         let nodes = self.archive.nodes().await?.into_iter();
         let shards = self.archive.list("groups").await?.into_iter();

@@ -171,7 +171,10 @@ pub(crate) async fn archive() -> (tempfile::TempDir, Archive) {
 }
 
 pub(crate) async fn open(archive: &Archive) -> Backup {
-    Backup::open(archive.clone(), None).await.unwrap().unwrap()
+    Backup::open(archive.clone(), None, OnDamage::Fail)
+        .await
+        .unwrap()
+        .unwrap()
 }
 
 #[tokio::test]

@@ -274,6 +274,17 @@ impl Upload {
         self.must_publish
     }
 
+    /// Whether this leader has no manifest of its own, and its last step has failed, as in a full store.
+    #[must_use]
+    pub fn cannot_store_manifest(&self) -> bool {
+        self.claim.own.is_none() && self.backoff.error().is_some()
+    }
+
+    /// Whether its next manifest will continue this one.
+    pub(crate) fn continues(&self, version: Option<Version>) -> bool {
+        self.newest == version && !self.is_outdated
+    }
+
     /// The store was emptied or replaced, so the next step reads it again.
     pub fn forget_store(&mut self) {
         self.is_outdated = true;

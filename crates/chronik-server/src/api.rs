@@ -31,6 +31,7 @@ mod describe_topic_partitions;
 mod elect_leaders;
 mod fetch;
 mod find_coordinator;
+mod flush_backup;
 mod groups;
 mod import_batches;
 mod incremental_alter_configs;
@@ -165,6 +166,7 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<security::describe_security::DescribeSecurity>(),
     Api::of::<share::delivery::DescribeShareDelivery>(),
     Api::of::<import_batches::ImportBatches>(),
+    Api::of::<flush_backup::FlushBackup>(),
 ];
 
 /// One API: its versions and its handler.

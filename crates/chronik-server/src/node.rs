@@ -137,14 +137,16 @@ impl Node {
         Inspector::new(&self.broker, self.raft.leadership())
     }
 
-    /// Stops: what this node leads is handed over, no new requests, everything checkpointed, marked
-    /// clean.
+    /// Stops: what this node leads is backed up and handed over, no new requests, everything checkpointed,
+    /// marked clean.
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
         Box::pin(self.stop())
     }
 
     async fn stop(mut self) {
         self.broker.health.enter(Stage::Stopping);
+        // In a cluster the next leader uploads the records that arrive meanwhile.
+        Box::pin(self.services.remote.flush_before_stop()).await;
         lifecycle::leave(&self.broker, &self.raft).await;
         self.tasks.shutdown().await;
         self.broker.security.audit.flush();

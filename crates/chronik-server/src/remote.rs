@@ -5,6 +5,7 @@
 //! - `led`: the state machines of one partition. `upload`, `eviction` and `sweep` make their requests.
 //! - `store_check`, `catalog`, `offsets`, `index`, `store_marks`: the objects of the node and the cluster.
 //! - `reader`: evicted records for clients.
+//! - `flush`: a round on request.
 //! - `status`: what the operator sees.
 //!
 //! Keeps: no partition waits for another's request, except for a free slot (`lane`). Nothing else waits for the
@@ -14,6 +15,7 @@
 mod catalog;
 mod context;
 mod eviction;
+mod flush;
 mod index;
 mod jobs;
 mod lane;
@@ -33,7 +35,9 @@ use std::sync::{Arc, OnceLock};
 use chronik_io::store::Store;
 use chronik_io::sync::Mutex;
 use chronik_remote::{Archive, Counters, Place};
+use tokio::sync::Notify;
 
+pub(crate) use self::flush::Unflushed;
 use self::led::Led;
 use self::reader::Reader;
 pub(crate) use self::reader::{Read, search_deadline};
@@ -50,6 +54,8 @@ pub(crate) struct Remote {
     /// The partitions that this node leads and backs up, as of the last check.
     led: Mutex<BTreeMap<Place, Arc<Led>>>,
     facts: Mutex<Facts>,
+    /// Ends the pause between two checks of the partitions.
+    wake: Notify,
     reader: Reader,
 }
 
@@ -63,6 +69,7 @@ impl Remote {
             requests: Arc::default(),
             led: Mutex::default(),
             facts: Mutex::default(),
+            wake: Notify::new(),
         }
     }
 

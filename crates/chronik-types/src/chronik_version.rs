@@ -42,11 +42,13 @@ pub enum ChronikVersion {
     /// Tiered storage: `remote.storage.enable=true`, `chronik.remote.store.id`, and manifests that may have the
     /// only copy of records.
     Tiering = 13,
+    /// Nodes that support it serve FlushBackup.
+    BackupFlush = 14,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::Tiering;
+    pub const NEWEST: Self = Self::BackupFlush;
 }

@@ -9,7 +9,9 @@ use chronik_types::NodeId;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
+use super::super::confirm::yes_flag;
 use super::super::output::{self, Output, table};
+use super::super::remote::confirm_shorter_window;
 use super::super::topic::parse_config;
 use super::super::{Outcome, cluster};
 
@@ -44,6 +46,7 @@ pub(super) fn set_command() -> Command {
             .value_parser(parse_config)
             .help("Settings and their new values"),
     )
+    .arg(yes_flag())
     .arg(output::json_flag())
     .arg(cluster::bootstrap())
 }
@@ -57,6 +60,7 @@ pub(super) fn unset_command() -> Command {
                 .required(true)
                 .help("Settings to remove"),
         )
+        .arg(yes_flag())
         .arg(output::json_flag())
         .arg(cluster::bootstrap())
 }
@@ -174,6 +178,7 @@ pub(super) async fn unset(args: &ArgMatches) -> Outcome {
 async fn alter(args: &ArgMatches, changes: Vec<ConfigChange>) -> Outcome {
     let target = target(args);
     let client = cluster::connect(args).await?;
+    let shortened = Box::pin(confirm_shorter_window(args, &client, &target, &changes)).await?;
     if let Err(error) = client.alter_configs(&target, &changes).await {
         return Err(cluster::explain_existing(&client, &error).await);
     }
@@ -184,6 +189,7 @@ async fn alter(args: &ArgMatches, changes: Vec<ConfigChange>) -> Outcome {
     let json = json!({ "target": target.to_string(), "changed": changed.collect::<Vec<_>>() });
     let text = format!("updated the settings of {target}");
     let mut warnings = remarks(scope(&target), &changes);
+    warnings.extend(shortened.map(|text| format!("warning: {text}")));
     if let ConfigTarget::Group(group) = &target {
         let delivery = client.share_delivery(group, true).await;
         warnings.extend(

@@ -2,10 +2,11 @@
 //!
 //! Absent: the metadata of an existing cluster, which takes precedence over `chronik.voters`.
 
+use chronik_client::health::span;
 use chronik_settings::{InternalTls, NodeConfig, Voter};
 use chronik_types::SecurityProtocol;
 
-/// Data directory, listeners and cluster membership, a sentence each.
+/// Data directory, listeners, cluster membership and backup, a sentence each.
 pub(super) fn of(config: &NodeConfig) -> String {
     let node = config.node_id;
     let mut text = format!(
@@ -34,6 +35,12 @@ pub(super) fn of(config: &NodeConfig) -> String {
         }
         InternalTls::Require => "All connections between nodes use TLS.\n",
     };
+    if let Some(url) = &config.remote_url {
+        let interval = span(config.upload_interval);
+        text += &format!(
+            "It backs up to {url} every {interval}; `chronik remote check --url {url}` tries the store.\n"
+        );
+    }
     text
 }
 
@@ -112,6 +119,15 @@ mod tests {
                 Node 1 stores its data in ./chronik-data.
                 Client listener: 127.0.0.1:9092.
                 It runs as a single-node cluster: chronik.voters lists no other node.
+            "#]],
+        );
+        check(
+            &[("chronik.remote.url", "s3://backups/chronik")],
+            &expect![[r#"
+                Node 1 stores its data in ./chronik-data.
+                Client listener: 127.0.0.1:9092.
+                It runs as a single-node cluster: chronik.voters lists no other node.
+                It backs up to s3://backups/chronik every 5 min; `chronik remote check --url s3://backups/chronik` tries the store.
             "#]],
         );
         let three = [

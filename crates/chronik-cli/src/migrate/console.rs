@@ -91,6 +91,16 @@ impl Observer for Console {
         self.metrics.on_followed(followed);
     }
 
+    fn planning(&self, done: usize, total: usize) {
+        (self.progress).show(&format!(
+            "read the manifests of {done} of {total} partitions"
+        ));
+    }
+
+    fn checking(&self, done: u64, total: u64) {
+        (self.progress).show(&format!("checked {} of {}", size(done), size(total)));
+    }
+
     fn returning(&self, records: u64) {
         self.progress
             .show(&format!("copied back {records} records"));

@@ -3,19 +3,20 @@
 use chronik_client::ClientOptions;
 use chronik_client::health::{counted, some_of};
 use chronik_import::{
-    Observer, PlannedTopic, Restore, RestoreOptions, Restored, SecurityPlan, TargetState,
+    DamagedObject, Error, Observer, PlannedTopic, Restore, RestoreOptions, Restored, SecurityPlan,
+    Source, TargetState,
 };
-use chronik_io::store::StoreUrl;
-use chronik_io::{Clock, ExitCode};
 use chronik_records::time::rfc3339;
-use chronik_types::{CollectBTree, Timestamp};
+use chronik_remote::OnDamage;
+use chronik_types::CollectBTree;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
-use super::store::{cluster_url, instance_flag, open_store, url_option};
-use crate::epoch::parse_time_option;
-use crate::load_test::{Signals, failure, flag, option};
-use crate::migrate::{Console, explain, selection};
+use super::moment::{moment, time_option, with_age};
+use super::store::{cluster_option, instance_flag, named_store, url_option};
+use super::{damage, list};
+use crate::load_test::{Signals, failure, flag, option, usage};
+use crate::migrate::{self, Console, selection};
 use crate::output::{self, size, table};
 use crate::topic::parse_config;
 use crate::{Failure, Outcome, cluster};
@@ -26,8 +27,9 @@ pub(super) fn command() -> Command {
         .after_help(
             "It reads the store from this machine, and never overwrites a topic. After an interruption, run it again. Examples:\n  \
              chronik remote restore --from s3://backups/chronik --all\n  \
-             chronik remote restore orders --at -1h --as orders-before\n\
-             Exit codes: 0 the topics take writes; 1 an error.",
+             chronik remote restore orders --at -1h --as orders-before\n  \
+             chronik remote restore --from s3://backups/chronik --all --skip-damaged\n\
+             Exit codes: 0 the topics take writes, with --skip-damaged also after a listed loss; 1 an error.",
         )
         .args([
             Arg::new("TOPIC").num_args(1..).help("Topic names, also of deleted topics; or topic ids"),
@@ -35,8 +37,9 @@ pub(super) fn command() -> Command {
             option("exclude", "TOPIC", "Leave out this topic; repeatable").action(ArgAction::Append),
             url_option("from"),
             instance_flag(),
-            option("at", "TIME", "Restore the last upload before this time within the restore window, such as 2026-03-01T12:00:00Z or -2h").allow_hyphen_values(true),
-            option("cluster", "ID", "The cluster whose backup to read, if the store has several").allow_hyphen_values(true),
+            time_option("at", "Restore the last upload before this time within the restore window, such as 2026-03-01T12:00:00Z or -2h; UTC unless it has a zone"),
+            time_option("since", "Restore only the records from this time on, such as -6h; compacted topics stay whole"),
+            cluster_option("The cluster whose backup to read, if the store has several"),
             option("as", "NAME", "Restore one topic under this name").conflicts_with("all"),
             flag("dry-run", "List what would be restored, and check that its objects are there"),
             option("config", "NAME=VALUE", "Replace a topic setting of the backup; repeatable")
@@ -50,6 +53,7 @@ pub(super) fn command() -> Command {
             flag("no-security", "With --all, do not restore users, ACLs and quotas"),
             flag("security", "Restore users, ACLs and quotas also with named topics, or after an earlier restore").conflicts_with("no-security"),
             flag("allow-empty", "Restore a partition empty if it was never backed up"),
+            flag("skip-damaged", "Restore everything that missing or corrupt objects leave, and list what is lost"),
             flag("quiet", "Do not show progress"),
         ])
         .group(ArgGroup::new("topics").args(["TOPIC", "all"]).required(true));
@@ -61,26 +65,37 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         .get_many::<(String, String)>("config")
         .into_iter()
         .flatten();
+    let (at, since) = (moment(args, "at")?, moment(args, "since")?);
+    if at
+        .zip(since)
+        .is_some_and(|(at, since)| since.time >= at.time)
+    {
+        return Err(usage("--since must be before --at"));
+    }
+    let skips_damage = args.get_flag("skip-damaged");
+    let source = Source {
+        cluster: None,
+        at,
+        on_damage: if skips_damage {
+            OnDamage::Skip
+        } else {
+            OnDamage::Fail
+        },
+    };
     let options = RestoreOptions {
+        since,
         selection: selection(args),
         rename: args.get_one("as").cloned(),
         generation: args.get_one::<u16>("generation").map(|it| usize::from(*it)),
         replication_factor: args.get_one("replication-factor").copied(),
         configs: configs.cloned().collect_btree(),
         brings_groups: !args.get_flag("no-groups"),
-        allows_empty: args.get_flag("allow-empty"),
+        allows_empty: skips_damage || args.get_flag("allow-empty"),
     };
-    let now = Clock::real().wall().as_millis();
-    let at = args
-        .get_one::<String>("at")
-        .map(|text| parse_time_option("at", text, now));
-    let at = at
-        .transpose()
-        .map_err(|text| Failure::new(ExitCode::Usage, text))?;
     cluster::run(Box::pin(async {
         let (signals, console) = (Signals::install()?, Console::new(args));
         tokio::select! {
-            outcome = restore(args, &options, at.map(Timestamp::from_millis), &console) => outcome,
+            outcome = restore(args, &options, source, &console) => outcome,
             () = signals.wait_for(1) => {
                 console.finish();
                 Err(failure("interrupted; unfinished topics are read-only until the command is run again"))
@@ -89,23 +104,23 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     }))
 }
 
+fn explain(error: Error) -> Failure {
+    match &error {
+        Error::Ambiguous(topics) => failure(format!("{error}:\n{}", list::topic_table(topics))),
+        Error::Source(_) | Error::Target(_) | Error::Failed(_) => migrate::explain(error),
+    }
+}
+
 async fn restore(
     args: &ArgMatches,
     options: &RestoreOptions,
-    at: Option<Timestamp>,
+    mut source: Source,
     console: &Console,
 ) -> Outcome {
     let client = cluster::connect_to(&cluster::target(args)?, ClientOptions::default()).await?;
-    let mut named = args.get_one::<String>("cluster").cloned();
-    let url = match args.get_one::<StoreUrl>("from") {
-        Some(url) => url.clone(),
-        None => {
-            named = named.or_else(|| client.cluster().id.clone());
-            cluster_url(&client, "--from").await?
-        }
-    };
-    let store = open_store(&url, args.get_flag("instance-credentials"));
-    let opened = Restore::open(&store, (named.as_deref(), at), client, console).await;
+    let (store, named) = named_store(args, Some(&client)).await?;
+    source.cluster = named;
+    let opened = Restore::open(&store, &source, client, console).await;
     let mut restore = opened.map_err(explain)?;
     let plan = restore.plan(options).await.map_err(explain)?;
     // Once a restore has finished, what the target lacks may have been revoked.
@@ -119,7 +134,7 @@ async fn restore(
         false => SecurityPlan::default(),
     };
     let restored = match args.get_flag("dry-run") {
-        true => restore.find_chunks(&plan).await.map(|()| None),
+        true => restore.rehearse(&plan, options).await.map(|()| None),
         false => restore.run(&plan, &security, options).await.map(Some),
     };
     let warnings = console.finish();
@@ -129,7 +144,7 @@ async fn restore(
         &restore.cluster(),
         (&plan, &security),
         restored.as_ref(),
-        &warnings,
+        (&restore.damaged(), &warnings),
     )
 }
 
@@ -139,9 +154,13 @@ fn report(
     cluster: &str,
     (plan, security): (&[PlannedTopic], &SecurityPlan),
     restored: Option<&Restored>,
-    warnings: &[String],
+    (damaged, warnings): (&[DamagedObject], &[String]),
 ) -> Outcome {
     let error = |topic: &PlannedTopic| restored.and_then(|it| it.failed.get(&topic.name));
+    let hit = damaged
+        .iter()
+        .filter_map(|it| Some(&it.partition.as_ref()?.0));
+    let hit: std::collections::BTreeSet<_> = hit.collect_btree();
     let state = |topic: &PlannedTopic| match (topic.state, restored) {
         (TargetState::Restored, _) => "already restored",
         (_, Some(_)) if error(topic).is_some() => "failed",
@@ -159,7 +178,9 @@ fn report(
             "offsets": topic.offsets(),
             "bytes": topic.bytes(),
             "as_of_ms": covered(topic),
+            "since_ms": topic.since.map(|it| it.as_millis()),
             "state": state(topic),
+            "damaged": hit.contains(&topic.original.name),
             "error": error(topic),
         })
     });
@@ -172,6 +193,7 @@ fn report(
         "users": security.users,
         "acls": security.acls.len(),
         "quotas": security.quotas.len(),
+        "damaged": damage::json(damaged),
         "warnings": warnings,
     });
     let rows = plan.iter().map(|topic| {
@@ -181,7 +203,10 @@ fn report(
             topic.offsets().to_string(),
             size(topic.bytes()),
             covered(topic).map_or_else(|| "incomplete".to_owned(), rfc3339),
-            state(topic).to_owned(),
+            match hit.contains(&topic.original.name) {
+                true => format!("{}, with damage", state(topic)),
+                false => state(topic).to_owned(),
+            },
         ]
     });
     let header = ["TOPIC", "PARTITIONS", "OFFSETS", "SIZE", "AS OF", "STATE"];
@@ -208,6 +233,12 @@ fn report(
             "\n{verb}: {}",
             counts.map(|(count, noun)| counted(count, noun)).join(", ")
         );
+    }
+    if let Some(oldest) = plan.iter().filter_map(covered).min() {
+        summary += &format!("\nthe backup has the records up to {}", with_age(oldest));
+    }
+    if !damaged.is_empty() {
+        summary += &format!("\n\n{}", damage::text(damaged));
     }
     output::result(
         args,

@@ -20,7 +20,7 @@ pub(super) fn command() -> Command {
         .about("Show what the backup lacks, and whether all nodes write to one store")
         .after_help("Exit codes: 0 the backup works; 1 it is not set up, has a problem, or --wait has run out.")
         .arg(
-            option("wait", "DURATION", "Wait this long until the backup has all that was committed before the command")
+            option("wait", "DURATION", "Start an upload at once, and wait this long until the backup has all that was committed before the command")
                 .value_parser(duration),
         );
     cluster::with_json_and_bootstrap(command)
@@ -81,12 +81,13 @@ fn is_internal(name: &str) -> bool {
     name.parse().is_ok_and(|name: TopicName| name.is_internal())
 }
 
-/// With `wait`, polls until every node has stored a round that began after the first poll.
+/// With `wait`, begins a round and polls until every node has stored a round that began after the first poll.
 async fn observe(
     client: &Client,
     wait: Option<Duration>,
 ) -> Result<(Operations, bool), ClientError> {
     let began = client.clock().now();
+    let mut is_requested = false;
     loop {
         let waited = client.clock().now().since(began);
         let operations = client.describe_operations(false).await?;
@@ -101,6 +102,9 @@ async fn observe(
             is_settled && status.incomplete.is_empty() && status.backups.iter().all(is_current);
         if has_all || status.backups.is_empty() || wait.is_none_or(|wait| waited >= wait) {
             return Ok((operations, has_all));
+        }
+        if !std::mem::replace(&mut is_requested, true) {
+            client.begin_backup_round().await;
         }
         tokio::time::sleep(POLL).await;
     }

@@ -1,10 +1,10 @@
 //! Finds and opens the store of a node or a command.
 
 use chronik_buckets::Access;
-use chronik_client::Client;
+use chronik_client::{Client, ClientOptions};
 use chronik_io::store::{Store, StoreUrl};
 use chronik_types::CollectBTree;
-use clap::Arg;
+use clap::{Arg, ArgMatches};
 
 use crate::load_test::{failure, flag, option};
 use crate::{Failure, cluster};
@@ -30,6 +30,43 @@ pub(super) fn url_option(name: &'static str) -> Arg {
 pub(super) fn instance_flag() -> Arg {
     let help = "Without other credentials for a bucket, use this machine's identity from instance metadata";
     flag("instance-credentials", help)
+}
+
+pub(super) fn cluster_option(help: &'static str) -> Arg {
+    option("cluster", "ID", help).allow_hyphen_values(true)
+}
+
+/// The store of `--from`, and the cluster of `--cluster`. Without `--from` both are those of the running cluster.
+pub(super) async fn named_store(
+    args: &ArgMatches,
+    client: Option<&Client>,
+) -> Result<(Store, Option<String>), Failure> {
+    let mut named = args.get_one::<String>("cluster").cloned();
+    let url = match args.get_one::<StoreUrl>("from") {
+        Some(url) => url.clone(),
+        None => {
+            let client = match client {
+                Some(client) => client.clone(),
+                None => {
+                    let connected =
+                        cluster::connect_to(&cluster::target(args)?, ClientOptions::default())
+                            .await;
+                    connected.map_err(|it| {
+                        failure(format!(
+                            "{}\nWithout a cluster, name the store with --from",
+                            it.message
+                        ))
+                    })?
+                }
+            };
+            named = named.or_else(|| client.cluster().id.clone());
+            cluster_url(&client, "--from").await?
+        }
+    };
+    Ok((
+        open_store(&url, args.get_flag("instance-credentials")),
+        named,
+    ))
 }
 
 /// A plain path is taken too.

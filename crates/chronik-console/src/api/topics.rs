@@ -3,6 +3,7 @@
 mod health;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use chronik_client::{ConfigChange, IfMissing, NewTopic, Partition};
 use chronik_protocol::generated as m;
@@ -192,8 +193,19 @@ pub(super) async fn alter(call: &Call) -> Outcome {
 }
 
 pub(super) async fn delete(call: &Call) -> Outcome {
-    call.cluster.client.delete_topic(&call.topic).await?;
-    Ok(json!({}))
+    /// Leaves the deletion its part of the request's time.
+    const BACKUP_WAIT: Duration = Duration::from_secs(6);
+    let (client, names) = (&call.cluster.client, std::slice::from_ref(&call.topic));
+    let uploaded = async {
+        match client.begin_backup_of(names).await {
+            true => client.await_backup_of(names, BACKUP_WAIT).await.err(),
+            false => None,
+        }
+    };
+    let problem = tokio::time::timeout(BACKUP_WAIT + Duration::from_secs(1), uploaded).await;
+    let problem = problem.unwrap_or_else(|_| Some("a node does not respond".to_owned()));
+    client.delete_topic(&call.topic).await?;
+    Ok(json!({ "backup_warning": problem }))
 }
 
 /// The sizes of the replicas of some topics or of all; none without Describe on the cluster.

@@ -153,9 +153,10 @@ function Toast(): JSX.Element {
   useEffect(() => {
     let timer = 0;
     const show = (event: Event): void => {
-      setText((event as CustomEvent<string>).detail);
+      const { detail } = event as CustomEvent<string>;
+      setText(detail);
       clearTimeout(timer);
-      timer = window.setTimeout(() => setText(""), 5000);
+      timer = window.setTimeout(() => setText(""), Math.max(5000, 150 * detail.length));
     };
     addEventListener(DONE, show);
     return () => removeEventListener(DONE, show);

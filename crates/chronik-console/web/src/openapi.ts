@@ -666,7 +666,11 @@ export const routes = {
     body: object({}, { partitions: integer, configs: map(maybeString) }),
     response: nothing,
   },
-  "DELETE /topics/{topic}": { summary: "Delete a topic", change: true, response: nothing },
+  "DELETE /topics/{topic}": {
+    summary: "Delete a topic, after its last records are uploaded to the backup",
+    change: true,
+    response: object({ backup_warning: about("Why the backup may lack the last records.", maybeString) }),
+  },
   "GET /topics/{topic}/configs": {
     summary: "A topic's configuration, its own values first",
     response: items(object({ name: string, value: maybeString, source: string, read_only: boolean })),

@@ -4,7 +4,7 @@ use chronik_client::health::some_of;
 use chronik_controller::topic_config::validate_topic;
 use chronik_controller::{registry_topic, schema_validation};
 use chronik_records::time::rfc3339;
-use chronik_remote::{CatalogTopic, PartitionPoint};
+use chronik_remote::{CatalogTopic, OnDamage, PartitionPoint};
 use chronik_types::Timestamp;
 
 use super::{PlannedTopic, Restore, RestoreOptions, TargetState};
@@ -67,16 +67,16 @@ impl Restore<'_> {
             ));
         }
         if let Some(names) = partitions_where(|it| !it.is_known) {
-            if !options.allows_empty {
+            if !options.allows_empty && self.backup.on_damage == OnDamage::Fail {
                 return Err(Error::Failed(format!(
                     "the store has no backup of {names}. Leave the topic out with --exclude, or restore these partitions empty with --allow-empty"
                 )));
             }
             warn(format!("restored empty, for lack of a backup: {names}"));
         }
-        if let Some(names) =
-            partitions_where(|it| it.is_known && it.manifest.covered == Timestamp::default())
-        {
+        if let Some(names) = partitions_where(|it| {
+            it.is_known && it.damaged.is_empty() && it.manifest.covered == Timestamp::default()
+        }) {
             warn(format!(
                 "the first backup had not finished, so only older records return: {names}"
             ));

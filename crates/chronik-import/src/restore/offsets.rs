@@ -12,7 +12,7 @@ use chronik_records::time::rfc3339;
 use chronik_remote::GroupOffsets;
 use chronik_types::{CollectBTree, GroupProtocol, Timestamp};
 
-use super::{PlannedTopic, Restore, RestoreOptions};
+use super::{PlannedTopic, Restore, RestoreOptions, damage, explained};
 use crate::groups::{self, Groups};
 use crate::{Error, TopicCopy};
 
@@ -42,9 +42,11 @@ impl Restore<'_> {
         }
         let offsets = self.backup.offsets(covered).await.map_err(|error| {
             Error::Failed(format!(
-                "the groups' offsets: {error}. Repair the store, or restore without them with --no-groups"
+                "the groups' offsets: {}; --no-groups restores without them",
+                explained(&error)
             ))
         })?;
+        self.report(damage::of_snapshots(&offsets.damaged));
         if offsets.are_too_new {
             self.observer.warning(&format!(
                 "the groups' offsets of {} have left the restore window, so some groups get the oldest that remain; what they produced in between may be missing",
@@ -66,10 +68,14 @@ impl Restore<'_> {
             .map(|(it, _)| (it.original.id, *it))
             .collect_btree();
         let (mut commits, mut shares) = (BTreeMap::new(), BTreeSet::new());
+        let mut overtaken = BTreeSet::new();
         for group in stored {
             let positions = group.positions.into_iter().filter_map(|position| {
                 let (topic, id) = (by_id.get(&position.place.0)?, position.place.1);
                 let point = topic.points.get(usize::try_from(id.get()).ok()?)?;
+                if topic.since.is_some() && position.offset < point.manifest.log_start {
+                    overtaken.insert(group.name.clone());
+                }
                 let commit = Commit {
                     offset: position
                         .offset
@@ -84,6 +90,12 @@ impl Restore<'_> {
                 shares.insert(group.name.clone());
             }
             commits.extend((!positions.is_empty()).then_some((group.name, positions)));
+        }
+        if !overtaken.is_empty() {
+            self.observer.warning(&format!(
+                "these groups had not read all records that --since leaves out, and go on after them: {}",
+                some_of(overtaken)
+            ));
         }
         if commits.is_empty() {
             return Ok(Vec::new());

@@ -8,13 +8,17 @@ use std::collections::BTreeMap;
 use chronik_client::health::some_of;
 use chronik_client::{ConfigEntry, ConfigSource};
 use chronik_controller::{registry_topic, schema_validation};
-use chronik_remote::{CatalogTopic, Choice, PartitionPoint, Place};
+use chronik_records::time::rfc3339;
+use chronik_remote::{Backup, CatalogTopic, Choice, PartitionPoint, Place};
 use chronik_types::{PartitionId, Timestamp, TopicName};
-use crc_fast::CrcAlgorithm;
-use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::{PARTITIONS_AT_ONCE, Restore, select};
-use crate::{Error, Selection};
+use super::list::describe_topics;
+use super::pin::{Asked, Pin};
+use super::select::{self, Unclear};
+use super::source::{Moment, places, read_all};
+use super::window::check_time;
+use super::{Restore, damage, explained};
+use crate::{Error, Selection, TopicCopy};
 
 /// What to restore, and how.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +29,8 @@ pub struct RestoreOptions {
     pub rename: Option<String>,
     /// See [`Choice::generation`].
     pub generation: Option<usize>,
+    /// Leaves out the records before this time, except in compacted topics.
+    pub since: Option<Moment>,
     /// By default the original's, as far as the target has brokers.
     pub replication_factor: Option<i16>,
     /// Replace the settings of the backup.
@@ -57,6 +63,8 @@ pub struct PlannedTopic {
     pub state: TargetState,
     /// The backup has every record that was committed before this time; 0 if that was never so.
     pub covered: Timestamp,
+    /// The records before this time are left out.
+    pub since: Option<Timestamp>,
     pub(super) points: Vec<PartitionPoint>,
     /// The settings of retention that an unfinished restore has at the target.
     pub(super) retention: Vec<ConfigEntry>,
@@ -107,52 +115,29 @@ impl PlannedTopic {
     }
 }
 
-/// What follows `backup/<cluster id>/<topic id>/` in `chronik.import.source`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Pin {
-    /// The time of the newest manifest.
-    until: i64,
-    covered: i64,
-    /// The generation and the time that were asked for; each 0 for the newest.
-    asked: (usize, i64),
-    /// Of the names of all manifests.
-    digest: u64,
+/// The target's topics by name; `None` for one that was not imported.
+type Existing = BTreeMap<String, Option<TopicCopy>>;
+
+/// A topic to restore, with the pin of an earlier run.
+struct Wanted {
+    topic: PlannedTopic,
+    pin: Option<Pin>,
 }
 
-impl Pin {
-    fn of(points: &[PartitionPoint], generation: Option<usize>, at: Option<Timestamp>) -> Self {
-        let names = points
-            .iter()
-            .map(|it| it.newest.map(|it| it.to_string()).unwrap_or_default());
-        let names = names.collect::<Vec<_>>().join(",");
-        let times = points.iter().filter_map(|it| Some(it.newest?.time));
-        let covered = points
-            .iter()
-            .filter(|it| it.is_known)
-            .map(|it| it.manifest.covered);
-        Self {
-            until: times.max().unwrap_or_default().as_millis(),
-            covered: covered.min().unwrap_or_default().as_millis(),
-            asked: (generation.unwrap_or(0), at.unwrap_or_default().as_millis()),
-            digest: crc_fast::checksum(CrcAlgorithm::Crc64Nvme, names.as_bytes()),
-        }
-    }
+fn millis(time: Option<Timestamp>) -> i64 {
+    time.unwrap_or_default().as_millis()
+}
 
-    fn encode(self) -> String {
-        format!(
-            "1/{}/{}/{}/{}/{}",
-            self.until, self.covered, self.asked.0, self.asked.1, self.digest
-        )
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        let mut parts = text.strip_prefix("1/")?.split('/');
-        Some(Self {
-            until: parts.next()?.parse().ok()?,
-            covered: parts.next()?.parse().ok()?,
-            asked: (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?),
-            digest: parts.next()?.parse().ok()?,
-        })
+/// The options of a first run, for a message.
+fn flags(asked: Asked) -> String {
+    let flags = [
+        (asked.at > 0).then(|| format!("--at {}", rfc3339(asked.at))),
+        (asked.since > 0).then(|| format!("--since {}", rfc3339(asked.since))),
+        (asked.generation > 0).then(|| format!("--generation {}", asked.generation)),
+    ];
+    match flags.into_iter().flatten().collect::<Vec<_>>() {
+        flags if flags.is_empty() => "without --at, --since and --generation".to_owned(),
+        flags => format!("with {}", flags.join(" ")),
     }
 }
 
@@ -160,126 +145,265 @@ impl Restore<'_> {
     /// Fails unless every selected topic can be restored. Warns of what the operator may not expect.
     pub async fn plan(&mut self, options: &RestoreOptions) -> Result<Vec<PlannedTopic>, Error> {
         self.check_options(options)?;
-        // A deleted topic that is restored into its own cluster appears in the backup under the same name.
-        let named = options
-            .selection
-            .names
-            .iter()
-            .flatten()
-            .filter(|_| options.rename.is_none());
-        let begun = self
-            .target
-            .existing(&named.cloned().collect::<Vec<_>>())
-            .await?;
-        let is_begun = |topic: &CatalogTopic| {
-            let copy = begun.get(&topic.name).and_then(Option::as_ref);
-            copy.is_some_and(|it| it.identity.starts_with(&self.prefix(topic)))
-        };
-        let originals = select::topics(
-            (&self.backup.catalog, self.backup.horizon),
-            &options.selection,
-            is_begun,
-            self.observer,
-        )?;
-        let names: Vec<_> = match &options.rename {
-            Some(_) if originals.len() > 1 => {
-                return Err(Error::Failed("--as takes exactly one topic".to_owned()));
-            }
-            Some(name) => {
-                TopicName::new(name).map_err(|error| Error::Failed(format!("--as: {error}")))?;
-                vec![name.clone()]
-            }
-            None => originals.iter().map(|it| it.name.clone()).collect(),
-        };
+        let mut existing = self.find_existing(options).await?;
+        let asked = self.asked(options, &existing);
+        if asked.at != millis(self.backup.at) {
+            self.reopen_at(Timestamp::from_millis(asked.at)).await?;
+            existing = self.find_existing(options).await?;
+        }
+        let originals = self.select(options, &existing).await?;
         self.check_window(&originals).await?;
-        let existing = self.target.existing(&names).await?;
-        let (mut plan, mut foreign) = (Vec::new(), Vec::new());
-        for (original, name) in originals.iter().cloned().zip(names) {
-            let prefix = self.prefix(&original);
-            let begun = existing.get(&name).map(|copy| {
-                let copy = copy.as_ref()?;
-                Some((
-                    Pin::parse(copy.identity.strip_prefix(&prefix)?)?,
-                    copy.is_promoted(),
-                ))
-            });
-            if begun == Some(None) {
-                foreign.push(name);
-                continue;
-            }
-            self.backup.recall(&original).await?;
-            let copy = existing.get(&name).and_then(Option::as_ref);
-            let mut planned =
-                (self.plan_topic((original, name), prefix, begun.flatten(), options)).await?;
-            planned
-                .retention
-                .extend(copy.iter().flat_map(|it| it.retention.clone()));
-            plan.push(planned);
-        }
-        if !foreign.is_empty() {
-            let registry = match foreign.iter().any(|name| name == registry_topic::TOPIC) {
-                true => {
-                    ". To delete _schemas with its schemas, first set chronik.registry.owned=false on it"
-                }
-                false => "",
-            };
-            return Err(Error::Failed(format!(
-                "already at the target, and never overwritten: {}. Restore a topic beside it with --as, leave it out with --exclude, or stop its clients and delete it{registry}",
-                some_of(foreign)
-            )));
-        }
+        let wanted = self.pair(&originals, options, (&existing, asked))?;
+        self.backup.recall(&originals).await?;
+        self.report(damage::of_cluster(&self.backup));
+        let mut plan = self.read_manifests(wanted, asked).await?;
         self.check_window(&originals).await?;
         self.check_plan(&plan, options)?;
+        self.leave_out_history(&mut plan, asked).await?;
         self.warn_of_retention(&plan, options).await;
         Ok(plan)
+    }
+
+    /// The target's topics that have the name of one that may be selected.
+    async fn find_existing(&self, options: &RestoreOptions) -> Result<Existing, Error> {
+        let (selection, topics) = (&options.selection, self.backup.catalog.topics.iter());
+        let selected = topics.filter(|topic| {
+            let is_named = |name: &String| select::is_named(topic, name);
+            !selection.excluded.contains(&topic.name)
+                && (selection.names.as_ref()).is_none_or(|names| names.iter().any(is_named))
+        });
+        let names = selected.map(|it| options.rename.as_ref().unwrap_or(&it.name).clone());
+        let mut names: Vec<_> = names.collect();
+        names.sort();
+        names.dedup();
+        self.target.existing(&names).await
+    }
+
+    /// What the target has of a topic of the backup. `None` also if it has another topic of that name.
+    fn begun<'e>(
+        &self,
+        topic: &CatalogTopic,
+        options: &RestoreOptions,
+        existing: &'e Existing,
+    ) -> Option<(&'e TopicCopy, Pin, TargetState)> {
+        let copy = existing
+            .get(options.rename.as_ref().unwrap_or(&topic.name))?
+            .as_ref()?;
+        let pin = Pin::parse(copy.identity.strip_prefix(&self.prefix(topic))?)?;
+        match copy.is_promoted() {
+            true => Some((copy, pin, TargetState::Restored)),
+            false => Some((copy, pin, TargetState::Begun)),
+        }
     }
 
     fn prefix(&self, topic: &CatalogTopic) -> String {
         format!("backup/{}/{}/", self.cluster(), topic.id)
     }
 
-    /// `begun` has the pin of an earlier run, and whether that run has finished.
-    async fn plan_topic(
-        &self,
-        (original, name): (CatalogTopic, String),
-        prefix: String,
-        begun: Option<(Pin, bool)>,
-        options: &RestoreOptions,
-    ) -> Result<PlannedTopic, Error> {
-        let choice = Choice {
-            until: begun.map(|(pin, _)| Timestamp::from_millis(pin.until)),
-            generation: options.generation,
+    /// A relative time means what it meant in the run that is resumed.
+    fn asked(&self, options: &RestoreOptions, existing: &Existing) -> Asked {
+        let now = Asked {
+            generation: options.generation.unwrap_or(0),
+            at: millis(self.backup.at),
+            since: millis(options.since.map(|it| it.time)),
         };
-        let places = (0..original.partitions).map(|id| (original.id, PartitionId::new(id)));
-        let points = stream::iter(places.map(|place| self.backup.partition(place, choice)));
-        let points: Result<Vec<_>, _> = points.buffered(PARTITIONS_AT_ONCE).try_collect().await;
-        let points = points.map_err(|error| {
-            let topic = &original.name;
-            Error::Failed(format!(
-                "{topic}: {error}. Repair the store, or leave the topic out with --exclude"
-            ))
-        })?;
-        let now = Pin::of(&points, options.generation, self.backup.at);
-        let (pin, state) = match begun {
-            None => (now, TargetState::Absent),
-            Some((pin, true)) if pin.asked == now.asked => (pin, TargetState::Restored),
-            Some((pin, false)) if (pin.asked, pin.digest) == (now.asked, now.digest) => {
-                (pin, TargetState::Begun)
+        let topics = self.backup.catalog.topics.iter();
+        let mut begun = topics.filter_map(|topic| self.begun(topic, options, existing));
+        let Some((_, pin, _)) = begun.find(|it| it.2 == TargetState::Begun) else {
+            return now;
+        };
+        let is_since_relative = options.since.is_some_and(|it| it.is_relative);
+        let chosen = |is_relative: bool, first: i64, now: i64| match is_relative && first > 0 {
+            true => first,
+            false => now,
+        };
+        let asked = Asked {
+            at: chosen(self.is_at_relative, pin.asked.at, now.at),
+            since: chosen(is_since_relative, pin.asked.since, now.since),
+            ..now
+        };
+        if asked != now {
+            (self.observer).notice(&format!("resuming the first run, {}", flags(asked)));
+        }
+        asked
+    }
+
+    async fn reopen_at(&mut self, at: Timestamp) -> Result<(), Error> {
+        let (archive, on_damage) = (self.backup.archive.clone(), self.backup.on_damage);
+        check_time(Some(at), self.backup.horizon)?;
+        let gone = || format!("the backup no longer has {}", rfc3339(at.as_millis()));
+        self.backup = (Backup::open(archive, Some(at), on_damage).await?)
+            .ok_or_else(|| Error::Failed(gone()))?;
+        Ok(())
+    }
+
+    async fn select(
+        &mut self,
+        options: &RestoreOptions,
+        existing: &Existing,
+    ) -> Result<Vec<CatalogTopic>, Error> {
+        // A deleted topic that is restored into its own cluster appears in the backup under the same name.
+        let state = |topic: &CatalogTopic| {
+            (self.begun(topic, options, existing)).map_or(TargetState::Absent, |it| it.2)
+        };
+        let chosen = match select::topics(&self.backup, &options.selection, state, self.observer) {
+            Ok(chosen) => chosen,
+            Err(Unclear::Failed(text)) => return Err(Error::Failed(text)),
+            Err(Unclear::Ambiguous(topics)) => {
+                let topics = describe_topics(&mut self.backup, topics, self.observer).await?;
+                return Err(Error::Ambiguous(topics));
             }
-            Some(_) => {
+        };
+        if let Some(name) = &options.rename {
+            if chosen.len() > 1 {
+                return Err(Error::Failed("--as takes exactly one topic".to_owned()));
+            }
+            TopicName::new(name).map_err(|error| Error::Failed(format!("--as: {error}")))?;
+        }
+        Ok(chosen)
+    }
+
+    /// Fails if the target has another topic, or another state of this one, under a topic's name.
+    fn pair(
+        &self,
+        originals: &[CatalogTopic],
+        options: &RestoreOptions,
+        (existing, asked): (&Existing, Asked),
+    ) -> Result<Vec<Wanted>, Error> {
+        let (mut wanted, mut foreign) = (Vec::new(), Vec::new());
+        for original in originals {
+            let mut topic = PlannedTopic {
+                name: options.rename.as_ref().unwrap_or(&original.name).clone(),
+                original: original.clone(),
+                state: TargetState::Absent,
+                covered: Timestamp::default(),
+                since: None,
+                points: Vec::new(),
+                retention: Vec::new(),
+                identity: self.prefix(original),
+            };
+            match self.begun(original, options, existing) {
+                None if existing.contains_key(&topic.name) => foreign.push(topic.name),
+                None => wanted.push(Wanted { topic, pin: None }),
+                Some((_, pin, _)) if pin.asked != asked => {
+                    return Err(Error::Failed(format!(
+                        "{} at the target is from another time or generation of this backup: it was restored {}. Repeat that, delete the topic, or restore under another name with --as",
+                        topic.name,
+                        flags(pin.asked)
+                    )));
+                }
+                Some((copy, pin, state)) => {
+                    (topic.state, topic.retention) = (state, copy.retention.clone());
+                    // The original may have got more since.
+                    topic.original.partitions = pin.partitions.unwrap_or(original.partitions);
+                    wanted.push(Wanted {
+                        topic,
+                        pin: Some(pin),
+                    });
+                }
+            }
+        }
+        if foreign.is_empty() {
+            return Ok(wanted);
+        }
+        let registry = match foreign.iter().any(|name| name == registry_topic::TOPIC) {
+            true => {
+                ". To delete _schemas with its schemas, first set chronik.registry.owned=false on it"
+            }
+            false => "",
+        };
+        Err(Error::Failed(format!(
+            "already at the target, and never overwritten: {}. Restore a topic beside it with --as, leave it out with --exclude, or stop its clients and delete it{registry}",
+            some_of(foreign)
+        )))
+    }
+
+    async fn read_manifests(
+        &self,
+        wanted: Vec<Wanted>,
+        asked: Asked,
+    ) -> Result<Vec<PlannedTopic>, Error> {
+        let newest = Choice {
+            generation: Some(asked.generation).filter(|number| *number > 0),
+            ..Choice::default()
+        };
+        let choices = wanted.iter().flat_map(|Wanted { topic, pin }| {
+            let choice =
+                move |id: PartitionId| pin.as_ref().map_or(newest, |it| it.choice(id.get()));
+            places(&topic.original).map(move |place| (place, choice(place.1)))
+        });
+        let choices: Vec<_> = choices.collect();
+        let reads =
+            (choices.into_iter()).map(|(place, choice)| self.backup.partition(place, choice));
+        let (mut points, mut plan) = (
+            read_all(reads, self.observer).await?.into_iter(),
+            Vec::new(),
+        );
+        for Wanted { mut topic, pin } in wanted {
+            let is_finished = topic.state == TargetState::Restored;
+            for ((_, id), point) in places(&topic.original).zip(points.by_ref()) {
+                let name = &topic.original.name;
+                let point = match point {
+                    Err(error) if !is_finished => {
+                        return Err(Error::Failed(format!("{name}-{id}: {}", explained(&error))));
+                    }
+                    point => point.unwrap_or_default(),
+                };
+                if !is_finished {
+                    self.report(damage::of_manifests(name, id, &point));
+                }
+                topic.points.push(point);
+            }
+            let found = Pin::of(&topic.points, asked);
+            if !is_finished && pin.as_ref().is_some_and(|pin| pin.digest != found.digest) {
                 return Err(Error::Failed(format!(
-                    "{name} at the target is from another time or generation of this backup, as with a relative --at, or its time has left the restore window. Repeat the first command with an absolute time, delete the topic, or restore under another name with --as"
+                    "{} at the target is from a state of the backup that has left the restore window, or that the store has lost. Delete the topic and run the command again, or restore under another name with --as",
+                    topic.name
                 )));
             }
-        };
-        Ok(PlannedTopic {
-            identity: prefix + &pin.encode(),
-            covered: Timestamp::from_millis(pin.covered),
-            name,
-            original,
-            state,
-            points,
-            retention: Vec::new(),
-        })
+            let pin = pin.unwrap_or(found);
+            topic.identity += &pin.encode();
+            topic.covered = Timestamp::from_millis(pin.covered);
+            plan.push(topic);
+        }
+        Ok(plan)
+    }
+
+    /// Moves the log starts for `--since`. A compacted topic would lose keys that have not changed lately.
+    async fn leave_out_history(
+        &self,
+        plan: &mut [PlannedTopic],
+        asked: Asked,
+    ) -> Result<(), Error> {
+        if asked.since == 0 {
+            return Ok(());
+        }
+        let (since, archive) = (Timestamp::from_millis(asked.since), &self.backup.archive);
+        let (whole, mut cut): (Vec<_>, Vec<_>) =
+            (plan.iter_mut()).partition(|it| damage::is_compacted(&it.original));
+        if !whole.is_empty() {
+            let names = some_of(whole.iter().map(|it| &it.name));
+            (self.observer).notice(&format!(
+                "--since does not apply to compacted topics: {names}"
+            ));
+        }
+        let partitions: Vec<_> = cut.iter().flat_map(|it| it.partitions()).collect();
+        let reads =
+            (partitions.iter()).map(|(place, it)| archive.first_since(*place, &it.manifest, since));
+        let mut starts = read_all(reads, self.observer).await?.into_iter();
+        for topic in &mut cut {
+            topic.since = Some(since);
+            for (point, start) in topic.points.iter_mut().zip(starts.by_ref()) {
+                point.manifest.start_at(start?);
+            }
+        }
+        let empty = some_of(cut.iter().filter(|it| it.offsets() == 0).map(|it| &it.name));
+        if !empty.is_empty() {
+            let since = rfc3339(asked.since);
+            (self.observer).warning(&format!(
+                "restored empty, for lack of records since {since}: {empty}"
+            ));
+        }
+        Ok(())
     }
 }

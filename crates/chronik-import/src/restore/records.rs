@@ -1,26 +1,27 @@
 //! Imports the chunks of each partition from where the target's log ends.
 //!
-//! Keeps: a chunk that cannot be read stops its partition, so that no offset is skipped.
+//! Keeps: a chunk that cannot be read stops its partition, unless damage is to be skipped. Each offset that is skipped is
+//! reported.
 
-use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use chronik_client::{ActiveProducer, Connection};
-use chronik_protocol::{BatchIter, empty_batch, marker_batch, rewrite_base_offset_and_epoch};
-use chronik_remote::{ArchiveError, Cause, Manifest, Place};
-use chronik_types::{
-    CollectBTree, Offset, ProducerId, TransactionMarker, TransactionResult, TransactionVersion,
-};
+use bytes::Bytes;
+use chronik_client::Connection;
+use chronik_protocol::{BatchIter, empty_batch};
+use chronik_remote::{ArchiveError, Cause, Damage, Manifest, Piece, Place, Reading};
+use chronik_types::Offset;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::{PARTITIONS_AT_ONCE, PlannedTopic, Restore};
+use super::{PlannedTopic, Restore, damage, explained};
 use crate::endpoint::{Fault, Partition, Results, with_nothing};
 use crate::requests::{self, Import, Imported};
 use crate::{CopyProgress, Error, TopicCopy};
 
+/// Partitions that are read at a time.
+const PARTITIONS_AT_ONCE: usize = 16;
 /// Small chunks are joined into requests of this size.
 const REQUEST_BYTES: usize = 512 << 10;
 /// With a slow store they are sent after this time, so that the restore makes progress and its connection stays open.
@@ -29,17 +30,25 @@ const JOIN_TIME_MAX: Duration = Duration::from_millis(500);
 const REQUESTS_IN_FLIGHT: usize = 3;
 /// The reads of the store that the partitions share, and the most of one. Each holds up to about 1 MiB.
 const READS_AT_ONCE: usize = 48;
-const PARTITION_READS_MAX: usize = 16;
+const PARTITION_READS_MAX: usize = 32;
+/// A smaller partition takes only a few reads.
+const LARGE_BYTES: u64 = 4 << 20;
 const RETRY_WAIT: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) type Topics<'a> = [(&'a PlannedTopic, Arc<TopicCopy>)];
 
 /// A partition of the target, and what it gets.
-struct Job<'a> {
-    partition: Partition,
-    place: Place,
-    manifest: &'a Manifest,
+pub(super) struct Job<'a> {
+    pub(super) partition: Partition,
+    pub(super) place: Place,
+    pub(super) manifest: &'a Manifest,
+    /// The name of its topic in the backup.
+    original: &'a str,
+    /// The damage that is not reported yet, because the next piece may extend it.
+    damage: RefCell<Vec<Damage>>,
+    /// The damage that begins below this offset is known, so a further attempt does not report it again.
+    damage_end: Cell<Option<Offset>>,
     /// Where the target's log is known to end.
     end: Cell<i64>,
 }
@@ -59,12 +68,28 @@ impl Job<'_> {
     }
 }
 
-fn jobs<'a>(topics: &Topics<'a>) -> Vec<Job<'a>> {
+/// How many reads each partition gets, if these sizes are read `at_once` at a time.
+pub(super) fn reads_ahead(sizes: impl Iterator<Item = u64>, at_once: usize) -> usize {
+    let large = sizes.filter(|bytes| *bytes >= LARGE_BYTES).count();
+    (READS_AT_ONCE / large.clamp(1, at_once)).clamp(1, PARTITION_READS_MAX)
+}
+
+/// The offset after the last batch.
+pub(super) fn end_of(batches: &Bytes) -> Offset {
+    let last = BatchIter::new(batches).map_while(Result::ok).last();
+    last.map_or(Offset::ZERO, |(_, it)| Offset::new(it.next_offset()))
+}
+
+pub(super) fn jobs<'a>(topics: &Topics<'a>) -> Vec<Job<'a>> {
     let of_topic = |(planned, copy): &(&'a PlannedTopic, Arc<TopicCopy>)| {
         let partitions = Partition::all_of(std::slice::from_ref(copy)).into_iter();
+        let original = planned.original.name.as_str();
         partitions
             .zip(planned.partitions())
-            .map(|(partition, (place, point))| Job {
+            .map(move |(partition, (place, point))| Job {
+                original,
+                damage: RefCell::default(),
+                damage_end: Cell::new(None),
                 partition,
                 place,
                 manifest: &point.manifest,
@@ -79,7 +104,7 @@ impl From<ArchiveError> for Fault {
         match error.cause {
             Cause::Store(_) => Self::Transient(error.to_string()),
             Cause::Missing | Cause::Corrupt(_) | Cause::Newer(_) => {
-                Self::Permanent(error.to_string())
+                Self::Permanent(explained(&error))
             }
         }
     }
@@ -183,15 +208,19 @@ impl Restore<'_> {
                     .iter()
                     .for_each(|(imported, _)| job.end.set(imported.end));
             }
-            let reads =
-                (READS_AT_ONCE / pending.len().min(PARTITIONS_AT_ONCE)).min(PARTITION_READS_MAX);
+            let reads = reads_ahead(
+                pending.iter().map(|job| job.bytes_left()),
+                PARTITIONS_AT_ONCE,
+            );
             let attempts = pending
                 .into_iter()
                 .zip(probed)
                 .map(|(job, probed)| async move {
                     let imported =
                         async { self.import_partition(job, probed?, bytes, reads).await };
-                    imported.await.err().map(|fault| (job, fault))
+                    let fault = imported.await.err();
+                    self.report_damage(job);
+                    fault.map(|fault| (job, fault))
                 });
             let faults: Vec<_> = stream::iter(attempts)
                 .buffer_unordered(PARTITIONS_AT_ONCE)
@@ -221,6 +250,11 @@ impl Restore<'_> {
         failed
     }
 
+    fn report_damage(&self, job: &Job<'_>) {
+        let found = job.damage.take().into_iter();
+        self.report(found.map(|it| damage::of_records(job.original, job.place.1, it)));
+    }
+
     async fn import_partition(
         &self,
         job: &Job<'_>,
@@ -238,12 +272,38 @@ impl Restore<'_> {
         };
         let from = Offset::new(found.end).max(manifest.log_start);
         let (mut joined, mut end) = (Vec::<Bytes>::new(), found.end);
-        let chunks = archive.chunks(job.place, manifest, from).await?;
+        let reading = Reading {
+            from,
+            ahead: reads_at_once,
+            on_damage: self.backup.on_damage,
+        };
         let mut sent_at = self.target.clock.now();
-        let mut parts = archive.read_chunks(job.place, chunks, from, reads_at_once);
-        while let Some(batches) = parts.try_next().await? {
+        let mut pieces = archive.read_records(job.place, manifest, reading);
+        while let Some(piece) = pieces.try_next().await? {
+            let batches = match piece {
+                Piece::Batches(batches) => batches,
+                Piece::Damaged(damage) => {
+                    let lost = damage.lost.clone();
+                    if job.damage_end.get() <= Some(lost.start) {
+                        job.damage_end.set(Some(lost.end));
+                        damage.add_to(&mut job.damage.borrow_mut());
+                    }
+                    if end > manifest.log_start.get() && !lost.is_empty() {
+                        if !joined.is_empty() {
+                            pipeline.send(concatenated(&mut joined), end).await?;
+                        }
+                        pipeline.settle(0).await?;
+                        let (markers, count) =
+                            self.markers_in_gap(job, end..lost.end.get()).await?;
+                        joined.extend((count > 0).then_some(markers));
+                        end += count;
+                    }
+                    continue;
+                }
+            };
+            self.report_damage(job);
             let headers = BatchIter::new(&batches).map_while(Result::ok);
-            let mut new = headers.filter(|(_, it)| it.next_offset() > from.get());
+            let mut new = headers.filter(|(_, it)| it.next_offset() > end.max(from.get()));
             let Some(first) = new.next() else { continue };
             end = new.last().unwrap_or(first).1.next_offset();
             joined.push(batches.slice(first.0..));
@@ -254,7 +314,7 @@ impl Restore<'_> {
             }
         }
         if end < manifest.end().get() {
-            // Retention has deleted all records, and only the offsets remain.
+            // The last records are deleted or lost, and only their offsets remain.
             end = manifest.end().get();
             joined.push(empty_batch(end - 1));
         }
@@ -267,49 +327,6 @@ impl Restore<'_> {
         match job.end.get() >= manifest.end().get() {
             true => Ok(()),
             false => Err(Fault::Transient("the target stored only a part".to_owned())),
-        }
-    }
-
-    /// A manifest can end inside a transaction whose outcome was known. Its marker follows the last record.
-    pub(super) async fn end_transactions(&self, topics: &Topics<'_>) -> Result<(), Error> {
-        let (jobs, target) = (jobs(topics), &self.target);
-        let partitions: Vec<_> = jobs.iter().map(|job| job.partition.clone()).collect();
-        let bounds = target.bounds(&partitions).await?;
-        let open: Vec<_> = (jobs.iter().zip(bounds).filter(|(_, it)| it.stable < it.end)).collect();
-        if open.is_empty() {
-            return Ok(());
-        }
-        let key = |job: &Job<'_>| (job.partition.topic.name.clone(), job.partition.id);
-        let keys: BTreeSet<_> = open.iter().map(|(job, _)| key(job)).collect_btree();
-        let mut producers =
-            (target.client.describe_producers(&keys).await).map_err(Error::Target)?;
-        let mut imports = Vec::new();
-        for (job, bounds) in &open {
-            let producers = producers.remove(&key(job)).unwrap_or_default();
-            let mut aborted = BTreeSet::new();
-            for producer in &producers {
-                if self.is_aborted(job, producer).await? {
-                    aborted.insert(producer.identity.id);
-                }
-            }
-            imports.push(Import {
-                expected_end: bounds.end,
-                log_start: -1,
-                batches: self.markers(&producers, &aborted, bounds.end),
-            });
-        }
-        let partitions: Vec<_> = open.iter().map(|(job, _)| job.partition.clone()).collect();
-        self.append_once(&partitions, &imports).await?;
-        let bounds = target.bounds(&partitions).await?;
-        match partitions
-            .iter()
-            .zip(bounds)
-            .find(|(_, it)| it.stable < it.end)
-        {
-            Some((partition, _)) => Err(Error::Failed(format!(
-                "{partition} still has an open transaction; run the command again"
-            ))),
-            None => Ok(()),
         }
     }
 
@@ -339,57 +356,6 @@ impl Restore<'_> {
             .until_all_succeed(partitions, attempt)
             .await
             .map(drop)
-    }
-
-    /// Whether a producer's open transaction was aborted. The chunk with its first record says so; a later one may be
-    /// from a leader whose log began after its last record.
-    async fn is_aborted(
-        &self,
-        job: &Job<'_>,
-        producer: &ActiveProducer,
-    ) -> Result<bool, ArchiveError> {
-        let (archive, Some(start)) = (&self.backup.archive, producer.transaction_start) else {
-            return Ok(false);
-        };
-        let start = start.max(job.manifest.log_start);
-        let Some(chunk) = archive.chunk_at(job.place, job.manifest, start).await? else {
-            return Ok(false);
-        };
-        let index = archive.chunk_index(job.place, &chunk).await?;
-        Ok(index.aborted().entries().iter().any(|entry| {
-            entry.producer_id.get() | ProducerId::IMPORTED_BIT == producer.identity.id.get()
-                && (entry.first_offset..entry.last_offset).contains(&start)
-        }))
-    }
-
-    fn markers(
-        &self,
-        producers: &[ActiveProducer],
-        aborted: &BTreeSet<ProducerId>,
-        first_offset: i64,
-    ) -> Bytes {
-        let mut batches = BytesMut::new();
-        let open = producers.iter().filter(|it| it.transaction_start.is_some());
-        for (producer, offset) in open.zip(first_offset..) {
-            let id = producer.identity.id;
-            let marker = TransactionMarker {
-                producer_id: id,
-                producer_epoch: producer.identity.epoch,
-                coordinator_epoch: producer.coordinator_epoch.unwrap_or(0),
-                result: match aborted.contains(&id) {
-                    true => TransactionResult::Abort,
-                    false => TransactionResult::Commit,
-                },
-                version: TransactionVersion::V1,
-            };
-            let time = producer
-                .last_timestamp
-                .unwrap_or_else(|| self.target.clock.wall());
-            let at = batches.len();
-            batches.extend_from_slice(&marker_batch(&marker, time));
-            rewrite_base_offset_and_epoch(&mut batches[at..], offset, -1);
-        }
-        batches.freeze()
     }
 }
 

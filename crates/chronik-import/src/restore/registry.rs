@@ -8,7 +8,9 @@ use chronik_client::{ConfigChange, ConfigSource};
 use chronik_controller::registry_topic;
 use chronik_protocol::{BatchBuilder, BatchError, BatchIter, Codec, RecordIter};
 use chronik_registry::State;
+use chronik_remote::{Piece, Reading};
 use chronik_types::Offset;
+use futures_util::TryStreamExt;
 
 use super::Restore;
 use super::records::Topics;
@@ -18,6 +20,7 @@ use crate::requests::Import;
 
 /// Far more than a registry assigns in a day.
 const SKIPPED_IDS: i32 = 10_000;
+const READS_AHEAD: usize = 16;
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
 fn unreadable(error: BatchError) -> Error {
@@ -65,9 +68,14 @@ impl Restore<'_> {
         };
         let (archive, manifest, mut state) =
             (&self.backup.archive, &point.manifest, State::default());
-        for chunk in archive.chunks(place, manifest, Offset::ZERO).await? {
-            let mut reader = archive.open_chunk(place, &chunk, Offset::ZERO).await?;
-            while let Some(batches) = reader.next().await? {
+        let reading = Reading {
+            from: Offset::ZERO,
+            ahead: READS_AHEAD,
+            on_damage: self.backup.on_damage,
+        };
+        let mut pieces = archive.read_records(place, manifest, reading);
+        while let Some(piece) = pieces.try_next().await? {
+            if let Piece::Batches(batches) = piece {
                 replay(&mut state, &batches).map_err(unreadable)?;
             }
         }

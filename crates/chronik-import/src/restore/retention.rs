@@ -3,51 +3,65 @@
 use chronik_controller::topic_config::list;
 use chronik_remote::{Entry, Manifest, Place};
 use chronik_types::Offset;
+use futures_util::{StreamExt, stream};
 
+use super::source::SMALL_READS_AT_ONCE;
 use super::{PlannedTopic, Restore, RestoreOptions, TargetState};
+
+/// Of each topic.
+const PARTITIONS_AT_ONCE: usize = 8;
 
 impl Restore<'_> {
     pub(super) async fn warn_of_retention(&self, plan: &[PlannedTopic], options: &RestoreOptions) {
-        let now = self.target.clock.wall().as_millis();
-        for topic in plan.iter().filter(|it| it.state != TargetState::Restored) {
-            let replaced = |name| options.configs.get(name).map(|it| it.trim());
-            let begun = |name| {
-                topic
-                    .retention
-                    .iter()
-                    .find(|it| it.name == name)?
-                    .value
-                    .as_deref()
-            };
-            let setting = |name| {
-                replaced(name)
-                    .or_else(|| begun(name))
-                    .or_else(|| topic.original.setting(name))
-            };
-            if !setting("cleanup.policy").is_some_and(|it| list(it).any(|it| it == "delete")) {
-                continue;
-            }
-            let limit = |name| {
-                setting(name)
-                    .and_then(|it| it.parse().ok())
-                    .unwrap_or(u64::MAX)
-            };
-            let (oldest, mut expired) = (now.saturating_sub_unsigned(limit("retention.ms")), 0);
-            for (place, point) in topic.partitions() {
-                let excess = point
-                    .manifest
-                    .bytes()
-                    .saturating_sub(limit("retention.bytes"));
-                expired += excess.max(self.bytes_before(place, &point.manifest, oldest).await);
-            }
+        let topics = plan.iter().filter(|it| it.state != TargetState::Restored);
+        let checks =
+            topics.map(|topic| async move { (topic, self.expired_bytes(topic, options).await) });
+        let mut checks = stream::iter(checks).buffered(SMALL_READS_AT_ONCE / PARTITIONS_AT_ONCE);
+        while let Some((topic, expired)) = checks.next().await {
             if expired > 0 {
                 self.observer.warning(&format!(
                     "retention will delete {} % of {} soon after the restore; --config retention.ms=-1 --config retention.bytes=-1 keeps all",
-                    (expired * 100).div_ceil(topic.bytes()),
+                    (expired * 100).div_ceil(topic.bytes().max(expired)),
                     topic.name
                 ));
             }
         }
+    }
+
+    async fn expired_bytes(&self, topic: &PlannedTopic, options: &RestoreOptions) -> u64 {
+        let now = self.target.clock.wall().as_millis();
+        let replaced = |name| options.configs.get(name).map(|it| it.trim());
+        let begun = |name| {
+            topic
+                .retention
+                .iter()
+                .find(|it| it.name == name)?
+                .value
+                .as_deref()
+        };
+        let setting = |name| {
+            replaced(name)
+                .or_else(|| begun(name))
+                .or_else(|| topic.original.setting(name))
+        };
+        if !setting("cleanup.policy").is_some_and(|it| list(it).any(|it| it == "delete")) {
+            return 0;
+        }
+        let limit = |name| {
+            setting(name)
+                .and_then(|it| it.parse().ok())
+                .unwrap_or(u64::MAX)
+        };
+        let (oldest, size_max) = (
+            now.saturating_sub_unsigned(limit("retention.ms")),
+            limit("retention.bytes"),
+        );
+        let partitions = topic.partitions().map(|(place, point)| async move {
+            let excess = point.manifest.bytes().saturating_sub(size_max);
+            excess.max(self.bytes_before(place, &point.manifest, oldest).await)
+        });
+        let expired = stream::iter(partitions).buffer_unordered(PARTITIONS_AT_ONCE);
+        expired.fold(0, async |sum, bytes| sum + bytes).await
     }
 
     /// Of the leading chunks whose records are all older than `time`.

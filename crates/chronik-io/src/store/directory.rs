@@ -154,7 +154,11 @@ impl ObjectStore for Directory {
         let limit = Limit::of_write(parts.iter().map(Bytes::len).sum());
         self.run(key, limit, move |path| {
             let (parent, partial) = (parent(path)?, path.with_extension(PARTIAL));
-            create_dirs(parent, has_existed.load(Relaxed).then_some(&*root))?;
+            let has_root = has_existed.load(Relaxed);
+            create_dirs(parent, has_root.then_some(&*root))?;
+            if !has_root {
+                tracing::warn!(event = "remote_directory_created", path = %root.display(), "the backup's directory did not exist and was created; check chronik.remote.url, and that its volume is mounted");
+            }
             let written = write(&partial, &parts).and_then(|()| fs::rename(&partial, path));
             if written.is_err() {
                 // On a full volume each attempt would otherwise leave a file.

@@ -107,6 +107,7 @@ pub enum ApiKey {
     DescribeSecurity = 10003,
     DescribeShareDelivery = 10004,
     ImportBatches = 10005,
+    FlushBackup = 10006,
 }
 
 impl ApiKey {
@@ -209,6 +210,7 @@ impl ApiKey {
         Self::DescribeSecurity,
         Self::DescribeShareDelivery,
         Self::ImportBatches,
+        Self::FlushBackup,
     ];
 
     /// The number on the wire.
@@ -316,6 +318,7 @@ impl ApiKey {
             10003 => Some(Self::DescribeSecurity),
             10004 => Some(Self::DescribeShareDelivery),
             10005 => Some(Self::ImportBatches),
+            10006 => Some(Self::FlushBackup),
             _ => None,
         }
     }
@@ -420,6 +423,7 @@ impl ApiKey {
             Self::DescribeSecurity => "DescribeSecurity",
             Self::DescribeShareDelivery => "DescribeShareDelivery",
             Self::ImportBatches => "ImportBatches",
+            Self::FlushBackup => "FlushBackup",
         }
     }
 
@@ -523,6 +527,7 @@ impl ApiKey {
             Self::DescribeSecurity => 0..=0,
             Self::DescribeShareDelivery => 0..=0,
             Self::ImportBatches => 0..=0,
+            Self::FlushBackup => 0..=0,
         }
     }
 
@@ -626,6 +631,7 @@ impl ApiKey {
             Self::DescribeSecurity => 0,
             Self::DescribeShareDelivery => 0,
             Self::ImportBatches => 0,
+            Self::FlushBackup => 0,
         }
     }
 
@@ -729,6 +735,7 @@ impl ApiKey {
             Self::DescribeSecurity => Some(0),
             Self::DescribeShareDelivery => Some(0),
             Self::ImportBatches => Some(0),
+            Self::FlushBackup => Some(0),
         }
     }
 }

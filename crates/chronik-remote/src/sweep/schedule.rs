@@ -5,7 +5,8 @@
 //!                                                                  └─► fence ─ confirm the leadership ─ delete, idle
 //! ```
 //! Keeps I18: a leader deletes only after it has stored a manifest, and has confirmed that it still led then. So
-//! every later leader continues that manifest, and none had uploaded a chunk of the listing.
+//! every later leader continues that manifest, and none had uploaded a chunk of the listing. A leader that cannot store
+//! one deletes only what the manifest that it continues has dropped.
 //!
 //! Absent: a manifest that lands after a greater one may name deleted chunks. Only a restore of a time between the
 //! two reads it, and fails.
@@ -90,12 +91,24 @@ impl PartitionSweep {
         let lacks_own =
             self.newest < claim.own || (claim.own.is_none() && !self.garbage.is_empty());
         match self.damage {
-            None if !lacks_own => return SweepDecision::Delete,
+            None if !lacks_own || (self.is_partial && upload.continues(self.newest)) => {
+                return SweepDecision::Delete;
+            }
             _ if !self.is_own(epoch) => return SweepDecision::Skip,
             Some(damaged) => upload.request_repair(damaged),
             None => upload.request_own_manifest(),
         }
         SweepDecision::Postpone
+    }
+
+    /// How a sweep by this horizon ends once its garbage is deleted.
+    #[must_use]
+    pub const fn end(&self, horizon: Timestamp) -> SweepEnd {
+        let next = self.next;
+        match self.is_partial {
+            true => SweepEnd::Postponed,
+            false => SweepEnd::Done { horizon, next },
+        }
     }
 
     /// `confirmed` is the leader epoch, if this node leads by metadata that was confirmed a fence after the claim.
@@ -127,7 +140,7 @@ impl SweepSchedule {
             && now >= self.not_before
             && !self.backoff.is_paused(now)
             && upload.is_read()
-            && !upload.has_request()
+            && (!upload.has_request() || upload.cannot_store_manifest())
             && self.swept.is_none_or(has_moved);
         self.is_running |= is_due;
         self.check_invariants();

@@ -140,7 +140,11 @@ async fn a_restore_of_the_horizon_finds_its_index_and_offsets_and_an_earlier_one
     assert_eq!(left(node).await, [2, 6, 7, 8].map(at));
     assert_eq!(left(shard).await, [4, 5, 6, 7, 8].map(at));
     assert_eq!(left(Folder::Horizon).await.len(), 1);
-    let open_at = async |at| Backup::open(archive.clone(), Some(time(at))).await.unwrap();
+    let open_at = async |at| {
+        Backup::open(archive.clone(), Some(time(at)), crate::OnDamage::Fail)
+            .await
+            .unwrap()
+    };
     assert!(open_at(64).await.is_none() && open_at(65).await.is_some());
     let backup = open(&archive).await;
     for (covered, offset, are_too_new) in [(45, 4, false), (25, 4, true), (5, 4, true)] {
@@ -148,6 +152,7 @@ async fn a_restore_of_the_horizon_finds_its_index_and_offsets_and_an_earlier_one
         let expected = crate::Offsets {
             groups,
             are_too_new,
+            damaged: Vec::new(),
         };
         assert_eq!(backup.offsets(time(covered)).await.unwrap(), expected);
     }

@@ -183,6 +183,19 @@ impl Context {
         find(image, key).filter(|topic| self.may_describe_topic(topic.name.as_str()))
     }
 
+    /// Finds a topic that the client may delete, without logging a denial.
+    pub(super) fn deletable_topic<'i>(
+        &self,
+        image: &'i MetadataImage,
+        name: &str,
+    ) -> Option<&'i TopicImage> {
+        let resources = [Resource::topic(name), Resource::CLUSTER];
+        let may_delete = resources
+            .into_iter()
+            .any(|it| self.may(AclOperation::Delete, it));
+        image.topic(name).filter(|_| may_delete)
+    }
+
     /// The partitions of a topic that the handler has authorized, for charging a quota.
     pub(super) fn partition_count(&self, topic: &TopicRef) -> Option<usize> {
         let image = self.node.image();

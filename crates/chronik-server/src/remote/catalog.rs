@@ -30,6 +30,8 @@ struct CatalogWriter {
     /// The beginning of the last round whose catalog is stored, or that needs none.
     round: Option<Timestamp>,
     written: Option<Written>,
+    /// The times of deletion in the last catalog, until it is stored. A full store takes none.
+    unrecorded: BTreeMap<TopicId, Timestamp>,
 }
 
 /// The last catalog.
@@ -78,6 +80,7 @@ impl CatalogWriter {
             backoff: Backoff::for_interval(context.settings.interval),
             round: None,
             written: None,
+            unrecorded: BTreeMap::new(),
         }
     }
 
@@ -89,6 +92,7 @@ impl CatalogWriter {
             return;
         }
         facts.catalog_round = facts.catalog_round.max(round);
+        facts.unrecorded.clone_from(&self.unrecorded);
         facts.catalog_error = self.backoff.error().map(str::to_owned);
         if std::mem::replace(&mut facts.catalog, newest) != newest {
             let counts = self.written.as_ref().map(|written| written.counts.clone());
@@ -146,6 +150,11 @@ impl CatalogWriter {
             .try_collect()
             .await?;
         before.topics.extend(unnamed);
+        for topic in &mut before.topics {
+            topic.deleted = topic
+                .deleted
+                .or_else(|| self.unrecorded.get(&topic.id).copied());
+        }
         let version = context.next_version(versions.last().copied(), LeaderEpoch::new(0));
         let horizon = context.horizon().map(|it| it.time).unwrap_or_default();
         let (applied, counts) = (image.applied(), partition_counts(&image));
@@ -154,7 +163,13 @@ impl CatalogWriter {
             catalog(&image, &node.config, departed)
         })
         .await;
+        let deleted = catalog
+            .topics
+            .iter()
+            .filter_map(|it| Some((it.id, it.deleted?)));
+        self.unrecorded = deleted.collect_btree();
         archive.put(Folder::Catalog, version, &catalog).await?;
+        self.unrecorded.clear();
         self.written = Some(Written {
             version,
             applied,

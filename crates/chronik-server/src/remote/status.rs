@@ -38,13 +38,17 @@ pub(super) struct Facts {
     pub(super) recoveries: u64,
     /// Whether this node deletes what has left the restore window.
     pub(super) is_swept: bool,
-    /// The horizon of the last mark that it has stored.
+    /// Whether the next round begins at once.
+    pub(super) is_round_requested: bool,
+    /// The horizon of the last mark that it has stored, or that a store which responds keeps refusing.
     pub(super) marked: Option<Timestamp>,
     /// The nodes whose disks are about to be full.
     pub(super) filling: BTreeSet<NodeId>,
     /// The newest catalog of this term as the controller, and its partition counts.
     pub(super) catalog: Option<Version>,
     pub(super) cataloged: BTreeMap<TopicId, usize>,
+    /// The times of deletion in a catalog that the store has refused.
+    pub(super) unrecorded: BTreeMap<TopicId, Timestamp>,
     /// The newest snapshot of each shard of groups that this node coordinates.
     pub(super) snapshots: BTreeMap<PartitionId, Version>,
     /// For each loop, the beginning of the last round that it has completed, and why its last attempt has failed.
@@ -63,7 +67,7 @@ pub(super) struct Facts {
 
 impl Facts {
     /// The beginning of the last round whose group offsets, catalog and index are stored.
-    fn round(&self) -> Option<Timestamp> {
+    pub(super) fn round(&self) -> Option<Timestamp> {
         let written = (self.catalog_round.min(self.offsets_round)).min(self.indexed_round);
         written.min(self.checked_round)
     }
@@ -193,7 +197,7 @@ impl Remote {
     }
 
     /// On the controller: the topics that its newest catalog lacks, or has with other partitions.
-    fn uncataloged<'a>(&self, image: &'a MetadataImage) -> BTreeSet<&'a str> {
+    pub(super) fn uncataloged<'a>(&self, image: &'a MetadataImage) -> BTreeSet<&'a str> {
         let mut names = BTreeSet::new();
         if self.node.controller.current_leader() == Some(self.node.config.node_id) {
             let facts = self.facts.lock();

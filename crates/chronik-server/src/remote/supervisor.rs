@@ -51,10 +51,14 @@ async fn supervise(context: &Context) {
     loop {
         follow_settings(context);
         remote.maintain_reader(&jobs);
-        let (has_id, store_changes) = {
-            let facts = remote.facts.lock();
-            (facts.store_id.is_some(), facts.store_changes)
+        let (has_id, store_changes, is_requested) = {
+            let mut facts = remote.facts.lock();
+            let is_requested = std::mem::take(&mut facts.is_round_requested);
+            (facts.store_id.is_some(), facts.store_changes, is_requested)
         };
+        if is_requested {
+            context.rounds.lock().restart();
+        }
         if std::mem::replace(&mut tick.store_changes, store_changes) != store_changes {
             offsets = OffsetsWriter::default();
             context.rounds.lock().restart();
@@ -71,8 +75,11 @@ async fn supervise(context: &Context) {
             }
             if is_round {
                 let clock = &context.node.env.clock;
-                jobs.run_during(clock.sleep_until(began + settings.margin()))
-                    .await;
+                // The margin is for the clocks of other nodes.
+                if !is_requested || context.node.image().brokers().count() > 1 {
+                    jobs.run_during(clock.sleep_until(began + settings.margin()))
+                        .await;
+                }
                 let (began, sampled) = (wall, context.wall());
                 (context.rounds.lock()).on_sampled(context.now(), Round { began, sampled });
             }
@@ -82,8 +89,8 @@ async fn supervise(context: &Context) {
         context.ticks.send_replace(tick);
         reported.log_changes(remote);
         let until_round = context.rounds.lock().until_next(context.wall());
-        jobs.run_during(tokio::time::sleep(settings.tick().min(until_round)))
-            .await;
+        let pause = tokio::time::timeout(settings.tick().min(until_round), remote.wake.notified());
+        let _ = jobs.run_during(pause).await;
     }
 }
 

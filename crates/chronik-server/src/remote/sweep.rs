@@ -1,5 +1,8 @@
 //! Deletes what has left the restore window: each leader in its partitions, the controller everything else.
 //!
+//! A full store takes neither the horizon's mark nor a catalog, so a node that it refuses deletes without them. Until
+//! they are stored, a restore of what was deleted fails for a missing object, and not for the window.
+//!
 //! Absent: when a partition is swept, and what its leader may delete (`chronik-remote`: `sweep/schedule.rs`).
 
 use std::future::ready;
@@ -25,7 +28,7 @@ pub(super) fn log_failure(error: &str) {
     tracing::warn!(event = "remote_sweep_failed", %error, "cannot delete expired objects from the backup; retrying");
 }
 
-/// The horizon by which this node may delete now: its mark is stored.
+/// The horizon by which this node may delete now: its mark is stored, or refused.
 pub(super) fn marked_horizon(context: &Context) -> Option<Horizon> {
     let (horizon, time) = (context.horizon()?, context.remote.facts.lock().marked?);
     (time <= horizon.time).then_some(Horizon { time, ..horizon })
@@ -42,11 +45,11 @@ struct PerHorizon {
 }
 
 impl PerHorizon {
-    fn new(context: &Context) -> Self {
+    fn new(context: &Context, backoff: Backoff) -> Self {
         Self {
             done: None,
             not_before: context.now() + context.settings.interval,
-            backoff: sweep_backoff(context.settings.interval),
+            backoff,
             recoveries: 0,
         }
     }
@@ -82,16 +85,21 @@ pub(super) async fn run(context: &Context) {
 }
 
 async fn mark(context: &Context) {
-    let (mut ticks, mut marks) = (context.subscribe(), PerHorizon::new(context));
+    let (mut ticks, interval) = (context.subscribe(), context.settings.interval);
+    let mut marks = PerHorizon::new(context, Backoff::new(interval, interval));
     loop {
         let tick = ticks.next().await;
         let horizon = context.horizon();
         if let Some(horizon) = horizon {
-            let put = async { context.archive.mark(horizon.time, context.suffix()).await };
-            if marks
-                .run_if_due(context, (horizon.time, tick.store_changes), put)
-                .await
-            {
+            let (has_failed, mut is_refused) = (marks.backoff.failures() > 0, false);
+            let put = async {
+                let stored = context.archive.mark(horizon.time, context.suffix()).await;
+                is_refused =
+                    stored.is_err() && has_failed && context.archive.horizon().await.is_ok();
+                stored
+            };
+            let due = (horizon.time, tick.store_changes);
+            if marks.run_if_due(context, due, put).await || is_refused {
                 let mut facts = context.remote.facts.lock();
                 facts.marked = (facts.store_changes == tick.store_changes).then_some(horizon.time);
             }
@@ -101,7 +109,8 @@ async fn mark(context: &Context) {
 }
 
 async fn sweep_cluster(context: &Context) {
-    let (mut ticks, mut sweeps) = (context.subscribe(), PerHorizon::new(context));
+    let backoff = sweep_backoff(context.settings.interval);
+    let (mut ticks, mut sweeps) = (context.subscribe(), PerHorizon::new(context, backoff));
     loop {
         let tick = ticks.next().await;
         let horizon = marked_horizon(context).filter(|_| context.is_controller());
@@ -110,7 +119,7 @@ async fn sweep_cluster(context: &Context) {
             let work = async {
                 let versions = sweep.delete_versions(context.suffix());
                 let (versions, topics) =
-                    tokio::join!(biased; versions, delete_topics(context, sweep));
+                    tokio::join!(biased; versions, delete_topics(context, sweep, horizon));
                 versions.and(topics)
             };
             sweeps
@@ -132,8 +141,16 @@ async fn all<F: Future<Output = Result<(), ArchiveError>>>(
         .await
 }
 
-async fn delete_topics(context: &Context, sweep: &Sweep) -> Result<(), ArchiveError> {
+async fn delete_topics(
+    context: &Context,
+    sweep: &Sweep,
+    horizon: Horizon,
+) -> Result<(), ArchiveError> {
     let mut topics = sweep.expired_topics().await?;
+    let unrecorded = context.remote.facts.lock().unrecorded.clone().into_iter();
+    topics.extend(unrecorded.filter_map(|(id, deleted)| (deleted < horizon.time).then_some(id)));
+    topics.sort();
+    topics.dedup();
     // A rollback of the nodes' disks may have brought it back.
     topics.retain(|topic| context.node.image().topic_by_id(*topic).is_none());
     let deletions = topics
@@ -201,15 +218,15 @@ async fn examine_and_delete(
         if led.partition.store().is_some() {
             listing.evicted_end = led.partition.log_offsets().log_start;
         }
-        let found = sweep.examine(listing, &claim).await?;
+        let mut found = sweep.examine(listing, &claim).await?;
+        if led.lock().upload.cannot_store_manifest() {
+            sweep.spare_unnamed(place, &mut found).await?;
+        }
         Ok::<_, ArchiveError>((found, claim, claimed))
     });
     let (found, claim, claimed) = examined.await?;
     let epoch = || led.positions().map(|positions| positions.leader_epoch);
-    let done = SweepEnd::Done {
-        horizon: present.time,
-        next: found.next,
-    };
+    let done = found.end(present.time);
     let decision = found.decide(&mut led.lock().upload, &claim, epoch());
     match decision {
         SweepDecision::Postpone => return Ok(SweepEnd::Postponed),

@@ -14,8 +14,8 @@ use std::time::Duration;
 use chronik_controller::MetadataImage;
 use chronik_io::Rng;
 use chronik_remote::{
-    Archive, ArchiveError, Backup, Catalog, CatalogTopic, Choice, Entry, Folder, Manifest, Place,
-    Version,
+    Archive, ArchiveError, Backup, Catalog, CatalogTopic, Choice, Entry, Folder, Manifest,
+    OnDamage, Place, Version,
 };
 use chronik_server::Replica;
 use chronik_types::{ClusterId, CollectBTree, Offset, PartitionId, Timestamp, TopicId};
@@ -64,8 +64,9 @@ pub(crate) struct Checker {
     rng: Rng,
     /// Without and with the deleted objects; `None` until the cluster's id is known.
     archives: Option<(Archive, Archive)>,
+    /// The latest of any mark, also of one that the store has refused.
     horizon: Timestamp,
-    /// The earliest time of deletion that any catalog has.
+    /// The earliest time of deletion that any catalog has, also a refused one.
     deleted: BTreeMap<TopicId, Timestamp>,
     partitions: BTreeMap<Place, Partition>,
     next_restore: Duration,
@@ -112,6 +113,10 @@ impl Checker {
                         .violation(format_args!("I20: {}-{}: {text}", key.topic, key.partition));
                 }
             }
+        }
+        for key in self.store.take_unconfirmed() {
+            let noted = self.on_landed(&key, true);
+            self.report(noted);
         }
         for (key, object) in self.store.settle(now) {
             let verb = if object.is_some() {
@@ -196,13 +201,18 @@ impl Checker {
         let Some((live, _)) = &self.archives else {
             return Ok(());
         };
-        let Some(mut backup) = Backup::open(live.clone(), at).await? else {
+        let Some(mut backup) = Backup::open(live.clone(), at, OnDamage::Fail).await? else {
             return Ok(());
         };
         let (mut topics, mut covered) = (backup.catalog.topics.clone(), backup.written);
-        topics.retain(|topic| !topic.is_expired(backup.horizon));
+        topics.retain(|topic| {
+            self.deleted
+                .get(&topic.id)
+                .is_none_or(|at| *at >= self.horizon)
+        });
+        backup.horizon = self.horizon;
+        backup.recall(&topics).await?;
         for topic in topics {
-            backup.recall(&topic).await?;
             for place in (0..topic.partitions).map(|id| (topic.id, PartitionId::new(id))) {
                 let point = backup.partition(place, Choice::default()).await?;
                 if topic.deleted.is_none() && point.manifest.covered > Timestamp::default() {

@@ -1,4 +1,4 @@
-//! An object store whose requests are slow, hang, fail, lose their response or land late.
+//! An object store whose requests are slow, hang, fail, lose their response or land late, and that is full at times.
 //!
 //! Each machine has periods of its own. A write is on its way once it is requested, so it also lands after its
 //! process has died. Reads and listings show what has landed.
@@ -34,6 +34,8 @@ pub(crate) enum Period {
     /// Some requests hang, fail, lose their response or land late.
     Flaky,
     Down,
+    /// It refuses new objects.
+    Full,
 }
 
 /// What becomes of one request.
@@ -58,6 +60,8 @@ struct State {
     writes: u64,
     /// Not yet given to the checker.
     landed: Vec<Write>,
+    /// The marks and catalogs that may never land, not yet given to the checker. A node deletes by them too.
+    unconfirmed: Vec<String>,
     /// Each with its end.
     periods: BTreeMap<usize, (Period, Duration)>,
     is_healed: bool,
@@ -197,6 +201,10 @@ impl SimStore {
         std::mem::take(&mut state.landed)
     }
 
+    pub(super) fn take_unconfirmed(&self) -> Vec<String> {
+        std::mem::take(&mut self.lock().unconfirmed)
+    }
+
     pub(crate) fn has_late_writes(&self, now: Duration) -> bool {
         let last = self.lock().on_the_way.keys().next_back().copied();
         last.is_some_and(|(lands, _)| lands > now + Duration::from_millis(50))
@@ -216,6 +224,7 @@ impl SimStore {
                 0 => Period::Down,
                 1 => Period::Slow,
                 2..=4 => Period::Flaky,
+                5 => Period::Full,
                 _ => Period::Good,
             };
             *end = now + millis(&self.rng, 300, 3_000);
@@ -274,7 +283,7 @@ fn failure() -> io::Error {
 }
 
 impl Remote {
-    fn fate(&self, now: Duration) -> Fate {
+    fn fate(&self, now: Duration, is_put: bool) -> Fate {
         let (period, rng) = (self.store.period(self.machine, now), &self.store.rng);
         // The window is so short that a restore from afar would hardly ever end while the nodes sweep.
         let is_near = self.machine == CLIENTS && !self.store.lock().is_healed;
@@ -283,6 +292,7 @@ impl Remote {
         let (there, mut back) = (leg(), leg());
         let (lands, succeeds) = match (period, rng.below(20)) {
             (Period::Down, _) | (Period::Flaky, 0) => (None, false),
+            (Period::Full, _) if is_put => (None, false),
             (Period::Flaky, 1) => (Some(there), false),
             (Period::Flaky, 2) => (Some(millis(rng, 10, LATE_MS_MAX)), false),
             (Period::Flaky, 3) if rng.below(4) == 0 => {
@@ -303,7 +313,15 @@ impl Remote {
             self.store.clone(),
             turmoil::sim_elapsed().unwrap_or_default(),
         );
-        let fate = self.fate(now);
+        let fate = self.fate(now, write.1.is_some());
+        if let (key, Some(object)) = &write
+            && !fate.succeeds
+            && (key.contains("/horizon/") || key.contains("/catalog/"))
+        {
+            let mut state = store.lock();
+            state.ever.insert(key.clone(), object.clone());
+            state.unconfirmed.push(key.clone());
+        }
         let id = fate.lands.map(|lands| {
             let mut state = store.lock();
             state.writes += 1;
@@ -324,7 +342,7 @@ impl Remote {
         read: impl FnOnce(&SimStore) -> io::Result<T> + Send + 'static,
     ) -> IoFuture<T> {
         let store = self.store.clone();
-        let fate = self.fate(turmoil::sim_elapsed().unwrap_or_default());
+        let fate = self.fate(turmoil::sim_elapsed().unwrap_or_default(), false);
         Box::pin(async move {
             let there = fate
                 .lands

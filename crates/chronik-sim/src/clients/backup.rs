@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use chronik_client::{Producer, ProducerOptions, ProducerRecord};
-use chronik_import::{CopyProgress, Observer, Restore, RestoreOptions, SecurityPlan, Selection};
+use chronik_import::{
+    CopyProgress, Moment, Observer, Restore, RestoreOptions, SecurityPlan, Selection, Source,
+};
 use chronik_types::{IsolationLevel, Timestamp};
 use tokio::time::sleep;
 
@@ -157,8 +159,15 @@ impl BackupClients {
             ..RestoreOptions::default()
         };
         let (store, client) = (self.store.for_clients(), self.clients.connect().await);
+        let source = Source {
+            at: at.map(|time| Moment {
+                time,
+                is_relative: false,
+            }),
+            ..Source::default()
+        };
         let run = async {
-            let mut restore = Restore::open(&store, (None, at), client, self).await?;
+            let mut restore = Restore::open(&store, &source, client, self).await?;
             let plan = restore.plan(&options).await?;
             restore.run(&plan, &SecurityPlan::default(), &options).await
         };

@@ -221,7 +221,7 @@ async fn a_resource_that_is_altered_twice_is_refused_at_each_place() {
         once: INVALID_CONFIG Configuration 'cleanup.policy' values must not be empty.
         once: NONE 
         once: INVALID_CONFIG Invalid value shred for configuration cleanup.policy: String must be one of: compact, delete
-        once: INVALID_CONFIG Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage."#]]
+        once: INVALID_CONFIG Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage. Set chronik.remote.url on every node."#]]
     .assert_eq(&answers);
 }
 

@@ -2,6 +2,8 @@
 //!
 //! The client test `backup.restores` has the main path, with three nodes, real clients and killed leaders.
 
+mod damage;
+mod intent;
 mod secured;
 mod status;
 mod stores;
@@ -37,14 +39,18 @@ pub(crate) fn start_backed_up(data: &Path, store: &Path) -> Node {
 }
 
 fn start_with_window(data: &Path, store: &Path, window_ms: i64) -> Node {
+    start_with_interval(data, store, window_ms, 200)
+}
+
+fn start_with_interval(data: &Path, store: &Path, window_ms: i64, interval_ms: i64) -> Node {
     let window = format!("chronik.remote.restore.window.ms={window_ms}");
     let url = format!("chronik.remote.url=file://{}", store.display());
-    let interval = "chronik.remote.upload.interval.ms=200";
+    let interval = format!("chronik.remote.upload.interval.ms={interval_ms}");
     let cleaner = "log.cleaner.backoff.ms=50";
     Node::start_with(
         data,
         &[
-            "--set", &url, "--set", interval, "--set", cleaner, "--set", &window,
+            "--set", &url, "--set", &interval, "--set", cleaner, "--set", &window,
         ],
     )
 }
@@ -120,6 +126,12 @@ impl Site {
             &options,
         )
         .wait()
+    }
+
+    /// A command that reads only the store.
+    fn inspect(&self, words: &str) -> Ended {
+        let options = ["--from", self.store.to_str().unwrap(), "--json"];
+        Running::start(self.dir.path(), &format!("remote {words}"), &options).wait()
     }
 
     #[track_caller]
@@ -308,8 +320,8 @@ async fn a_deleted_topic_returns_by_name_or_by_id_once_its_consumers_have_stoppe
 
     site.source.run("produce orders", "c\n");
     site.backed_up();
-    let (id, newest) = (id.as_str().unwrap(), site.restore("orders"));
-    assert!(newest["warnings"][0].as_str().unwrap().ends_with(id));
+    let (id, newest) = (id.as_str().unwrap(), site.restore("--all"));
+    assert!(newest["warnings"][0].as_str().unwrap().contains(id));
     site.restore(&format!("{id} --as deleted"));
     assert_eq!(read(&site.target, "orders"), "0=a 1=b 2=c");
     assert_eq!(read(&site.target, "deleted"), "0=a 1=b");

@@ -36,9 +36,9 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
   const [produced, setProduced] = useState(0);
   const topic = query.data;
   const remove = async (): Promise<string> => {
-    await call("DELETE /topics/{topic}", { topic: name });
+    const { backup_warning: warning } = await call("DELETE /topics/{topic}", { topic: name });
     location.hash = href(["topics"]);
-    return `Deleted topic ${name}`;
+    return `Deleted topic ${name}${warning ? `. The backup may lack its last records: ${warning}` : ""}`;
   };
   const afterProduce = (): void => {
     setProduced(produced + 1);

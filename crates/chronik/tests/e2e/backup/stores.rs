@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use super::{Site, files, start_backed_up, until};
+use super::{Site, files, start_backed_up, start_with_window, until};
 use crate::filesystem::{Filesystem, MIB};
 use crate::migrate::read;
 use crate::node::{Node, data_dir};
@@ -36,6 +36,52 @@ fn a_full_store_is_a_problem_until_it_has_room() {
     site.backed_up();
     site.restore("orders");
     assert_eq!(read(&site.target, "orders"), "0=a 1=b");
+}
+
+#[test]
+fn a_full_store_frees_itself_after_a_deletion_and_after_a_shorter_window_also_across_a_restart() {
+    let Some(disk) = Filesystem::tmpfs("a full store", 16 * MIB) else {
+        return;
+    };
+    let mut site = Site::with_store(disk.data(), data_dir());
+    let large = format!("{}\n", "x".repeat(1_000)).repeat(2_000);
+    for topic in ["trimmed", "deleted", "orders"] {
+        site.fill(topic, &large);
+    }
+    site.source.run("topic trim trimmed --all", "");
+    site.backed_up();
+    disk.fill_completely();
+    site.source.run("produce orders", "a\n");
+    until_problem(&site.source, "No space left on device");
+    site.source.run(
+        "config set --cluster chronik.remote.restore.window.ms=1000",
+        "",
+    );
+    site.backed_up();
+
+    disk.free();
+    disk.fill_completely();
+    site.source.run("produce orders", "b\n");
+    until_problem(&site.source, "No space left on device");
+    site.source.kill();
+    site.source = start_with_window(&site.dir.path().join("source"), &site.store, 1_000);
+    site.source.run("topic delete deleted --backup-wait 0s", "");
+    site.backed_up();
+    site.restore("orders");
+    assert!(read(&site.target, "orders").ends_with("x 2000=a 2001=b"));
+}
+
+#[test]
+fn a_directory_that_had_to_be_created_is_a_warning() {
+    let warns = |site: &Site| {
+        site.backed_up();
+        let log = site.source.log.lock().unwrap();
+        log.iter()
+            .any(|line| line.contains("remote_directory_created"))
+    };
+    let site = Site::new();
+    assert!(warns(&site));
+    assert!(!warns(&Site::with_store(site.store.clone(), data_dir())));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Limits the bytes that a copy fetches in a second. No I/O.
+//! Limits the bytes that a copy or a check reads in a second. No I/O.
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ const ROUNDS_PER_SECOND: u64 = 4;
 const RESPONSE_BYTES_MIN: i32 = 16 << 10;
 
 #[derive(Debug)]
-pub(super) struct Throttle {
+pub(crate) struct Throttle {
     rate: u64,
     /// When the bytes so far are paid for.
     opens_at: Instant,
 }
 
 impl Throttle {
-    pub(super) fn new(rate: u64, now: Instant) -> Self {
+    pub(crate) fn new(rate: u64, now: Instant) -> Self {
         Self {
             rate: rate.max(1),
             opens_at: now,
@@ -26,16 +26,16 @@ impl Throttle {
     }
 
     /// No Fetch is sent before this.
-    pub(super) const fn opens_at(&self) -> Instant {
+    pub(crate) const fn opens_at(&self) -> Instant {
         self.opens_at
     }
 
-    pub(super) fn response_bytes(&self, lanes: i32) -> i32 {
+    pub(crate) fn response_bytes(&self, lanes: i32) -> i32 {
         let round = i32::try_from(self.rate / ROUNDS_PER_SECOND).unwrap_or(i32::MAX);
         (round / lanes).max(RESPONSE_BYTES_MIN)
     }
 
-    pub(super) fn add(&mut self, now: Instant, bytes: usize) {
+    pub(crate) fn add(&mut self, now: Instant, bytes: usize) {
         let expired = now.since(self.opens_at).saturating_sub(CREDIT);
         let cost = Duration::from_secs_f64(bytes as f64 / self.rate as f64);
         self.opens_at = self.opens_at + expired + cost;

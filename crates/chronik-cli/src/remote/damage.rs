@@ -1,0 +1,45 @@
+//! The missing and corrupt objects that a restore or a verification has met, for people and as JSON.
+
+use std::collections::BTreeSet;
+
+use chronik_client::health::counted;
+use chronik_import::DamagedObject;
+use chronik_remote::Cause;
+use chronik_types::CollectBTree;
+use serde_json::{Value, json};
+
+use crate::output::printable;
+
+/// An object can be listed with several ranges.
+pub(super) fn count(damaged: &[DamagedObject]) -> String {
+    let urls: BTreeSet<_> = damaged.iter().map(|it| &it.error.url).collect_btree();
+    counted(urls.len(), "damaged object")
+}
+
+fn sorted(damaged: &[DamagedObject]) -> Vec<&DamagedObject> {
+    let mut sorted: Vec<_> = damaged.iter().collect();
+    sorted.sort_by_key(|it| (&it.partition, it.lost.as_ref().map(|lost| lost.start)));
+    sorted
+}
+
+pub(super) fn text(damaged: &[DamagedObject]) -> String {
+    let lines = sorted(damaged).into_iter();
+    let lines = lines.map(|it| format!("\n  {}", printable(&it.to_string())));
+    format!("{}:{}", count(damaged), lines.collect::<String>())
+}
+
+pub(super) fn json(damaged: &[DamagedObject]) -> Vec<Value> {
+    let object = |it: &DamagedObject| {
+        json!({
+            "object": it.error.url,
+            "missing": it.error.cause == Cause::Missing,
+            "error": it.error.to_string(),
+            "topic": it.partition.as_ref().map(|(topic, _)| topic),
+            "partition": it.partition.as_ref().map(|(_, id)| id.get()),
+            "first_lost_offset": it.lost.as_ref().map(|lost| lost.start.get()),
+            "last_lost_offset": it.lost.as_ref().map(|lost| lost.end.get() - 1),
+            "effect": it.effect,
+        })
+    };
+    sorted(damaged).into_iter().map(object).collect()
+}

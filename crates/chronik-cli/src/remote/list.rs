@@ -1,0 +1,147 @@
+//! `chronik remote list`. The work is in `chronik-import`.
+
+use chronik_import::{ListedCluster, ListedTopic, list_backups};
+use chronik_io::Clock;
+use chronik_records::time::rfc3339;
+use chronik_types::Timestamp;
+use clap::{ArgMatches, Command};
+use serde_json::{Value, json};
+
+use super::moment::with_age;
+use super::store::{cluster_option, instance_flag, named_store, url_option};
+use crate::load_test::{failure, flag};
+use crate::migrate::{Console, explain};
+use crate::output::{self, size, table};
+use crate::{Outcome, cluster};
+
+pub(super) fn command() -> Command {
+    let command = Command::new("list")
+        .about("List the clusters in a store and their topics, also deleted ones, with the times that can be restored")
+        .after_help(
+            "With --from it needs no cluster. Example:\n  \
+             chronik remote list --from s3://backups/chronik\n\
+             Exit codes: 0 listed; 1 a cluster's backup cannot be read, or another error.",
+        )
+        .args([
+            url_option("from").alias("url"),
+            instance_flag(),
+            cluster_option("Only the backup of this cluster"),
+            flag("quiet", "Do not show progress"),
+        ]);
+    cluster::with_json_and_bootstrap(command)
+}
+
+pub(super) fn run(args: &ArgMatches) -> Outcome {
+    cluster::run(Box::pin(async {
+        let (console, (store, _)) = (Console::new(args), named_store(args, None).await?);
+        let listed = list_backups(
+            &store,
+            args.get_one("cluster").cloned(),
+            &Clock::real(),
+            &console,
+        )
+        .await;
+        let warnings = console.finish();
+        let (mut clusters, mut errors) = (Vec::new(), Vec::new());
+        for cluster in listed.map_err(explain)? {
+            match cluster {
+                Ok(cluster) => clusters.push(cluster),
+                Err(error) => errors.push(error.to_string()),
+            }
+        }
+        clusters.sort_by_key(|it| std::cmp::Reverse(it.written));
+        let json = json!({
+            "url": store.url.to_string(),
+            "clusters": clusters.iter().map(cluster_json).collect::<Vec<_>>(),
+            "errors": errors,
+            "warnings": warnings,
+        });
+        let texts: Vec<_> = clusters.iter().map(cluster_text).collect();
+        output::result(args, &json, &texts.join("\n\n"))?;
+        match errors.is_empty() {
+            true => Ok(()),
+            false => Err(failure(errors.join("; "))),
+        }
+    }))
+}
+
+/// A time of 0 stands for none.
+pub(super) fn millis(time: Timestamp) -> Option<i64> {
+    Some(time.as_millis()).filter(|millis| *millis > 0)
+}
+
+/// The first and the last time that can be restored.
+fn times(topic: &ListedTopic) -> Option<(i64, i64)> {
+    millis(topic.covered).map(|last| (topic.earliest.as_millis().min(last), last))
+}
+
+fn cluster_json(cluster: &ListedCluster) -> Value {
+    let topics = cluster.topics.iter().map(|it| {
+        json!({
+            "topic": it.topic.name,
+            "topic_id": it.topic.id.to_string(),
+            "partitions": it.topic.partitions,
+            "offsets": it.offsets,
+            "bytes": it.bytes,
+            "generations": it.generations,
+            "earliest_ms": times(it).map(|(first, _)| first),
+            "as_of_ms": millis(it.covered),
+            "deleted_ms": it.topic.deleted.map(Timestamp::as_millis),
+            "opted_out": it.has_opted_out,
+            "damaged": it.is_damaged,
+        })
+    });
+    json!({
+        "cluster_id": cluster.id.to_string(),
+        "written_ms": cluster.written.as_millis(),
+        "window_start_ms": millis(cluster.horizon),
+        "topics": topics.collect::<Vec<_>>(),
+    })
+}
+
+fn cluster_text(cluster: &ListedCluster) -> String {
+    let (id, written) = (cluster.id, with_age(cluster.written.as_millis()));
+    let topics = match cluster.topics.is_empty() {
+        true => "no topics".to_owned(),
+        false => topic_table(&cluster.topics),
+    };
+    format!("cluster {id}, last written {written}\n{topics}")
+}
+
+pub(super) fn topic_table(topics: &[ListedTopic]) -> String {
+    let rows = topics.iter().map(|it| {
+        let remarks = [
+            (it.topic.deleted).map(|time| format!("deleted {}", rfc3339(time.as_millis()))),
+            it.has_opted_out
+                .then(|| "chronik.remote.backup=false".to_owned()),
+            it.is_damaged.then(|| "has a damaged manifest".to_owned()),
+            (times(it).is_none() && !it.has_opted_out && !it.is_damaged)
+                .then(|| "incomplete".to_owned()),
+        ];
+        let remarks: Vec<_> = remarks.into_iter().flatten().collect();
+        let time = |millis: Option<i64>| millis.map_or_else(|| "-".to_owned(), rfc3339);
+        vec![
+            it.topic.name.clone(),
+            it.topic.id.to_string(),
+            it.topic.partitions.to_string(),
+            it.offsets.to_string(),
+            size(it.bytes),
+            it.generations.to_string(),
+            time(times(it).map(|(first, _)| first)),
+            time(millis(it.covered)),
+            remarks.join(", "),
+        ]
+    });
+    let header = [
+        "TOPIC",
+        "ID",
+        "PARTITIONS",
+        "OFFSETS",
+        "SIZE",
+        "GENERATIONS",
+        "FROM",
+        "TO",
+        "STATE",
+    ];
+    table(&header, &[2, 3, 4, 5], rows)
+}

@@ -1,0 +1,76 @@
+//! The options that name a time in the past, and times with their age.
+
+use std::time::Duration;
+
+use chronik_client::health::span;
+use chronik_import::Moment;
+use chronik_io::Clock;
+use chronik_records::time::rfc3339;
+use chronik_types::Timestamp;
+use clap::{Arg, ArgMatches};
+
+use crate::Failure;
+use crate::epoch::parse_time_option;
+use crate::load_test::{option, usage};
+use crate::output::note;
+
+pub(super) fn time_option(name: &'static str, help: &'static str) -> Arg {
+    option(name, "TIME", help).allow_hyphen_values(true)
+}
+
+/// Reads the option, and prints how it was understood.
+pub(super) fn moment(args: &ArgMatches, name: &str) -> Result<Option<Moment>, Failure> {
+    let Some(text) = args.get_one::<String>(name) else {
+        return Ok(None);
+    };
+    let now = Clock::real().wall().as_millis();
+    let moment = parse(name, text.trim(), now).map_err(usage)?;
+    note(&format!(
+        "--{name} is {}",
+        described(moment.time.as_millis(), now)
+    ));
+    Ok(Some(moment))
+}
+
+fn parse(name: &str, text: &str, now: i64) -> Result<Moment, String> {
+    let time = parse_time_option(name, text, now)?;
+    if time > now {
+        return Err(format!(
+            "--{name} is {}. A time without a zone is UTC; add the zone, as in 2026-03-01T12:00:00+01:00, or give an age, as in -15m",
+            described(time, now)
+        ));
+    }
+    Ok(Moment {
+        // 0 would stand for an option that is not given.
+        time: Timestamp::from_millis(time.max(1)),
+        is_relative: text == "now" || text.starts_with('-'),
+    })
+}
+
+/// `2026-03-01T12:00:00.000Z (UTC), 5 min ago`.
+pub(super) fn with_age(millis: i64) -> String {
+    described(millis, Clock::real().wall().as_millis())
+}
+
+fn described(millis: i64, now: i64) -> String {
+    let age = span(Duration::from_millis(now.abs_diff(millis)));
+    let side = if millis > now { "in the future" } else { "ago" };
+    format!("{} (UTC), {age} {side}", rfc3339(millis))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_local_time_east_of_greenwich_is_refused_with_the_time_that_was_understood() {
+        let noon = 1_772_366_400_000;
+        let error = parse("at", "2026-03-01 13:30", noon).unwrap_err();
+        let understood = "--at is 2026-03-01T13:30:00.000Z (UTC), 90 min in the future. ";
+        assert!(error.starts_with(understood), "{error}");
+        let zoned = parse("at", "2026-03-01T13:30:00+02:00", noon).unwrap();
+        let age = parse("at", "-30m", noon).unwrap();
+        assert_eq!(zoned.time, age.time);
+        assert!(age.is_relative && !zoned.is_relative);
+    }
+}

@@ -1,0 +1,133 @@
+//! `chronik remote verify`. The work is in `chronik-import`.
+
+use chronik_client::health::counted;
+use chronik_import::{Verified, VerifiedTopic, VerifyOptions, verify_backups};
+use chronik_io::Clock;
+use chronik_records::time::rfc3339;
+use chronik_types::{CollectBTree, Timestamp};
+use clap::{Arg, ArgMatches, Command};
+use serde_json::json;
+
+use super::damage;
+use super::list::millis;
+use super::moment::{moment, time_option};
+use super::store::{cluster_option, instance_flag, named_store, url_option};
+use crate::load_test::{failure, flag};
+use crate::migrate::{Console, explain, rate_option};
+use crate::output::{self, size, table};
+use crate::{Outcome, cluster};
+
+pub(super) fn command() -> Command {
+    let command = Command::new("verify")
+        .about("Read and check every byte that a restore would need")
+        .after_help(
+            "With --from it needs no cluster, and it writes nothing. Examples:\n  \
+             chronik remote verify --from s3://backups/chronik\n  \
+             chronik remote verify orders --rate 20MB\n\
+             Exit codes: 0 all is intact; 1 an object is missing or corrupt, something could not be checked, or another error.",
+        )
+        .args([
+            Arg::new("TOPIC").num_args(1..).help("Topic names, also of deleted topics; or topic ids [default: all]"),
+            flag("all", "All topics").conflicts_with("TOPIC").hide(true),
+            url_option("from").alias("url"),
+            instance_flag(),
+            cluster_option("Only the backup of this cluster [default: with --from, all in the store]"),
+            time_option("at", "Check what a restore with this --at would read"),
+            rate_option("Read at most this many bytes per second, such as 20MB"),
+            flag("quiet", "Do not show progress"),
+        ]);
+    cluster::with_json_and_bootstrap(command)
+}
+
+pub(super) fn run(args: &ArgMatches) -> Outcome {
+    let (at, names) = (moment(args, "at")?, args.get_many::<String>("TOPIC"));
+    cluster::run(Box::pin(async {
+        let (console, (store, cluster)) = (Console::new(args), named_store(args, None).await?);
+        let options = VerifyOptions {
+            cluster,
+            at,
+            names: names.into_iter().flatten().cloned().collect_btree(),
+            rate: args.get_one("rate").copied(),
+        };
+        let verified = verify_backups(&store, &options, &Clock::real(), &console).await;
+        let warnings = console.finish();
+        report(args, &verified.map_err(explain)?, &warnings)
+    }))
+}
+
+fn state(topic: &VerifiedTopic) -> &'static str {
+    match (topic.is_damaged, millis(topic.covered)) {
+        (true, _) => "damaged",
+        (false, None) => "incomplete",
+        (false, Some(_)) => "intact",
+    }
+}
+
+fn report(args: &ArgMatches, verified: &Verified, warnings: &[String]) -> Outcome {
+    let Verified {
+        topics,
+        damaged,
+        errors,
+    } = verified;
+    let mut problems = errors.clone();
+    if !damaged.is_empty() {
+        let count = damage::count(damaged);
+        problems.push(format!("the backup has {count}; `chronik remote restore --skip-damaged` restores everything else"));
+    }
+    let bytes: u64 = topics.iter().map(|it| it.bytes).sum();
+    let listed = topics.iter().map(|it| {
+        json!({
+            "cluster_id": it.cluster.to_string(),
+            "topic": it.topic.name,
+            "topic_id": it.topic.id.to_string(),
+            "partitions": it.topic.partitions,
+            "bytes": it.bytes,
+            "as_of_ms": millis(it.covered),
+            "deleted_ms": it.topic.deleted.map(Timestamp::as_millis),
+            "state": state(it),
+        })
+    });
+    let json = json!({
+        "ok": problems.is_empty(),
+        "bytes": bytes,
+        "topics": listed.collect::<Vec<_>>(),
+        "damaged": damage::json(damaged),
+        "errors": errors,
+        "warnings": warnings,
+    });
+    let rows = topics.iter().map(|it| {
+        let deleted = if it.topic.deleted.is_some() {
+            " (deleted)"
+        } else {
+            ""
+        };
+        vec![
+            it.cluster.to_string(),
+            format!("{}{deleted}", it.topic.name),
+            it.topic.partitions.to_string(),
+            size(it.bytes),
+            millis(it.covered).map_or_else(|| "-".to_owned(), rfc3339),
+            state(it).to_owned(),
+        ]
+    });
+    let header = ["CLUSTER", "TOPIC", "PARTITIONS", "SIZE", "AS OF", "STATE"];
+    let mut text = match topics.is_empty() {
+        true => String::new(),
+        false => table(&header, &[2, 3], rows) + "\n",
+    };
+    text += &format!(
+        "checked {} of {}",
+        size(bytes),
+        counted(topics.len(), "topic")
+    );
+    if !damaged.is_empty() {
+        text += &format!("\n\n{}", damage::text(damaged));
+    } else if errors.is_empty() {
+        text += "; no object is missing or corrupt";
+    }
+    output::result(args, &json, &text)?;
+    match problems.is_empty() {
+        true => Ok(()),
+        false => Err(failure(problems.join("; "))),
+    }
+}

@@ -1,0 +1,129 @@
+//! FlushBackup: has the nodes upload to their backup at once, and waits for them.
+
+use std::time::Duration;
+
+use chronik_io::task::BoxFuture;
+use chronik_protocol::generated::{FlushBackupRequest as Request, FlushBackupResponse as Response};
+use chronik_protocol::{ApiKey, Str};
+use chronik_types::ErrorCode;
+use tokio::task::JoinSet;
+
+use super::Client;
+use crate::ClientError;
+use crate::health::some_of;
+
+/// The longest wait within one request.
+const SLICE: Duration = Duration::from_secs(10);
+/// What a response may take beyond the wait that was asked for.
+const RESPONSE_MAX: Duration = Duration::from_secs(5);
+
+fn request(topics: Option<&[String]>) -> Request {
+    Request {
+        topics: topics.map(|names| names.iter().map(Str::from).collect()),
+        timeout_ms: 0,
+    }
+}
+
+impl Client {
+    /// Begins a round of uploads on each node that can be reached, and does not wait for it.
+    pub async fn begin_backup_round(&self) {
+        self.flush_all(request(None), Duration::ZERO).await;
+    }
+
+    /// Begins the upload of these topics on one node at least. False if the cluster has no backup, is
+    /// too old for this request, or refuses it to this user.
+    pub async fn begin_backup_of(&self, topics: &[String]) -> bool {
+        let mut calls = JoinSet::new();
+        for broker in self.cluster().brokers.values() {
+            let (client, addr, request) =
+                (self.clone(), broker.addr.clone(), request(Some(topics)));
+            calls.spawn(async move { client.flush_at(&addr, request, Duration::ZERO).await });
+        }
+        // The first response decides, so that a node that is down delays no cluster without a backup.
+        while let Some(call) = calls.join_next().await {
+            if let Ok(Ok(response)) = call {
+                return response.has_store;
+            }
+        }
+        false
+    }
+
+    /// Waits until the backup has the records that these topics have now. The error says why it may lack some.
+    pub fn await_backup_of<'a>(
+        &'a self,
+        topics: &'a [String],
+        limit: Duration,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let mut problems = self.flush_all(request(Some(topics)), limit).await;
+            let names: Vec<_> = topics.iter().map(String::as_str).collect();
+            if let Ok((cluster, _)) = self.metadata(&names).await {
+                let topics = topics
+                    .iter()
+                    .filter_map(|name| Some((name, cluster.topics.get(name)?)));
+                let offline = some_of(topics.flat_map(|(name, topic)| {
+                    let offline = topic
+                        .partitions
+                        .iter()
+                        .filter(|(_, it)| it.leader.is_none());
+                    offline.map(move |(id, _)| format!("{name}-{id}"))
+                }));
+                problems.extend((!offline.is_empty()).then(|| format!("no leader: {offline}")));
+            }
+            match problems.is_empty() {
+                true => Ok(()),
+                false => Err(problems.join("; ")),
+            }
+        })
+    }
+
+    /// Returns the problem of each node that has one.
+    async fn flush_all(&self, request: Request, limit: Duration) -> Vec<String> {
+        let (mut calls, deadline) = (JoinSet::new(), self.clock().now() + limit);
+        for (&node, broker) in &self.cluster().brokers {
+            let (client, addr, request) = (self.clone(), broker.addr.clone(), request.clone());
+            calls.spawn(async move {
+                let problem = loop {
+                    let left = deadline.since(client.clock().now());
+                    match client
+                        .flush_at(&addr, request.clone(), left.min(SLICE))
+                        .await
+                    {
+                        Ok(it)
+                            if it.error_code == ErrorCode::RequestTimedOut.code()
+                                && left > SLICE => {}
+                        Ok(it) if !it.has_store => {
+                            break Some("it cannot be asked for an upload".to_owned());
+                        }
+                        Ok(it) => break it.error_message.map(|text| text.to_string()),
+                        Err(error) => break Some(error),
+                    }
+                };
+                problem.map(|text| format!("node {node}: {text}"))
+            });
+        }
+        let mut problems: Vec<_> = calls.join_all().await.into_iter().flatten().collect();
+        problems.sort();
+        problems
+    }
+
+    async fn flush_at(
+        &self,
+        addr: &str,
+        mut request: Request,
+        wait: Duration,
+    ) -> Result<Response, String> {
+        request.timeout_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
+        let call = async {
+            let connection = self.connection(addr).await?;
+            match connection.pick(ApiKey::FlushBackup) {
+                Ok(_) => connection.ask(&request).await,
+                Err(_) => Ok::<_, ClientError>(Response::default()),
+            }
+        };
+        match tokio::time::timeout(wait + RESPONSE_MAX, call).await {
+            Ok(response) => response.map_err(|error| error.to_string()),
+            Err(_) => Err("it does not respond".to_owned()),
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Damaged objects, and what each means for a restore that goes on without it. No I/O.
+
+use std::fmt;
+use std::ops::Range;
+
+use chronik_client::health::some_of;
+use chronik_controller::topic_config::list;
+use chronik_records::time::rfc3339;
+use chronik_remote::{ArchiveError, Backup, CatalogTopic, Damage, PartitionPoint};
+use chronik_types::{Offset, PartitionId};
+
+use super::PlannedTopic;
+
+/// An object that is missing or corrupt.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DamagedObject {
+    /// Names it.
+    pub error: ArchiveError,
+    /// The name in the backup and the partition, if it belongs to one.
+    pub partition: Option<(String, PartitionId)>,
+    /// The offsets that are lost with it, if they are known.
+    pub lost: Option<Range<Offset>>,
+    /// What follows from it, as a sentence.
+    pub effect: String,
+}
+
+impl fmt::Display for DamagedObject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some((topic, id)) = &self.partition {
+            write!(f, "{topic}-{id}: ")?;
+        }
+        write!(f, "{}; {}", self.error, self.effect)
+    }
+}
+
+fn without_partition(errors: &[ArchiveError], effect: &str) -> Vec<DamagedObject> {
+    let object = |error: &ArchiveError| DamagedObject {
+        error: error.clone(),
+        partition: None,
+        lost: None,
+        effect: effect.to_owned(),
+    };
+    errors.iter().map(object).collect()
+}
+
+pub(super) fn of_cluster(backup: &Backup) -> Vec<DamagedObject> {
+    let index = "the node's previous index serves, so the groups' offsets may be older";
+    let catalog = "the previous catalog serves, if there is one: later changes of settings, users and ACLs are lost, and later topics have their ids as names";
+    let mut damaged = without_partition(&backup.damaged_indexes, index);
+    damaged.extend(without_partition(&backup.damaged_catalogs, catalog));
+    damaged
+}
+
+pub(super) fn of_snapshots(errors: &[ArchiveError]) -> Vec<DamagedObject> {
+    without_partition(errors, "its groups get their previous offsets, or none")
+}
+
+fn span(offsets: &Range<Offset>) -> String {
+    match (offsets.start.get(), offsets.end.get() - 1) {
+        (first, last) if first == last => format!("offset {first}"),
+        (first, last) => format!("offsets {first} to {last}"),
+    }
+}
+
+pub(super) fn of_manifests(
+    topic: &str,
+    id: PartitionId,
+    point: &PartitionPoint,
+) -> Vec<DamagedObject> {
+    if point.damaged.is_empty() {
+        return Vec::new();
+    }
+    let (manifest, time) = (&point.manifest, point.manifest.covered.as_millis());
+    let offsets = manifest.log_start..manifest.end();
+    let effect = match (offsets.is_empty(), point.is_extended) {
+        (true, _) => "nothing else has the partition's records, so all are lost".to_owned(),
+        (false, true) => format!(
+            "an older manifest or the names of the chunks give {}, perhaps with records that were deleted since",
+            span(&offsets)
+        ),
+        (false, false) => format!(
+            "an older manifest gives {}; the records after {} are lost",
+            span(&offsets),
+            rfc3339(time)
+        ),
+    };
+    let mut damaged = without_partition(&point.damaged, &effect);
+    for object in &mut damaged {
+        object.partition = Some((topic.to_owned(), id));
+    }
+    damaged
+}
+
+pub(super) fn of_records(topic: &str, id: PartitionId, damage: Damage) -> DamagedObject {
+    let lost = Some(damage.lost).filter(|lost| !lost.is_empty());
+    DamagedObject {
+        error: damage.error,
+        partition: Some((topic.to_owned(), id)),
+        effect: lost.as_ref().map_or_else(
+            || "the chunks of this page are found by their names".to_owned(),
+            |lost| format!("this loses {}", span(lost)),
+        ),
+        lost,
+    }
+}
+
+pub(super) fn is_compacted(topic: &CatalogTopic) -> bool {
+    let policy = topic.setting("cleanup.policy");
+    policy.is_some_and(|policy| list(policy).any(|it| it == "compact"))
+}
+
+/// What the damage means for the applications that read these topics, as warnings.
+pub(super) fn consequences(plan: &[&PlannedTopic], damaged: &[DamagedObject]) -> Vec<String> {
+    let mut names: Vec<_> = (damaged
+        .iter()
+        .filter_map(|it| Some(&it.partition.as_ref()?.0)))
+    .collect();
+    names.sort();
+    let affected = (plan.iter()).filter(|it| names.binary_search(&&it.original.name).is_ok());
+    let names_where = |test: fn(&PlannedTopic) -> bool| {
+        some_of(affected.clone().filter(|it| test(it)).map(|it| &it.name))
+    };
+    let consequences = [
+        (
+            names_where(|_| true),
+            "consumers pass over lost offsets without an error. A transaction with lost records is there in part; aborted records stay hidden",
+        ),
+        (
+            names_where(|it| is_compacted(&it.original)),
+            "a key whose last value or tombstone is lost has an earlier value or none, so deleted keys can return",
+        ),
+        (
+            names_where(PlannedTopic::is_registry_topic),
+            "the registry lacks the schemas in the lost records",
+        ),
+    ];
+    let consequences = consequences
+        .into_iter()
+        .filter(|(names, _)| !names.is_empty());
+    consequences
+        .map(|(names, text)| format!("{names}: {text}"))
+        .collect()
+}

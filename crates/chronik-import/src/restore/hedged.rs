@@ -1,0 +1,91 @@
+//! A store that sends a read again if it takes much longer than the one before it.
+//!
+//! One request that hangs would otherwise hold up its partition, or the plan, until it fails.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_io::Clock;
+use chronik_io::fs::IoFuture;
+use chronik_io::store::{ObjectStore, Store, Visitor};
+use chronik_io::sync::Mutex;
+use futures_util::future::{Either, select};
+use tokio::time::timeout;
+
+const PATIENCE_MIN: Duration = Duration::from_secs(2);
+/// So that a slow link does not get every request twice.
+const PATIENCE_FACTOR: u32 = 4;
+
+#[derive(Clone, Debug)]
+struct Hedged {
+    clock: Clock,
+    store: Arc<dyn ObjectStore>,
+    /// How long the last response has taken.
+    last: Arc<Mutex<Duration>>,
+}
+
+pub(super) fn hedged(store: &Store, clock: &Clock) -> Store {
+    Store {
+        url: store.url.clone(),
+        objects: Arc::new(Hedged {
+            store: Arc::clone(&store.objects),
+            clock: clock.clone(),
+            last: Arc::default(),
+        }),
+    }
+}
+
+impl Hedged {
+    fn read<T: Send + 'static>(
+        &self,
+        request: impl Fn(&dyn ObjectStore) -> IoFuture<T> + Send + 'static,
+    ) -> IoFuture<T> {
+        let (Self { clock, store, last }, began) = (self.clone(), self.clock.now());
+        let mut first = request(&*store);
+        Box::pin(async move {
+            let patience = PATIENCE_MIN + *last.lock() * PATIENCE_FACTOR;
+            if let Ok(response) = timeout(patience, &mut first).await {
+                *last.lock() = clock.now().since(began);
+                return response;
+            }
+            let (response, other) = match select(first, request(&*store)).await {
+                Either::Left(ended) => {
+                    *last.lock() = clock.now().since(began);
+                    ended
+                }
+                Either::Right(ended) => ended,
+            };
+            match response {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => other.await,
+                response => response,
+            }
+        })
+    }
+}
+
+impl ObjectStore for Hedged {
+    fn get(&self, key: &str, range: Range<u64>) -> IoFuture<Bytes> {
+        let key = key.to_owned();
+        self.read(move |store| store.get(&key, range.clone()))
+    }
+
+    fn list(&self, prefix: &str) -> IoFuture<Vec<String>> {
+        let prefix = prefix.to_owned();
+        self.read(move |store| store.list(&prefix))
+    }
+
+    fn scan(&self, prefix: &str, visit: Visitor) -> IoFuture<()> {
+        self.store.scan(prefix, visit)
+    }
+
+    fn put(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
+        self.store.put(key, parts)
+    }
+
+    fn delete(&self, key: &str) -> IoFuture<()> {
+        self.store.delete(key)
+    }
+}

@@ -1,0 +1,138 @@
+//! What a store has: `chronik remote list`. Reads no records.
+
+use chronik_io::Clock;
+use chronik_io::store::Store;
+use chronik_remote::{ArchiveError, Backup, CatalogTopic, OnDamage, PartitionPoint};
+use chronik_types::{ClusterId, Timestamp};
+
+use super::hedged::hedged;
+use super::select::has_opted_out;
+use super::source::{Source, covered, newest_points};
+use crate::{Error, Observer};
+
+/// The backup of one cluster.
+#[derive(Clone, Debug)]
+pub struct ListedCluster {
+    /// Its id.
+    pub id: ClusterId,
+    /// When its last index or catalog was written.
+    pub written: Timestamp,
+    /// The beginning of its restore window; 0 if nothing was ever deleted.
+    pub horizon: Timestamp,
+    /// By name, without those that were deleted before the window.
+    pub topics: Vec<ListedTopic>,
+}
+
+/// The newest state of a topic in a backup.
+#[derive(Clone, Debug)]
+pub struct ListedTopic {
+    /// As the catalog has it.
+    pub topic: CatalogTopic,
+    /// Whether it has `chronik.remote.backup=false`.
+    pub has_opted_out: bool,
+    /// Of its stored batches.
+    pub bytes: u64,
+    /// From each partition's log start to its end.
+    pub offsets: i64,
+    /// The most that a partition has, with the newest.
+    pub generations: usize,
+    /// The earliest time that can be restored.
+    pub earliest: Timestamp,
+    /// It has every record that was committed before this time; 0 if that was never so.
+    pub covered: Timestamp,
+    /// Whether a manifest is missing or corrupt. Its partition is not counted.
+    pub is_damaged: bool,
+}
+
+impl ListedTopic {
+    fn of(
+        topic: CatalogTopic,
+        points: &[Result<PartitionPoint, ArchiveError>],
+        cataloged: Timestamp,
+    ) -> Self {
+        let intact = || points.iter().flatten();
+        let manifests = || intact().map(|it| &it.manifest);
+        let uploaded = intact().filter_map(|it| it.first_upload).min();
+        Self {
+            has_opted_out: has_opted_out(&topic),
+            topic,
+            bytes: manifests().map(|it| it.bytes()).sum(),
+            offsets: manifests()
+                .map(|it| it.end().get() - it.log_start.get())
+                .sum(),
+            generations: intact().map(|it| it.earlier.len()).max().unwrap_or(0) + 1,
+            earliest: cataloged.max(uploaded.unwrap_or_default()),
+            covered: covered(intact()),
+            is_damaged: points.iter().any(Result::is_err),
+        }
+    }
+}
+
+/// Sorted by name, and then by the time of deletion.
+pub(super) async fn describe_topics(
+    backup: &mut Backup,
+    mut topics: Vec<CatalogTopic>,
+    observer: &dyn Observer,
+) -> Result<Vec<ListedTopic>, ArchiveError> {
+    topics.sort_by_cached_key(|it| (it.name.clone(), it.deleted.is_none(), it.deleted));
+    backup.recall(&topics).await?;
+    let cataloged = backup.first_cataloged(&topics).await?;
+    // The search for the chunks of a damaged manifest would read them all.
+    let before = std::mem::replace(&mut backup.on_damage, OnDamage::Fail);
+    let points = newest_points(backup, &topics, observer).await;
+    backup.on_damage = before;
+    let topics = topics.into_iter().zip(points?).zip(cataloged);
+    let listed = topics.map(|((topic, points), cataloged)| {
+        ListedTopic::of(topic, &points, cataloged.max(backup.horizon))
+    });
+    Ok(listed.collect())
+}
+
+/// The named cluster, or else all of the store. One that cannot be read is an error of its own.
+pub async fn list_backups(
+    store: &Store,
+    cluster: Option<String>,
+    clock: &Clock,
+    observer: &dyn Observer,
+) -> Result<Vec<Result<ListedCluster, Error>>, Error> {
+    let (store, mut listed) = (&hedged(store, clock), Vec::new());
+    let source = Source {
+        cluster,
+        at: None,
+        on_damage: OnDamage::Skip,
+    };
+    for id in source.clusters(store).await? {
+        let list = async {
+            let mut backup = source.open(store, id).await?;
+            let mut topics = backup.catalog.topics.clone();
+            topics.retain(|topic| !topic.is_expired(backup.horizon));
+            let topics = describe_topics(&mut backup, topics, observer).await?;
+            for damaged in super::damage::of_cluster(&backup) {
+                observer.warning(&damaged.to_string());
+            }
+            Ok(ListedCluster {
+                id,
+                written: backup.written,
+                horizon: backup.horizon,
+                topics,
+            })
+        };
+        listed.push(list.await);
+    }
+    Ok(listed)
+}
+
+/// The deleted topics of a cluster that can still be restored.
+pub async fn deleted_topics(store: &Store, cluster: String) -> Result<Vec<CatalogTopic>, Error> {
+    let source = Source {
+        cluster: Some(cluster),
+        ..Source::default()
+    };
+    let Backup {
+        catalog, horizon, ..
+    } = source.only(store, None).await?;
+    let topics = catalog.topics.into_iter();
+    Ok(topics
+        .filter(|it| it.deleted.is_some() && !it.is_expired(horizon))
+        .collect())
+}

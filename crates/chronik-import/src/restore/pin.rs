@@ -1,0 +1,185 @@
+//! What a topic that is being restored records of the manifests that it reads. No I/O.
+//!
+//! It follows `backup/<cluster id>/<topic id>/` in `chronik.import.source`. Absent: fingerprints for more than
+//! 3,200 partitions, which the value has no room for. A manifest that lands late then ends the restore.
+
+use chronik_remote::{Choice, Fingerprint, PartitionPoint};
+use chronik_types::Timestamp;
+use crc_fast::CrcAlgorithm;
+
+const FINGERPRINT_DIGITS_MAX: usize = 800;
+const DIGIT_BITS: u32 = 4;
+
+/// The options that choose the records. Each is 0 if it is not given.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Asked {
+    pub(super) generation: usize,
+    pub(super) at: i64,
+    pub(super) since: i64,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Pin {
+    /// The time of the newest manifest.
+    until: i64,
+    pub(super) covered: i64,
+    pub(super) asked: Asked,
+    /// Of the names of all manifests.
+    pub(super) digest: u64,
+    /// `None` in a pin of release 0.3.0.
+    pub(super) partitions: Option<i32>,
+    /// Hexadecimal digits with one fingerprint or four.
+    fingerprints: String,
+}
+
+/// The bits of each fingerprint.
+const fn bits(partitions: usize) -> Option<u32> {
+    match partitions {
+        _ if partitions <= FINGERPRINT_DIGITS_MAX => Some(DIGIT_BITS),
+        _ if partitions <= FINGERPRINT_DIGITS_MAX * DIGIT_BITS as usize => Some(1),
+        _ => None,
+    }
+}
+
+fn fingerprints(points: &[PartitionPoint]) -> String {
+    let Some(bits) = bits(points.len()) else {
+        return String::new();
+    };
+    let digits = points.chunks((DIGIT_BITS / bits) as usize).map(|points| {
+        let values = points
+            .iter()
+            .map(|it| Fingerprint::of(it.newest, bits).value);
+        let digit = values.rfold(0, |digit, value| digit << bits | u32::from(value));
+        char::from_digit(digit, 16).expect("it has four bits")
+    });
+    digits.collect()
+}
+
+impl Pin {
+    pub(super) fn of(points: &[PartitionPoint], asked: Asked) -> Self {
+        let names = points
+            .iter()
+            .map(|it| it.newest.map(|it| it.to_string()).unwrap_or_default());
+        let names = names.collect::<Vec<_>>().join(",");
+        let times = points.iter().filter_map(|it| Some(it.newest?.time));
+        Self {
+            until: times.max().unwrap_or_default().as_millis(),
+            covered: super::source::covered(points).as_millis(),
+            asked,
+            digest: crc_fast::checksum(CrcAlgorithm::Crc64Nvme, names.as_bytes()),
+            partitions: i32::try_from(points.len()).ok(),
+            fingerprints: fingerprints(points),
+        }
+    }
+
+    /// Finds the manifest of a partition again.
+    pub(super) fn choice(&self, partition: i32) -> Choice {
+        let fingerprint = || {
+            let bits = bits(usize::try_from(self.partitions?).ok()?)?;
+            let position = u32::try_from(partition).ok()?.checked_mul(bits)?;
+            let digit = self
+                .fingerprints
+                .as_bytes()
+                .get((position / DIGIT_BITS) as usize)?;
+            let value = char::from(*digit).to_digit(16)? >> (position % DIGIT_BITS);
+            let value = u8::try_from(value % (1 << bits)).ok()?;
+            Some(Fingerprint { bits, value })
+        };
+        Choice {
+            until: Some(Timestamp::from_millis(self.until)),
+            fingerprint: fingerprint(),
+            generation: Some(self.asked.generation).filter(|number| *number > 0),
+        }
+    }
+
+    pub(super) fn encode(&self) -> String {
+        let (
+            Asked {
+                generation,
+                at,
+                since,
+            },
+            digest,
+        ) = (self.asked, self.digest);
+        let first = format!(
+            "1/{}/{}/{generation}/{at}/{digest}",
+            self.until, self.covered
+        );
+        match self.partitions {
+            Some(partitions) => format!("{first}/{since}/{partitions}/{}", self.fingerprints),
+            None => first,
+        }
+    }
+
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.strip_prefix("1/")?.split('/');
+        let mut pin = Self {
+            until: parts.next()?.parse().ok()?,
+            covered: parts.next()?.parse().ok()?,
+            asked: Asked {
+                generation: parts.next()?.parse().ok()?,
+                at: parts.next()?.parse().ok()?,
+                since: 0,
+            },
+            digest: parts.next()?.parse().ok()?,
+            partitions: None,
+            fingerprints: String::new(),
+        };
+        if let Some(since) = parts.next() {
+            pin.asked.since = since.parse().ok()?;
+            pin.partitions = Some(parts.next()?.parse().ok().filter(|it| *it >= 0)?);
+            parts.next()?.clone_into(&mut pin.fingerprints);
+        }
+        Some(pin)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_remote::Version;
+
+    use super::*;
+
+    fn points(count: u64) -> Vec<PartitionPoint> {
+        let point = |number: u64| PartitionPoint {
+            newest: (number * 7 % 23).checked_sub(1).map(|sequence| Version {
+                epoch: 1,
+                sequence,
+                time: Timestamp::from_millis(50),
+                suffix: 2,
+            }),
+            ..PartitionPoint::default()
+        };
+        (0..count).map(point).collect()
+    }
+
+    #[test]
+    fn stored_pins_are_read_with_and_without_their_later_fields() {
+        for text in ["1/50/40/2/60/99", "1/50/40/2/60/99/30/3/07e"] {
+            let pin = Pin::parse(text).unwrap();
+            assert_eq!((pin.encode().as_str(), pin.asked.at), (text, 60));
+            let value = pin.choice(2).fingerprint.map(|it| it.value);
+            assert_eq!(value, pin.partitions.map(|_| 14));
+        }
+        assert_eq!(Pin::of(&points(3), Asked::default()).fingerprints, "07e");
+    }
+
+    #[test]
+    fn each_partition_gets_its_own_fingerprint_back_within_the_limit_of_the_value() {
+        for (count, bits) in [
+            (800, Some(4)),
+            (801, Some(1)),
+            (3_200, Some(1)),
+            (3_201, None),
+        ] {
+            let points = points(count);
+            let text = Pin::of(&points, Asked::default()).encode();
+            assert!(text.len() < 860);
+            let pin = Pin::parse(&text).unwrap();
+            for (id, point) in (0..).zip(&points) {
+                let expected = bits.map(|bits| Fingerprint::of(point.newest, bits));
+                assert_eq!(pin.choice(id).fingerprint, expected);
+            }
+        }
+    }
+}

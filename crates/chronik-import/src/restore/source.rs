@@ -1,0 +1,187 @@
+//! Finds the backup that an operator means in a store, and reads the manifests of many partitions side by side.
+
+use std::sync::Arc;
+
+use chronik_client::health::some_of;
+use chronik_io::store::Store;
+use chronik_records::time::rfc3339;
+use chronik_remote::{
+    Archive, ArchiveError, Backup, CatalogTopic, Choice, OnDamage, PartitionPoint, Place, clusters,
+};
+use chronik_types::{ClusterId, PartitionId, Timestamp, Uuid};
+use futures_util::{StreamExt, stream};
+
+use super::window::check_time;
+use crate::{Error, Observer};
+
+/// The requests for small objects, such as manifests, that are under way at a time.
+pub(super) const SMALL_READS_AT_ONCE: usize = 128;
+
+/// The value of an option that takes a time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Moment {
+    /// As it was understood.
+    pub time: Timestamp,
+    /// Whether it was given as an age. A restore that resumes then takes the time of its first run.
+    pub is_relative: bool,
+}
+
+/// Which backup of a store to read, and how.
+#[derive(Clone, Debug, Default)]
+pub struct Source {
+    /// The id of the cluster that was backed up.
+    pub cluster: Option<String>,
+    /// By default the newest state.
+    pub at: Option<Moment>,
+    /// See [`OnDamage`].
+    pub on_damage: OnDamage,
+}
+
+impl Source {
+    pub(super) async fn open(&self, store: &Store, id: ClusterId) -> Result<Backup, Error> {
+        let (archive, at) = (
+            Archive::new(store, id, Arc::default()),
+            self.at.map(|it| it.time),
+        );
+        if let Some(backup) = Backup::open(archive.clone(), at, self.on_damage).await? {
+            return Ok(backup);
+        }
+        check_time(at, archive.horizon().await?)?;
+        Err(Error::Failed(match at {
+            Some(at) => format!(
+                "the backup of cluster {id} begins after {}",
+                rfc3339(at.as_millis())
+            ),
+            None => format!("the backup of cluster {id} has no catalog of its topics yet"),
+        }))
+    }
+
+    /// The named cluster, or else all of the store. Fails if there is none.
+    pub(super) async fn clusters(&self, store: &Store) -> Result<Vec<ClusterId>, Error> {
+        let named = self.cluster.as_deref().map(str::trim);
+        // Without a listing of the root, which another program's keys can make fail.
+        if let Some(id) = named.and_then(|id| id.parse().ok()).map(ClusterId::new)
+            && Archive::new(store, id, Arc::default()).has_backup().await?
+        {
+            return Ok(vec![id]);
+        }
+        let (url, all) = (store.url.to_string(), clusters(store).await?);
+        let parent = url.rsplit_once('/');
+        let parent = parent.filter(|(_, last)| last.parse::<Uuid>().is_ok());
+        let text = match (all.is_empty(), parent, named) {
+            (true, Some((parent, id)), _) => {
+                format!("{url} has no backup; try --from {parent} --cluster {id}")
+            }
+            (true, None, _) => format!(
+                "{url} has no backup, as seen from this machine: --from takes the nodes' chronik.remote.url"
+            ),
+            (false, _, Some(named)) => {
+                let others = describe(store, all, None).await;
+                format!("{url} has no backup of cluster {named}; it has these:{others}")
+            }
+            (false, _, None) => return Ok(all),
+        };
+        Err(Error::Failed(text))
+    }
+
+    /// `own` is the target's cluster id. Its backup counts only if it is named, or is the only one.
+    pub(super) async fn only(&self, store: &Store, own: Option<&str>) -> Result<Backup, Error> {
+        let all = self.clusters(store).await?;
+        let meant = (all.iter()).filter(|id| all.len() == 1 || Some(&*id.to_string()) != own);
+        if let [id] = meant.collect::<Vec<_>>()[..] {
+            return self.open(store, *id).await;
+        }
+        Err(Error::Failed(format!(
+            "{} has the backups of several clusters; choose one with --cluster:{}",
+            store.url,
+            describe(store, all, own).await
+        )))
+    }
+}
+
+/// A line for each cluster.
+async fn describe(store: &Store, clusters: Vec<ClusterId>, own: Option<&str>) -> String {
+    let mut text = String::new();
+    for id in clusters {
+        let archive = Archive::new(store, id, Arc::default());
+        let facts = match Backup::open(archive, None, OnDamage::Skip).await {
+            Ok(Some(backup)) => {
+                let topics = backup.catalog.topics.iter();
+                let names = some_of(topics.filter(|it| it.deleted.is_none()).map(|it| &it.name));
+                let written = rfc3339(backup.written.as_millis());
+                format!("last written {written}; topics: {names}")
+            }
+            Ok(None) => continue,
+            Err(error) => error.to_string(),
+        };
+        let is_own = Some(&*id.to_string()) == own;
+        let mark = if is_own { " (the target)" } else { "" };
+        text += &format!("\n  {id}{mark}  {facts}");
+    }
+    text
+}
+
+/// The names in the target's own backup, unless that is the one to be restored or cannot be read.
+pub(super) async fn own_topics(
+    store: &Store,
+    own: Option<&str>,
+    chosen: ClusterId,
+) -> Option<Vec<String>> {
+    let own = Some(ClusterId::new(own?.parse().ok()?)).filter(|own| *own != chosen)?;
+    let backup = Backup::open(
+        Archive::new(store, own, Arc::default()),
+        None,
+        OnDamage::Fail,
+    );
+    let topics = backup.await.ok()??.catalog.topics;
+    Some(topics.into_iter().map(|it| it.name).collect())
+}
+
+pub(super) fn places(topic: &CatalogTopic) -> impl Iterator<Item = Place> + use<> {
+    let id = topic.id;
+    (0..topic.partitions).map(move |number| (id, PartitionId::new(number)))
+}
+
+/// The partitions have every record that was committed before this time; 0 if that was never so.
+pub(super) fn covered<'a>(points: impl IntoIterator<Item = &'a PartitionPoint>) -> Timestamp {
+    let known = points.into_iter().filter(|it| it.is_known);
+    known
+        .map(|it| it.manifest.covered)
+        .min()
+        .unwrap_or_default()
+}
+
+/// The result for each partition, in their order. Only a damaged object is an error of one partition.
+pub(super) async fn read_all<T, F: Future<Output = Result<T, ArchiveError>>>(
+    reads: impl IntoIterator<Item = F, IntoIter: ExactSizeIterator>,
+    observer: &dyn Observer,
+) -> Result<Vec<Result<T, ArchiveError>>, ArchiveError> {
+    let reads = reads.into_iter().enumerate();
+    let (total, mut results) = (reads.len(), Vec::new());
+    let reads = stream::iter(reads).map(|(at, read)| async move { (at, read.await) });
+    let mut reads = reads.buffer_unordered(SMALL_READS_AT_ONCE);
+    while let Some((at, result)) = reads.next().await {
+        match result {
+            Err(error) if !error.is_damage() => return Err(error),
+            result => results.push((at, result)),
+        }
+        if total > SMALL_READS_AT_ONCE {
+            observer.planning(results.len(), total);
+        }
+    }
+    results.sort_by_key(|(at, _)| *at);
+    Ok(results.into_iter().map(|(_, result)| result).collect())
+}
+
+/// The newest manifests of each topic's partitions.
+pub(super) async fn newest_points(
+    backup: &Backup,
+    topics: &[CatalogTopic],
+    observer: &dyn Observer,
+) -> Result<Vec<Vec<Result<PartitionPoint, ArchiveError>>>, ArchiveError> {
+    let all: Vec<_> = topics.iter().flat_map(places).collect();
+    let reads = (all.into_iter()).map(|place| backup.partition(place, Choice::default()));
+    let mut points = read_all(reads, observer).await?.into_iter();
+    let of_topic = |topic| points.by_ref().take(places(topic).count()).collect();
+    Ok(topics.iter().map(of_topic).collect())
+}

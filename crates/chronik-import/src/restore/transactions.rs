@@ -1,0 +1,167 @@
+//! Ends the transactions whose markers a restore lacks, with the outcomes that the chunks' footers give.
+//!
+//! Keeps: an aborted transaction never stays open across lost offsets that had its marker, so no later commit shows it.
+//! Absent: if fewer offsets are lost than transactions are open, a committed one may stay open. If its producer's next
+//! transaction aborts, its records are hidden too.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+use chronik_client::ActiveProducer;
+use chronik_protocol::{marker_batch, rewrite_base_offset_and_epoch};
+use chronik_remote::ArchiveError;
+use chronik_types::{
+    CollectBTree, Offset, PartitionId, ProducerId, TransactionMarker, TransactionResult,
+    TransactionVersion,
+};
+
+use super::Restore;
+use super::records::{Job, Topics, jobs};
+use crate::Error;
+use crate::endpoint::{Fault, Side};
+use crate::requests::Import;
+
+/// A transaction that is open at the target.
+struct Open {
+    producer: ActiveProducer,
+    /// The offset of its marker, if it was aborted.
+    aborted_at: Option<Offset>,
+}
+
+fn key(job: &Job<'_>) -> (String, PartitionId) {
+    (job.partition.topic.name.clone(), job.partition.id)
+}
+
+impl Restore<'_> {
+    /// A manifest can end inside a transaction whose outcome was known. Its marker follows the last record.
+    pub(super) async fn end_transactions(&self, topics: &Topics<'_>) -> Result<(), Error> {
+        let (jobs, target) = (jobs(topics), &self.target);
+        let partitions: Vec<_> = jobs.iter().map(|job| job.partition.clone()).collect();
+        let bounds = target.bounds(&partitions).await?;
+        let open: Vec<_> = (jobs.iter().zip(bounds).filter(|(_, it)| it.stable < it.end)).collect();
+        if open.is_empty() {
+            return Ok(());
+        }
+        let keys: BTreeSet<_> = open.iter().map(|(job, _)| key(job)).collect_btree();
+        let mut producers =
+            (target.client.describe_producers(&keys).await).map_err(Error::Target)?;
+        let mut imports = Vec::new();
+        for (job, bounds) in &open {
+            let producers = producers.remove(&key(job)).unwrap_or_default();
+            let open = self.outcomes(job, producers).await?;
+            imports.push(Import {
+                expected_end: bounds.end,
+                log_start: -1,
+                batches: self.markers(&open, bounds.end),
+            });
+        }
+        let partitions: Vec<_> = open.iter().map(|(job, _)| job.partition.clone()).collect();
+        self.append_once(&partitions, &imports).await?;
+        let bounds = target.bounds(&partitions).await?;
+        match partitions
+            .iter()
+            .zip(bounds)
+            .find(|(_, it)| it.stable < it.end)
+        {
+            Some((partition, _)) => Err(Error::Failed(format!(
+                "{partition} still has an open transaction; run the command again"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// The markers for the first of these lost offsets, and their number. The target's log ends before them.
+    pub(super) async fn markers_in_gap(
+        &self,
+        job: &Job<'_>,
+        gap: Range<i64>,
+    ) -> Result<(Bytes, i64), Fault> {
+        let keys = BTreeSet::from([key(job)]);
+        let described = self.target.client.describe_producers(&keys).await;
+        let mut described = described.map_err(|error| Fault::of(Side::Target, &error))?;
+        let producers = described.remove(&key(job)).unwrap_or_default();
+        let mut open = self.outcomes(job, producers).await?;
+        // One that is aborted beyond the gap still gets its own marker, so it can do without.
+        open.sort_by_key(|it| match it.aborted_at {
+            Some(at) if at.get() <= gap.end => (0, at),
+            None => (1, Offset::ZERO),
+            Some(at) => (2, at),
+        });
+        open.truncate(usize::try_from(gap.end - gap.start).unwrap_or(0));
+        let count = i64::try_from(open.len()).expect("they fit into the gap");
+        Ok((self.markers(&open, gap.start), count))
+    }
+
+    async fn outcomes(
+        &self,
+        job: &Job<'_>,
+        producers: Vec<ActiveProducer>,
+    ) -> Result<Vec<Open>, ArchiveError> {
+        let mut open = Vec::new();
+        for producer in producers {
+            if let Some(start) = producer.transaction_start {
+                let aborted_at = self.aborted_at(job, producer.identity.id, start).await?;
+                open.push(Open {
+                    producer,
+                    aborted_at,
+                });
+            }
+        }
+        Ok(open)
+    }
+
+    /// The chunk with a transaction's first record says whether it was aborted; a later one may be from a leader
+    /// whose log began after its last record.
+    async fn aborted_at(
+        &self,
+        job: &Job<'_>,
+        producer: ProducerId,
+        start: Offset,
+    ) -> Result<Option<Offset>, ArchiveError> {
+        let archive = &self.backup.archive;
+        let start = start.max(job.manifest.log_start);
+        let Some(chunk) = archive
+            .find_chunk_at(job.place, job.manifest, start)
+            .await?
+        else {
+            return Ok(None);
+        };
+        let index = archive.chunk_index(job.place, &chunk).await?;
+        let aborted = index.aborted().entries().iter().find(|entry| {
+            entry.producer_id.get() | ProducerId::IMPORTED_BIT == producer.get()
+                && (entry.first_offset..entry.last_offset).contains(&start)
+        });
+        Ok(aborted.map(|entry| entry.last_offset))
+    }
+
+    fn markers(&self, open: &[Open], first_offset: i64) -> Bytes {
+        let mut batches = BytesMut::new();
+        for (
+            Open {
+                producer,
+                aborted_at,
+            },
+            offset,
+        ) in open.iter().zip(first_offset..)
+        {
+            let marker = TransactionMarker {
+                producer_id: producer.identity.id,
+                producer_epoch: producer.identity.epoch,
+                coordinator_epoch: producer.coordinator_epoch.unwrap_or(0),
+                result: match aborted_at.is_some() {
+                    true => TransactionResult::Abort,
+                    false => TransactionResult::Commit,
+                },
+                version: TransactionVersion::V1,
+            };
+            let time = producer
+                .last_timestamp
+                .unwrap_or_else(|| self.target.clock.wall());
+            let at = batches.len();
+            batches.extend_from_slice(&marker_batch(&marker, time));
+            rewrite_base_offset_and_epoch(&mut batches[at..], offset, -1);
+        }
+        batches.freeze()
+    }
+}

@@ -1,0 +1,378 @@
+//! Reads and checks every byte that a restore would need: `chronik remote verify`.
+//!
+//! The cluster may go on writing and deleting, so damage counts only if its manifest is still there afterwards.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use chronik_client::health::some_of;
+use chronik_controller::MetadataImage;
+use chronik_io::Clock;
+use chronik_io::store::Store;
+use chronik_remote::{
+    ArchiveError, Backup, CatalogTopic, Choice, Damage, Folder, Manifest, OnDamage, PartitionPoint,
+    Piece, Place, Reading,
+};
+use chronik_types::{ClusterId, Offset, Timestamp};
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::damage::{self, DamagedObject};
+use super::hedged::hedged;
+use super::records::reads_ahead;
+use super::select::{has_opted_out, is_named};
+use super::source::{Moment, Source, covered, newest_points, places};
+use crate::throttle::Throttle;
+use crate::{Error, Observer};
+
+const PARTITIONS_AT_ONCE: usize = 32;
+/// With a rate, a read of about this size is under way for each second of it.
+const READ_BYTES: u64 = 1 << 20;
+/// Without any progress in between.
+const ATTEMPTS: u32 = 3;
+const RETRY_WAIT: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What to check.
+#[derive(Clone, Debug, Default)]
+pub struct VerifyOptions {
+    /// By default all clusters of the store.
+    pub cluster: Option<String>,
+    /// By default the newest state.
+    pub at: Option<Moment>,
+    /// Names or ids; none stands for all topics. A name also means its deleted topics.
+    pub names: BTreeSet<String>,
+    /// Bytes per second.
+    pub rate: Option<u64>,
+}
+
+/// A topic whose objects were all read.
+#[derive(Clone, Debug)]
+pub struct VerifiedTopic {
+    /// The cluster that had it.
+    pub cluster: ClusterId,
+    /// As the catalog has it.
+    pub topic: CatalogTopic,
+    /// Of its intact batches, in all generations.
+    pub bytes: u64,
+    /// It has every record that was committed before this time; 0 if that was never so.
+    pub covered: Timestamp,
+    /// Whether one of its objects is missing or corrupt.
+    pub is_damaged: bool,
+}
+
+/// The result of [`verify_backups`].
+#[derive(Clone, Debug, Default)]
+pub struct Verified {
+    /// By cluster and name.
+    pub topics: Vec<VerifiedTopic>,
+    /// An object is there once for each range that is lost with it.
+    pub damaged: Vec<DamagedObject>,
+    /// Why something could not be checked.
+    pub errors: Vec<String>,
+}
+
+struct Verifier<'a> {
+    options: &'a VerifyOptions,
+    observer: &'a dyn Observer,
+    clock: &'a Clock,
+    throttle: Option<RefCell<Throttle>>,
+    /// The bytes that were read, and those that the manifests so far name.
+    bytes: (Cell<u64>, Cell<u64>),
+    result: RefCell<Verified>,
+    unmatched: RefCell<BTreeSet<String>>,
+}
+
+/// Fails if the store has no such cluster or topic.
+pub async fn verify_backups(
+    store: &Store,
+    options: &VerifyOptions,
+    clock: &Clock,
+    observer: &dyn Observer,
+) -> Result<Verified, Error> {
+    let source = Source {
+        cluster: options.cluster.clone(),
+        at: options.at,
+        on_damage: OnDamage::Skip,
+    };
+    let (store, throttle) = (&hedged(store, clock), |rate| {
+        Throttle::new(rate, clock.now())
+    });
+    let verifier = Verifier {
+        options,
+        observer,
+        clock,
+        throttle: options.rate.map(throttle).map(RefCell::new),
+        bytes: Default::default(),
+        result: RefCell::default(),
+        unmatched: RefCell::new(options.names.clone()),
+    };
+    for id in source.clusters(store).await? {
+        let check = async { verifier.check_cluster(source.open(store, id).await?).await };
+        let checked = tokio::select! {
+            checked = Box::pin(check) => checked,
+            () = verifier.show_progress() => unreachable!("it never returns"),
+        };
+        let errors = &mut verifier.result.borrow_mut().errors;
+        errors.extend(checked.err().map(|error| error.to_string()));
+    }
+    let (mut result, unmatched) = (verifier.result.take(), verifier.unmatched.take());
+    if !unmatched.is_empty() && result.errors.is_empty() {
+        result.errors.push(format!(
+            "the backup has no topic {}; `chronik remote list` shows its topics",
+            some_of(unmatched)
+        ));
+    }
+    Ok(result)
+}
+
+impl Verifier<'_> {
+    async fn show_progress(&self) {
+        loop {
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
+            let (done, total) = (self.bytes.0.get(), self.bytes.1.get());
+            if total > 0 {
+                self.observer.checking(done, total.max(done));
+            }
+        }
+    }
+
+    fn report(&self, damaged: Vec<DamagedObject>) {
+        for object in damaged {
+            self.observer.notice(&object.to_string());
+            self.result.borrow_mut().damaged.push(object);
+        }
+    }
+
+    fn select(&self, backup: &Backup) -> Vec<CatalogTopic> {
+        let (mut topics, names) = (backup.catalog.topics.clone(), &self.options.names);
+        topics.retain(|topic| {
+            !topic.is_expired(backup.horizon)
+                && (names.is_empty() || names.iter().any(|name| is_named(topic, name)))
+        });
+        topics.sort_by(|a, b| a.name.cmp(&b.name));
+        (self.unmatched.borrow_mut()).retain(|name| topics.iter().all(|it| !is_named(it, name)));
+        topics
+    }
+
+    async fn check_cluster(&self, mut backup: Backup) -> Result<(), Error> {
+        let (topics, cluster) = (self.select(&backup), backup.archive.cluster());
+        if topics.is_empty() && !self.options.names.is_empty() {
+            return Ok(());
+        }
+        backup.recall(&topics).await?;
+        let backup = &backup;
+        self.report(damage::of_cluster(backup));
+        let points = newest_points(backup, &topics, self.observer).await?;
+        let points = points.into_iter().map(|it| it.into_iter().collect());
+        let points = points.collect::<Result<Vec<Vec<_>>, _>>()?;
+        self.warn_of_gaps(backup, &topics, &points);
+        let sizes = points.iter().flatten().map(|it| it.manifest.bytes());
+        self.bytes.1.set(self.bytes.1.get() + sizes.sum::<u64>());
+        let times: Vec<_> = points.iter().map(covered).collect();
+        self.check_groups(backup, &topics, &times).await?;
+
+        let mut verified = Vec::new();
+        let mut jobs = Vec::new();
+        for ((topic, points), covered) in topics.iter().zip(points).zip(times) {
+            jobs.extend(places(topic).zip(points).map(|it| (verified.len(), it)));
+            verified.push(VerifiedTopic {
+                cluster,
+                topic: topic.clone(),
+                bytes: 0,
+                covered,
+                is_damaged: false,
+            });
+        }
+        let by_rate = self.options.rate.map_or(u64::MAX, |rate| rate / READ_BYTES);
+        let by_rate = usize::try_from(by_rate.max(1)).unwrap_or(usize::MAX);
+        let sizes = jobs.iter().map(|(_, (_, point))| point.manifest.bytes());
+        let (at_once, topics) = (PARTITIONS_AT_ONCE.min(by_rate), &topics);
+        let ahead = reads_ahead(sizes, at_once).min(by_rate / at_once);
+        let checks = stream::iter(jobs).map(|(at, (place, point))| async move {
+            let checked = self.check_partition(backup, (&topics[at], place), point, ahead);
+            checked.await.map(|checked| (at, checked))
+        });
+        let mut checks = checks.buffer_unordered(at_once);
+        while let Some((at, (bytes, damaged))) = checks.try_next().await? {
+            verified[at].bytes += bytes;
+            verified[at].is_damaged |= !damaged.is_empty();
+            self.report(damaged);
+        }
+        self.result.borrow_mut().topics.extend(verified);
+        Ok(())
+    }
+
+    /// What is not damaged, but would not come back either.
+    fn warn_of_gaps(
+        &self,
+        backup: &Backup,
+        topics: &[CatalogTopic],
+        points: &[Vec<PartitionPoint>],
+    ) {
+        let (mut opted_out, mut unfinished) = (Vec::new(), Vec::new());
+        let is_whole = |it: &PartitionPoint| {
+            it.manifest.covered > Timestamp::default() || !it.damaged.is_empty()
+        };
+        for (topic, points) in topics.iter().zip(points) {
+            if has_opted_out(topic) {
+                opted_out.push(&topic.name);
+            } else if !points.iter().all(is_whole) {
+                unfinished.push(&topic.name);
+            }
+        }
+        for (names, text) in [
+            (
+                some_of(opted_out),
+                "not backed up, because of chronik.remote.backup=false:",
+            ),
+            (some_of(unfinished), "the first backup has not finished:"),
+            (
+                some_of(backup.absent_nodes()),
+                "the store has nothing of node",
+            ),
+        ] {
+            if !names.is_empty() {
+                self.observer.warning(&format!("{text} {names}"));
+            }
+        }
+    }
+
+    /// The offsets that a restore of all topics, or of the newest alone, reads; and the users and ACLs.
+    async fn check_groups(
+        &self,
+        backup: &Backup,
+        topics: &[CatalogTopic],
+        covered: &[Timestamp],
+    ) -> Result<(), Error> {
+        let existing = topics
+            .iter()
+            .zip(covered)
+            .filter(|it| it.0.deleted.is_none());
+        let times = existing
+            .map(|it| *it.1)
+            .filter(|it| *it > Timestamp::default());
+        let mut times = vec![times.clone().min(), times.max()];
+        times.dedup();
+        let mut damaged = Vec::new();
+        for time in times {
+            damaged.extend(
+                backup
+                    .offsets(time.unwrap_or(backup.written))
+                    .await?
+                    .damaged,
+            );
+        }
+        damaged.sort_by(|a, b| a.url.cmp(&b.url));
+        damaged.dedup();
+        self.report(damage::of_snapshots(&damaged));
+        if let Err(error) = MetadataImage::decode(&backup.catalog.image)
+            && backup.damaged_catalogs.is_empty()
+        {
+            let text = format!("cannot read the backup's users and ACLs: {error}");
+            self.result.borrow_mut().errors.push(text);
+        }
+        Ok(())
+    }
+
+    /// Returns the intact bytes of all generations, and the damage.
+    async fn check_partition(
+        &self,
+        backup: &Backup,
+        (topic, place): (&CatalogTopic, Place),
+        mut point: PartitionPoint,
+        ahead: usize,
+    ) -> Result<(u64, Vec<DamagedObject>), ArchiveError> {
+        loop {
+            let (mut bytes, mut damaged) = (0, Vec::new());
+            for number in 0..=point.earlier.len() {
+                let choice = Choice {
+                    generation: Some(number),
+                    ..Choice::default()
+                };
+                let point = match number {
+                    0 => &point,
+                    _ => &backup.partition(place, choice).await?,
+                };
+                let (read, lost) = self.read(backup, place, &point.manifest, ahead).await?;
+                bytes += read;
+                let mut found = damage::of_manifests(&topic.name, place.1, point);
+                found.extend(
+                    (lost.into_iter()).map(|it| damage::of_records(&topic.name, place.1, it)),
+                );
+                found.retain(|new| {
+                    damaged
+                        .iter()
+                        .all(|it: &DamagedObject| it.error != new.error)
+                });
+                damaged.extend(found);
+            }
+            let archive = &backup.archive;
+            let Some(version) = point.newest.filter(|_| !damaged.is_empty()) else {
+                return Ok((bytes, damaged));
+            };
+            let horizon = archive.horizon().await?;
+            if topic.is_expired(horizon) || backup.at.is_some_and(|at| at < horizon) {
+                let (name, id) = (&topic.name, place.1);
+                (self.observer).warning(&format!(
+                    "{name}-{id} has left the restore window meanwhile, and is not checked"
+                ));
+                return Ok((bytes, Vec::new()));
+            }
+            if !point.damaged.is_empty() || archive.has(Folder::Manifests(place), version).await? {
+                return Ok((bytes, damaged));
+            }
+            let present = backup.partition(place, Choice::default()).await?;
+            if present == point {
+                return Ok((bytes, damaged));
+            }
+            point = present;
+        }
+    }
+
+    async fn read(
+        &self,
+        backup: &Backup,
+        place: Place,
+        manifest: &Manifest,
+        ahead: usize,
+    ) -> Result<(u64, Vec<Damage>), ArchiveError> {
+        let (mut bytes, mut lost, mut failures) = (0, Vec::new(), 0);
+        let mut reading = Reading {
+            from: Offset::ZERO,
+            ahead,
+            on_damage: OnDamage::Skip,
+        };
+        let mut pieces = backup.archive.read_records(place, manifest, reading);
+        while let Some(piece) = pieces.next().await {
+            match piece {
+                Ok(Piece::Batches(batches)) => {
+                    (reading.from, failures) =
+                        (super::records::end_of(&batches).max(reading.from), 0);
+                    bytes += batches.len() as u64;
+                    self.count(batches.len()).await;
+                }
+                Ok(Piece::Damaged(damage)) => {
+                    reading.from = reading.from.max(damage.lost.end);
+                    damage.add_to(&mut lost);
+                }
+                Err(error) if failures + 1 == ATTEMPTS => return Err(error),
+                Err(_) => {
+                    failures += 1;
+                    tokio::time::sleep(RETRY_WAIT).await;
+                    pieces = backup.archive.read_records(place, manifest, reading);
+                }
+            }
+        }
+        Ok((bytes, lost))
+    }
+
+    async fn count(&self, bytes: usize) {
+        self.bytes.0.set(self.bytes.0.get() + bytes as u64);
+        if let Some(throttle) = &self.throttle {
+            throttle.borrow_mut().add(self.clock.now(), bytes);
+            let opens_at = throttle.borrow().opens_at();
+            self.clock.sleep_until(opens_at).await;
+        }
+    }
+}

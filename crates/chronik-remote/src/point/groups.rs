@@ -1,0 +1,105 @@
+//! Chooses the snapshots of group offsets that a restore reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_types::{CollectBTree, PartitionId, Timestamp};
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::Backup;
+use crate::archive::{ArchiveError, Cause, REQUESTS_AT_ONCE};
+use crate::object::Folder;
+use crate::offsets::{GroupOffsets, Snapshot};
+
+/// What a restore brings back of the groups.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Offsets {
+    /// In no order.
+    pub groups: Vec<GroupOffsets>,
+    /// Whether some are newer than was asked for, because the older ones have left the restore window.
+    pub are_too_new: bool,
+    /// The snapshots that were passed over for older ones, or for none.
+    pub damaged: Vec<ArchiveError>,
+}
+
+impl Backup {
+    /// The offsets that were committed before `covered`, so that the restored partitions have whatever the
+    /// groups produced from the records before them.
+    ///
+    /// A later snapshot gives the offsets that a group did not have yet, and those that were set back since.
+    pub async fn offsets(&self, covered: Timestamp) -> Result<Offsets, ArchiveError> {
+        let listed = self.archive.list("groups").await?;
+        let shards = listed.into_iter().map(PartitionId::new);
+        let shards: BTreeSet<_> = shards.chain(self.snapshots.keys().copied()).collect_btree();
+        let reads = stream::iter(shards).map(|shard| self.offsets_of(shard, covered));
+        let (mut reads, mut all) = (reads.buffered(REQUESTS_AT_ONCE), Offsets::default());
+        while let Some(offsets) = reads.try_next().await? {
+            all.groups.extend(offsets.groups);
+            all.are_too_new |= offsets.are_too_new;
+            all.damaged.extend(offsets.damaged);
+        }
+        Ok(all)
+    }
+
+    async fn offsets_of(
+        &self,
+        shard: PartitionId,
+        covered: Timestamp,
+    ) -> Result<Offsets, ArchiveError> {
+        let (folder, mut offsets) = (Folder::Groups(shard), Offsets::default());
+        let mut versions = self.versions(folder).await?;
+        // A former coordinator's index may name one that was swept.
+        let named = self.snapshots.get(&shard).copied();
+        versions.extend(named.max(versions.last().copied()));
+        let damaged = &mut offsets.damaged;
+        let read = self.newest_intact(folder, versions.clone(), damaged);
+        let mut snapshot: Snapshot = read.await?.unwrap_or_default();
+        let later = versions.iter().rev().take_while(|it| it.time > covered);
+        if let Some(&first_later) = later.last() {
+            let mut previous = snapshot.previous;
+            if Some(&first_later) != versions.last() || !damaged.is_empty() {
+                let read = self.archive.get(folder, first_later).await;
+                match self.on_damage.pass(read, damaged)? {
+                    Some(first) => {
+                        snapshot = merged(first, snapshot);
+                        previous = snapshot.previous;
+                    }
+                    None => previous = versions.range(..first_later).next_back().copied(),
+                }
+            }
+            if let Some(previous) = previous {
+                versions.retain(|it| *it < previous);
+                let earlier = match self.archive.get(folder, previous).await {
+                    Err(error) if error.cause == Cause::Missing && covered < self.horizon => {
+                        offsets.are_too_new = true;
+                        None
+                    }
+                    read => match self.on_damage.pass(read, damaged)? {
+                        None => self.newest_intact(folder, versions, damaged).await?,
+                        earlier => earlier,
+                    },
+                };
+                if let Some(earlier) = earlier {
+                    snapshot = merged(earlier, snapshot);
+                }
+            }
+        }
+        offsets.groups = snapshot.groups;
+        Ok(offsets)
+    }
+}
+
+/// The earlier snapshot, with the positions that only the later one has, and its lower offsets.
+fn merged(mut earlier: Snapshot, later: Snapshot) -> Snapshot {
+    let mut groups = BTreeMap::<String, GroupOffsets>::new();
+    for mut group in earlier.groups.drain(..).chain(later.groups) {
+        let before = groups.remove(&group.name);
+        group
+            .positions
+            .extend(before.into_iter().flat_map(|it| it.positions));
+        group.positions.sort_by_key(|it| (it.place, it.offset));
+        group.positions.dedup_by_key(|it| it.place);
+        groups.insert(group.name.clone(), group);
+    }
+    earlier.groups.extend(groups.into_values());
+    earlier
+}

@@ -1,0 +1,153 @@
+//! Finds chunks by their names, where the manifest or the page that lists them is damaged.
+//!
+//! Every chunk has only committed records, so any that begins where the one before it ends will do. Each is read whole,
+//! because a listing has no sizes. Keeps: the leader epochs of the result never fall.
+//!
+//! Absent: if the damaged manifest is the first after a loss of records, the chunks of two generations can be joined.
+
+use std::ops::Range;
+
+use chronik_protocol::BatchIter;
+use chronik_types::{LeaderEpoch, Offset, Timestamp};
+
+use crate::archive::{Archive, ArchiveError, CHUNKS, Cause, prefix_of};
+use crate::chunk::Footer;
+use crate::damage::OnDamage;
+use crate::manifest::{Entry, Manifest, Name};
+use crate::object::{Place, checksum, find_sealed};
+
+/// The entry of a chunk whose footer cannot be found. Its reader reports it as corrupt.
+fn unreadable(name: Name, end: Offset, last_epoch: LeaderEpoch) -> Entry {
+    Entry {
+        base: name.base,
+        end,
+        bytes: 0,
+        footer_bytes: 1,
+        max_timestamp: Timestamp::from_millis(-1),
+        last_epoch,
+        suffix: name.suffix,
+    }
+}
+
+/// `next` is the base of the following name, which stands for the end if the last block is corrupt.
+fn entry_of(key: &str, name: Name, object: &[u8], next: Option<Offset>) -> Option<Entry> {
+    let (bytes, footer) = find_sealed::<Footer>(key, object)?;
+    let last = footer.blocks.last()?;
+    let batches = object.get(bytes.checked_sub(last.bytes as usize)?..bytes)?;
+    let end = match checksum([batches]) == last.crc {
+        true => {
+            let batches = bytes::Bytes::copy_from_slice(batches);
+            let headers = BatchIter::new(&batches).map_while(Result::ok);
+            Offset::new(headers.last()?.1.next_offset())
+        }
+        false => next.unwrap_or_default().max(last.first_offset.next()),
+    };
+    Some(Entry {
+        base: name.base,
+        end,
+        bytes: bytes as u64,
+        footer_bytes: u32::try_from(object.len() - bytes).ok()?,
+        max_timestamp: footer.blocks.iter().map(|it| it.max_timestamp).max()?,
+        last_epoch: footer.epochs.last()?.0,
+        suffix: name.suffix,
+    })
+}
+
+impl Archive {
+    /// Stands for a chunk of which only the first offset is known.
+    pub(crate) fn missing_chunk(&self, place: Place, base: Offset) -> ArchiveError {
+        let (cluster, prefix) = (self.cluster(), prefix_of(place, CHUNKS));
+        let key = format!("{cluster}/{prefix}/{:020}-*", base.get());
+        self.error(&key, Cause::Missing)
+    }
+
+    /// Chunks with these offsets, which follow `previous`. They may overlap, and leave gaps.
+    pub(crate) async fn find_by_name(
+        &self,
+        place: Place,
+        previous: Option<&Entry>,
+        offsets: Range<Offset>,
+    ) -> Result<Vec<Entry>, ArchiveError> {
+        let names = self.names(place, CHUNKS, 0).await?;
+        let mut epoch = previous.map_or(LeaderEpoch::new(-1), |it| it.last_epoch);
+        let (mut found, mut position, mut rest) = (Vec::new(), offsets.start, &names[..]);
+        while let Some(first) = rest
+            .first()
+            .filter(|it| it.base.max(position) < offsets.end)
+        {
+            // The greatest base up to the position, or else the first beyond a gap.
+            let reached = rest.partition_point(|it| it.base <= position.max(first.base));
+            let (before, later) = rest.split_at(reached);
+            let same = before.partition_point(|it| it.base < before[reached - 1].base);
+            let (name, next) = (before[same], later.first().map(|it| it.base));
+            let mut intact = Vec::new();
+            for name in &before[same..] {
+                intact.extend(self.examine_chunk(place, *name, next).await?);
+            }
+            let best = match intact.is_empty() {
+                true => Some(unreadable(
+                    name,
+                    next.unwrap_or_else(|| name.base.next()),
+                    epoch,
+                )),
+                false => (intact.into_iter().filter(|it| it.last_epoch >= epoch))
+                    .max_by_key(|it| (it.end, it.last_epoch)),
+            };
+            if let Some(mut chunk) = best.filter(|it| it.end > position) {
+                chunk.end = chunk.end.min(offsets.end);
+                (position, epoch) = (chunk.end, chunk.last_epoch);
+                found.push(chunk);
+            }
+            rest = later;
+        }
+        Ok(found)
+    }
+
+    async fn examine_chunk(
+        &self,
+        place: Place,
+        name: Name,
+        next: Option<Offset>,
+    ) -> Result<Option<Entry>, ArchiveError> {
+        let key = format!("{}/{}/{name}", self.cluster(), prefix_of(place, CHUNKS));
+        let read = self.get_range(&key, 0..u64::MAX).await;
+        let object = OnDamage::Skip.pass(read, &mut Vec::new())?;
+        Ok(object.and_then(|object| entry_of(&key, name, &object, next)))
+    }
+
+    /// Adds the chunks that were uploaded after a manifest. Returns whether they leave no gap.
+    pub(crate) async fn extend(
+        &self,
+        place: Place,
+        manifest: &mut Manifest,
+    ) -> Result<bool, ArchiveError> {
+        let (last, mut end) = (manifest.entries().next_back().copied(), manifest.end());
+        let found = (self.find_by_name(place, last.as_ref(), end..Offset::new(i64::MAX))).await?;
+        if let (None, Some(first)) = (last, found.first()) {
+            end = end.max(first.base);
+            manifest.log_start = end;
+        }
+        let mut is_next = |chunk: &Entry| chunk.base <= std::mem::replace(&mut end, chunk.end);
+        let is_whole = found.iter().all(|it| is_next(it) && it.bytes > 0);
+        manifest.chunks.extend(found);
+        Ok(is_whole)
+    }
+
+    /// As [`Self::chunk_at`], but also past a damaged page.
+    pub async fn find_chunk_at(
+        &self,
+        place: Place,
+        manifest: &Manifest,
+        offset: Offset,
+    ) -> Result<Option<Entry>, ArchiveError> {
+        match self.chunk_at(place, manifest, offset).await {
+            Err(error) if error.is_damage() => {
+                let found = self
+                    .find_by_name(place, None, offset..offset.next())
+                    .await?;
+                found.first().copied().map(Some).ok_or(error)
+            }
+            read => read,
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Begins a round at once and waits for it: before a topic is deleted, on request, and before the node stops.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use chronik_types::{Offset, Timestamp, TopicId};
+
+use super::Remote;
+use crate::replica::partition::Partition;
+
+const POLL: Duration = Duration::from_millis(100);
+/// A store that has taken no object for this long, and fails, is not waited for.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// A stop waits this long while the store takes objects.
+const STOP_MAX: Duration = Duration::from_secs(20);
+
+/// Why the store lacks something that this node had at the time of the request.
+pub(crate) enum Unflushed {
+    /// It may still get it.
+    TimedOut(String),
+    Failed(String),
+}
+
+impl fmt::Display for Unflushed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::TimedOut(text) | Self::Failed(text)) = self;
+        f.write_str(text)
+    }
+}
+
+/// A partition at the time of the request.
+struct Goal {
+    partition: Arc<Partition>,
+    stable: Offset,
+    high_watermark: Offset,
+}
+
+struct Flush<'a> {
+    remote: &'a Remote,
+    /// `None` stands for all topics, and the groups' offsets.
+    topics: Option<&'a BTreeSet<TopicId>>,
+    goals: Vec<Goal>,
+    began: Timestamp,
+}
+
+impl<'a> Flush<'a> {
+    fn new(remote: &'a Remote, topics: Option<&'a BTreeSet<TopicId>>) -> Self {
+        let goals = remote
+            .node
+            .replicas
+            .all()
+            .into_iter()
+            .filter_map(|partition| {
+                let is_meant = topics.is_none_or(|topics| topics.contains(&partition.key().0));
+                partition
+                    .led_since()
+                    .filter(|_| is_meant && partition.is_backed_up())?;
+                let positions = partition.positions(None).ok()?;
+                Some(Goal {
+                    partition,
+                    stable: positions.stable.last_stable_offset,
+                    high_watermark: positions.high_watermark,
+                })
+            });
+        Self {
+            remote,
+            topics,
+            goals: goals.collect(),
+            began: remote.node.env.clock.latest_wall(),
+        }
+    }
+
+    fn has(&self, goal: &Goal, offset: Offset) -> bool {
+        let led = self.remote.led.lock().get(&goal.partition.key()).cloned();
+        let led = led.filter(|led| goal.partition.led_since() == Some(led.since));
+        let coverage = led.map(|led| led.lock().upload.coverage(self.began));
+        coverage.is_some_and(|coverage| coverage.is_complete && coverage.end >= offset)
+    }
+
+    /// What is still worth waiting for.
+    fn outstanding(&mut self) -> Option<String> {
+        let mut goals = std::mem::take(&mut self.goals);
+        goals.retain(|goal| !self.has(goal, goal.high_watermark));
+        self.goals = goals;
+        let is_due =
+            |goal: &&Goal| goal.partition.led_since().is_some() && !self.has(goal, goal.stable);
+        if let Some(goal) = self.goals.iter().find(is_due) {
+            return Some(format!("{} is still being uploaded", goal.partition.name()));
+        }
+        let Some(topics) = self.topics else {
+            let is_stored = self.remote.facts.lock().round() >= Some(self.began);
+            return (!is_stored).then(|| {
+                "the groups' offsets, the catalog or the index are not stored yet".to_owned()
+            });
+        };
+        let image = self.remote.node.image();
+        let uncataloged = self.remote.uncataloged(&image);
+        let mut names = topics
+            .iter()
+            .filter_map(|id| Some(image.topic_by_id(*id)?.name.as_str()));
+        let name = names.find(|name| uncataloged.contains(name))?;
+        Some(format!("{name} is not in the catalog yet"))
+    }
+
+    /// `is_patient` waits also for a store that neither fails nor takes objects.
+    async fn wait(mut self, limit: Duration, is_patient: bool) -> Result<(), Unflushed> {
+        let (remote, clock) = (self.remote, &self.remote.node.env.clock);
+        let (deadline, mut progress) = (clock.now() + limit, None);
+        while let Some(outstanding) = self.outstanding() {
+            if progress.is_none() {
+                remote.facts.lock().is_round_requested = true;
+            }
+            remote.wake.notify_one();
+            let stored = remote.requests.stored.load(Relaxed);
+            progress = progress.filter(|(before, _)| *before == stored);
+            let (_, since) = *progress.get_or_insert_with(|| (stored, clock.now()));
+            let (is_silent, is_late) = (
+                clock.now().since(since) >= SILENCE_MAX,
+                clock.now() >= deadline,
+            );
+            if is_silent || is_late {
+                match remote.errors().upload {
+                    Some(error) if is_silent => return Err(Unflushed::Failed(error)),
+                    error if is_late || !is_patient => {
+                        return Err(Unflushed::TimedOut(error.unwrap_or(outstanding)));
+                    }
+                    Some(_) | None => {}
+                }
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        let text = |goal: &Goal| match goal.partition.led_since() {
+            Some(_) => format!(
+                "{} has records behind an open transaction",
+                goal.partition.name()
+            ),
+            None => format!("{} has got another leader", goal.partition.name()),
+        };
+        (self.goals.first()).map_or(Ok(()), |goal| Err(Unflushed::Failed(text(goal))))
+    }
+}
+
+impl Remote {
+    /// Returns once the store has what this node now has of these topics; with `None`, of everything.
+    pub(crate) async fn flush(
+        &self,
+        topics: Option<&BTreeSet<TopicId>>,
+        limit: Duration,
+    ) -> Result<(), Unflushed> {
+        if self.facts.lock().started.is_none() {
+            return Err(Unflushed::Failed("its backup has not started".to_owned()));
+        }
+        Flush::new(self, topics).wait(limit, true).await
+    }
+
+    /// As [`Self::flush`] of everything, but a store that hangs delays the stop only briefly.
+    pub(crate) async fn flush_before_stop(&self) {
+        if self.facts.lock().started.is_some()
+            && let Err(reason) = Flush::new(self, None).wait(STOP_MAX, false).await
+        {
+            tracing::warn!(event = "remote_stop_incomplete", %reason, "stopping before the backup has everything");
+        }
+    }
+}
