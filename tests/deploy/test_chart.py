@@ -62,6 +62,30 @@ class Values(Case):
         self.assertEqual(pod["spec"]["containers"][0]["envFrom"], [{"secretRef": {"name": "keys"}}])
         self.assertEqual(pod["metadata"]["labels"]["azure.workload.identity/use"], "true")
 
+    def test_a_cron_job_verifies_the_backup_with_the_nodes_credentials(self) -> None:
+        values = """
+            extraEnv: {HTTPS_PROXY: "http://proxy:3128"}
+            backup:
+              url: s3://backups/chronik
+              existingSecret: keys
+              instanceCredentials: true
+              serviceAccountAnnotations: {eks.amazonaws.com/role-arn: role}
+        """
+        self.assertNotIn("CronJob", [item["kind"] for item in self.helm.render(values=values)])
+        values += '      verify: {schedule: "0 3 * * 0", args: [--rate, 50MB]}'
+        items = {item["kind"]: item for item in self.helm.render(values=values)}
+        job = items["CronJob"]["spec"]
+        self.assertEqual((job["schedule"], job["concurrencyPolicy"]), ("0 3 * * 0", "Forbid"))
+        pod = job["jobTemplate"]["spec"]["template"]
+        container = pod["spec"]["containers"][0]
+        words = "remote verify --quiet --from s3://backups/chronik --instance-credentials --rate 50MB"
+        self.assertEqual(container["args"], words.split())
+        self.assertEqual(container["envFrom"], [{"secretRef": {"name": "keys"}}])
+        self.assertEqual(container["env"], [{"name": "HTTPS_PROXY", "value": "http://proxy:3128"}])
+        self.assertEqual(pod["spec"]["serviceAccountName"], items["ServiceAccount"]["metadata"]["name"])
+        selector = items["StatefulSet"]["spec"]["selector"]["matchLabels"]
+        self.assertFalse(selector.items() <= pod["metadata"]["labels"].items())
+
     def test_a_standby_copies_with_both_logins_and_is_no_node(self) -> None:
         self.assertNotIn("Deployment", [item["kind"] for item in self.helm.render()])
         values = """

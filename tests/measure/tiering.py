@@ -46,7 +46,7 @@ def forward(client: socket.socket) -> None:
 
 def serve_delayed() -> None:
     os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), 19)
-    listener = socket.create_server(PROXY)
+    listener = socket.create_server(PROXY, backlog=1024)
     while True:
         threading.Thread(target=forward, args=[listener.accept()[0]], daemon=True).start()
 
@@ -110,17 +110,23 @@ def measure(binary: str, folder: str) -> None:
     print(f"hot p99 in ms, alone and beside a cold reader: {pairs}; ratio {spread([b / a for a, b in pairs])}")
 
 
-def main() -> None:
-    binary, keys = sys.argv[1], {"MINIO_ROOT_USER": "chronik", "MINIO_ROOT_PASSWORD": "chronik-secret"}
+def start_store(folder: str, running: ExitStack) -> None:
+    """MinIO with the bucket `backups`, behind the delay. The environment gets its variables."""
+    keys = {"MINIO_ROOT_USER": "chronik", "MINIO_ROOT_PASSWORD": "chronik-secret"}
     os.environ |= {"AWS_ACCESS_KEY_ID": "chronik", "AWS_SECRET_ACCESS_KEY": "chronik-secret"}
     os.environ["AWS_ENDPOINT_URL"] = f"http://{PROXY[0]}:{PROXY[1]}"
     threading.Thread(target=serve_delayed, daemon=True).start()
+    os.makedirs(f"{folder}/minio/backups")
+    server = [TARGET / "tools/minio/bin/minio", "server", f"{folder}/minio", "--address", f"{MINIO[0]}:{MINIO[1]}"]
+    options = os.environ | keys | {"MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
+    running.callback(subprocess.Popen([*NICE, *server], env=options, stderr=subprocess.DEVNULL).kill)
+    until(lambda: socket.create_connection(MINIO).close() is None)
+
+
+def main() -> None:
+    binary = sys.argv[1]
     with tempfile.TemporaryDirectory(dir=TARGET) as folder, ExitStack() as running:
-        os.makedirs(f"{folder}/minio/backups")
-        server = [TARGET / "tools/minio/bin/minio", "server", f"{folder}/minio", "--address", f"{MINIO[0]}:{MINIO[1]}"]
-        options = os.environ | keys | {"MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
-        running.callback(subprocess.Popen([*NICE, *server], env=options, stderr=subprocess.DEVNULL).kill)
-        until(lambda: socket.create_connection(MINIO).close() is None)
+        start_store(folder, running)
         flags = ["--set", "chronik.remote.url=s3://backups", "--voters", "1@127.0.0.1:19703,2@127.0.0.1:19704"]
         running.enter_context(chronik(binary, folder, CHRONIK, *flags, "--node-id", "1", "--http", HTTP))
         running.enter_context(chronik(binary, folder, OTHER, *flags, "--node-id", "2"))

@@ -52,6 +52,12 @@ backup:
   podLabels: {}
   # Whether the nodes may ask instance metadata for an identity, as on GKE.
   instanceCredentials: false
+  # A CronJob that reads and checks the whole backup with `chronik remote verify`, and fails if an object is damaged.
+  verify:
+    # Such as "0 3 * * 0". Empty: no CronJob.
+    schedule: ""
+    # Topic names and options, such as [--rate, 50MB].
+    args: []
 
 # A Deployment that keeps this cluster a copy of another, with `chronik migrate copy`.
 migrate:

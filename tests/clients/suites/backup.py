@@ -117,7 +117,7 @@ def committed(context: Context) -> dict[int, int]:
 @test("backup.restores", RECORDS, [], 600, list(STORES), alone=True, registry=True, long=["minio", "azurite"])
 def restores(context: Context, kind: str) -> None:
     page = GUIDE.read_text()
-    try_store, wait, restore, drill = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
+    try_store, wait, verify, restore, drill, salvage, _ = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
     name, example = re.search(r'```toml\n"(.*)" = "(.*)"', page).groups()
     settings = {
         "log.cleaner.backoff.ms": 100,
@@ -167,7 +167,9 @@ def restores(context: Context, kind: str) -> None:
             shutil.rmtree(command[-1])
 
         new = Nodes(context, ports, 3, backed_up, *env)
+        assert "no object is missing or corrupt" in follow(verify)
         assert "restored" in follow(restore, new.context.bootstrap)
+        assert "already restored" in follow(salvage, new.context.bootstrap)
         check(new.context, load, original, positions, saved)
 
 

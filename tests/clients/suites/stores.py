@@ -20,14 +20,25 @@ from harness import Context, Started, eventually
 from suites.mirror_maker import reserve_port
 
 TOOLS = Path(__file__).parents[3] / "target" / "tools"
-MINIO, AZURITE = "minio-server=2025.01.20.14.49.07", "azurite@3.35.0"
+MINIO, AZURITE, RCLONE = "minio-server=2025.01.20.14.49.07", "azurite@3.35.0", "rclone=1.73.3"
 ACCOUNT, SECRET, BUCKET = "chronik", "chronik-secret", "backups"
+CURL = ["curl", "-s", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3", "-u", f"{ACCOUNT}:{SECRET}"]
+CURL += ["-H", "x-amz-content-sha256:UNSIGNED-PAYLOAD"]
 
 
 def installed(program: Path, command: list[str]) -> str:
     if not program.exists():
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     return str(program)
+
+
+def from_conda(name: str, package: str) -> str:
+    install = ["micromamba", "create", "-y", "-q", "-p", str(TOOLS / name), "-c", "conda-forge", package]
+    return installed(TOOLS / name / "bin" / name, install)
+
+
+def rclone() -> str:
+    return from_conda("rclone", RCLONE)
 
 
 def directory(context: Context, _: ExitStack) -> tuple[str, dict[str, str]]:
@@ -51,15 +62,22 @@ def far_store(context: Context, cleanup: ExitStack, kind: str) -> tuple[FarStore
 
 def start_minio(context: Context, ports: ExitStack) -> str:
     """Returns its address."""
-    prefix = TOOLS / "minio"
-    install = ["micromamba", "create", "-y", "-q", "-p", str(prefix), "-c", "conda-forge", MINIO]
     address, data = f"127.0.0.1:{free_port(ports)}", context.path("minio")
     os.makedirs(f"{data}/{BUCKET}")
     options = [f"MINIO_ROOT_USER={ACCOUNT}", f"MINIO_ROOT_PASSWORD={SECRET}", "MINIO_UPDATE=off", "MINIO_BROWSER=off"]
-    server = [installed(prefix / "bin/minio", install), "server", data, "--address", address]
+    server = [from_conda("minio", MINIO), "server", data, "--address", address]
     Started(context, ["env", *options, *server])
     eventually("MinIO is ready", lambda: succeeds(urllib.request.Request(f"http://{address}/minio/health/cluster")), 60)
     return address
+
+
+def create_locked_bucket(context: Context, endpoint: str, name: str) -> None:
+    """Nobody can remove a version of an object for a day."""
+    put, url = [*CURL, "--fail-with-body", "-X", "PUT"], f"{endpoint}/{name}"
+    context.run([*put, "-H", "x-amz-bucket-object-lock-enabled:true", url])
+    rule = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>"
+    body = f"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}</ObjectLockConfiguration>"
+    context.run([*put, "--data-binary", body, f"{url}?object-lock="])
 
 
 class Bucket:
@@ -70,9 +88,7 @@ class Bucket:
 
     def get(self, key: str) -> bytes:
         """An error response is returned like an object."""
-        signed = ["--aws-sigv4", "aws:amz:us-east-1:s3", "-u", f"{ACCOUNT}:{SECRET}"]
-        unhashed = ["-H", "x-amz-content-sha256:UNSIGNED-PAYLOAD"]
-        return self.context.run(["curl", "-s", "--noproxy", "*", *signed, *unhashed, f"{self.url}/{key}"])
+        return self.context.run([*CURL, f"{self.url}/{key}"])
 
     def keys(self) -> list[str]:
         keys: list[str] = []

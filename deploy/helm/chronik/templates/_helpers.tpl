@@ -98,6 +98,19 @@ nodeSelector: {{ include "chronik.flat" .Values.nodeSelector }}
 tolerations: {{ include "chronik.typed" (.Values.tolerations | default list) }}
 {{- end }}
 
+{{/* `extraEnv` as a JSON list. */}}
+{{- define "chronik.extraEnv" -}}
+{{- $extraEnv := list }}
+{{- if kindIs "map" .Values.extraEnv }}
+{{- range $variable, $value := include "chronik.flat" .Values.extraEnv | fromJson }}
+{{- $extraEnv = append $extraEnv (dict "name" $variable "value" $value) }}
+{{- end }}
+{{- else if .Values.extraEnv }}
+{{- $extraEnv = include "chronik.typed" .Values.extraEnv | fromJsonArray }}
+{{- end }}
+{{- toJson $extraEnv }}
+{{- end }}
+
 {{- define "chronik.container" -}}
 image: {{ include "chronik.image" . | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}

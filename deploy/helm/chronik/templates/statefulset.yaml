@@ -109,14 +109,7 @@ spec:
           {{- if not $external }}
           {{- $env = append $env (dict "name" "CHRONIK_ADVERTISED_LISTENERS" "value" $advertised) }}
           {{- end }}
-          {{- $extraEnv := list }}
-          {{- if kindIs "map" .Values.extraEnv }}
-          {{- range $variable, $value := include "chronik.flat" .Values.extraEnv | fromJson }}
-          {{- $extraEnv = append $extraEnv (dict "name" $variable "value" $value) }}
-          {{- end }}
-          {{- else if .Values.extraEnv }}
-          {{- $extraEnv = include "chronik.typed" .Values.extraEnv | fromJsonArray }}
-          {{- end }}
+          {{- $extraEnv := include "chronik.extraEnv" . | fromJsonArray }}
           {{- $replaced := list }}
           {{- range $extraEnv }}{{ $replaced = append $replaced .name }}{{ end }}
           env:

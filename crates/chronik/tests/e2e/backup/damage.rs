@@ -232,7 +232,8 @@ async fn a_damaged_catalog_index_or_snapshot_is_named_and_the_previous_one_serve
         assert_eq!(read(&site.target, name), "0=a 1=b");
         flip(&object, 12);
     }
-    assert_eq!(committed(&target, "billing").await, [1]);
+    // Of the topics one, orders and two.
+    assert_eq!(committed(&target, "billing").await, [2, 1, 2]);
 }
 
 #[tokio::test]

@@ -81,7 +81,7 @@ fn a_directory_that_had_to_be_created_is_a_warning() {
     };
     let site = Site::new();
     assert!(warns(&site));
-    assert!(!warns(&Site::with_store(site.store.clone(), data_dir())));
+    assert!(!warns(&Site::with_store(site.store, data_dir())));
 }
 
 #[test]
