@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_http::Url;
 use http_body_util::BodyExt;
+use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
 use hyper_util::client::legacy::connect::capture_connection;
 use hyper_util::client::legacy::{self, Client};
@@ -137,7 +138,15 @@ impl HttpService for Connector {
             }
         }
         if !head.status.is_success() {
-            body = errors::summary(&body).into();
+            let summary = errors::summary(&body);
+            // As from a proxy whose store is down. It must not pass for a missing object.
+            if head.status == StatusCode::NOT_FOUND && summary.is_empty() && !body.is_empty() {
+                let text = format!(
+                    "{address} responds with 404, but not as a store does; check the endpoint"
+                );
+                return Err(failed(HttpErrorKind::Unknown, text));
+            }
+            body = summary.into();
         }
         Ok(HttpResponse::from_parts(head, Bytes::from(body).into()))
     }

@@ -78,6 +78,18 @@ pub(crate) fn of_request(error: &object_store::Error, access: &Access) -> io::Er
     let (kind, advice) = match error {
         _ if lacks_bucket => (io::ErrorKind::Other, "; create the bucket"),
         object_store::Error::NotFound { .. } => (io::ErrorKind::NotFound, ""),
+        _ if cause.starts_with("403")
+            && access.variables.contains_key("AWS_SSE_CUSTOMER_KEY_BASE64") =>
+        {
+            (
+                io::ErrorKind::PermissionDenied,
+                "; check that AWS_SSE_CUSTOMER_KEY_BASE64 is the backup's key, and the credentials and their permissions",
+            )
+        }
+        _ if cause.starts_with("400") && cause.to_ascii_lowercase().contains("encryption") => (
+            io::ErrorKind::Other,
+            "; AWS_SERVER_SIDE_ENCRYPTION and its key must be as when the backup began",
+        ),
         _ if cause.starts_with("401") || cause.starts_with("403") => (
             io::ErrorKind::PermissionDenied,
             "; check the credentials and their permissions",

@@ -126,6 +126,7 @@ async fn a_listing_follows_every_page_below_the_prefix() {
 async fn a_missing_object_differs_from_a_missing_bucket_and_server_errors_are_retried() {
     let server = Server::start(|head| match head.split(' ').nth(1).unwrap() {
         "/logs/missing" => (404, refusal("NoSuchKey", "")),
+        "/logs/ingress" => (404, "404 page not found".to_owned()),
         "/logs/short" => (416, refusal("InvalidRange", "")),
         "/logs/busy" => (503, refusal("SlowDown", "")),
         _ => (404, refusal("NoSuchBucket", "")),
@@ -135,6 +136,10 @@ async fn a_missing_object_differs_from_a_missing_bucket_and_server_errors_are_re
     let missing = store.get("missing", 0..1).await.unwrap_err();
     assert_eq!(missing.kind(), io::ErrorKind::NotFound);
     store.delete("missing").await.unwrap();
+    assert_eq!(
+        store.get("ingress", 0..1).await.unwrap_err().kind(),
+        io::ErrorKind::Other
+    );
     assert!(store.get("short", 5..9).await.unwrap().is_empty());
     let other = server
         .store("s3://other", &KEYS)

@@ -2,10 +2,9 @@
 //!
 //! Absent: naming the replicas (`chronik cluster reassign`), and settings of anything but topics.
 
+mod backup;
 mod describe;
 mod trim;
-
-use std::time::Duration;
 
 use chronik_client::{Client, ConfigChange, IfMissing, NewTopic, Operation};
 use chronik_settings::Scope;
@@ -14,8 +13,7 @@ use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
 use super::config::remarks;
-use super::load_test::{duration, option, value};
-use super::output::{self, Output, note, table};
+use super::output::{self, Output, table};
 use super::{Outcome, cluster};
 use cluster::explain;
 use cluster::operate::{self, Mode};
@@ -57,11 +55,7 @@ pub(crate) fn command() -> Command {
                     "if-exists",
                     "Do not fail if a topic does not exist",
                 ))
-                .arg(
-                    option("backup-wait", "DURATION", "With a backup, wait this long for the upload of the last records; 0s does not wait")
-                        .default_value("30s")
-                        .value_parser(duration),
-                )
+                .arg(backup::wait_option())
                 .arg(flag(
                     "force",
                     "Allow deleting internal topics; deleting __consumer_offsets loses all committed offsets",
@@ -328,12 +322,8 @@ async fn delete(args: &ArgMatches) -> Outcome {
         .get_many::<String>("NAME")
         .expect("clap requires a name");
     let client = cluster::connect(args).await?;
-    await_backup(
-        &client,
-        &names.clone().cloned().collect::<Vec<_>>(),
-        value(args, "backup-wait"),
-    )
-    .await;
+    let has_backup =
+        backup::await_upload(args, &client, &names.clone().cloned().collect::<Vec<_>>()).await;
     let mut results = Vec::new();
     for name in names {
         let result = match lost_with(name).filter(|_| !args.get_flag("force")) {
@@ -344,27 +334,10 @@ async fn delete(args: &ArgMatches) -> Outcome {
         };
         results.push((name, result));
     }
+    if has_backup {
+        backup::record_deletion(&client).await;
+    }
     output::deletions(args, "topic", &results)
-}
-
-/// A store that fails must not keep an operator from freeing a disk, so the deletion goes on.
-async fn await_backup(client: &Client, names: &[String], limit: Duration) {
-    if limit.is_zero() || !client.begin_backup_of(names).await {
-        return;
-    }
-    let mut uploaded = client.await_backup_of(names, limit);
-    let result = match tokio::time::timeout(Duration::from_secs(2), &mut uploaded).await {
-        Ok(result) => result,
-        Err(_) => {
-            note("waiting for the backup to get the last records; Ctrl-C deletes nothing");
-            uploaded.await
-        }
-    };
-    if let Err(reason) = result {
-        note(&format!(
-            "chronik: warning: the backup may lack the last records: {reason}"
-        ));
-    }
 }
 
 /// What an internal topic holds; `None` for all others.

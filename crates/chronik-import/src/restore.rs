@@ -8,7 +8,6 @@
 
 mod checks;
 mod damage;
-mod hedged;
 mod list;
 mod offsets;
 mod pin;
@@ -19,6 +18,7 @@ mod retention;
 mod security;
 mod select;
 mod source;
+mod store;
 mod transactions;
 mod verify;
 mod window;
@@ -63,7 +63,8 @@ impl From<ArchiveError> for Error {
 /// A backup, and the cluster to fill from it.
 pub struct Restore<'a> {
     backup: Backup,
-    is_at_relative: bool,
+    /// See [`Moment::age`].
+    at_age: Option<i64>,
     /// The topics of the target's own backup, if the same store has one beside `backup`.
     own_topics: Vec<String>,
     target: Endpoint,
@@ -93,7 +94,7 @@ impl<'a> Restore<'a> {
         observer: &'a dyn Observer,
     ) -> Result<Self, Error> {
         let (store, own) = (
-            &hedged::hedged(store, target.clock()),
+            &store::careful(store, target.clock()),
             target.cluster().id.clone(),
         );
         let backup = source.only(store, own.as_deref()).await?;
@@ -102,7 +103,7 @@ impl<'a> Restore<'a> {
             own_topics: source::own_topics(store, unnamed, backup.archive.cluster())
                 .await
                 .unwrap_or_default(),
-            is_at_relative: source.at.is_some_and(|at| at.is_relative),
+            at_age: source.at.and_then(|at| at.age),
             damaged: RefCell::default(),
             backup,
             target: Endpoint::new(target, Side::Target),
@@ -178,9 +179,7 @@ impl<'a> Restore<'a> {
         self.replace_settings(&plan, options).await?;
         (restored.bytes, restored.failed) = self.import_records(&topics).await;
         self.warn_of_damage(&plan);
-        if !restored.failed.is_empty() || !self.damaged.borrow().is_empty() {
-            self.warn_if_overtaken().await;
-        }
+        self.fail_if_overtaken(&plan, &mut restored.failed).await?;
         topics.retain(|(planned, _)| !restored.failed.contains_key(&planned.name));
         self.end_transactions(&topics).await?;
         self.reserve_schema_ids(&topics).await?;

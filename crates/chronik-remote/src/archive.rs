@@ -144,6 +144,8 @@ pub struct Archive {
     url: Arc<str>,
     cluster: ClusterId,
     counters: Arc<Counters>,
+    /// One is held for each chunk that is read whole, without its manifest.
+    pub(crate) whole_reads: Arc<[futures_util::lock::Mutex<()>; 4]>,
 }
 
 impl Archive {
@@ -155,6 +157,7 @@ impl Archive {
             url: store.url.to_string().into(),
             cluster,
             counters,
+            whole_reads: Arc::default(),
         }
     }
 
@@ -366,6 +369,15 @@ impl Archive {
     /// All ids of the store.
     pub async fn store_ids(&self) -> Result<StoreIds, ArchiveError> {
         self.list("id").await.map(StoreIds)
+    }
+
+    /// Fails if the store's id is encrypted with another key than this client has.
+    pub async fn read_id(&self, id: Uuid) -> Result<(), ArchiveError> {
+        let key = format!("{}/id/{id}", self.cluster);
+        match self.get_range(&key, 0..u64::MAX).await {
+            Err(error) if error.cause != Cause::Missing => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     /// The nodes that have written an index.

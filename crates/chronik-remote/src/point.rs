@@ -76,6 +76,8 @@ pub struct PartitionPoint {
     pub damaged: Vec<ArchiveError>,
     /// Whether the chunks of those were looked for by their names.
     pub is_extended: bool,
+    /// Whether some were found, and none is known to be lost.
+    pub is_salvaged: bool,
 }
 
 /// A cluster's backup, as of its newest catalog or of a time.
@@ -321,6 +323,26 @@ impl Backup {
         Ok(())
     }
 
+    /// Reads the indexes that were the newest at a time. Only they name a manifest that was missing then.
+    pub async fn recall_time(&mut self, time: Timestamp) -> Result<(), ArchiveError> {
+        let backup = &*self;
+        let reads = self.indexes.iter().filter_map(|(node, versions)| {
+            let version = versions.iter().rfind(|it| it.time <= time)?;
+            Some(async move {
+                let read = backup.read_index(*node, *version).await;
+                OnDamage::Skip.pass(read.map_err(|(_, error)| error), &mut Vec::new())
+            })
+        });
+        for index in try_join_all(reads.collect::<Vec<_>>())
+            .await?
+            .into_iter()
+            .flatten()
+        {
+            self.note(index);
+        }
+        Ok(())
+    }
+
     /// Reads the chosen manifest of a partition.
     pub async fn partition(
         &self,
@@ -343,26 +365,28 @@ impl Backup {
         let mut manifest: Manifest = read.await?.unwrap_or_default();
         let earlier = manifest.earlier.clone();
         let generation = (choice.generation).and_then(|number| earlier.get(number.checked_sub(1)?));
+        let is_known = newest.is_some() || !named.is_empty();
+        let is_lost = !damaged.is_empty() || (!is_known && self.on_damage == OnDamage::Skip);
         // The name of a chunk does not say when it was uploaded.
-        let is_extended = !damaged.is_empty() && self.at.is_none() && generation.is_none();
+        let is_extended = is_lost && self.at.is_none() && generation.is_none();
+        let is_salvaged = is_extended && self.archive.extend(place, &mut manifest).await?;
         if let Some(generation) = generation {
             let read = self.newest_intact(folder, up_to(Some(generation.manifest)), &mut damaged);
             manifest = read.await?.unwrap_or_default();
             manifest.earlier.clone_from(&earlier);
-        } else if damaged.is_empty()
-            || (is_extended && self.archive.extend(place, &mut manifest).await?)
-        {
+        } else if damaged.is_empty() || is_salvaged {
             let times = named.iter().filter(|it| it.0 == newest).map(|it| it.1);
             manifest.covered = times.fold(manifest.covered, Timestamp::max);
         }
         Ok(PartitionPoint {
-            is_known: newest.is_some() || !named.is_empty(),
+            is_known,
             newest,
             first_upload: listed.first().map(|it| it.time),
             earlier,
             manifest,
             damaged,
             is_extended,
+            is_salvaged,
         })
     }
 }

@@ -110,12 +110,14 @@ impl Archive {
         next: Option<Offset>,
     ) -> Result<Option<Entry>, ArchiveError> {
         let key = format!("{}/{}/{name}", self.cluster(), prefix_of(place, CHUNKS));
+        let lane = usize::from(name.suffix.to_le_bytes()[0]) % self.whole_reads.len();
+        let _turn = self.whole_reads[lane].lock().await;
         let read = self.get_range(&key, 0..u64::MAX).await;
         let object = OnDamage::Skip.pass(read, &mut Vec::new())?;
         Ok(object.and_then(|object| entry_of(&key, name, &object, next)))
     }
 
-    /// Adds the chunks that were uploaded after a manifest. Returns whether they leave no gap.
+    /// Adds the chunks that were uploaded after a manifest. Returns whether there are some, and they leave no gap.
     pub(crate) async fn extend(
         &self,
         place: Place,
@@ -128,7 +130,7 @@ impl Archive {
             manifest.log_start = end;
         }
         let mut is_next = |chunk: &Entry| chunk.base <= std::mem::replace(&mut end, chunk.end);
-        let is_whole = found.iter().all(|it| is_next(it) && it.bytes > 0);
+        let is_whole = !found.is_empty() && found.iter().all(|it| is_next(it) && it.bytes > 0);
         manifest.chunks.extend(found);
         Ok(is_whole)
     }

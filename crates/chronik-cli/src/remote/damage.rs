@@ -25,7 +25,12 @@ fn sorted(damaged: &[DamagedObject]) -> Vec<&DamagedObject> {
 pub(super) fn text(damaged: &[DamagedObject]) -> String {
     let lines = sorted(damaged).into_iter();
     let lines = lines.map(|it| format!("\n  {}", printable(&it.to_string())));
-    format!("{}:{}", count(damaged), lines.collect::<String>())
+    let lost = damaged.iter().filter_map(|it| it.lost.as_ref());
+    let lost = match lost.map(|it| it.end.get() - it.start.get()).sum::<i64>() {
+        0 => String::new(),
+        offsets => format!(", with {offsets} or more lost offsets"),
+    };
+    format!("{}{lost}:{}", count(damaged), lines.collect::<String>())
 }
 
 pub(super) fn json(damaged: &[DamagedObject]) -> Vec<Value> {

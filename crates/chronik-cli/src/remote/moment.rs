@@ -43,7 +43,7 @@ fn parse(name: &str, text: &str, now: i64) -> Result<Moment, String> {
     Ok(Moment {
         // 0 would stand for an option that is not given.
         time: Timestamp::from_millis(time.max(1)),
-        is_relative: text == "now" || text.starts_with('-'),
+        age: (text == "now" || text.starts_with('-')).then(|| now.saturating_sub(time)),
     })
 }
 
@@ -71,6 +71,6 @@ mod tests {
         let zoned = parse("at", "2026-03-01T13:30:00+02:00", noon).unwrap();
         let age = parse("at", "-30m", noon).unwrap();
         assert_eq!(zoned.time, age.time);
-        assert!(age.is_relative && !zoned.is_relative);
+        assert_eq!((age.age, zoned.age), (Some(1_800_000), None));
     }
 }

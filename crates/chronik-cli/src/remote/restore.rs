@@ -211,7 +211,9 @@ fn report(
     });
     let header = ["TOPIC", "PARTITIONS", "OFFSETS", "SIZE", "AS OF", "STATE"];
     let mut summary = match restored {
-        None => format!("dry run of the backup of cluster {cluster}; nothing was changed"),
+        None => format!(
+            "dry run of the backup of cluster {cluster}; nothing was changed, and no record was read: `chronik remote verify` does that"
+        ),
         Some(restored) => format!(
             "restored {} and the offsets of {} from the backup of cluster {cluster}",
             counted(restored.topics.len(), "topic"),

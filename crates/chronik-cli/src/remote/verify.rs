@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::damage;
 use super::list::millis;
-use super::moment::{moment, time_option};
+use super::moment::{moment, time_option, with_age};
 use super::store::{cluster_option, instance_flag, named_store, url_option};
 use crate::load_test::{failure, flag};
 use crate::migrate::{Console, explain, rate_option};
@@ -120,10 +120,22 @@ fn report(args: &ArgMatches, verified: &Verified, warnings: &[String]) -> Outcom
         size(bytes),
         counted(topics.len(), "topic")
     );
+    if problems.is_empty() {
+        text += "; no object is missing or corrupt";
+    }
+    let incomplete = topics.iter().filter(|it| state(it) == "incomplete").count();
+    if incomplete > 0 {
+        text += &format!(
+            "\nwithout a complete backup: {}",
+            counted(incomplete, "topic")
+        );
+    }
+    let existing = topics.iter().filter(|it| it.topic.deleted.is_none());
+    if let Some(oldest) = existing.filter_map(|it| millis(it.covered)).min() {
+        text += &format!("\nthe backup has the records up to {}", with_age(oldest));
+    }
     if !damaged.is_empty() {
         text += &format!("\n\n{}", damage::text(damaged));
-    } else if errors.is_empty() {
-        text += "; no object is missing or corrupt";
     }
     output::result(args, &json, &text)?;
     match problems.is_empty() {

@@ -18,7 +18,7 @@ pub(super) fn command() -> Command {
     let command = Command::new("trim")
         .about("Delete the records of a topic before an offset or a time")
         .after_help(
-            "The records cannot be restored. Examples:\n  \
+            "Only a backup can restore the records. Examples:\n  \
              chronik topic trim orders --before -7d --dry-run\n  \
              chronik topic trim orders --partition 2 --offset 1500",
         )
@@ -36,6 +36,7 @@ pub(super) fn command() -> Command {
             flag("all", "Delete all records; the topic and its offsets continue"),
             partitions::option("Trim only these partitions; repeatable"),
             flag("dry-run", "Show the new start offsets, and delete nothing"),
+            super::backup::wait_option(),
         ])
         .group(
             ArgGroup::new("limit")
@@ -67,6 +68,9 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
     let mut trims = plan(&client, &topic, args, before).await?;
     let is_dry_run = args.get_flag("dry-run");
     let mut due: Vec<_> = (trims.iter_mut().filter(|t| !is_dry_run && t.to > t.from)).collect();
+    if !due.is_empty() {
+        super::backup::await_upload(args, &client, std::slice::from_ref(&topic)).await;
+    }
     // Together, because a tiered partition takes some seconds. Those that fail are repeated one by one.
     let wanted: Vec<_> = due.iter().map(|trim| (trim.partition, trim.to)).collect();
     let starts = client.try_delete_records(&topic, &wanted).await;

@@ -66,13 +66,31 @@ impl Restore<'_> {
                 "the store has nothing of node {nodes}; if that node had a directory of its own, copy its files into this one"
             ));
         }
-        if let Some(names) = partitions_where(|it| !it.is_known) {
-            if !options.allows_empty && self.backup.on_damage == OnDamage::Fail {
-                return Err(Error::Failed(format!(
-                    "the store has no backup of {names}. Leave the topic out with --exclude, or restore these partitions empty with --allow-empty"
-                )));
-            }
+        let skips_damage = self.backup.on_damage == OnDamage::Skip;
+        let begun = some_of(
+            plan.iter()
+                .filter(|it| it.state == TargetState::Begun)
+                .map(|it| &it.name),
+        );
+        if skips_damage && !begun.is_empty() {
+            warn(format!(
+                "resuming {begun}: chunks that an earlier run has skipped are not listed again, but `chronik remote verify` lists them"
+            ));
+        }
+        if let Some(names) =
+            partitions_where(|it| !it.is_known).filter(|_| !options.allows_empty && !skips_damage)
+        {
+            return Err(Error::Failed(format!(
+                "the store has no backup of {names}. Leave the topic out with --exclude, or restore these partitions empty with --allow-empty. --skip-damaged also looks for their chunks"
+            )));
+        }
+        if let Some(names) = partitions_where(|it| !it.is_known && it.manifest.bytes() == 0) {
             warn(format!("restored empty, for lack of a backup: {names}"));
+        }
+        if let Some(names) = partitions_where(|it| !it.is_known && it.manifest.bytes() > 0) {
+            warn(format!(
+                "the store has no manifest of these partitions, so their chunks are found by name, and may not be all: {names}"
+            ));
         }
         if let Some(names) = partitions_where(|it| {
             it.is_known && it.damaged.is_empty() && it.manifest.covered == Timestamp::default()

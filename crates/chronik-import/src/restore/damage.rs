@@ -72,15 +72,19 @@ pub(super) fn of_manifests(
     }
     let (manifest, time) = (&point.manifest, point.manifest.covered.as_millis());
     let offsets = manifest.log_start..manifest.end();
+    let (range, end) = (span(&offsets), offsets.end.get());
+    let by_name = "without --at and --generation, the remaining chunks are found by their names";
     let effect = match (offsets.is_empty(), point.is_extended) {
-        (true, _) => "nothing else has the partition's records, so all are lost".to_owned(),
+        (true, true) => "nothing else has the partition's records, so all are lost".to_owned(),
+        (true, false) => format!("no older manifest has the partition's records; {by_name}"),
+        (false, true) if point.is_salvaged => format!(
+            "the chunks give {range}, perhaps with records that were deleted since; any other offsets are lost"
+        ),
         (false, true) => format!(
-            "an older manifest or the names of the chunks give {}, perhaps with records that were deleted since",
-            span(&offsets)
+            "an older manifest or the chunks give {range}; any offsets from {end} on are lost"
         ),
         (false, false) => format!(
-            "an older manifest gives {}; the records after {} are lost",
-            span(&offsets),
+            "an older manifest gives {range}, so the records after {} are lost; {by_name}",
             rfc3339(time)
         ),
     };

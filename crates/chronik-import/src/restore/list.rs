@@ -5,9 +5,9 @@ use chronik_io::store::Store;
 use chronik_remote::{ArchiveError, Backup, CatalogTopic, OnDamage, PartitionPoint};
 use chronik_types::{ClusterId, Timestamp};
 
-use super::hedged::hedged;
 use super::select::has_opted_out;
 use super::source::{Source, covered, newest_points};
+use super::store::careful;
 use crate::{Error, Observer};
 
 /// The backup of one cluster.
@@ -95,7 +95,7 @@ pub async fn list_backups(
     clock: &Clock,
     observer: &dyn Observer,
 ) -> Result<Vec<Result<ListedCluster, Error>>, Error> {
-    let (store, mut listed) = (&hedged(store, clock), Vec::new());
+    let (store, mut listed) = (&careful(store, clock), Vec::new());
     let source = Source {
         cluster,
         at: None,

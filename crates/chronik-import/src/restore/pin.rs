@@ -18,8 +18,20 @@ pub(super) struct Asked {
     pub(super) since: i64,
 }
 
+/// The run that has created the topic.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct FirstRun {
+    /// The time of the newest index that it has read.
+    pub(super) written: i64,
+    /// The ages that it was given for `--at` and `--since`.
+    pub(super) at_age: Option<i64>,
+    pub(super) since_age: Option<i64>,
+}
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Pin {
+    /// `None` in a pin of release 0.3.0.
+    pub(super) first_run: Option<FirstRun>,
     /// The time of the newest manifest.
     until: i64,
     pub(super) covered: i64,
@@ -56,13 +68,14 @@ fn fingerprints(points: &[PartitionPoint]) -> String {
 }
 
 impl Pin {
-    pub(super) fn of(points: &[PartitionPoint], asked: Asked) -> Self {
+    pub(super) fn of(points: &[PartitionPoint], asked: Asked, first_run: FirstRun) -> Self {
         let names = points
             .iter()
             .map(|it| it.newest.map(|it| it.to_string()).unwrap_or_default());
         let names = names.collect::<Vec<_>>().join(",");
         let times = points.iter().filter_map(|it| Some(it.newest?.time));
         Self {
+            first_run: Some(first_run),
             until: times.max().unwrap_or_default().as_millis(),
             covered: super::source::covered(points).as_millis(),
             asked,
@@ -105,10 +118,14 @@ impl Pin {
             "1/{}/{}/{generation}/{at}/{digest}",
             self.until, self.covered
         );
-        match self.partitions {
-            Some(partitions) => format!("{first}/{since}/{partitions}/{}", self.fingerprints),
-            None => first,
-        }
+        let Some((partitions, run)) = self.partitions.zip(self.first_run) else {
+            return first;
+        };
+        let (at_age, since_age) = (run.at_age.unwrap_or(-1), run.since_age.unwrap_or(-1));
+        format!(
+            "{first}/{since}/{}/{at_age}/{since_age}/{partitions}/{}",
+            run.written, self.fingerprints
+        )
     }
 
     pub(super) fn parse(text: &str) -> Option<Self> {
@@ -122,11 +139,18 @@ impl Pin {
                 since: 0,
             },
             digest: parts.next()?.parse().ok()?,
+            first_run: None,
             partitions: None,
             fingerprints: String::new(),
         };
         if let Some(since) = parts.next() {
             pin.asked.since = since.parse().ok()?;
+            let mut number = || parts.next()?.parse::<i64>().ok();
+            pin.first_run = Some(FirstRun {
+                written: number()?,
+                at_age: Some(number()?).filter(|age| *age >= 0),
+                since_age: Some(number()?).filter(|age| *age >= 0),
+            });
             pin.partitions = Some(parts.next()?.parse().ok().filter(|it| *it >= 0)?);
             parts.next()?.clone_into(&mut pin.fingerprints);
         }
@@ -155,13 +179,16 @@ mod tests {
 
     #[test]
     fn stored_pins_are_read_with_and_without_their_later_fields() {
-        for text in ["1/50/40/2/60/99", "1/50/40/2/60/99/30/3/07e"] {
+        for text in ["1/50/40/2/60/99", "1/50/40/2/60/99/30/55/1000/-1/3/07e"] {
             let pin = Pin::parse(text).unwrap();
             assert_eq!((pin.encode().as_str(), pin.asked.at), (text, 60));
             let value = pin.choice(2).fingerprint.map(|it| it.value);
             assert_eq!(value, pin.partitions.map(|_| 14));
         }
-        assert_eq!(Pin::of(&points(3), Asked::default()).fingerprints, "07e");
+        assert_eq!(
+            Pin::of(&points(3), Asked::default(), FirstRun::default()).fingerprints,
+            "07e"
+        );
     }
 
     #[test]
@@ -173,7 +200,7 @@ mod tests {
             (3_201, None),
         ] {
             let points = points(count);
-            let text = Pin::of(&points, Asked::default()).encode();
+            let text = Pin::of(&points, Asked::default(), FirstRun::default()).encode();
             assert!(text.len() < 860);
             let pin = Pin::parse(&text).unwrap();
             for (id, point) in (0..).zip(&points) {

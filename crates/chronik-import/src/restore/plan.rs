@@ -3,17 +3,17 @@
 //! Keeps: a restore that is resumed reads the manifests that it began with, although the cluster may have
 //! written newer ones. Those may follow other records, or lack the tombstones of values that were imported.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::health::some_of;
 use chronik_client::{ConfigEntry, ConfigSource};
 use chronik_controller::{registry_topic, schema_validation};
 use chronik_records::time::rfc3339;
 use chronik_remote::{Backup, CatalogTopic, Choice, PartitionPoint, Place};
-use chronik_types::{PartitionId, Timestamp, TopicName};
+use chronik_types::{CollectBTree, PartitionId, Timestamp, TopicName};
 
 use super::list::describe_topics;
-use super::pin::{Asked, Pin};
+use super::pin::{Asked, FirstRun, Pin};
 use super::select::{self, Unclear};
 use super::source::{Moment, places, read_all};
 use super::window::check_time;
@@ -155,8 +155,24 @@ impl Restore<'_> {
         self.check_window(&originals).await?;
         let wanted = self.pair(&originals, options, (&existing, asked))?;
         self.backup.recall(&originals).await?;
+        let begun = wanted
+            .iter()
+            .filter(|it| it.topic.state == TargetState::Begun);
+        let times: BTreeSet<_> = begun
+            .filter_map(|it| Some(it.pin.as_ref()?.first_run?.written))
+            .collect_btree();
+        for time in times {
+            self.backup
+                .recall_time(Timestamp::from_millis(time))
+                .await?;
+        }
         self.report(damage::of_cluster(&self.backup));
-        let mut plan = self.read_manifests(wanted, asked).await?;
+        let run = FirstRun {
+            written: self.backup.written.as_millis(),
+            at_age: self.at_age,
+            since_age: options.since.and_then(|it| it.age),
+        };
+        let mut plan = self.read_manifests(wanted, asked, run).await?;
         self.check_window(&originals).await?;
         self.check_plan(&plan, options)?;
         self.leave_out_history(&mut plan, asked).await?;
@@ -200,7 +216,7 @@ impl Restore<'_> {
         format!("backup/{}/{}/", self.cluster(), topic.id)
     }
 
-    /// A relative time means what it meant in the run that is resumed.
+    /// An age means what it meant in the run that is repeated.
     fn asked(&self, options: &RestoreOptions, existing: &Existing) -> Asked {
         let now = Asked {
             generation: options.generation.unwrap_or(0),
@@ -208,22 +224,28 @@ impl Restore<'_> {
             since: millis(options.since.map(|it| it.time)),
         };
         let topics = self.backup.catalog.topics.iter();
-        let mut begun = topics.filter_map(|topic| self.begun(topic, options, existing));
-        let Some((_, pin, _)) = begun.find(|it| it.2 == TargetState::Begun) else {
+        let begun = topics.filter_map(|topic| self.begun(topic, options, existing));
+        let Some((_, pin, state)) = begun.max_by_key(|it| it.2 == TargetState::Begun) else {
             return now;
         };
-        let is_since_relative = options.since.is_some_and(|it| it.is_relative);
-        let chosen = |is_relative: bool, first: i64, now: i64| match is_relative && first > 0 {
-            true => first,
-            false => now,
-        };
+        let chosen =
+            |age: Option<i64>, first_age: fn(FirstRun) -> Option<i64>, first: i64, now: i64| {
+                let is_same = (pin.first_run)
+                    .map_or(state == TargetState::Begun, |run| first_age(run) == age);
+                if age.is_some() && is_same && first > 0 {
+                    first
+                } else {
+                    now
+                }
+            };
+        let since_age = options.since.and_then(|it| it.age);
         let asked = Asked {
-            at: chosen(self.is_at_relative, pin.asked.at, now.at),
-            since: chosen(is_since_relative, pin.asked.since, now.since),
+            at: chosen(self.at_age, |it| it.at_age, pin.asked.at, now.at),
+            since: chosen(since_age, |it| it.since_age, pin.asked.since, now.since),
             ..now
         };
         if asked != now {
-            (self.observer).notice(&format!("resuming the first run, {}", flags(asked)));
+            (self.observer).notice(&format!("repeating the first run, {}", flags(asked)));
         }
         asked
     }
@@ -322,6 +344,7 @@ impl Restore<'_> {
         &self,
         wanted: Vec<Wanted>,
         asked: Asked,
+        run: FirstRun,
     ) -> Result<Vec<PlannedTopic>, Error> {
         let newest = Choice {
             generation: Some(asked.generation).filter(|number| *number > 0),
@@ -354,7 +377,7 @@ impl Restore<'_> {
                 }
                 topic.points.push(point);
             }
-            let found = Pin::of(&topic.points, asked);
+            let found = Pin::of(&topic.points, asked, run);
             if !is_finished && pin.as_ref().is_some_and(|pin| pin.digest != found.digest) {
                 return Err(Error::Failed(format!(
                     "{} at the target is from a state of the backup that has left the restore window, or that the store has lost. Delete the topic and run the command again, or restore under another name with --as",

@@ -31,8 +31,6 @@ const REQUESTS_IN_FLIGHT: usize = 3;
 /// The reads of the store that the partitions share, and the most of one. Each holds up to about 1 MiB.
 const READS_AT_ONCE: usize = 48;
 const PARTITION_READS_MAX: usize = 32;
-/// A smaller partition takes only a few reads.
-const LARGE_BYTES: u64 = 4 << 20;
 const RETRY_WAIT: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -68,10 +66,20 @@ impl Job<'_> {
     }
 }
 
-/// How many reads each partition gets, if these sizes are read `at_once` at a time.
-pub(super) fn reads_ahead(sizes: impl Iterator<Item = u64>, at_once: usize) -> usize {
-    let large = sizes.filter(|bytes| *bytes >= LARGE_BYTES).count();
-    (READS_AT_ONCE / large.clamp(1, at_once)).clamp(1, PARTITION_READS_MAX)
+/// How many reads a partition gets for its size, if these sizes are read `at_once` at a time.
+pub(super) fn reads_ahead(
+    sizes: impl Iterator<Item = u64>,
+    at_once: usize,
+) -> impl Fn(u64) -> usize + Copy + 'static {
+    let mut sizes: Vec<_> = sizes.collect();
+    sizes.sort_unstable();
+    let largest: u64 = sizes.iter().rev().take(at_once).sum();
+    let per_read = largest.div_ceil(READS_AT_ONCE as u64).max(1);
+    move |bytes| {
+        usize::try_from(bytes / per_read)
+            .unwrap_or(usize::MAX)
+            .clamp(2, PARTITION_READS_MAX)
+    }
 }
 
 /// The offset after the last batch.
@@ -216,8 +224,10 @@ impl Restore<'_> {
                 .into_iter()
                 .zip(probed)
                 .map(|(job, probed)| async move {
-                    let imported =
-                        async { self.import_partition(job, probed?, bytes, reads).await };
+                    let imported = async {
+                        self.import_partition(job, probed?, bytes, reads(job.bytes_left()))
+                            .await
+                    };
                     let fault = imported.await.err();
                     self.report_damage(job);
                     fault.map(|fault| (job, fault))

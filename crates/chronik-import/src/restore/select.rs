@@ -108,7 +108,7 @@ fn all<'a>(
                 .map(|it| format!("{} (id {})", it.name, it.id)),
         );
         observer.warning(&format!(
-            "not restored, because they were deleted or replaced within the restore window: {names}. `chronik remote list` shows all, and an id restores one"
+            "not restored, because they were deleted within the restore window, or an earlier restore has taken their name: {names}. `chronik remote list` shows all, and an id restores one"
         ));
     }
     chosen

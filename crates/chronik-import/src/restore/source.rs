@@ -22,8 +22,8 @@ pub(super) const SMALL_READS_AT_ONCE: usize = 128;
 pub struct Moment {
     /// As it was understood.
     pub time: Timestamp,
-    /// Whether it was given as an age. A restore that resumes then takes the time of its first run.
-    pub is_relative: bool,
+    /// In milliseconds, if it was given as an age. A restore that is repeated with it takes the time of its first run.
+    pub age: Option<i64>,
 }
 
 /// Which backup of a store to read, and how.
@@ -49,7 +49,7 @@ impl Source {
         check_time(at, archive.horizon().await?)?;
         Err(Error::Failed(match at {
             Some(at) => format!(
-                "the backup of cluster {id} begins after {}",
+                "the backup of cluster {id} begins after {}; `chronik remote list` shows the times that can be restored, and a time without a zone is UTC",
                 rfc3339(at.as_millis())
             ),
             None => format!("the backup of cluster {id} has no catalog of its topics yet"),

@@ -10,6 +10,7 @@ use chronik_client::health::some_of;
 use chronik_controller::MetadataImage;
 use chronik_io::Clock;
 use chronik_io::store::Store;
+use chronik_records::time::rfc3339;
 use chronik_remote::{
     ArchiveError, Backup, CatalogTopic, Choice, Damage, Folder, Manifest, OnDamage, PartitionPoint,
     Piece, Place, Reading,
@@ -18,10 +19,10 @@ use chronik_types::{ClusterId, Offset, Timestamp};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::damage::{self, DamagedObject};
-use super::hedged::hedged;
 use super::records::reads_ahead;
 use super::select::{has_opted_out, is_named};
 use super::source::{Moment, Source, covered, newest_points, places};
+use super::store::careful;
 use crate::throttle::Throttle;
 use crate::{Error, Observer};
 
@@ -95,7 +96,7 @@ pub async fn verify_backups(
         at: options.at,
         on_damage: OnDamage::Skip,
     };
-    let (store, throttle) = (&hedged(store, clock), |rate| {
+    let (store, throttle) = (&careful(store, clock), |rate| {
         Throttle::new(rate, clock.now())
     });
     let verifier = Verifier {
@@ -188,8 +189,9 @@ impl Verifier<'_> {
         let by_rate = usize::try_from(by_rate.max(1)).unwrap_or(usize::MAX);
         let sizes = jobs.iter().map(|(_, (_, point))| point.manifest.bytes());
         let (at_once, topics) = (PARTITIONS_AT_ONCE.min(by_rate), &topics);
-        let ahead = reads_ahead(sizes, at_once).min(by_rate / at_once);
+        let reads = reads_ahead(sizes.collect::<Vec<_>>().into_iter(), at_once);
         let checks = stream::iter(jobs).map(|(at, (place, point))| async move {
+            let ahead = reads(point.manifest.bytes()).min(by_rate / at_once);
             let checked = self.check_partition(backup, (&topics[at], place), point, ahead);
             checked.await.map(|checked| (at, checked))
         });
@@ -210,6 +212,19 @@ impl Verifier<'_> {
         topics: &[CatalogTopic],
         points: &[Vec<PartitionPoint>],
     ) {
+        let (cluster, absent) = (backup.archive.cluster(), some_of(backup.absent_nodes()));
+        if !absent.is_empty() {
+            let text = format!(
+                "the store has nothing of node {absent} of cluster {cluster}, so its partitions cannot be checked"
+            );
+            self.result.borrow_mut().errors.push(text);
+        }
+        if topics.is_empty() {
+            let written = rfc3339(backup.written.as_millis());
+            (self.observer).warning(&format!(
+                "the backup of cluster {cluster}, last written {written}, has no topics"
+            ));
+        }
         let (mut opted_out, mut unfinished) = (Vec::new(), Vec::new());
         let is_whole = |it: &PartitionPoint| {
             it.manifest.covered > Timestamp::default() || !it.damaged.is_empty()
@@ -227,10 +242,6 @@ impl Verifier<'_> {
                 "not backed up, because of chronik.remote.backup=false:",
             ),
             (some_of(unfinished), "the first backup has not finished:"),
-            (
-                some_of(backup.absent_nodes()),
-                "the store has nothing of node",
-            ),
         ] {
             if !names.is_empty() {
                 self.observer.warning(&format!("{text} {names}"));

@@ -1,10 +1,12 @@
 //! Refuses what has left the restore window, which moves on while the backed-up cluster runs.
 
-use chronik_records::time::rfc3339;
-use chronik_remote::CatalogTopic;
-use chronik_types::Timestamp;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::Restore;
+use chronik_records::time::rfc3339;
+use chronik_remote::{CatalogTopic, Cause};
+use chronik_types::{CollectBTree, Timestamp};
+
+use super::{PlannedTopic, Restore};
 use crate::Error;
 
 const SETTING: &str = "chronik.remote.restore.window.ms";
@@ -36,20 +38,40 @@ impl Restore<'_> {
         }
     }
 
-    /// After a failure, which a sweep may have caused.
-    pub(super) async fn warn_if_overtaken(&self) {
-        let time = self.backup.at.unwrap_or(self.backup.written);
-        if self
-            .backup
-            .archive
-            .horizon()
-            .await
-            .is_ok_and(|horizon| time < horizon)
-        {
-            self.observer.warning(&format!(
-                "the backup of {} has left the restore window meanwhile; delete the unfinished topics, and restore a later time or raise {SETTING}",
-                rfc3339(time.as_millis())
-            ));
+    /// After a failure or damage, which a sweep may have caused. Such a topic must not pass as restored.
+    pub(super) async fn fail_if_overtaken(
+        &self,
+        plan: &[&PlannedTopic],
+        failed: &mut BTreeMap<String, String>,
+    ) -> Result<(), Error> {
+        let damaged = self.damaged();
+        let hit = damaged.iter().filter(|it| it.error.cause == Cause::Missing);
+        let hit: BTreeSet<_> = hit
+            .filter_map(|it| Some(&it.partition.as_ref()?.0))
+            .collect_btree();
+        if hit.is_empty() && failed.is_empty() {
+            return Ok(());
         }
+        let horizon = match self.backup.archive.horizon().await {
+            Err(_) if hit.is_empty() => return Ok(()),
+            read => read?,
+        };
+        let time = self.backup.at.unwrap_or(self.backup.written);
+        let text = format!(
+            "the backup of {} has left the restore window meanwhile; delete the unfinished topics, and restore a later time or raise {SETTING}",
+            rfc3339(time.as_millis())
+        );
+        let overtaken = plan
+            .iter()
+            .filter(|it| time < horizon || it.original.is_expired(horizon));
+        if overtaken.clone().next().is_some() {
+            self.observer.warning(&text);
+        }
+        for topic in overtaken.filter(|it| hit.contains(&it.original.name)) {
+            failed
+                .entry(topic.name.clone())
+                .or_insert_with(|| text.clone());
+        }
+        Ok(())
     }
 }

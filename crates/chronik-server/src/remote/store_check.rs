@@ -43,6 +43,10 @@ async fn check(context: &Context) -> Result<(), ArchiveError> {
             .iter()
             .for_each(|led| led.lock().upload.forget_store());
     } else {
+        // With another key for SSE-C, this node's objects would be unreadable beside the others.
+        if let Some(id) = ids.least().filter(|_| known.is_none()) {
+            hedged(|| archive.read_id(id)).await?;
+        }
         // Tiered partitions stop at once.
         remote.facts.lock().store_ids = ids;
         tokio::time::sleep(context.settings.interval.min(SETTLE_MAX)).await;

@@ -160,10 +160,7 @@ impl BackupClients {
         };
         let (store, client) = (self.store.for_clients(), self.clients.connect().await);
         let source = Source {
-            at: at.map(|time| Moment {
-                time,
-                is_relative: false,
-            }),
+            at: at.map(|time| Moment { time, age: None }),
             ..Source::default()
         };
         let run = async {

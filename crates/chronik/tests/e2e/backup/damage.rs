@@ -2,12 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use chronik_client::{Assignor, Membership, MembershipOptions};
 use chronik_protocol::Codec;
 use chronik_types::TransactionVersion;
 use serde_json::{Value, json};
 
 use super::{Site, files, start_with_window};
-use crate::bench::connect;
+use crate::bench::{DEADLINE, connect};
 use crate::migrate::{commit, committed, read};
 use crate::node::{Node, data_dir};
 use crate::transactions::{Topic, producer};
@@ -131,7 +132,6 @@ async fn one_wrong_bit_in_a_large_chunk_costs_one_block() {
         .await
         .unwrap();
     wire::create_topic(&connection, "orders", &[]).await;
-    let client = connect(&site.source).await;
     site.source.run(
         "topic alter orders --config chronik.remote.backup=false",
         "",
@@ -143,7 +143,6 @@ async fn one_wrong_bit_in_a_large_chunk_costs_one_block() {
             0
         );
     }
-    drop(client);
     site.source
         .run("topic alter orders --config chronik.remote.backup=true", "");
     site.backed_up();
@@ -268,4 +267,65 @@ async fn a_lost_marker_neither_shows_aborted_records_nor_hides_committed_ones() 
     site.restore("orders --skip-damaged");
     site.target.run("produce orders", "new\n");
     assert_eq!(read(&site.target, "orders"), "4=committed 12=last 14=new");
+}
+
+#[test]
+fn a_manifest_that_is_lost_with_its_chunk_is_not_passed_off_as_complete() {
+    let site = site();
+    site.fill_slowly("orders", &["a"]);
+    let before = chronik_verify::content::now().as_millis();
+    site.source.run("produce orders", "b\n");
+    site.backed_up();
+    for folder in ["chunks", "manifests"] {
+        std::fs::remove_file(site.objects("orders", folder).pop().unwrap()).unwrap();
+    }
+    let restored = site.restore("orders --skip-damaged");
+    assert!(
+        restored["damaged"][0]["effect"]
+            .as_str()
+            .unwrap()
+            .ends_with("from 1 on are lost")
+    );
+    assert!(restored["topics"][0]["as_of_ms"].as_i64().unwrap() <= before);
+}
+
+#[test]
+fn a_copy_without_indexes_and_manifests_fails_the_check_and_its_chunks_return() {
+    let site = site();
+    site.fill_slowly("orders", &["a", "b"]);
+    let manifests = site.objects("orders", "manifests");
+    site.source.pause().unwrap();
+    for path in manifests.iter().chain(&files(&site.store, "/nodes/")) {
+        std::fs::remove_file(path).unwrap();
+    }
+    let errors = site.inspect("verify").json(1)["errors"].to_string();
+    assert!(errors.contains("nothing of node 1"), "{errors}");
+    site.restore("orders --skip-damaged");
+    assert_eq!(read(&site.target, "orders"), "0=a 1=b");
+}
+
+#[tokio::test]
+async fn a_restore_past_a_missing_manifest_resumes_after_the_source_has_replaced_it() {
+    let site = site();
+    site.fill_slowly("orders", &["a", "b"]);
+    commit(&connect(&site.source).await, "billing", 1).await;
+    site.backed_up();
+    std::fs::remove_file(site.objects("orders", "manifests").pop().unwrap()).unwrap();
+    // A member of the group stops the first run.
+    site.target.run("topic create other", "");
+    let target = connect(&site.target).await;
+    let options = MembershipOptions {
+        topics: vec!["other".to_owned()],
+        assignors: vec![Assignor::Range],
+        timeout: DEADLINE,
+    };
+    let mut member = Membership::new("billing", options);
+    let coordinator = member.connect(&target).await.unwrap();
+    member.join(&coordinator).await.unwrap();
+    site.fails("orders --skip-damaged", "cannot get their offsets");
+    member.leave(&coordinator).await.unwrap();
+    site.source.run("produce orders", "c\n");
+    site.backed_up();
+    site.restore("orders --skip-damaged");
+    assert!(read(&site.target, "orders").starts_with("0=a 1=b"));
 }

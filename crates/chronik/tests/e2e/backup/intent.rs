@@ -149,6 +149,13 @@ fn a_future_time_is_refused_and_since_leaves_out_the_history() {
         [read(&site.target, "orders"), read(&site.target, "state")],
         ["2=recent 3=new", "0=old"]
     );
+    for state in ["restored", "already restored"] {
+        assert_eq!(
+            site.restore("orders --as hour --since -1h")["topics"][0]["state"],
+            state
+        );
+    }
+    site.fails("orders --as hour --since -2h", "from another time");
     site.restore("orders --as history");
     assert_eq!(read(&site.target, "history"), "0=old 1=old 2=recent");
 }
@@ -189,4 +196,17 @@ fn a_restore_resumes_after_new_records_partitions_leaders_and_a_deletion_at_the_
         [read(&site.target, "orders"), read(&site.target, "relative")],
         ["0=a 0=a"; 2]
     );
+}
+
+#[test]
+fn records_that_are_trimmed_at_once_are_in_the_backup() {
+    let site = hourly();
+    site.fill("orders", "a\nb\n");
+    site.source.run("topic trim orders --all", "");
+    site.backed_up();
+    let manifest = files(&site.store, "/manifests/").pop().unwrap();
+    let name = manifest.file_name().unwrap().to_str().unwrap();
+    let trimmed: i64 = name.split('-').nth(2).unwrap().parse().unwrap();
+    site.restore(&format!("orders --at {}", trimmed - 1));
+    assert_eq!(read(&site.target, "orders"), "0=a 1=b");
 }

@@ -1,6 +1,7 @@
-//! A store that sends a read again if it takes much longer than the one before it.
+//! The store as a restore reads it: a slow read is sent again, and a missing object is confirmed.
 //!
-//! One request that hangs would otherwise hold up its partition, or the plan, until it fails.
+//! One request that hangs would otherwise hold up its partition, or the plan, until it fails. And a directory whose
+//! volume is unmounted would look like a backup that has lost every object.
 
 use std::io;
 use std::ops::Range;
@@ -20,17 +21,17 @@ const PATIENCE_MIN: Duration = Duration::from_secs(2);
 const PATIENCE_FACTOR: u32 = 4;
 
 #[derive(Clone, Debug)]
-struct Hedged {
+struct Careful {
     clock: Clock,
     store: Arc<dyn ObjectStore>,
     /// How long the last response has taken.
     last: Arc<Mutex<Duration>>,
 }
 
-pub(super) fn hedged(store: &Store, clock: &Clock) -> Store {
+pub(super) fn careful(store: &Store, clock: &Clock) -> Store {
     Store {
         url: store.url.clone(),
-        objects: Arc::new(Hedged {
+        objects: Arc::new(Careful {
             store: Arc::clone(&store.objects),
             clock: clock.clone(),
             last: Arc::default(),
@@ -38,7 +39,7 @@ pub(super) fn hedged(store: &Store, clock: &Clock) -> Store {
     }
 }
 
-impl Hedged {
+impl Careful {
     fn read<T: Send + 'static>(
         &self,
         request: impl Fn(&dyn ObjectStore) -> IoFuture<T> + Send + 'static,
@@ -66,10 +67,23 @@ impl Hedged {
     }
 }
 
-impl ObjectStore for Hedged {
+impl ObjectStore for Careful {
     fn get(&self, key: &str, range: Range<u64>) -> IoFuture<Bytes> {
-        let key = key.to_owned();
-        self.read(move |store| store.get(&key, range.clone()))
+        let (this, key) = (self.clone(), key.to_owned());
+        let cluster = key.split('/').next().unwrap_or_default().to_owned();
+        let get = move |store: &dyn ObjectStore| store.get(&key, range.clone());
+        Box::pin(async move {
+            match this.read(get.clone()).await {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                response => return response,
+            }
+            match this.list(&cluster).await?.is_empty() {
+                true => Err(io::Error::other(
+                    "the cluster's whole backup is gone; is the store still mounted?",
+                )),
+                false => this.read(get).await,
+            }
+        })
     }
 
     fn list(&self, prefix: &str) -> IoFuture<Vec<String>> {

@@ -1,0 +1,45 @@
+//! Gets a topic's last records into the backup before a command deletes them.
+
+use std::time::Duration;
+
+use chronik_client::Client;
+use clap::{Arg, ArgMatches};
+use tokio::time::timeout;
+
+use crate::load_test::{duration, option, value};
+use crate::output::note;
+
+/// A longer wait is explained.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+
+pub(super) fn wait_option() -> Arg {
+    let help = "With a backup, wait this long for the upload of the last records; 0s does not wait";
+    (option("backup-wait", "DURATION", help).default_value("30s")).value_parser(duration)
+}
+
+/// Returns whether there is a backup. One that fails must not keep an operator from freeing a disk, so that is a warning.
+pub(super) async fn await_upload(args: &ArgMatches, client: &Client, names: &[String]) -> bool {
+    let limit: Duration = value(args, "backup-wait");
+    if limit.is_zero() || !client.begin_backup_of(names).await {
+        return false;
+    }
+    let mut uploaded = client.await_backup_of(names, limit);
+    let result = match timeout(SILENCE_MAX, &mut uploaded).await {
+        Ok(result) => result,
+        Err(_) => {
+            note("waiting for the backup to get the last records; Ctrl-C deletes nothing");
+            uploaded.await
+        }
+    };
+    if let Err(reason) = result {
+        note(&format!(
+            "chronik: warning: the backup may lack the last records: {reason}"
+        ));
+    }
+    true
+}
+
+/// So that `chronik remote list` soon shows the topics as deleted. Otherwise the next round records that.
+pub(super) async fn record_deletion(client: &Client) {
+    let _ = timeout(SILENCE_MAX, client.begin_backup_round()).await;
+}
