@@ -15,7 +15,7 @@ use std::time::Duration;
 use chronik_io::fs::{Disk, OpenMode, RealDisk, read_up_to};
 use chronik_io::store::{Bucket, Cloud};
 use object_store::RetryConfig;
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 
@@ -119,54 +119,61 @@ fn in_home(access: &Access, path: &str) -> Option<PathBuf> {
     path.exists().then_some(path)
 }
 
-pub(crate) fn client(bucket: &Bucket, access: &Access) -> Result<Client, String> {
-    let retry = RetryConfig {
+fn retry() -> RetryConfig {
+    RetryConfig {
         max_retries: RETRIES_MAX,
         retry_timeout: RETRY_TIME_MAX,
         ..RetryConfig::default()
-    };
-    encryption::check(bucket.cloud, &Options::named(access, "AWS_"))?;
-    let mut options = match bucket.cloud {
-        Cloud::S3 => aws::options(access)?,
-        Cloud::Google => google(access)?,
-        Cloud::Azure => azure(access)?,
-    };
+    }
+}
+
+fn connector(options: &Options, access: &Access) -> Result<Connector, String> {
     options.check()?;
     let dialer = Dialer::new(options.get("aws_ca_bundle"), &access.variables)?;
-    let connector = Connector::new(dialer, access.allows_instance_credentials);
-    let mut s3 = AmazonS3Builder::new();
+    Ok(Connector::new(dialer, access.allows_instance_credentials))
+}
+
+/// The client of a bucket in S3, and the region if one is set.
+pub(crate) fn s3(name: &str, access: &Access) -> Result<(AmazonS3, Option<String>), String> {
+    let (mut options, mut builder) = (aws::options(access)?, AmazonS3Builder::new());
+    builder = builder.with_http_connector(connector(&options, access)?);
     if let Some(command) = options.0.remove(aws::PROCESS_OPTION) {
-        s3 = s3.with_credentials(Arc::new(Process::new(&command)?));
+        builder = builder.with_credentials(Arc::new(Process::new(&command)?));
     }
+    let region = options.get("aws_region").cloned();
+    let builder = (options.known()).fold(builder, |it, (key, value)| it.with_config(key, value));
+    let built = builder.with_bucket_name(name).with_retry(retry()).build();
+    Ok((built.map_err(|error| error.to_string())?, region))
+}
+
+pub(crate) fn client(bucket: &Bucket, access: &Access) -> Result<Client, String> {
+    encryption::check(bucket.cloud, &Options::named(access, "AWS_"))?;
     let built: object_store::Result<Client> = match bucket.cloud {
-        Cloud::S3 => (options
-            .known()
-            .fold(s3, |it, (key, value)| it.with_config(key, value)))
-        .with_bucket_name(&bucket.name)
-        .with_retry(retry)
-        .with_http_connector(connector)
-        .build()
-        .map(|client| Arc::new(client) as _),
-        Cloud::Google => (options
-            .known()
-            .fold(GoogleCloudStorageBuilder::new(), |it, (key, value)| {
-                it.with_config(key, value)
-            }))
-        .with_bucket_name(&bucket.name)
-        .with_retry(retry)
-        .with_http_connector(connector)
-        .build()
-        .map(|client| Arc::new(client) as _),
-        Cloud::Azure => (options
-            .known()
-            .fold(MicrosoftAzureBuilder::new(), |it, (key, value)| {
-                it.with_config(key, value)
-            }))
-        .with_container_name(&bucket.name)
-        .with_retry(retry)
-        .with_http_connector(connector)
-        .build()
-        .map(|client| Arc::new(client) as _),
+        Cloud::S3 => Ok(Arc::new(s3(&bucket.name, access)?.0)),
+        Cloud::Google => {
+            let options = google(access)?;
+            let builder =
+                GoogleCloudStorageBuilder::new().with_http_connector(connector(&options, access)?);
+            let builder =
+                (options.known()).fold(builder, |it, (key, value)| it.with_config(key, value));
+            let built = builder
+                .with_bucket_name(&bucket.name)
+                .with_retry(retry())
+                .build();
+            built.map(|client| Arc::new(client) as _)
+        }
+        Cloud::Azure => {
+            let options = azure(access)?;
+            let builder =
+                MicrosoftAzureBuilder::new().with_http_connector(connector(&options, access)?);
+            let builder =
+                (options.known()).fold(builder, |it, (key, value)| it.with_config(key, value));
+            let built = builder
+                .with_container_name(&bucket.name)
+                .with_retry(retry())
+                .build();
+            built.map(|client| Arc::new(client) as _)
+        }
     };
     built.map_err(|error| error.to_string())
 }

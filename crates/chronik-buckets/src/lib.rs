@@ -7,6 +7,7 @@ mod connector;
 mod credentials;
 mod dialer;
 mod errors;
+mod identity;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +25,8 @@ use object_store::path::Path;
 use object_store::{GetOptions, ObjectStoreExt};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
+
+pub use self::identity::{AwsIdentity, AwsKeys};
 
 /// Where the endpoint and the credentials of a bucket come from.
 #[derive(Clone, Default)]

@@ -6,6 +6,7 @@
 
 pub(crate) mod advice;
 mod client_properties;
+mod msk;
 mod oauth;
 pub(crate) mod profiles;
 pub(crate) mod registry;

@@ -15,10 +15,11 @@ mod verify;
 use std::collections::BTreeSet;
 
 use chronik_client::{Client, ClientError, ClientOptions};
-use chronik_import::{Error, Migration, Pattern, QuietOptions, Selection};
+use chronik_import::{Error, Finding, Migration, Pattern, QuietOptions, Selection};
 use chronik_settings::quota_value;
 use chronik_types::CollectBTree;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, ValueHint, value_parser};
+use serde_json::{Value, json};
 
 pub(crate) use self::console::Console;
 use crate::connection::Target;
@@ -46,15 +47,17 @@ pub(crate) fn command() -> Command {
 fn with_source_and_topics(command: Command, needs_topics: bool) -> Command {
     let command = command
         .args([
-            Arg::new("TOPIC").num_args(1..).help("Topic names"),
+            Arg::new("TOPIC")
+                .num_args(1..)
+                .value_delimiter(',')
+                .help("Topic names"),
             flag(
                 "all",
-                "All topics of the source, except those of its brokers",
+                "All topics of the source, except those of its brokers and of its vendor",
             ),
             option("match", "REGEX", "The topics whose whole name matches")
                 .value_parser(Pattern::parse),
-            option("exclude", "TOPIC", "Leave out this topic; repeatable")
-                .action(ArgAction::Append),
+            exclude_option(),
             option("from", "HOST:PORT,...", "Brokers of the source cluster"),
             option(
                 "source-config",
@@ -70,6 +73,20 @@ fn with_source_and_topics(command: Command, needs_topics: bool) -> Command {
                 .required(needs_topics),
         );
     cluster::with_json_and_bootstrap(command)
+}
+
+pub(crate) fn exclude_option() -> Arg {
+    let help =
+        "Leave out these topics: names or regular expressions, separated by commas; repeatable";
+    let check = |text: &str| Selection::default().exclude(text).map(|()| text.to_owned());
+    (option("exclude", "TOPIC", help).action(ArgAction::Append)).value_parser(check)
+}
+
+fn findings_json(findings: &[Finding]) -> Value {
+    let findings = findings.iter().map(|it| {
+        json!({ "kind": it.kind, "blocker": it.is_blocker, "text": it.text, "names": it.names })
+    });
+    findings.collect()
 }
 
 fn replicas_option() -> Arg {
@@ -121,12 +138,6 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         let target = cluster::connect_to(&target, ClientOptions::default()).await?;
         let console = Console::new(args);
         let migration = Migration::new(connect_source(&source).await?, target, &console);
-        if name != "back" {
-            let warned = migration
-                .warn_of_hidden(&selection(args), name != "promote")
-                .await;
-            warned.map_err(explain)?;
-        }
         match name {
             "copy" => Box::pin(copy::run(args, &migration, &console)).await,
             "verify" => Box::pin(verify::run(args, &migration, &console)).await,
@@ -170,10 +181,16 @@ pub(crate) fn selection(args: &ArgMatches) -> Selection {
     let names = |id| -> Option<BTreeSet<String>> {
         Some(args.get_many::<String>(id)?.cloned().collect_btree())
     };
-    Selection {
+    let mut selection = Selection {
         names: names("TOPIC"),
         // A restore has no such option.
         pattern: args.try_get_one("match").ok().flatten().cloned(),
-        excluded: names("exclude").unwrap_or_default(),
+        ..Selection::default()
+    };
+    for text in names("exclude").unwrap_or_default() {
+        selection
+            .exclude(&text)
+            .expect("clap has checked the value");
     }
+    selection
 }

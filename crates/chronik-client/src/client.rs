@@ -13,6 +13,7 @@ pub(crate) mod coordinator;
 mod flush_backup;
 mod group_states;
 mod groups;
+mod imported_transactions;
 mod log;
 mod offset_reset;
 mod open_transactions;
@@ -53,6 +54,7 @@ pub use configs::{ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
 pub(crate) use coordinator::CoordinatorKey;
 pub use group_states::GroupStates;
 pub use groups::{DescribedGroup, GroupEvent, GroupMember, GroupOffsets, ListedGroup};
+pub use imported_transactions::EndedTransaction;
 pub use log::{
     CompactionProgress, CompactionState, ListedOffset, NextDeletion, OffsetSpec, PartitionStorage,
 };

@@ -29,8 +29,8 @@ pub use client::{
     AclBinding, DelegationToken, QuotaEntity, QuotaLimits, ScramCredentials, StoredCredential,
 };
 pub use client::{
-    ActiveProducer, DescribedTransaction, HangingReason, ListedTransaction, OpenTransaction,
-    OpenTransactions, TransactionFilter,
+    ActiveProducer, DescribedTransaction, EndedTransaction, HangingReason, ListedTransaction,
+    OpenTransaction, OpenTransactions, TransactionFilter,
 };
 pub use client::{
     Client, ClientOptions, CompactionProgress, CompactionState, ConfigChange, ConfigEntry,
@@ -58,7 +58,7 @@ pub use producer::{
     partition_for_key,
 };
 pub use security::{
-    Sasl, ScramMechanism, Secret, Security, SecurityError, TokenError, TokenSource,
+    HostSigner, Sasl, ScramMechanism, Secret, Security, SecurityError, TokenError, TokenSource,
 };
 pub use share::{Acquire, ShareConsumer};
 pub use transactional::{

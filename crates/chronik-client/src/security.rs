@@ -72,6 +72,17 @@ pub enum Sasl {
         /// Supplies the access token of each login and re-authentication.
         tokens: Arc<dyn TokenSource>,
     },
+    /// `AWS_MSK_IAM`, the mechanism of Amazon MSK.
+    AwsMskIam {
+        /// Supplies the only message of each login.
+        signer: Arc<dyn HostSigner>,
+    },
+}
+
+/// Signs a login for one broker.
+pub trait HostSigner: fmt::Debug + Send + Sync {
+    /// The message for a login that begins now.
+    fn sign<'a>(&'a self, host: &'a str) -> BoxFuture<'a, Result<Secret, TokenError>>;
 }
 
 impl Sasl {
@@ -81,6 +92,7 @@ impl Sasl {
             Self::Plain { .. } => "PLAIN",
             Self::Scram { mechanism, .. } => mechanism.name(),
             Self::OAuthBearer { .. } => "OAUTHBEARER",
+            Self::AwsMskIam { .. } => "AWS_MSK_IAM",
         }
     }
 
@@ -88,7 +100,7 @@ impl Sasl {
     pub fn user(&self) -> Option<&str> {
         match self {
             Self::Plain { user, .. } | Self::Scram { user, .. } => Some(user),
-            Self::OAuthBearer { .. } => None,
+            Self::OAuthBearer { .. } | Self::AwsMskIam { .. } => None,
         }
     }
 }

@@ -74,8 +74,12 @@ const MAX: &str = "9223372036854775807";
 pub const TOPIC_CONFIGS: &[TopicConfig] = &[
     row("chronik.durability", Text, "quorum-fsync", OneOf("quorum-fsync|quorum-memory"), "",
         "Durability of acknowledged writes: quorum-fsync (synced to disk) or quorum-memory (in the page cache, as in Kafka). Defaults to the cluster's value."),
+    row(topic_import::LEADER_EPOCH, Int, "0", between(0.0, 2e9), "",
+        "The first leader epoch of an importing topic's partitions, which lies above those of its source. The promotion removes it."),
     row(topic_import::PROMOTED, Text, "", Any, "",
         "Where a topic was imported from, and its end offsets when chronik migrate promote opened it for writes. Listed only for a client that names it."),
+    row(topic_import::SETTINGS, Text, "", Any, "",
+        "The source's own settings when chronik migrate last copied them to an importing topic. The promotion removes it."),
     row(topic_import::SOURCE, Text, "", Any, "",
         "The topic that chronik migrate copy or chronik remote restore is importing. Until the promotion the topic refuses writes, and only the source's log start deletes records. Listed only where it is set."),
     row(crate::registry_topic::OWNED, Boolean, "false", Any, "",
@@ -205,10 +209,10 @@ impl TopicConfig {
             crate::backup::ENABLED,
             crate::registry_topic::OWNED,
             tiering::STORE,
-            topic_import::SOURCE,
-            topic_import::PROMOTED,
         ];
-        !own.contains(&self.name) && !schemas::NAMES.contains(&self.name)
+        !own.contains(&self.name)
+            && !topic_import::NAMES.contains(&self.name)
+            && !schemas::NAMES.contains(&self.name)
     }
 
     /// Whether it does something here.

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_types::{ErrorCode, TopicName};
+use chronik_types::{ErrorCode, LeaderEpoch, TopicName};
 
 use crate::image::{Capability, MetadataImage};
 use crate::record::ConfigResource;
@@ -19,6 +19,13 @@ use crate::response::{ApiError, ItemResult};
 pub const SOURCE: &str = "chronik.import.source";
 /// The topic configuration that holds a [`Promotion`]. It is listed only for a client that names it.
 pub const PROMOTED: &str = "chronik.import.promoted";
+/// The first leader epoch of an importing topic. Clients would take its metadata for stale if they have a greater one.
+pub const LEADER_EPOCH: &str = "chronik.import.leader.epoch";
+/// The source's settings as they were last copied, for the command that copies their changes.
+pub const SETTINGS: &str = "chronik.import.settings";
+/// All four. They are state, and are never copied to another topic.
+pub const NAMES: [&str; 4] = [SOURCE, PROMOTED, LEADER_EPOCH, SETTINGS];
+const WHILE_IMPORTING: [&str; 2] = [LEADER_EPOCH, SETTINGS];
 
 /// What DescribeConfigs can return as one value.
 const VALUE_BYTES_MAX: usize = 32_767;
@@ -65,6 +72,48 @@ impl MetadataImage {
     pub fn is_importing(&self, topic: &TopicName) -> bool {
         (self.config(&ConfigResource::Topic(topic.clone()), SOURCE)).is_some()
     }
+
+    /// Which records of a topic are from another cluster; `None` if it was never imported.
+    #[must_use]
+    pub fn imported(&self, topic: &TopicName) -> Option<Imported> {
+        let promoted = self.config(&ConfigResource::Topic(topic.clone()), PROMOTED);
+        match promoted.and_then(Promotion::parse) {
+            Some(promotion) => Some(Imported(promotion.ends)),
+            None => self.is_importing(topic).then_some(Imported(None)),
+        }
+    }
+}
+
+/// The records that a topic has from another cluster, where they had other leader epochs.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Imported(Option<Vec<i64>>);
+
+impl Imported {
+    /// The offset after them. Where that was not recorded, all records count.
+    #[must_use]
+    pub fn end(&self, partition: i32, high_watermark: i64) -> i64 {
+        let recorded = |ends: &Vec<i64>| Some(*ends.get(usize::try_from(partition).ok()?)?);
+        let end = (self.0.as_ref()).map(|ends| recorded(ends).unwrap_or(0));
+        end.unwrap_or(high_watermark).min(high_watermark)
+    }
+}
+
+/// The leader epoch of new partitions, for a value of [`LEADER_EPOCH`].
+pub(crate) fn first_epoch(value: Option<&str>) -> LeaderEpoch {
+    LeaderEpoch::new(value.and_then(|it| it.trim().parse().ok()).unwrap_or(0))
+}
+
+fn check_state(image: &MetadataImage, configs: &Configs) -> ItemResult<()> {
+    match WHILE_IMPORTING
+        .into_iter()
+        .find(|name| configs.contains_key(*name))
+    {
+        Some(name) if !configs.contains_key(SOURCE) => {
+            invalid(format!("Only a topic that is being imported has {name}."))
+        }
+        Some(_) => image.check_level(Capability::CutOver),
+        None => Ok(()),
+    }
 }
 
 fn invalid(text: String) -> ItemResult<()> {
@@ -80,6 +129,7 @@ pub(crate) fn check_creation(
     if configs.contains_key(PROMOTED) {
         return invalid(format!("Only `chronik migrate promote` sets {PROMOTED}."));
     }
+    check_state(image, configs)?;
     let Some(source) = configs.get(SOURCE) else {
         return Ok(());
     };
@@ -95,14 +145,15 @@ pub(crate) fn check_creation(
     Ok(())
 }
 
-/// Checks a change of a topic's configurations. One that replaces them all keeps the two of an import.
+/// Checks a change of a topic's configurations. One that replaces them all keeps those of an import.
 pub(crate) fn check_change(
+    image: &MetadataImage,
     before: &Configs,
     after: &mut Configs,
     replaces: bool,
 ) -> ItemResult<()> {
     for (name, value) in before {
-        if replaces && [SOURCE, PROMOTED].contains(&name.as_str()) {
+        if replaces && NAMES.contains(&name.as_str()) {
             after.entry(name.clone()).or_insert_with(|| value.clone());
         }
     }
@@ -113,11 +164,14 @@ pub(crate) fn check_change(
     };
     let is_kept = promotion.is_none() || promotion == before.get(PROMOTED);
     let refusal = match (before.get(SOURCE), after.get(SOURCE)) {
-        (Some(source), None) if is_promotion(source) => return Ok(()),
+        (Some(source), None) if is_promotion(source) => {
+            after.retain(|name, _| !WHILE_IMPORTING.contains(&name.as_str()));
+            return Ok(());
+        }
         (Some(_), Some(_)) if registry_topic::is_owned(after) => {
             "The topic is being imported: run `chronik migrate promote` before the schema registry gets it.".to_owned()
         }
-        (old, new) if old == new && is_kept => return Ok(()),
+        (old, new) if old == new && is_kept => return check_state(image, after),
         (None, Some(_)) => format!("{SOURCE} can be set only when a topic is created."),
         _ => format!("Only `chronik migrate promote` changes {SOURCE} and {PROMOTED}."),
     };

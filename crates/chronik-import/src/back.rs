@@ -124,7 +124,13 @@ impl Migration<'_> {
             .all_topics()
             .await
             .map_err(Error::Target)?;
-        let mut names: BTreeSet<_> = selection.among(&existing).into_iter().collect_btree();
+        let mut names: BTreeSet<_> = selection
+            .among_copies(&existing)
+            .into_iter()
+            .collect_btree();
+        for finding in selection.findings(existing.keys().chain(originals.keys())) {
+            self.observer.warning(&finding.to_string());
+        }
         names.extend(selection.named().cloned());
         let survey = (self
             .target

@@ -9,6 +9,7 @@
 //! the end that it expects, so a repeated or overtaken one changes nothing. A leader of the target that
 //! hangs holds up its lanes until their requests time out.
 
+mod check;
 mod cursor;
 mod locate;
 mod progress;
@@ -28,6 +29,7 @@ use crate::endpoint::{Fault, Partition, Results, Route, Side};
 use crate::requests::{self, FetchLimits, Import, Imported};
 use crate::throttle::Throttle;
 use crate::{Migration, TopicCopy};
+pub(crate) use check::can_continue;
 use cursor::{Cursor, Fetched, Step};
 use locate::{Located, locate};
 use progress::Meter;
@@ -52,13 +54,18 @@ const MISSING_PATIENCE: Duration = Duration::from_secs(10);
 /// could pass while the partition waits for its turn.
 const PATIENCE: Duration = Duration::from_secs(60);
 const FAULTS_MIN: u32 = 5;
+/// A missing right or a failed login ends a copy after this long, unless it waits for rights without a limit.
+const REFUSAL_PATIENCE: Duration = Duration::from_secs(10);
+/// Each attempt is a line in the other cluster's audit log.
+const REFUSAL_WAITS: std::ops::RangeInclusive<Duration> =
+    Duration::from_millis(500)..=Duration::from_secs(30);
 
 /// When a copy ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Until {
     /// Once it has what the source had at the start.
     CaughtUp,
-    /// Once all topics are promoted. Transient faults are retried without a limit.
+    /// Once all topics are promoted. Faults that can pass are retried without a limit.
     Promoted,
 }
 
@@ -83,6 +90,8 @@ pub(crate) enum Change {
     Add(Vec<Partition>),
     /// The partitions of the target's topic with this id.
     Remove(TopicId),
+    /// The source has the originals of these copies, also of those that have stopped because it did not know them.
+    Resume(BTreeSet<TopicId>),
 }
 
 /// The changes that a copy has not taken yet.
@@ -108,6 +117,7 @@ struct Slot {
     goal: Option<i64>,
     trouble: Option<Trouble>,
     missing_since: Option<Instant>,
+    refused_since: Option<Instant>,
     probe_at: Instant,
     /// What was fetched of it, for estimating the rest.
     bytes: u64,
@@ -131,6 +141,7 @@ impl Slot {
             goal: None,
             trouble: None,
             missing_since: None,
+            refused_since: None,
             probe_at: now + PROBE_INTERVAL,
             bytes: 0,
             offsets: 0,
@@ -264,6 +275,16 @@ impl<'a> Copier<'a> {
             match change {
                 Change::Add(partitions) => {
                     (self.slots).extend(partitions.into_iter().map(|it| Slot::new(it, now)));
+                }
+                Change::Resume(ids) => {
+                    let is_missed = |slot: &&mut Slot| {
+                        matches!(slot.state, State::Stopped(_)) && slot.missing_since.is_some()
+                    };
+                    let slots = self.slots.iter_mut().filter(is_missed);
+                    for slot in slots.filter(|slot| ids.contains(&slot.partition.topic.target_id)) {
+                        slot.missing_since = None;
+                        slot.leave(State::Waiting(now));
+                    }
                 }
                 Change::Remove(id) => {
                     let slots = self.slots.iter_mut();
@@ -451,7 +472,7 @@ impl<'a> Copier<'a> {
             slot.bytes += import.batches.len() as u64;
             slot.offsets += slot.cursor.sent_end.abs_diff(from);
         } else if slot.cursor.lag() == 0 {
-            slot.trouble = None;
+            (slot.trouble, slot.refused_since) = (None, None);
         }
         let is_due = slot.partition.id.get() == 0 && slot.probe_at <= now;
         let probe = is_due.then(|| {
@@ -528,7 +549,7 @@ impl<'a> Copier<'a> {
                 _ if slot.generation != generation => {}
                 Ok(imported) if imported.end == end => {
                     slot.cursor.on_imported(imported);
-                    slot.trouble = None;
+                    (slot.trouble, slot.refused_since) = (None, None);
                     self.check_caught_up(index);
                 }
                 Ok(_) => {
@@ -562,30 +583,44 @@ impl<'a> Copier<'a> {
         let is_deleted = (slot.missing_since).is_some_and(|it| now.since(it) >= MISSING_PATIENCE);
         let gives_up =
             self.until == Until::CaughtUp && now.since(since) >= PATIENCE && count >= FAULTS_MIN;
-        match fault {
-            Fault::Promoted => drop(self.promoted.insert(slot.partition.topic.target_id)),
+        let is_refusal = matches!(fault, Fault::Refused(_) | Fault::Login(_));
+        slot.refused_since = is_refusal.then(|| slot.refused_since.unwrap_or(now));
+        let refused_for = now.since(slot.refused_since.unwrap_or(now));
+        let is_patient = refused_for < REFUSAL_PATIENCE;
+        let refusal_wait = (refused_for / 2).clamp(*REFUSAL_WAITS.start(), *REFUSAL_WAITS.end());
+        let (cause, wait) = match fault {
+            Fault::Promoted => return self.promoted.extend([slot.partition.topic.target_id]),
+            Fault::Refused(text) if is_patient || self.until == Until::Promoted => {
+                (text, refusal_wait)
+            }
+            Fault::Login(text) if is_patient => (text, refusal_wait),
             // The command ends, so that a supervisor can start it with the new secret.
             Fault::Login(text) => {
                 for slot in self.slots.iter_mut().filter(|slot| !slot.is_finished()) {
+                    slot.missing_since = None;
                     slot.leave(State::Stopped(text.clone()));
                 }
+                return;
             }
             Fault::Transient(text) | Fault::Missing(text) if !is_deleted && !gives_up => {
-                let wait = (now.since(since) / 4).clamp(TICK, RETRY_WAIT_MAX);
-                slot.trouble = Some(Trouble {
-                    since,
-                    count,
-                    last: now,
-                    cause: text,
-                });
-                slot.leave(State::Waiting(now + wait));
+                (text, (now.since(since) / 4).clamp(TICK, RETRY_WAIT_MAX))
             }
-            Fault::Transient(text) | Fault::Missing(text) | Fault::Permanent(text) => {
+            Fault::Transient(text)
+            | Fault::Missing(text)
+            | Fault::Refused(text)
+            | Fault::Permanent(text) => {
                 let warning = format!("{} has stopped: {text}", slot.partition);
                 self.migration.observer.warning(&warning);
-                slot.leave(State::Stopped(text));
+                return slot.leave(State::Stopped(text));
             }
-        }
+        };
+        slot.trouble = Some(Trouble {
+            since,
+            count,
+            last: now,
+            cause,
+        });
+        slot.leave(State::Waiting(now + wait));
     }
 
     /// One partition that refuses imports speaks for its topic.

@@ -74,6 +74,8 @@ pub(crate) enum Fault {
     Transient(String),
     /// The topic is unknown: deleted, or a node has not heard of it yet.
     Missing(String),
+    /// It passes only if somebody acts, as with a missing right.
+    Refused(String),
     Permanent(String),
     /// TLS or the login has failed, which no partition will get past once its connection ends.
     Login(String),
@@ -97,6 +99,13 @@ impl Fault {
                 ..
             } => Self::Transient(text),
             _ if error.is_retriable() => Self::Transient(text),
+            ClientError::Refused {
+                code: ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed,
+                ..
+            }
+            | ClientError::Malformed { .. } => Self::Refused(text),
+            // Other servers have errors of their own, such as for a quota.
+            ClientError::Refused { .. } if side == Side::Source => Self::Refused(text),
             _ => Self::Permanent(text),
         }
     }
@@ -107,6 +116,7 @@ impl fmt::Display for Fault {
         match self {
             Self::Transient(text)
             | Self::Missing(text)
+            | Self::Refused(text)
             | Self::Permanent(text)
             | Self::Login(text) => f.write_str(text),
             Self::Promoted => f.write_str("the topic has been promoted"),

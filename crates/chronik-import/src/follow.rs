@@ -1,10 +1,11 @@
 //! A whole copy: the records, and beside them the source's new topics, settings, groups, ACLs and quotas.
 //!
-//! Keeps: ACLs exist before the topics that are created after them, and nothing is deleted at the target.
+//! Keeps: ACLs exist before the topics that are created after them, and no topic, ACL or quota is deleted at the target.
 //! The parts run one after the other, so a slow one delays the others. None of them delays the records.
 
 mod offsets;
 mod security;
+mod settings;
 mod topics;
 
 use std::collections::BTreeSet;

@@ -32,13 +32,30 @@ pub(crate) fn has_members(group: &ListedGroup) -> bool {
     !matches!(group.state.as_str(), "Empty" | "Dead")
 }
 
+/// Before Kafka 2.6 the list of groups has no states.
+async fn add_states(client: &Client, listed: &mut [ListedGroup]) -> Result<(), ClientError> {
+    let unknown = listed
+        .iter()
+        .enumerate()
+        .filter(|(_, it)| it.state.is_empty());
+    let unknown: Vec<_> = unknown.map(|(at, it)| (at, it.group.clone())).collect();
+    let describe = |client: Client, (at, name): (usize, String)| async move {
+        Ok((at, client.describe_group(&name).await?.state))
+    };
+    for (at, state) in for_each(client, unknown.into_iter(), describe).await? {
+        listed[at].state = state;
+    }
+    Ok(())
+}
+
 impl Groups {
     /// Fails with a retriable error while a transaction holds offsets of these topics.
     pub(crate) async fn read(
         client: &Client,
         topics: &BTreeSet<&str>,
     ) -> Result<Self, ClientError> {
-        let (listed, mut groups) = (client.list_groups().await?, Self::default());
+        let (mut listed, mut groups) = (client.list_groups().await?, Self::default());
+        add_states(client, &mut listed).await?;
         for group in &listed {
             let name = || group.group.clone();
             groups.with_members.extend(has_members(group).then(name));

@@ -7,10 +7,14 @@
 //! interrupted and run again. Absent from a migration: users, whose passwords no request returns.
 
 mod back;
+mod brokers;
+mod comparison;
 mod copy;
 mod endpoint;
+mod finding;
 mod follow;
 mod groups;
+mod hidden;
 mod plan;
 mod promote;
 mod quiet;
@@ -23,8 +27,11 @@ mod standby;
 mod target;
 mod throttle;
 mod topics;
+mod transactions;
 mod verify;
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fmt;
 
 use chronik_client::{Client, ClientError};
@@ -33,8 +40,9 @@ pub use back::Returned;
 use copy::Copier;
 pub use copy::{CopyProgress, CopyReport, Until};
 use endpoint::{Endpoint, Side};
+pub use finding::Finding;
 pub use follow::{CopyOptions, CopyRun, Followed};
-pub use plan::{Finding, MovePlan, PlanOptions, TopicPlan, plan};
+pub use plan::{MovePlan, PlanOptions, TopicPlan, plan};
 pub use promote::{PromoteOptions, Promoted};
 pub use quiet::QuietOptions;
 pub use restore::{
@@ -43,7 +51,7 @@ pub use restore::{
     acl_binding, deleted_topics, list_backups, verify_backups,
 };
 pub use selection::{Pattern, Selection};
-pub use standby::{Forced, ForcedTopic, Standby, TopicState, TopicStatus};
+pub use standby::{Forced, ForcedTopic, Stalest, Standby, Status, TopicState, TopicStatus};
 pub use topics::{IfAbsent, TopicCopy};
 pub use verify::{Difference, TopicVerdict};
 
@@ -52,6 +60,8 @@ pub struct Migration<'a> {
     source: Endpoint,
     target: Endpoint,
     observer: &'a dyn Observer,
+    /// The warnings that a later step may find again.
+    warned: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Migration<'a> {
@@ -61,6 +71,13 @@ impl<'a> Migration<'a> {
             source: Endpoint::new(source, Side::Source),
             target: Endpoint::new(target, Side::Target),
             observer,
+            warned: RefCell::default(),
+        }
+    }
+
+    fn warn_once(&self, text: String) {
+        if self.warned.borrow_mut().insert(text.clone()) {
+            self.observer.warning(&text);
         }
     }
 }

@@ -14,17 +14,20 @@ use chronik_controller::registry_topic;
 use chronik_controller::registry_topic::is_true;
 use chronik_controller::tiering;
 use chronik_protocol::{BatchError, BatchIter};
+use chronik_types::CollectBTree;
 use chronik_types::IsolationLevel::ReadUncommitted;
-use chronik_types::{CollectBTree, PartitionId};
+use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::endpoint::{Endpoint, Fault, Partition, Results, Route, Side};
 use crate::requests::{self, FetchLimits};
 use crate::target::{in_requests, new_topics};
 use crate::topics::{Defaults, Survey, count, replication_factor};
-use crate::{Error, Selection, TopicCopy};
+use crate::{Error, Finding, Selection, TopicCopy, brokers};
 
 /// The copies should leave this share of the target's free space, in percent.
 const SPARE_PERCENT: u64 = 20;
+/// At each broker.
+const FORMAT_READS_AT_ONCE: usize = 32;
 
 /// The options of the copy that is planned.
 #[derive(Clone, Copy, Debug)]
@@ -33,19 +36,6 @@ pub struct PlanOptions {
     pub replication_factor: Option<i16>,
     /// Bytes per second, for the time.
     pub rate: u64,
-}
-
-/// Something that the operator should know before the move.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Finding {
-    /// What it is about: `topics`, `settings`, `disk`, `rights`, `users` or `features`.
-    pub kind: &'static str,
-    /// Whether the move cannot succeed until it is mended.
-    pub is_blocker: bool,
-    /// A sentence that the names complete.
-    pub text: String,
-    /// The topics, users or groups that it applies to; may be empty.
-    pub names: Vec<String>,
 }
 
 /// One topic of the source.
@@ -156,7 +146,9 @@ impl Planner {
         if let Some(target) = &self.target {
             target.check_target(&cluster).await?;
         }
-        let usable = self.check_rights(selection, &names).await?;
+        self.findings
+            .extend(self.source.check_selection(selection, &originals).await?);
+        let usable = self.check_rights(&names).await?;
         let survey = match &self.target {
             Some(target) => target.survey(&cluster, &usable, &originals).await?,
             None => Survey {
@@ -168,7 +160,10 @@ impl Planner {
             .check_creation((&cluster, &originals), &survey, options)
             .await?;
         self.check_formats(&usable, &originals).await;
+        self.check_hanging(&usable).await;
         self.check_features(&names).await;
+        let settings = brokers::findings(&self.source, self.target.as_ref()).await;
+        self.findings.extend(settings);
         Ok(self
             .sizes(&names, &originals, (&survey, &replicas), options)
             .await)
@@ -193,6 +188,7 @@ impl Planner {
             brokers: i16::MAX,
             configs: BTreeMap::new(),
             can_tier: false,
+            keeps_state: false,
         };
         if let Some((target, name)) = self.target.as_ref().zip(survey.absent.first())
             // A refusal is reported below, with each topic.
@@ -250,13 +246,54 @@ impl Planner {
         Ok(replicas.collect_btree())
     }
 
-    /// Reads the oldest batch of each topic's first partition.
-    async fn check_formats(&mut self, names: &[String], originals: &BTreeMap<String, Topic>) {
-        let first_partition = |name: &String| Partition {
-            topic: Arc::new(TopicCopy::of_source(name, &originals[name])),
-            id: PartitionId::new(0),
+    /// A promotion would wait for such a transaction for ever.
+    async fn check_hanging(&mut self, names: &[String]) {
+        let is_selected = |topic: &String| names.binary_search(topic).is_ok();
+        let found = match self.source.client.open_transactions(None).await {
+            Ok(found) => found,
+            Err(error) => {
+                return self.add(
+                    "topics",
+                    false,
+                    format!("hanging transactions were not looked for ({error})"),
+                    Vec::new(),
+                );
+            }
         };
-        let partitions: Vec<_> = names.iter().map(first_partition).collect();
+        let hanging = found
+            .open
+            .iter()
+            .filter(|it| it.hanging.is_some() && is_selected(&it.topic));
+        let hanging = hanging.map(|it| {
+            format!(
+                "--topic {} --partition {} --start-offset {}",
+                it.topic, it.partition, it.start_offset
+            )
+        });
+        self.block("topics", "a hanging transaction would keep the promotion waiting; end each with `kafka-transactions.sh abort`", hanging.collect());
+        let unchecked = found
+            .unchecked
+            .iter()
+            .filter(|(topic, _)| is_selected(topic));
+        let text = format!(
+            "hanging transactions were not looked for ({})",
+            found.unchecked_reason.unwrap_or_default()
+        );
+        self.note(
+            "topics",
+            &text,
+            unchecked
+                .map(|(topic, id)| format!("{topic}-{id}"))
+                .collect(),
+        );
+    }
+
+    /// Reads the oldest batch of each partition.
+    async fn check_formats(&mut self, names: &[String], originals: &BTreeMap<String, Topic>) {
+        let topics = names
+            .iter()
+            .map(|name| Arc::new(TopicCopy::of_source(name, &originals[name])));
+        let partitions = Partition::all_of(&topics.collect::<Vec<_>>());
         let routes = self.source.routes(&partitions).await;
         let starts = self
             .source
@@ -271,7 +308,7 @@ impl Planner {
             .ask_leaders(asked.collect(), have_old_format)
             .await;
         let (mut old, mut unread) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
-        for (name, result) in names.iter().zip(results) {
+        for (name, result) in partitions.iter().map(|it| &it.topic.name).zip(results) {
             match result {
                 Ok(is_old) => old.extend(is_old.then(|| name.clone())),
                 Err(fault) => unread
@@ -280,6 +317,8 @@ impl Planner {
                     .push(name.clone()),
             }
         }
+        old.dedup();
+        unread.values_mut().for_each(Vec::dedup);
         self.block("topics", "has message format 0 or 1, from before Kafka 0.11; wait for retention, or pass --exclude and use MirrorMaker 2", old);
         for (fault, names) in unread {
             self.note("topics", &format!("could not be read ({fault})"), names);
@@ -360,9 +399,9 @@ async fn have_old_format(
         wait: Duration::ZERO,
         isolation: ReadUncommitted,
     };
-    let mut results = Vec::new();
-    for wanted in wanted {
-        let data = requests::fetch(&connection, &[wanted], limits)
+    let connection = &connection;
+    let reads = stream::iter(wanted).map(|wanted| async move {
+        let data = requests::fetch(connection, &[wanted], limits)
             .await?
             .swap_remove(0);
         let is_old = data.map(|data| {
@@ -372,7 +411,7 @@ async fn have_old_format(
                 Some(Err(BatchError::OldMagic(_)))
             )
         });
-        results.push(is_old.map_err(|error| Fault::of(Side::Source, &error)));
-    }
-    Ok(results)
+        Ok(is_old.map_err(|error| Fault::of(Side::Source, &error)))
+    });
+    reads.buffered(FORMAT_READS_AT_ONCE).try_collect().await
 }

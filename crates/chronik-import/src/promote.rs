@@ -1,7 +1,7 @@
 //! Ends a copy, and opens its topics for writes.
 //!
 //! ```text
-//! observe the source ─► copy ─► verify ─► observe again ─► offsets ─► promote ─► leaders ─► check
+//! observe the source ─► copy ─► verify ─► observe again ─► offsets ─► ids ─► promote ─► compare
 //!          ▲────────────── it has changed ──────┘
 //! ```
 //! Keeps: group offsets are written only before a topic's promotion, so a second run rewinds no group.
@@ -12,10 +12,11 @@ use std::sync::Arc;
 use chronik_client::health::some_of;
 use chronik_variants::BrokenVariant;
 
+use crate::comparison::{Scope, compare};
 use crate::endpoint::{Bounds, Partition};
 use crate::groups::Groups;
-use crate::quiet::{Pending, QuietOptions, Wait, committing};
-use crate::{Copier, Error, IfAbsent, Migration, Selection, TopicCopy, Until};
+use crate::quiet::{Pending, QuietOptions, Wait};
+use crate::{Copier, Error, Finding, IfAbsent, Migration, Selection, TopicCopy, Until};
 
 /// How a promotion behaves.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +27,8 @@ pub struct PromoteOptions {
     pub quiet: QuietOptions,
     /// Whether retention settings and compacted topics are compared first. Only their copies can miss a deletion.
     pub verifies: bool,
+    /// Whether the transactional ids are copied, with the outcomes of their last transactions.
+    pub brings_transactions: bool,
 }
 
 /// What a promotion has done.
@@ -37,6 +40,10 @@ pub struct Promoted {
     pub earlier: Vec<String>,
     /// The groups that have offsets of `topics`.
     pub groups: Vec<String>,
+    /// How many transactional ids were copied.
+    pub transactions: usize,
+    /// How the clusters differ afterwards. None is a blocker.
+    pub findings: Vec<Finding>,
 }
 
 impl Migration<'_> {
@@ -52,29 +59,44 @@ impl Migration<'_> {
             options.quiet,
             "nothing was promoted",
         );
+        if let Some(blocker) = self.check_selection(selection, false).await? {
+            return Err(Error::Failed(format!("nothing was promoted: {blocker}")));
+        }
+        let mut copied: Option<(Pending, (Vec<Bounds>, Groups))> = None;
         let (earlier, pending, quiet) = loop {
-            let if_absent = IfAbsent::Create(options.replication_factor);
-            let topics = self.open(selection, if_absent).await?.into_iter();
-            let (earlier, pending): (Vec<_>, _) = topics.partition(|topic| topic.is_promoted());
+            // It also brings the topics, partitions and settings that the source has got during the wait.
+            let topics = self
+                .open(selection, IfAbsent::Create(options.replication_factor))
+                .await?;
+            let (earlier, pending): (Vec<_>, _) =
+                topics.into_iter().partition(|topic| topic.is_promoted());
             let pending = Pending::new(pending);
             if pending.topics.is_empty() {
                 break (earlier, pending, None);
             }
             self.check_start(&pending, options).await?;
-            let quiet = Box::pin(self.finish_copy(&pending, options, &mut wait)).await?;
-            if !self.has_gained_partitions(&pending).await? {
+            if let Some((_, quiet)) =
+                copied.filter(|(before, _)| before.has_same_partitions(&pending))
+            {
                 break (earlier, pending, Some(quiet));
             }
+            let quiet = Box::pin(self.finish_copy(&pending, options, &mut wait)).await?;
+            copied = Some((pending, quiet));
         };
         let names = |topics: &[Arc<TopicCopy>]| topics.iter().map(|it| it.name.clone()).collect();
         let mut promoted = Promoted {
             topics: names(&pending.topics),
             earlier: names(&earlier),
-            groups: Vec::new(),
+            ..Promoted::default()
         };
         let mut ends = Vec::new();
         if let Some((bounds, groups)) = &quiet {
             ends.extend(bounds.iter().map(|bounds| Some(bounds.end)));
+            if options.brings_transactions {
+                promoted.transactions = Box::pin(self.copy_transactions()).await.map_err(|error| {
+                    Error::Failed(format!("nothing was promoted: the transactional ids were not copied ({error}). Run the command again, or pass --no-transactions"))
+                })?;
+            }
             self.target.promote(&pending.topics, bounds).await?;
             promoted.groups.extend(groups.commits.keys().cloned());
         }
@@ -98,17 +120,31 @@ impl Migration<'_> {
             self.target.await_promotion(&partitions).await?;
             // A running copy may have brought a late transaction without its marker.
             self.target.abort_imported_transactions(&partitions).await?;
-            self.written_since(&partitions, &ends).await
+            let scope = Scope {
+                has_groups: options.quiet.brings_groups,
+                promoted: Some(&promoted.topics),
+            };
+            let compared = Box::pin(compare(&self.source, &self.target, selection, scope)).await?;
+            Ok::<_, Error>((
+                self.written_since(&partitions, &ends).await?,
+                compared.findings,
+            ))
         };
-        let written = checked.await.map_err(|error| {
+        let (written, findings) = checked.await.map_err(|error| {
             Error::Failed(format!(
                 "the topics are promoted, but the last checks failed ({error}); run the command again"
             ))
         })?;
+        let blockers = self.warn_of(&findings);
         if !written.is_empty() {
             return Err(Error::Failed(format!(
                 "the topics are promoted, but the source was written to meanwhile: {}. Stop the source's producers. The target lacks those records, unless a running copy still brought the first of them: compare both sides from those offsets on",
                 some_of(written)
+            )));
+        }
+        if let Some(blockers) = blockers {
+            return Err(Error::Failed(format!(
+                "the topics are promoted, but the move is not complete: {blockers}"
             )));
         }
         let unrecorded = earlier
@@ -120,9 +156,7 @@ impl Migration<'_> {
                 "the source was not checked for later writes, because these topics have too many partitions to record their ends: {unrecorded}"
             ));
         }
-        if let Some((_, groups)) = quiet.filter(|_| options.quiet.brings_groups) {
-            self.warn_of_groups(&pending, &groups).await;
-        }
+        promoted.findings = findings;
         Ok(promoted)
     }
 
@@ -154,7 +188,7 @@ impl Migration<'_> {
                 let text = "nothing was promoted: the source's user may describe no group, so no offsets would be copied. Allow it Describe on the groups, or pass --no-groups";
                 return Err(Error::Failed(text.to_owned()));
             }
-            self.observer.warning("the source hides the groups that its user may not describe; their offsets are not copied");
+            self.warn_once("the source hides the groups that its user may not describe; their offsets are not copied".to_owned());
         }
         Ok(())
     }
@@ -191,15 +225,6 @@ impl Migration<'_> {
             wait.keep_waiting(&reasons).await?;
             before = after;
         }
-    }
-
-    async fn has_gained_partitions(&self, pending: &Pending) -> Result<bool, Error> {
-        let now = self.source.client.all_topics().await;
-        let now = now.map_err(Error::Source)?;
-        Ok(pending.topics.iter().any(|topic| {
-            let count = now.get(&topic.name).map_or(0, |it| it.partitions.len());
-            i32::try_from(count).is_ok_and(|count| count > topic.partitions)
-        }))
     }
 
     /// Copies the topics whose offsets at the source are no longer those that were `copied`.
@@ -271,17 +296,6 @@ impl Migration<'_> {
                 format!("{partition} (offsets {end} to {})", now.end - 1)
             })
             .collect())
-    }
-
-    async fn warn_of_groups(&self, pending: &Pending, copied: &Groups) {
-        if let Ok(now) = Groups::read(&self.source.client, &pending.names()).await
-            && let moved @ [_, ..] = &committing(copied, &now)[..]
-        {
-            self.observer.warning(&format!(
-                "{} committed at the source during the promotion, and will read some records again",
-                some_of(moved)
-            ));
-        }
     }
 }
 

@@ -51,6 +51,11 @@ impl Pending {
         (self.topics.iter().map(|topic| topic.name.as_str())).collect_btree()
     }
 
+    pub(crate) fn has_same_partitions(&self, other: &Self) -> bool {
+        let key = |it: &Arc<TopicCopy>| (it.target_id, it.partitions);
+        self.topics.iter().map(key).eq(other.topics.iter().map(key))
+    }
+
     pub(crate) fn partitions_where(&self, applies: impl Fn(usize) -> bool) -> Option<String> {
         let found = (self.partitions.iter().enumerate()).filter(|(at, _)| applies(*at));
         let mut found = found.map(|(_, partition)| partition).peekable();
@@ -84,7 +89,7 @@ impl Pending {
 }
 
 /// The groups whose offsets have changed.
-pub(crate) fn committing<'a>(before: &'a Groups, after: &'a Groups) -> Vec<&'a String> {
+fn committing<'a>(before: &'a Groups, after: &'a Groups) -> Vec<&'a String> {
     let commits = after.commits.iter();
     let changed = commits.filter(|(name, commits)| before.commits.get(*name) != Some(commits));
     // A coordinator that has just moved lists none of its groups.

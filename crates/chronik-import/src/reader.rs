@@ -192,8 +192,10 @@ impl<'a> Reader<'a> {
                 },
                 Err(fault) => fault,
             };
-            if matches!(fault, Fault::Permanent(_) | Fault::Login(_))
-                || self.endpoint.clock.now() >= deadline
+            if matches!(
+                fault,
+                Fault::Refused(_) | Fault::Permanent(_) | Fault::Login(_)
+            ) || self.endpoint.clock.now() >= deadline
             {
                 return Err(ReadError::Failed(fault.to_string()));
             }

@@ -51,6 +51,16 @@ pub(crate) async fn fetch(
     wanted: &[(Route, i64)],
     limits: FetchLimits,
 ) -> Result<Vec<Result<Option<PartitionData>, ClientError>>, ClientError> {
+    fetch_at_most(connection, wanted, limits, limits.bytes).await
+}
+
+/// As [`fetch`], with a lower limit for each partition.
+pub(crate) async fn fetch_at_most(
+    connection: &Connection,
+    wanted: &[(Route, i64)],
+    limits: FetchLimits,
+    partition_bytes: i32,
+) -> Result<Vec<Result<Option<PartitionData>, ClientError>>, ClientError> {
     let has_ids = wanted.iter().all(|it| it.0.leader.topic_id.is_some());
     let newest = if has_ids { FETCH_BY_ID } else { FETCH_BY_NAME };
     let version = connection.pick_at_most(ApiKey::Fetch, newest)?;
@@ -62,7 +72,7 @@ pub(crate) async fn fetch(
         partition: route.partition.id.get(),
         current_leader_epoch: epoch(route),
         fetch_offset: *offset,
-        partition_max_bytes: limits.bytes,
+        partition_max_bytes: partition_bytes,
         ..FetchPartition::default()
     };
     let topics = wanted.chunk_by(is_same_topic).map(|run| {

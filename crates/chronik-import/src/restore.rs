@@ -217,6 +217,7 @@ impl<'a> Restore<'a> {
             return Ok(());
         };
         let defaults = self.target.defaults(&first.name).await?;
+        defaults.warn_of_level(self.observer);
         let mut copies = Vec::new();
         for planned in absent {
             let had = planned.original.replication_factor;
@@ -227,6 +228,9 @@ impl<'a> Restore<'a> {
             let mut settings =
                 settings::translate(&entries, &defaults.configs, (replicas, defaults.can_tier));
             settings.configs.extend(options.configs.clone());
+            settings
+                .configs
+                .extend(defaults.first_epoch(planned.last_epoch()));
             copies.push(NewCopy {
                 name: planned.name.clone(),
                 identity: planned.identity.clone(),

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::Topic;
+use chronik_types::CollectBTree;
 use regex::Regex;
 
-use crate::Error;
+use crate::{Error, Finding};
 
 /// Topics that belong to a cluster's own coordinators and storage.
 const NEVER_COPIED: [&str; 4] = [
@@ -15,16 +16,39 @@ const NEVER_COPIED: [&str; 4] = [
     "__remote_log_metadata",
 ];
 
+/// The beginnings of the names that a vendor's own services use. Such a topic is selected only by its name.
+const VENDORS: [&str; 17] = [
+    "__amazon_msk_",
+    "__confluent.support.",
+    "__CruiseControl",
+    "__KafkaCruiseControl",
+    "__redpanda.",
+    "__strimzi",
+    "_confluent-command",
+    "_confluent-controlcenter",
+    "_confluent-license",
+    "_confluent-link-metadata",
+    "_confluent-metrics",
+    "_confluent-monitoring",
+    "_confluent-telemetry",
+    "_confluent-tier-state",
+    "_confluent_balancer_",
+    "_redpanda.",
+    "strimzi.cruisecontrol.",
+];
+
 /// A regular expression for whole topic names, as in a consumer's subscription.
 #[derive(Clone, Debug)]
-pub struct Pattern(Regex);
+pub struct Pattern(Regex, String);
 
 impl Pattern {
     /// The error says what is wrong with the expression.
     pub fn parse(text: &str) -> Result<Self, String> {
         // Alone first: `a)|(b` is valid only within the anchors, and would escape them.
         let whole = Regex::new(text).and_then(|_| Regex::new(&format!("^(?:{text})$")));
-        whole.map(Self).map_err(|error| error.to_string())
+        whole
+            .map(|whole| Self(whole, text.to_owned()))
+            .map_err(|error| error.to_string())
     }
 }
 
@@ -37,6 +61,8 @@ pub struct Selection {
     pub pattern: Option<Pattern>,
     /// Left out in either case.
     pub excluded: BTreeSet<String>,
+    /// So are the topics that match one of these.
+    pub excluded_patterns: Vec<Pattern>,
 }
 
 fn is_internal(name: &str, topics: &BTreeMap<String, Topic>) -> bool {
@@ -51,20 +77,105 @@ impl Selection {
         }
     }
 
-    fn includes(&self, name: &str) -> bool {
-        !self.excluded.contains(name)
+    /// Adds the value of `--exclude`: names and regular expressions, separated by commas.
+    pub fn exclude(&mut self, text: &str) -> Result<(), String> {
+        let is_list = !text.contains(['{', '[']);
+        for part in text
+            .split(|c| c == ',' && is_list)
+            .map(str::trim)
+            .filter(|it| !it.is_empty())
+        {
+            match part
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+            {
+                true => drop(self.excluded.insert(part.to_owned())),
+                false => self.excluded_patterns.push(Pattern::parse(part)?),
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_excluded(&self, name: &str) -> bool {
+        self.excluded.contains(name) || self.excluded_patterns.iter().any(|it| it.0.is_match(name))
+    }
+
+    fn matches(&self, name: &str) -> bool {
+        !self.is_excluded(name)
             && self.names.as_ref().is_none_or(|names| names.contains(name))
             && self.pattern.as_ref().is_none_or(|it| it.0.is_match(name))
     }
 
-    /// The topics that are selected by name, whether or not they exist.
-    pub(crate) fn named(&self) -> impl Iterator<Item = &String> {
-        (self.names.iter()).flat_map(|names| names.difference(&self.excluded))
+    fn is_of_vendor(&self, name: &str) -> bool {
+        self.names.is_none() && VENDORS.iter().any(|prefix| name.starts_with(prefix))
     }
 
-    /// The selected ones of a cluster's topics.
+    /// Whether a topic of the source with this name is selected.
+    pub(crate) fn includes(&self, name: &str) -> bool {
+        self.matches(name) && !self.is_of_vendor(name) && !NEVER_COPIED.contains(&name)
+    }
+
+    /// What the operator may not expect of this selection among these topics.
+    pub(crate) fn findings<'a>(
+        &self,
+        names: impl Iterator<Item = &'a String> + Clone,
+    ) -> Vec<Finding> {
+        let is_unmatched = |pattern: &&Pattern| !names.clone().any(|name| pattern.0.is_match(name));
+        let known: BTreeSet<_> = names.clone().collect_btree();
+        let patterns = self
+            .excluded_patterns
+            .iter()
+            .filter(is_unmatched)
+            .map(|it| &it.1);
+        let unmatched = self
+            .excluded
+            .iter()
+            .filter(|it| !known.contains(it))
+            .chain(patterns);
+        let matched = self.pattern.iter().filter(is_unmatched).map(|it| &it.1);
+        let findings = [
+            Finding::note(
+                "topics",
+                "--exclude takes whole names and regular expressions, such as 'tmp.*'; these match no topic",
+                unmatched,
+            ),
+            Finding::note(
+                "topics",
+                "--match must match a whole name; this matches no topic",
+                matched,
+            ),
+        ];
+        findings.into_iter().flatten().collect()
+    }
+
+    /// The vendors' topics that would otherwise be selected.
+    pub(crate) fn left_to_vendor(&self, topics: &BTreeMap<String, Topic>) -> Option<Finding> {
+        let names = self
+            .among_copies(topics)
+            .into_iter()
+            .filter(|name| self.is_of_vendor(name));
+        Finding::note(
+            "topics",
+            "left out, because the vendor's own services use them; a name selects one",
+            names,
+        )
+    }
+
+    /// The topics that are selected by name, whether or not they exist.
+    pub(crate) fn named(&self) -> impl Iterator<Item = &String> {
+        (self.names.iter().flatten()).filter(|name| !self.is_excluded(name))
+    }
+
+    /// The selected ones of the source's topics.
     pub(crate) fn among(&self, topics: &BTreeMap<String, Topic>) -> Vec<String> {
-        let is_selected = |name: &&String| self.includes(name) && !is_internal(name, topics);
+        let mut names = self.among_copies(topics);
+        names.retain(|name| !self.is_of_vendor(name));
+        names
+    }
+
+    /// The selected ones of the target's topics. A vendor's topic is there only if somebody has copied it.
+    pub(crate) fn among_copies(&self, topics: &BTreeMap<String, Topic>) -> Vec<String> {
+        let is_selected = |name: &&String| self.matches(name) && !is_internal(name, topics);
         topics.keys().filter(is_selected).cloned().collect()
     }
 
@@ -101,11 +212,36 @@ mod tests {
         let selection = Selection {
             pattern: Some(Pattern::parse("orders|users-.*").unwrap()),
             excluded: BTreeSet::from(["users-old".to_owned()]),
-            names: None,
+            ..Selection::default()
         };
         let names = ["orders", "orders-2", "my-users-1", "users-1", "users-old"];
         let included = names.map(|name| selection.includes(name));
         assert_eq!(included, [true, false, false, true, false]);
         assert!(Pattern::parse("a)|(b").is_err());
+    }
+
+    #[test]
+    fn an_exclusion_is_a_list_of_names_and_patterns_and_those_without_a_match_are_named() {
+        let mut selection = Selection::default();
+        for text in ["a.b, c,tmp.*", "x{2,3}", "old*,typo"] {
+            selection.exclude(text).unwrap();
+        }
+        let names = [
+            "a.b",
+            "aXb",
+            "c",
+            "tmp-1",
+            "xx",
+            "old-1",
+            "__amazon_msk_canary",
+        ]
+        .map(str::to_owned);
+        let included: Vec<_> = names
+            .iter()
+            .filter(|name| selection.includes(name))
+            .collect();
+        assert_eq!(included, ["aXb", "old-1"]);
+        assert_eq!(selection.findings(names.iter())[0].names, ["typo", "old*"]);
+        assert!(selection.exclude("*").is_err());
     }
 }

@@ -3,11 +3,12 @@
 //! The copy behaves as the original did: it gets the topic's own settings, and those of the source's
 //! brokers that differ from the target's defaults. Whatever is changed or left out is reported.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::{ConfigEntry, ConfigSource};
 use chronik_controller::topic_config::{list, topic_config};
 use chronik_controller::{registry_topic, schema_validation, tiering, topic_import};
+use chronik_types::CollectBTree;
 
 const MIN_ISR: &str = "min.insync.replicas";
 const SEGMENT_BYTES: &str = "segment.bytes";
@@ -84,6 +85,89 @@ fn stays_behind(name: &str, can_tier: bool) -> bool {
         || schema_validation::NAMES.contains(&name)
 }
 
+/// The settings of a source topic that are not Kafka's defaults, as far as a copy can get them.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Overrides(BTreeMap<String, String>);
+
+impl Overrides {
+    pub(crate) fn of(entries: &[ConfigEntry]) -> Self {
+        let overrides = entries.iter().filter_map(|entry| {
+            let (name, value) = (entry.name.as_str(), entry.value.as_deref()?.trim());
+            let is_known = topic_config(name).is_some_and(|row| row.validate(value).is_ok())
+                || [TIMESTAMP_DIFFERENCE, SEGMENT_BYTES].contains(&name);
+            let is_copied =
+                is_known && !stays_behind(name, true) && !topic_import::NAMES.contains(&name);
+            (is_copied && entry.source != ConfigSource::Default)
+                .then(|| (name.to_owned(), value.to_owned()))
+        });
+        Self(overrides.collect_btree())
+    }
+
+    pub(crate) fn differs(&self, other: &Self, name: &str) -> bool {
+        self.0.get(name) != other.0.get(name)
+    }
+
+    /// The value of `chronik.import.settings`: `1;<name>=<value>;...`, where 1 is the format's version.
+    pub(crate) fn encode(&self) -> String {
+        let pairs = self
+            .0
+            .iter()
+            .map(|(name, value)| format!(";{name}={value}"));
+        format!("1{}", pairs.collect::<String>())
+    }
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.split(';');
+        parts.next().filter(|version| *version == "1")?;
+        let pairs = parts.filter_map(|pair| pair.split_once('='));
+        Some(Self(
+            pairs
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect_btree(),
+        ))
+    }
+}
+
+/// Whether two values of a setting mean the same.
+pub(crate) fn is_same(a: &str, b: &str) -> bool {
+    let items = |text: &str| -> BTreeSet<String> {
+        list(text).map(str::to_ascii_lowercase).collect_btree()
+    };
+    let is_fraction = a.contains('.') || b.contains('.');
+    items(a) == items(b)
+        || (is_fraction
+            && a.trim()
+                .parse::<f64>()
+                .is_ok_and(|a| b.trim().parse() == Ok(a)))
+}
+
+/// How a copy with `replicas` differs from its original, as sentences without the topic's name.
+pub(crate) fn differences(
+    copy: &[ConfigEntry],
+    original: &[ConfigEntry],
+    replicas: i16,
+) -> Vec<String> {
+    let is_tiered = value_of(copy, tiering::ENABLED).is_some_and(registry_topic::is_true);
+    let Translated {
+        configs,
+        mut remarks,
+    } = translate(original, &BTreeMap::new(), (replicas, is_tiered));
+    for (name, theirs) in &configs {
+        let ours = copy.iter().find(|it| it.name == *name);
+        // The size of a volume caps the default.
+        let ours = ours.filter(|it| name != SEGMENT_BYTES || it.source != ConfigSource::Default);
+        if let Some(ours) = ours
+            .and_then(|it| it.value.as_deref())
+            .filter(|ours| !is_same(ours, theirs))
+        {
+            remarks.push(format!(
+                "{name} is {ours} at the target, but {theirs} at the source"
+            ));
+        }
+    }
+    remarks
+}
+
 /// `defaults` are the settings of a new topic at the target, and `replicas` its replication factor. A tiered
 /// topic stays so if the target `can_tier`.
 pub(crate) fn translate(
@@ -97,7 +181,7 @@ pub(crate) fn translate(
             continue;
         };
         let names = match entry.name.as_str() {
-            topic_import::SOURCE => continue,
+            name if topic_import::NAMES.contains(&name) => continue,
             TIMESTAMP_DIFFERENCE if value_of(entries, TIMESTAMP_BOUNDS[0]).is_none() => {
                 &TIMESTAMP_BOUNDS[..]
             }
@@ -199,6 +283,16 @@ mod tests {
             "min.insync.replicas is 1 instead of 2; segment.bytes is 1048576 instead of 1000; \
              remote.storage.enable=true is left out; vendor.placement=x is left out; \
              chronik.registry.owned=true is left out"
+        );
+    }
+
+    #[test]
+    fn stored_overrides_are_read() {
+        let text = "1;cleanup.policy=compact,delete;retention.ms=5";
+        assert_eq!(Overrides::parse(text).unwrap().encode(), text);
+        assert_eq!(
+            [Overrides::parse("1"), Overrides::parse("2;a=b")],
+            [Some(Overrides::default()), None]
         );
     }
 

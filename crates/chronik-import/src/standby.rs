@@ -8,13 +8,14 @@ use std::sync::Arc;
 
 use chronik_client::health::some_of;
 use chronik_client::{Client, ClientError, OffsetSpec};
+use chronik_controller::acl::AclOperation::{self, Alter, AlterConfigs, Read};
 use chronik_types::IsolationLevel::ReadUncommitted;
 use chronik_types::{CollectBTree, Offset, Timestamp};
 
+use crate::comparison::{Scope, compare};
 use crate::endpoint::{Bounds, Endpoint, Partition, Side};
 use crate::groups::{self, Groups};
-use crate::topics::count;
-use crate::{Error, Selection, TopicCopy};
+use crate::{Error, Finding, Selection, TopicCopy};
 
 /// Where a topic is in its move.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,6 +24,8 @@ pub enum TopicState {
     NotCopied,
     /// Its copy takes imports, whether or not a command is running.
     Importing,
+    /// A partition of its copy cannot go on.
+    Stopped,
     /// Its copy takes writes.
     Promoted,
     /// The source has deleted the topic that the importing copy is from.
@@ -44,6 +47,26 @@ pub struct TopicStatus {
     pub lag: Option<u64>,
     /// The greatest timestamp at the target.
     pub newest: Option<Timestamp>,
+    /// See [`Stalest`].
+    pub stalest: Option<Stalest>,
+}
+
+/// The selected topics, and how the clusters differ.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Status {
+    /// By name.
+    pub topics: Vec<TopicStatus>,
+    /// Blockers first.
+    pub findings: Vec<Finding>,
+}
+
+/// Of a copy's partitions that have records, the one whose newest record is the oldest. It may have stopped then.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Stalest {
+    /// Its number.
+    pub partition: i32,
+    /// Its greatest timestamp.
+    pub newest: Timestamp,
 }
 
 /// A topic that a forced promotion would open for writes.
@@ -53,8 +76,10 @@ pub struct ForcedTopic {
     pub name: String,
     /// The id of the cluster that it was copied from.
     pub source: String,
-    /// The greatest timestamp. What the source took after that is lost.
+    /// The greatest timestamp.
     pub newest: Option<Timestamp>,
+    /// What the source took after its time may be lost.
+    pub stalest: Option<Stalest>,
     /// The partitions that have a transaction to abort.
     pub open_partitions: Vec<i32>,
 }
@@ -66,6 +91,8 @@ pub struct Forced {
     pub topics: Vec<ForcedTopic>,
     /// The topics that were promoted before.
     pub earlier: Vec<String>,
+    /// About the selection.
+    pub findings: Vec<Finding>,
     copies: Vec<Arc<TopicCopy>>,
 }
 
@@ -85,7 +112,7 @@ impl Standby {
     /// The selected copies from any cluster. Fails for a named topic that is none.
     async fn copies(&self, selection: &Selection) -> Result<Vec<Arc<TopicCopy>>, Error> {
         let topics = self.target.client.all_topics().await;
-        let names = selection.among(&topics.map_err(Error::Target)?);
+        let names = selection.among_copies(&topics.map_err(Error::Target)?);
         let copies = self.target.existing(&names).await?.into_values().flatten();
         let copies = copies.filter(|copy| copy.source_cluster().is_some());
         let copies: BTreeMap<_, _> = copies
@@ -100,8 +127,12 @@ impl Standby {
         }
     }
 
-    /// The greatest timestamp of each topic that has one.
-    async fn newest(&self, copies: &[Arc<TopicCopy>]) -> BTreeMap<String, Timestamp> {
+    fn findings(&self, selection: &Selection) -> Vec<Finding> {
+        selection.findings(self.target.client.cluster().topics.keys())
+    }
+
+    /// The greatest timestamp and the stalest partition of each topic that has a record.
+    async fn newest(&self, copies: &[Arc<TopicCopy>]) -> BTreeMap<String, (Timestamp, Stalest)> {
         let partitions = Partition::all_of(copies);
         let routes = self.target.routes(&partitions).await;
         let mut newest = BTreeMap::new();
@@ -110,8 +141,15 @@ impl Standby {
             .zip(self.target.newest_times(&routes).await)
         {
             if let Some(time) = time.map(Timestamp::from_millis) {
-                let known = newest.entry(partition.topic.name.clone()).or_insert(time);
-                *known = time.max(*known);
+                let own = Stalest {
+                    partition: partition.id.get(),
+                    newest: time,
+                };
+                let (greatest, stalest) = newest
+                    .entry(partition.topic.name.clone())
+                    .or_insert((time, own));
+                *greatest = time.max(*greatest);
+                *stalest = std::cmp::min_by_key(*stalest, own, |it| it.newest);
             }
         }
         newest
@@ -122,75 +160,60 @@ impl Standby {
         &self,
         selection: &Selection,
         source: Option<Client>,
-    ) -> Result<Vec<TopicStatus>, Error> {
-        let (mut all, mut lags) = (Vec::new(), BTreeMap::new());
+    ) -> Result<Status, Error> {
+        let (mut status, mut lags, mut stopped) =
+            (Status::default(), BTreeMap::new(), BTreeSet::new());
         let copies = match source.map(|client| Endpoint::new(client, Side::Source)) {
             Some(source) => {
-                let copies = self.pair(&source, selection, &mut all).await?;
-                lags = self.lags(&source, &copies).await;
+                let compared =
+                    Box::pin(compare(&source, &self.target, selection, Scope::ALL)).await?;
+                let uncopied = compared.uncopied.into_iter();
+                status
+                    .topics
+                    .extend(uncopied.map(|(name, partitions, is_taken)| TopicStatus {
+                        name,
+                        state: if is_taken {
+                            TopicState::Conflict
+                        } else {
+                            TopicState::NotCopied
+                        },
+                        partitions,
+                        lag: None,
+                        newest: None,
+                        stalest: None,
+                    }));
+                (status.findings, stopped) = (compared.findings, compared.stopped);
+                lags = self.lags(&source, &compared.copies).await;
+                compared.copies
+            }
+            None => {
+                let copies = self.copies(selection).await?;
+                status.findings = self.findings(selection);
                 copies
             }
-            None => self.copies(selection).await?,
         };
         let newest = self.newest(&copies).await;
-        all.extend(copies.iter().map(|copy| TopicStatus {
-            name: copy.name.clone(),
-            state: match (copy.is_promoted(), lags.is_empty() || copy.is_at_source) {
-                (true, _) => TopicState::Promoted,
-                (false, true) => TopicState::Importing,
-                (false, false) => TopicState::SourceDeleted,
-            },
-            partitions: copy.partitions,
-            lag: lags.get(&copy.name).copied().flatten(),
-            newest: newest.get(&copy.name).copied(),
+        status.topics.extend(copies.iter().map(|copy| {
+            TopicStatus {
+                name: copy.name.clone(),
+                state: match (copy.is_promoted(), lags.is_empty() || copy.is_at_source) {
+                    (true, _) => TopicState::Promoted,
+                    (false, true) if stopped.contains(&copy.name) => TopicState::Stopped,
+                    (false, true) => TopicState::Importing,
+                    (false, false) => TopicState::SourceDeleted,
+                },
+                partitions: copy.partitions,
+                lag: lags
+                    .get(&copy.name)
+                    .copied()
+                    .flatten()
+                    .filter(|_| !stopped.contains(&copy.name)),
+                newest: newest.get(&copy.name).map(|it| it.0),
+                stalest: newest.get(&copy.name).map(|it| it.1),
+            }
         }));
-        all.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(all)
-    }
-
-    /// Returns the copies from this source. `others` gets its topics that have none.
-    async fn pair(
-        &self,
-        source: &Endpoint,
-        selection: &Selection,
-        others: &mut Vec<TopicStatus>,
-    ) -> Result<Vec<Arc<TopicCopy>>, Error> {
-        let originals = source.client.all_topics().await.map_err(Error::Source)?;
-        let cluster = source.source_id().await?;
-        self.target.check_target(&cluster).await?;
-        let existing = self
-            .target
-            .client
-            .all_topics()
-            .await
-            .map_err(Error::Target)?;
-        let names = [selection.among(&originals), selection.among(&existing)];
-        let names: BTreeSet<_> = names.into_iter().flatten().collect_btree();
-        let unknown = some_of(selection.named().filter(|it| !names.contains(*it)));
-        if !unknown.is_empty() {
-            return Err(Error::Failed(format!(
-                "found in neither cluster: {unknown}"
-            )));
-        }
-        let survey = (self
-            .target
-            .survey(&cluster, &Vec::from_iter(names), &originals))
-        .await?;
-        for (names, state) in [
-            (survey.absent, TopicState::NotCopied),
-            (survey.foreign, TopicState::Conflict),
-        ] {
-            others.extend(names.into_iter().filter_map(|name| {
-                Some(TopicStatus {
-                    partitions: count(originals.get(&name)?),
-                    name,
-                    state,
-                    lag: None,
-                    newest: None,
-                })
-            }));
-        }
-        Ok(survey.copies.into_iter().map(Arc::new).collect())
+        status.topics.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(status)
     }
 
     /// An entry for each copy; one attempt, so that a broker that is down hides only its own topics.
@@ -230,7 +253,7 @@ impl Standby {
 
     /// Changes nothing.
     pub async fn plan_force(&self, selection: &Selection) -> Result<Forced, Error> {
-        let copies = self.copies(selection).await?;
+        let (copies, findings) = (self.copies(selection).await?, self.findings(selection));
         if copies.is_empty() {
             let text = "no topic is selected: the target has no such copy from another cluster";
             return Err(Error::Failed(text.to_owned()));
@@ -249,15 +272,52 @@ impl Standby {
             ForcedTopic {
                 name: copy.name.clone(),
                 source: copy.source_cluster().unwrap_or_default().to_owned(),
-                newest: newest.get(&copy.name).copied(),
+                newest: newest.get(&copy.name).map(|it| it.0),
+                stalest: newest.get(&copy.name).map(|it| it.1),
                 open_partitions: open.map(|(id, _)| id).collect(),
             }
         });
+        let topics: Vec<_> = topics.collect();
+        self.check_rights(&topics).await?;
         Ok(Forced {
-            topics: topics.collect(),
+            topics,
+            findings,
             earlier: earlier.iter().map(|copy| copy.name.clone()).collect(),
             copies,
         })
+    }
+
+    /// Before anything is promoted, because that cannot be undone.
+    async fn check_rights(&self, topics: &[ForcedTopic]) -> Result<(), Error> {
+        let client = &self.target.client;
+        let refuse = |right: &str| {
+            Err(Error::Failed(format!(
+                "nothing was promoted: the target's user lacks {right}"
+            )))
+        };
+        if client
+            .cluster_rights()
+            .await
+            .map_err(Error::Target)?
+            .lacks(Alter.code())
+        {
+            return refuse("Alter on the cluster");
+        }
+        let names: Vec<_> = topics.iter().map(|it| it.name.clone()).collect();
+        let rights = client.topic_rights(&names).await.map_err(Error::Target)?;
+        for topic in topics {
+            let lacks = |operation: AclOperation| {
+                rights
+                    .get(&topic.name)
+                    .is_some_and(|it| it.lacks(operation.code()))
+            };
+            if lacks(AlterConfigs) {
+                return refuse(&format!("AlterConfigs on {}", topic.name));
+            } else if lacks(Read) && !topic.open_partitions.is_empty() {
+                return refuse(&format!("Read on {}", topic.name));
+            }
+        }
+        Ok(())
     }
 
     /// Promotes the topics as they are now, aborts the transactions that the copy has left open, and moves groups

@@ -11,14 +11,18 @@ use chronik_client::{ClientError, ConfigEntry, NewTopic, Topic};
 use chronik_controller::topic_import::{self, Promotion};
 use chronik_controller::{registry_topic, tiering};
 use chronik_protocol::ApiKey;
-use chronik_types::{ErrorCode, TopicId, Uuid};
+use chronik_types::{ChronikVersion, LeaderEpoch, TopicId, Uuid};
 
 use crate::endpoint::Endpoint;
+use crate::settings::Overrides;
 use crate::target::NewCopy;
-use crate::{Error, Migration, Selection, settings};
+use crate::{Error, Migration, Observer, Selection, settings};
 
-/// Kafka 2.8 added this version of Metadata, which has topic ids.
-const METADATA_MIN: i16 = 10;
+/// Kafka 1.0 added this version of Metadata, and has all other requests that a copy needs.
+const METADATA_MIN: i16 = 5;
+/// The first leader epoch of a copy lies this far above the source's, which may hold elections for months.
+const EPOCH_MARGIN: i32 = 1_000_000;
+const EPOCH_MAX: i32 = 2_000_000_000;
 /// Topics in one request for settings.
 pub(crate) const TOPICS_PER_REQUEST: usize = 100;
 
@@ -53,6 +57,8 @@ pub struct TopicCopy {
     pub(crate) retention: Vec<ConfigEntry>,
     /// Set if the settings have come apart since the creation, so that the copy would lose records.
     pub(crate) keeps_less: Option<String>,
+    /// The source's settings when they were last copied, if the target has recorded them.
+    pub(crate) followed: Option<Overrides>,
 }
 
 impl TopicCopy {
@@ -73,6 +79,7 @@ impl TopicCopy {
             tombstone_retention: settings::tombstone_retention(configs),
             retention: retention.cloned().collect(),
             keeps_less: None,
+            followed: value(topic_import::SETTINGS).and_then(Overrides::parse),
             identity: value(topic_import::SOURCE).or(promoted_from)?.to_owned(),
             promotion,
         })
@@ -92,6 +99,7 @@ impl TopicCopy {
             promotion: None,
             retention: Vec::new(),
             keeps_less: None,
+            followed: None,
         }
     }
 
@@ -157,6 +165,8 @@ pub(crate) struct Defaults {
     pub(crate) configs: BTreeMap<String, String>,
     /// Whether it may have `remote.storage.enable=true`.
     pub(crate) can_tier: bool,
+    /// See [`Endpoint::keeps_state`].
+    pub(crate) keeps_state: bool,
 }
 
 impl Endpoint {
@@ -166,7 +176,7 @@ impl Endpoint {
         let version = self.client.version_of(ApiKey::Metadata).await;
         if version.map_err(Error::Source)? < METADATA_MIN {
             return Err(failed(
-                "the source is older than Kafka 2.8, which is not supported",
+                "the source is older than Kafka 1.0, which is not supported",
             ));
         }
         (self.client.cluster().id.clone()).ok_or_else(|| failed("the source has no cluster id"))
@@ -187,11 +197,22 @@ impl Endpoint {
         }
     }
 
-    /// Whether this user may not describe every topic, so that a list of all topics may lack some.
-    pub(crate) async fn hides_topics(&self) -> Result<bool, Error> {
-        let asked = self.client.metadata(&["__no_such_topic"]).await;
-        let (_, failed) = asked.map_err(|error| self.error(error))?;
-        Ok((failed.iter()).any(|(_, code)| *code == ErrorCode::TopicAuthorizationFailed))
+    /// Whether this target takes leader epochs, transactional ids, and a record of the source's settings.
+    pub(crate) async fn keeps_state(&self) -> Result<bool, Error> {
+        let level = self.client.feature_level(ChronikVersion::NAME).await;
+        Ok(level.map_err(Error::Target)? >= ChronikVersion::CutOver as i16)
+    }
+
+    /// As `Client::configs_of_topics`. A source that lacks the request has no settings.
+    pub(crate) async fn settings_of(
+        &self,
+        topics: &[String],
+        keys: Option<&[&str]>,
+    ) -> Result<Vec<Vec<ConfigEntry>>, Error> {
+        match self.client.configs_of_topics(topics, keys).await {
+            Err(ClientError::Version { .. }) => Ok(vec![Vec::new(); topics.len()]),
+            read => read.map_err(|error| self.error(error)),
+        }
     }
 
     /// Those of these topics that the target has, each as a copy if it was imported.
@@ -202,8 +223,7 @@ impl Endpoint {
         let topics = self.client.all_topics().await.map_err(Error::Target)?;
         let present = names.iter().filter(|name| topics.contains_key(*name));
         let present: Vec<_> = present.cloned().collect();
-        let keys = [topic_import::SOURCE, topic_import::PROMOTED];
-        let keys = [&keys[..], &settings::RETENTION].concat();
+        let keys = [&topic_import::NAMES[..], &settings::RETENTION].concat();
         let mut found = BTreeMap::new();
         for names in present.chunks(TOPICS_PER_REQUEST) {
             let configs = self.client.configs_of_topics(names, Some(&keys)).await;
@@ -253,6 +273,7 @@ impl Endpoint {
         let refusals = self.client.validate_topics(&tiered).await;
         Ok(Defaults {
             can_tier: refusals.map_err(Error::Target)?.is_empty(),
+            keeps_state: self.keeps_state().await?,
             replicas,
             brokers: i16::try_from(self.client.cluster().brokers.len()).unwrap_or(i16::MAX),
             configs,
@@ -269,21 +290,30 @@ impl Endpoint {
     ) -> Result<Vec<NewCopy>, Error> {
         let mut copies = Vec::with_capacity(names.len());
         for names in names.chunks(TOPICS_PER_REQUEST) {
-            let configs = self.client.configs_of_topics(names, None).await;
-            for (name, configs) in names.iter().zip(configs.map_err(Error::Source)?) {
+            for (name, configs) in names.iter().zip(self.settings_of(names, None).await?) {
                 let (original, had) = (&originals[name], replication_factor(&originals[name]));
                 let replicas = replicas.unwrap_or_else(|| defaults.replicas_for(had));
+                let mut settings =
+                    settings::translate(&configs, &defaults.configs, (replicas, defaults.can_tier));
+                let epoch = original
+                    .partitions
+                    .values()
+                    .filter_map(|it| it.leader_epoch)
+                    .max();
+                settings.configs.extend(defaults.first_epoch(epoch));
+                if defaults.keeps_state {
+                    settings.configs.insert(
+                        topic_import::SETTINGS.to_owned(),
+                        Overrides::of(&configs).encode(),
+                    );
+                }
                 copies.push(NewCopy {
                     name: name.clone(),
                     identity: identity(cluster, original),
                     partitions: count(original),
                     replicas,
                     original_replicas: had,
-                    settings: settings::translate(
-                        &configs,
-                        &defaults.configs,
-                        (replicas, defaults.can_tier),
-                    ),
+                    settings,
                 });
             }
         }
@@ -292,6 +322,25 @@ impl Endpoint {
 }
 
 impl Defaults {
+    /// The setting for a topic whose greatest leader epoch at the source is this one.
+    pub(crate) fn first_epoch(&self, source: Option<LeaderEpoch>) -> Option<(String, String)> {
+        let epoch = source
+            .map_or(0, LeaderEpoch::get)
+            .saturating_add(EPOCH_MARGIN);
+        (self.keeps_state).then(|| {
+            (
+                topic_import::LEADER_EPOCH.to_owned(),
+                epoch.min(EPOCH_MAX).to_string(),
+            )
+        })
+    }
+
+    pub(crate) fn warn_of_level(&self, observer: &dyn Observer) {
+        if !self.keeps_state {
+            observer.warning("until `chronik cluster upgrade` has run at the target, new topics do not continue their leader epochs, and a consumer that stores one may stall");
+        }
+    }
+
     /// For a topic that had this many at the source.
     pub(crate) fn replicas_for(&self, had: i16) -> i16 {
         self.replicas.max(had.min(self.brokers))
@@ -326,6 +375,15 @@ impl Migration<'_> {
             for copy in survey.copies.iter_mut().filter(|it| !it.is_promoted()) {
                 self.target.add_partitions(copy).await?;
             }
+            if self.catch_up_on_settings(&survey.copies).await? {
+                let counts = survey.copies.iter().map(|it| it.target_partitions);
+                let mut again = self.target.survey(&cluster, &names, &originals).await?;
+                refuse_unusable(&again, &originals, IfAbsent::Refuse)?;
+                for (copy, count) in again.copies.iter_mut().zip(counts) {
+                    copy.target_partitions = copy.target_partitions.max(count);
+                }
+                survey = again;
+            }
         }
         self.compare_retention(&mut survey.copies).await?;
         Ok(survey.copies.into_iter().map(Arc::new).collect())
@@ -344,27 +402,6 @@ impl Migration<'_> {
             self.target.survey(&cluster, &names, &originals).await?,
             originals,
         ))
-    }
-
-    /// Warns if the source's user may not describe everything, because the source then leaves things out silently.
-    pub async fn warn_of_hidden(
-        &self,
-        selection: &Selection,
-        of_groups: bool,
-    ) -> Result<(), Error> {
-        let client = &self.source.client;
-        if selection.names.is_none() && self.source.hides_topics().await? {
-            (self.observer).warning("the source hides the topics that its user may not describe, so --all may miss some");
-        }
-        if of_groups
-            && !client
-                .may_describe_any_group()
-                .await
-                .map_err(Error::Source)?
-        {
-            (self.observer).warning("the source hides the groups that its user may not describe; allow it Describe on all groups before the promotion");
-        }
-        Ok(())
     }
 
     /// Returns the source's cluster id.
@@ -401,6 +438,7 @@ impl Migration<'_> {
         replicas: Option<i16>,
     ) -> Result<(), Error> {
         let defaults = self.target.defaults(&names[0]).await?;
+        defaults.warn_of_level(self.observer);
         let copies = (self.source).new_copies((cluster, originals), names, &defaults, replicas);
         let copies = copies.await?;
         let remarks = self.target.create(copies).await?;
@@ -417,16 +455,15 @@ impl Migration<'_> {
         let mut copies: Vec<_> = copies.iter_mut().filter(|it| it.is_at_source).collect();
         for copies in copies.chunks_mut(TOPICS_PER_REQUEST) {
             let names: Vec<_> = copies.iter().map(|copy| copy.name.clone()).collect();
-            let configs = self.source.client.configs_of_topics(&names, Some(&keys));
-            for (copy, configs) in (copies.iter_mut()).zip(configs.await.map_err(Error::Source)?) {
+            let configs = self.source.settings_of(&names, Some(&keys));
+            for (copy, configs) in (copies.iter_mut()).zip(configs.await?) {
                 let at_source = settings::tombstone_retention(&configs);
                 copy.tombstone_retention = at_source.or(copy.tombstone_retention);
                 let retention = std::mem::take(&mut copy.retention);
                 copy.keeps_less =
                     settings::keeps_less(&retention, &configs).filter(|_| !copy.is_promoted());
                 if let Some(difference) = &copy.keeps_less {
-                    self.observer
-                        .warning(&format!("{}: {difference}", copy.name));
+                    self.warn_once(format!("{}: {difference}", copy.name));
                 }
             }
         }

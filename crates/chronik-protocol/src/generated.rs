@@ -138,6 +138,8 @@ pub mod heartbeat_request;
 pub mod heartbeat_response;
 pub mod import_batches_request;
 pub mod import_batches_response;
+pub mod import_transactions_request;
+pub mod import_transactions_response;
 pub mod incremental_alter_configs_request;
 pub mod incremental_alter_configs_response;
 pub mod init_producer_id_request;
@@ -397,6 +399,8 @@ pub use heartbeat_request::HeartbeatRequest;
 pub use heartbeat_response::HeartbeatResponse;
 pub use import_batches_request::ImportBatchesRequest;
 pub use import_batches_response::ImportBatchesResponse;
+pub use import_transactions_request::ImportTransactionsRequest;
+pub use import_transactions_response::ImportTransactionsResponse;
 pub use incremental_alter_configs_request::IncrementalAlterConfigsRequest;
 pub use incremental_alter_configs_response::IncrementalAlterConfigsResponse;
 pub use init_producer_id_request::InitProducerIdRequest;
@@ -662,6 +666,8 @@ macro_rules! for_each_message {
                     HeartbeatResponse
                     ImportBatchesRequest
                     ImportBatchesResponse
+                    ImportTransactionsRequest
+                    ImportTransactionsResponse
                     IncrementalAlterConfigsRequest
                     IncrementalAlterConfigsResponse
                     InitProducerIdRequest

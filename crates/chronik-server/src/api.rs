@@ -167,6 +167,7 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<share::delivery::DescribeShareDelivery>(),
     Api::of::<import_batches::ImportBatches>(),
     Api::of::<flush_backup::FlushBackup>(),
+    Api::of::<transactions::import_transactions::ImportTransactions>(),
 ];
 
 /// One API: its versions and its handler.

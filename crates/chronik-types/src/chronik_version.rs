@@ -42,13 +42,14 @@ pub enum ChronikVersion {
     /// Tiered storage: `remote.storage.enable=true`, `chronik.remote.store.id`, and manifests that may have the
     /// only copy of records.
     Tiering = 13,
-    /// Nodes that support it serve FlushBackup.
-    BackupFlush = 14,
+    /// `chronik.import.leader.epoch`, `chronik.import.settings` and imported transactional ids. Nodes that support
+    /// it serve FlushBackup and ImportTransactions.
+    CutOver = 14,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::BackupFlush;
+    pub const NEWEST: Self = Self::CutOver;
 }

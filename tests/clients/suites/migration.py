@@ -6,6 +6,7 @@ import os
 import subprocess
 import threading
 import time
+from collections.abc import Callable
 from contextlib import ExitStack
 
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition
@@ -37,14 +38,23 @@ WAIT_SECONDS = 60
 class Nodes:
     """Chronik nodes of the test's own, which it can kill and start again."""
 
-    def __init__(self, context: Context, ports: ExitStack, count: int, settings: dict[str, object], *wrapper: str):
+    def __init__(
+        self,
+        context: Context,
+        ports: ExitStack,
+        count: int,
+        settings: dict[str, object],
+        *wrapper: str,
+        flags: Callable[[int, str], list[str]] = lambda *_: [],
+    ):
+        """`flags` gives a node's own flags for its id and its listener."""
         ids = range(1, count + 1)
         address = lambda: f"127.0.0.1:{ports.enter_context(reserve_port()).getsockname()[1]}"  # noqa: E731
         listeners, voters = {id: address() for id in ids}, ",".join(f"{id}@{address()}" for id in ids)
         shared = ["--voters", voters, "--http", "127.0.0.1:0", "--config", write_properties(context, settings)]
         self.commands = {
             id: [*wrapper, context.chronik, "start", "--node-id", str(id), "--listen", listeners[id], *shared]
-            + ["--data-dir", context.path("data")]
+            + [*flags(id, listeners[id]), "--data-dir", context.path("data")]
             for id in ids
         }
         self.context = copy.copy(context)

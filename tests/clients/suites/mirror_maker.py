@@ -34,7 +34,9 @@ def reserve_port() -> socket.socket:
     return reserved
 
 
-def start_kafka(context: Context, settings: dict[str, object] | None = None, more_listeners: str = "") -> Context:
+def start_kafka(
+    context: Context, settings: dict[str, object] | None = None, more_listeners: str = "", advertised_as: str = ""
+) -> Context:
     """Starts one node, which ends with the test. Returns a context whose broker is that node."""
     with reserve_port() as first, reserve_port() as second:
         broker, controller = (f"127.0.0.1:{port.getsockname()[1]}" for port in [first, second])
@@ -49,6 +51,7 @@ def start_kafka(context: Context, settings: dict[str, object] | None = None, mor
             "offsets.topic.num.partitions": 1,
             "group.initial.rebalance.delay.ms": 0,
             "log.cleaner.dedupe.buffer.size": 4 << 20,
+            **({"advertised.listeners": f"PLAINTEXT://{broker},{advertised_as}"} if advertised_as else {}),
             **(settings or {}),
         }
         file = write_properties(context, properties)

@@ -2,6 +2,7 @@
 //! and of librdkafka. Other properties, such as those of producers, are ignored.
 
 mod ineffective;
+mod providers;
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,8 @@ use super::secret;
 use super::settings::{self as s, Settings};
 
 /// Properties that are one setting each; of two for the same setting, the later counts.
-const SETTINGS: [(&str, &str); 30] = [
+const SETTINGS: [(&str, &str); 31] = [
+    ("chronik.instance.credentials", s::AWS_INSTANCE),
     ("metadata.broker.list", s::BOOTSTRAP),
     ("bootstrap.servers", s::BOOTSTRAP),
     ("security.protocol", s::PROTOCOL),
@@ -90,14 +92,22 @@ const UNSUPPORTED: [&str; 3] = [
     "sasl.client.callback.handler.class",
 ];
 
+/// The classes of Amazon's library for IAM logins.
+const MSK_PACKAGE: &str = "software.amazon.msk.auth.iam.";
+
 /// `has_address` says whether the command names its brokers elsewhere.
 pub(super) fn read(path: &str, has_address: bool) -> Result<Settings, Failure> {
     let text = text_file::read(path, decode_config).map_err(usage)?;
-    let given = properties::parse(&text);
-    for name in UNSUPPORTED.iter().filter(|name| given.contains_key(**name)) {
+    let invalid = |reason| usage(format!("{path}: {reason}"));
+    let given = providers::resolve(&properties::parse(&text)).map_err(invalid)?;
+    let is_ignored = |name: &&&str| {
+        given
+            .get(**name)
+            .is_some_and(|value| !value.starts_with(MSK_PACKAGE))
+    };
+    for name in UNSUPPORTED.iter().filter(is_ignored) {
         note(&format!("chronik: warning: {name} in {path} is ignored"));
     }
-    let invalid = |reason| usage(format!("{path}: {reason}"));
     let settings = translate(&given).map_err(invalid)?;
     for warning in ineffective::check(&given, has_address).map_err(invalid)? {
         note(&format!("chronik: warning: {path}: {warning}"));
@@ -141,6 +151,17 @@ fn translate(given: &BTreeMap<String, String>) -> Result<Settings, String> {
     }
     if let Some(jaas) = get("sasl.jaas.config").filter(|jaas| !jaas.is_empty()) {
         apply_jaas(jaas, &mut settings)?;
+    }
+    let handlers = [
+        "sasl.login.callback.handler.class",
+        "sasl.client.callback.handler.class",
+    ];
+    if handlers
+        .into_iter()
+        .filter_map(get)
+        .any(|class| class.starts_with(MSK_PACKAGE))
+    {
+        settings.set(s::AWS_IAM, "true");
     }
     apply_registry(given, &mut settings);
     settings
@@ -205,6 +226,10 @@ fn apply_jaas(jaas: &str, settings: &mut Settings) -> Result<(), String> {
         match name.as_str() {
             "username" => settings.set(s::USERNAME, value),
             "password" => settings.set(s::PASSWORD, value),
+            "awsProfileName" => settings.set(s::AWS_PROFILE, value),
+            "awsRoleArn" => {
+                return Err("awsRoleArn is not supported: use awsProfileName, and a profile with `credential_process = aws configure export-credentials --profile NAME`".to_owned());
+            }
             "tokenauth" => settings.set(s::DELEGATION, &value.to_lowercase()),
             // As in Kafka, the properties take precedence over these three options.
             "clientId" if settings.get(s::CLIENT_ID).is_none() => settings.set(s::CLIENT_ID, value),
@@ -221,6 +246,7 @@ fn apply_jaas(jaas: &str, settings: &mut Settings) -> Result<(), String> {
     let implied = match module.rsplit('.').next() {
         Some("PlainLoginModule") => Some("PLAIN"),
         Some("OAuthBearerLoginModule") => Some("OAUTHBEARER"),
+        Some("IAMLoginModule") => Some("AWS_MSK_IAM"),
         Some("Krb5LoginModule") => Some("GSSAPI"),
         _ => None,
     };
@@ -235,33 +261,41 @@ enum Token {
     Equals,
 }
 
-/// The tokens before the first `;`. `None` if a quotation does not end.
-fn jaas_tokens(text: &str) -> Option<Vec<Token>> {
+/// The tokens before the first `;`, without comments. `None` if a quotation or a comment does not end.
+fn jaas_tokens(mut text: &str) -> Option<Vec<Token>> {
     let mut tokens = Vec::new();
-    let mut chars = text.chars().peekable();
-    while let Some(first) = chars.next() {
-        let mut word = String::new();
-        match first {
-            ';' => break,
-            '=' => tokens.push(Token::Equals),
-            '"' | '\'' => loop {
-                match chars.next()? {
-                    '\\' => word.push(chars.next()?),
-                    c if c == first => break tokens.push(Token::Word(word)),
-                    c => word.push(c),
-                }
-            },
-            c if c.is_whitespace() => {}
-            c => {
-                word.push(c);
-                while let Some(c) = chars.next_if(|c| !c.is_whitespace() && !"=;".contains(*c)) {
-                    word.push(c);
-                }
-                tokens.push(Token::Word(word));
+    loop {
+        text = text.trim_start();
+        let mut chars = text.chars();
+        text = match chars.next() {
+            None | Some(';') => return Some(tokens),
+            _ if text.starts_with("/*") => text[2..].split_once("*/")?.1,
+            _ if text.starts_with("//") => text.split_once('\n').map_or("", |(_, rest)| rest),
+            Some('=') => {
+                tokens.push(Token::Equals);
+                chars.as_str()
             }
-        }
+            Some(quote @ ('"' | '\'')) => {
+                let mut word = String::new();
+                loop {
+                    match chars.next()? {
+                        '\\' => word.push(chars.next()?),
+                        c if c == quote => break tokens.push(Token::Word(word)),
+                        c => word.push(c),
+                    }
+                }
+                chars.as_str()
+            }
+            Some(_) => {
+                let word = text
+                    .split(|c: char| c.is_whitespace() || "=;".contains(c))
+                    .next()?;
+                let word = word.split("/*").next()?;
+                tokens.push(Token::Word(word.to_owned()));
+                &text[word.len()..]
+            }
+        };
     }
-    Some(tokens)
 }
 
 #[cfg(test)]
@@ -289,6 +323,14 @@ mod tests {
             assert_eq!(settings.get(s::PASSWORD), Some("a;b= \"c'"));
             assert!(settings.is_on(s::ANY_HOST));
         }
+    }
+
+    #[test]
+    fn comments_in_a_login_module_are_skipped() {
+        let jaas = r#"/* a; "b */ M required/**/ // c=d;\n username=u password="p/*x*/ //y" /* e */; // f"#;
+        let settings = parse(&format!("sasl.jaas.config={jaas}")).unwrap();
+        let login = [s::USERNAME, s::PASSWORD].map(|name| settings.get(name).unwrap());
+        assert_eq!(login, ["u", "p/*x*/ //y"]);
     }
 
     #[test]

@@ -228,7 +228,7 @@ impl Access {
 
 fn kafka_login(sasl: Option<&Sasl>) -> Login {
     match sasl {
-        None => Login::None,
+        None | Some(Sasl::AwsMskIam { .. }) => Login::None,
         Some(Sasl::Plain { user, password } | Sasl::Scram { user, password, .. }) => Login::Basic {
             user: user.clone(),
             password: password.expose().to_owned(),

@@ -6,12 +6,12 @@ use super::super::Failure;
 use super::super::load_test::usage;
 use super::super::output::printable;
 use super::settings::{
-    CLIENT_ID, DELEGATION, MECHANISM, PASSWORD, PASSWORD_FILE, PROTOCOL, Settings, TOKEN_SOURCES,
-    USERNAME,
+    AWS_IAM, CLIENT_ID, DELEGATION, MECHANISM, PASSWORD, PASSWORD_FILE, PROTOCOL, Settings,
+    TOKEN_SOURCES, USERNAME,
 };
-use super::{oauth, secret};
+use super::{msk, oauth, secret};
 
-const MECHANISMS: &str = "use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER";
+const MECHANISMS: &str = "use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER or AWS_MSK_IAM";
 
 pub(super) fn login(settings: &Settings) -> Result<Sasl, Failure> {
     let is_client = settings.get(CLIENT_ID).is_some() && settings.get(USERNAME).is_none();
@@ -35,10 +35,14 @@ pub(super) fn login(settings: &Settings) -> Result<Sasl, Failure> {
         _ if is_delegation_token => Err(usage(
             "a delegation token needs SCRAM-SHA-256 or SCRAM-SHA-512",
         )),
-        "PLAIN" | "OAUTHBEARER" if is_exposed => Err(usage(format!(
+        "PLAIN" | "OAUTHBEARER" | "AWS_MSK_IAM" if is_exposed => Err(usage(format!(
             "{mechanism} without TLS sends the secret unencrypted: pass --tls or --tls-ca FILE, or confirm with --security-protocol SASL_PLAINTEXT"
         ))),
         "PLAIN" => credentials(settings).map(|(user, password)| Sasl::Plain { user, password }),
+        "AWS_MSK_IAM" => msk::signer(settings).map(|signer| Sasl::AwsMskIam { signer }),
+        "OAUTHBEARER" if settings.is_on(AWS_IAM) => {
+            msk::signer(settings).map(|tokens| Sasl::OAuthBearer { tokens })
+        }
         "OAUTHBEARER" => oauth::tokens(settings).map(|tokens| Sasl::OAuthBearer { tokens }),
         "GSSAPI" => Err(usage(format!(
             "Kerberos (GSSAPI) is not supported: {MECHANISMS}"

@@ -66,3 +66,14 @@ pub(crate) fn prompt(text: &str) -> Result<Option<Secret>, Failure> {
         Err(error) => Err(usage(format!("cannot read the password: {error}"))),
     }
 }
+
+/// The process's variables, among which a cloud's credentials are looked for.
+pub(crate) fn cloud_access(allows_instance_credentials: bool) -> chronik_buckets::Access {
+    let variables = std::env::vars_os();
+    let variables =
+        variables.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    chronik_buckets::Access {
+        variables: chronik_types::CollectBTree::collect_btree(variables),
+        allows_instance_credentials,
+    }
+}

@@ -45,6 +45,9 @@ pub(super) const CLIENT_SECRET_FILE: &str = "sasl-client-secret-file";
 pub(super) const SCOPE: &str = "sasl-scope";
 pub(super) const URL_ENCODE: &str = "sasl-url-encode";
 pub(super) const DELEGATION: &str = "sasl-delegation-token";
+pub(super) const AWS_IAM: &str = "sasl-aws-iam";
+pub(super) const AWS_PROFILE: &str = "sasl-aws-profile";
+pub(super) const AWS_INSTANCE: &str = "sasl-aws-instance-credentials";
 pub(crate) const REGISTRY_URL: &str = "registry-url";
 pub(super) const REGISTRY_URL_IN_FILE: &str = "registry-url-in-file";
 pub(super) const REGISTRY_USERNAME: &str = "registry-username";
@@ -100,7 +103,7 @@ const TABLE: [(&str, &str, Kind, &str); 35] = [
     (KEY_PASSWORD, "CHRONIK_TLS_KEY_PASSWORD", Kind::Secret, ""),
     (KEY_PASSWORD_FILE, "CHRONIK_TLS_KEY_PASSWORD_FILE", Kind::File, "File with the password of the private key or key store"),
     (ANY_HOST, "CHRONIK_TLS_NO_HOSTNAME_CHECK", Kind::Switch, "Accept a trusted certificate that was issued for another host name"),
-    (MECHANISM, "CHRONIK_SASL_MECHANISM", Kind::Text("MECHANISM"), "SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER [default: SCRAM-SHA-512, or OAUTHBEARER with a token]"),
+    (MECHANISM, "CHRONIK_SASL_MECHANISM", Kind::Text("MECHANISM"), "SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER or AWS_MSK_IAM [default: SCRAM-SHA-512, or OAUTHBEARER with a token]"),
     (USERNAME, "CHRONIK_SASL_USERNAME", Kind::Text("NAME"), "Log in as this user; the password comes from --sasl-password-file, CHRONIK_SASL_PASSWORD or a prompt"),
     (PASSWORD, "CHRONIK_SASL_PASSWORD", Kind::Secret, ""),
     (PASSWORD_FILE, "CHRONIK_SASL_PASSWORD_FILE", Kind::File, "File with the password of --sasl-username"),
@@ -280,7 +283,7 @@ impl Settings {
         }
         if later.has_any(&TOKEN_SOURCES) {
             self.remove(&TOKEN_SOURCES);
-            self.remove(&[USERNAME, MECHANISM]);
+            self.remove(&[USERNAME, MECHANISM, AWS_IAM]);
         }
         if later.has_any(&[CERT, CERT_PEM]) && self.has_any(&[CERT, CERT_PEM]) {
             self.remove(&[

@@ -1,7 +1,7 @@
 //! `chronik migrate copy`.
 
 use chronik_client::health::{counted, some_of};
-use chronik_import::{CopyOptions, CopyReport, CopyRun, Migration, Until};
+use chronik_import::{CopyOptions, CopyReport, CopyRun, Migration, Observer, Until};
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
@@ -56,6 +56,11 @@ pub(super) async fn run(
     };
     if let Some(address) = args.get_one::<String>("metrics") {
         console.metrics.serve(address).await?;
+    }
+    let checked =
+        Box::pin(migration.check_selection(&selection(args), options.brings_groups)).await;
+    if let Some(blocker) = checked.map_err(explain)? {
+        console.warning(&blocker);
     }
     let started = Box::pin(CopyRun::start(migration, selection(args), options)).await;
     let (mut copy, signals) = (started.map_err(explain)?, Signals::install()?);

@@ -6,7 +6,9 @@ use chronik_import::{Finding, MovePlan, PlanOptions};
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
-use super::{connect_source, explain, rate_option, replicas_option, selection, source};
+use super::{
+    connect_source, explain, findings_json, rate_option, replicas_option, selection, source,
+};
 use crate::load_test::{failure, value};
 use crate::output::{self, printable, size, table};
 use crate::{Outcome, cluster};
@@ -70,9 +72,6 @@ fn to_json(plan: &MovePlan, has_target: bool) -> Value {
             "copied_bytes": topic.copied_bytes,
         })
     });
-    let findings = plan.findings.iter().map(|it| {
-        json!({ "kind": it.kind, "blocker": it.is_blocker, "text": it.text, "names": it.names })
-    });
     json!({
         "topics": topics.collect::<Value>(),
         "bytes": plan.bytes,
@@ -80,7 +79,7 @@ fn to_json(plan: &MovePlan, has_target: bool) -> Value {
         "free_bytes": plan.free_bytes,
         "time_ms": plan.time.as_millis(),
         "target_checked": has_target,
-        "findings": findings.collect::<Value>(),
+        "findings": findings_json(&plan.findings),
     })
 }
 
@@ -140,7 +139,7 @@ fn line(finding: &Finding) -> String {
     let line = match (names.is_empty(), *kind) {
         (true, _) => format!("- {kind}: {text}"),
         // Each needs something done.
-        (false, "users") => format!("- {kind}: {text}: {}", names.join(", ")),
+        (false, "users" | "brokers") => format!("- {kind}: {text}: {}", names.join(", ")),
         (false, _) => format!("- {kind}: {text}: {}", some_of(names)),
     };
     printable(&line).into_owned()

@@ -1,14 +1,16 @@
 //! `chronik migrate promote`, with the source or without it.
 
 use chronik_client::health::{counted, some_of, span};
-use chronik_import::{Forced, Migration, PromoteOptions, Standby};
+use chronik_import::{Forced, Migration, PromoteOptions, Stalest, Standby};
 use chronik_io::Clock;
 use chronik_records::time::rfc3339;
 use chronik_types::Timestamp;
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
-use super::{Console, explain, quiet_args, quiet_options, replicas_option, selection};
+use super::{
+    Console, explain, findings_json, quiet_args, quiet_options, replicas_option, selection,
+};
 use crate::load_test::flag;
 use crate::output::{self, note, table};
 use crate::{Outcome, cluster, confirm};
@@ -19,7 +21,7 @@ pub(super) fn command() -> Command {
         .after_help(
             "Stop the source's producers and consumers first; the command waits for that. The copy cannot go on afterwards. Example:\n  \
              chronik migrate promote --from kafka1:9092 --all\n\
-             Exit codes: 0 the topics take writes; 1 an error, which says whether they do; 2 --force without a terminal needs --yes.",
+             Exit codes: 0 all selected topics take writes; 1 something stays behind, or another error, which says whether they do; 2 --force without a terminal needs --yes.",
         )
         .args(quiet_args(
             "How long the source must be without writes and commits",
@@ -27,6 +29,7 @@ pub(super) fn command() -> Command {
         ))
         .args([
             flag("no-verify", "Do not compare compacted topics and retention settings first"),
+            flag("no-transactions", "Do not copy the transactional ids, which a Flink job needs to resume"),
             replicas_option(),
             flag("force", "Promote the copies as they are, without the source. What was not copied is lost"),
             confirm::yes_flag(),
@@ -46,6 +49,7 @@ pub(super) async fn run(
         replication_factor: args.get_one("replication-factor").copied(),
         quiet: quiet_options(args),
         verifies: !args.get_flag("no-verify"),
+        brings_transactions: !args.get_flag("no-transactions"),
     };
     let promoted = migration.promote(&selection(args), options).await;
     let promoted = promoted.map_err(explain)?;
@@ -53,6 +57,8 @@ pub(super) async fn run(
         "promoted": promoted.topics,
         "already_promoted": promoted.earlier,
         "groups": promoted.groups,
+        "transactional_ids": promoted.transactions,
+        "findings": findings_json(&promoted.findings),
         "warnings": console.finish(),
     });
     let mut lines = Vec::from_iter(already_promoted(&promoted.earlier));
@@ -72,6 +78,10 @@ pub(super) fn force(args: &ArgMatches) -> Outcome {
         let forced = Box::pin(standby.plan_force(&selection(args)))
             .await
             .map_err(explain)?;
+        let warnings: Vec<_> = forced.findings.iter().map(ToString::to_string).collect();
+        for warning in &warnings {
+            note(&format!("warning: {warning}"));
+        }
         match (forced.topics.is_empty(), args.get_flag("yes")) {
             (true, _) => {}
             (false, true) => note(&losses(&forced)),
@@ -84,6 +94,8 @@ pub(super) fn force(args: &ArgMatches) -> Outcome {
                 "topic": topic.name,
                 "source_cluster": topic.source,
                 "newest_record_ms": topic.newest.map(Timestamp::as_millis),
+                "stalest_partition": topic.stalest.map(|it| it.partition),
+                "stalest_record_ms": topic.stalest.map(|it| it.newest.as_millis()),
                 "aborted_partitions": topic.open_partitions,
             })
         });
@@ -91,7 +103,7 @@ pub(super) fn force(args: &ArgMatches) -> Outcome {
             "promoted": names,
             "already_promoted": forced.earlier,
             "groups": [],
-            "warnings": [],
+            "warnings": warnings,
             "forced": topics.collect::<Vec<_>>(),
         });
         let mut lines = Vec::from_iter(already_promoted(&forced.earlier));
@@ -113,6 +125,11 @@ pub(super) fn time_and_age(time: Option<Timestamp>) -> String {
     format!("{} ({age} ago)", rfc3339(millis))
 }
 
+pub(super) fn stalest(stalest: Option<Stalest>) -> String {
+    let text = |it: Stalest| format!("{}, up to {}", it.partition, time_and_age(Some(it.newest)));
+    stalest.map_or_else(|| "-".to_owned(), text)
+}
+
 fn losses(forced: &Forced) -> String {
     let rows = forced.topics.iter().map(|topic| {
         let open = match topic.open_partitions.is_empty() {
@@ -122,14 +139,14 @@ fn losses(forced: &Forced) -> String {
         vec![
             topic.name.clone(),
             topic.source.clone(),
-            time_and_age(topic.newest),
+            stalest(topic.stalest),
             open,
         ]
     });
     let header = [
         "TOPIC",
         "SOURCE CLUSTER",
-        "NEWEST RECORD",
+        "STALEST PARTITION",
         "OPEN TRANSACTIONS IN PARTITIONS",
     ];
     format!(

@@ -1,19 +1,19 @@
 //! `chronik migrate status`.
 
 use chronik_client::ClientOptions;
-use chronik_import::{Standby, TopicState};
+use chronik_import::{Standby, Status, TopicState};
 use chronik_types::Timestamp;
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
-use super::promote::time_and_age;
-use super::{connect_source, explain, selection, source};
-use crate::output::{self, table};
+use super::promote::{stalest, time_and_age};
+use super::{connect_source, explain, findings_json, selection, source};
+use crate::output::{self, printable, table};
 use crate::{Outcome, cluster};
 
 pub(super) fn command() -> Command {
     Command::new("status")
-        .about("Show each topic's state and lag")
+        .about("Show each topic's state and lag, and how the clusters differ")
         .after_help(
             "Takes all topics unless some are chosen. Without --from, or while the source is down, it lists the copies without their lag. Example:\n  \
              chronik migrate status --from kafka1:9092\n\
@@ -25,6 +25,7 @@ const fn name(state: TopicState) -> &'static str {
     match state {
         TopicState::NotCopied => "not-copied",
         TopicState::Importing => "importing",
+        TopicState::Stopped => "stopped",
         TopicState::Promoted => "promoted",
         TopicState::SourceDeleted => "source-deleted",
         TopicState::Conflict => "conflict",
@@ -42,9 +43,14 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
                 Err(failure) => warnings.push(format!("the lag is unknown: {}", failure.message)),
             }
         }
-        let topics = Box::pin(standby.status(&selection(args), connected))
+        let Status { topics, findings } = Box::pin(standby.status(&selection(args), connected))
             .await
             .map_err(explain)?;
+        warnings.extend(
+            findings
+                .iter()
+                .map(|it| printable(&it.to_string()).into_owned()),
+        );
         let items = topics.iter().map(|topic| {
             json!({
                 "topic": topic.name,
@@ -52,9 +58,12 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
                 "partitions": topic.partitions,
                 "lag": topic.lag,
                 "newest_record_ms": topic.newest.map(Timestamp::as_millis),
+                "stalest_partition": topic.stalest.map(|it| it.partition),
+                "stalest_record_ms": topic.stalest.map(|it| it.newest.as_millis()),
             })
         });
-        let json = json!({ "topics": items.collect::<Vec<_>>() });
+        let json =
+            json!({ "topics": items.collect::<Vec<_>>(), "findings": findings_json(&findings) });
         let rows = topics.iter().map(|topic| {
             vec![
                 topic.name.clone(),
@@ -64,12 +73,20 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
                     .lag
                     .map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
                 time_and_age(topic.newest),
+                stalest(topic.stalest),
             ]
         });
         let text = match topics.is_empty() {
             true => "no topic has been copied from another cluster".to_owned(),
             false => table(
-                &["TOPIC", "STATE", "PARTITIONS", "LAG", "NEWEST RECORD"],
+                &[
+                    "TOPIC",
+                    "STATE",
+                    "PARTITIONS",
+                    "LAG",
+                    "NEWEST RECORD",
+                    "STALEST PARTITION",
+                ],
                 &[2, 3],
                 rows,
             ),

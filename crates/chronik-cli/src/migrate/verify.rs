@@ -4,7 +4,7 @@ use chronik_import::{IfAbsent, Migration};
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
-use super::{Console, explain, selection};
+use super::{Console, explain, findings_json, selection};
 use crate::Outcome;
 use crate::load_test::failure;
 use crate::output::{self, table};
@@ -13,7 +13,7 @@ pub(super) fn command() -> Command {
     Command::new("verify")
         .about("Compare what the source and the target hold, and name the first difference")
         .after_help(
-            "Reads all records on both sides. Compacted topics are compared by each key's last value. Example:\n  \
+            "Reads all records on both sides. Compacted topics are compared by each key's last value. Settings and groups that differ are warnings. Example:\n  \
              chronik migrate verify --from kafka1:9092 orders\n\
              Exit codes: 0 no difference; 1 a difference, or another error.",
         )
@@ -27,7 +27,10 @@ pub(super) async fn run(
     let topics = migration.open(&selection(args), IfAbsent::Refuse).await;
     let verdicts = migration.verify(&topics.map_err(explain)?).await;
     let verdicts = verdicts.map_err(explain)?;
-    console.finish();
+    let (findings, blockers) = Box::pin(migration.compare_clusters(&selection(args)))
+        .await
+        .map_err(explain)?;
+    let warnings = console.finish();
     let rows = verdicts.iter().map(|(topic, verdict)| {
         let difference = verdict.difference.as_ref().map(|found| {
             let (partition, offset) = found.place.unzip();
@@ -36,7 +39,12 @@ pub(super) async fn run(
         json!({ "topic": topic, "records": verdict.records, "lag": verdict.lag, "difference": difference })
     });
     let first = verdicts.values().find_map(|it| it.difference.as_ref());
-    let json = json!({ "equal": first.is_none(), "topics": rows.collect::<Vec<_>>() });
+    let json = json!({
+        "equal": first.is_none() && blockers.is_none(),
+        "topics": rows.collect::<Vec<_>>(),
+        "findings": findings_json(&findings),
+        "warnings": warnings,
+    });
     let rows = verdicts.iter().map(|(topic, verdict)| {
         let result = match &verdict.difference {
             Some(difference) => difference.to_string(),
@@ -47,7 +55,8 @@ pub(super) async fn run(
     });
     let header = ["TOPIC", "EQUAL RECORDS", "NOT COPIED YET", "RESULT"];
     output::result(args, &json, &table(&header, &[1, 2], rows))?;
-    first.map_or(Ok(()), |difference| {
+    let difference = first.map(ToString::to_string).or(blockers);
+    difference.map_or(Ok(()), |difference| {
         Err(failure(format!("the copy differs: {difference}")))
     })
 }

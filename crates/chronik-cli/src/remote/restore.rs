@@ -32,9 +32,9 @@ pub(super) fn command() -> Command {
              Exit codes: 0 the topics take writes, with --skip-damaged also after a listed loss; 1 an error.",
         )
         .args([
-            Arg::new("TOPIC").num_args(1..).help("Topic names, also of deleted topics; or topic ids"),
+            Arg::new("TOPIC").num_args(1..).value_delimiter(',').help("Topic names, also of deleted topics; or topic ids"),
             flag("all", "All topics that the cluster had and backed up, with its users, ACLs and quotas"),
-            option("exclude", "TOPIC", "Leave out this topic; repeatable").action(ArgAction::Append),
+            migrate::exclude_option(),
             url_option("from"),
             instance_flag(),
             time_option("at", "Restore the last upload before this time within the restore window, such as 2026-03-01T12:00:00Z or -2h; UTC unless it has a zone"),

@@ -1,25 +1,17 @@
 //! Finds and opens the store of a node or a command.
 
-use chronik_buckets::Access;
 use chronik_client::{Client, ClientOptions};
 use chronik_io::store::{Store, StoreUrl};
-use chronik_types::CollectBTree;
 use clap::{Arg, ArgMatches};
 
+use crate::connection::secret::cloud_access;
 use crate::load_test::{failure, flag, option};
 use crate::{Failure, cluster};
 
 /// Opens a store with the credentials of this process's environment. Makes no request yet.
 #[must_use]
 pub fn open_store(url: &StoreUrl, allows_instance_credentials: bool) -> Store {
-    let variables = std::env::vars_os();
-    let variables =
-        variables.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    let access = Access {
-        variables: variables.collect_btree(),
-        allows_instance_credentials,
-    };
-    chronik_buckets::open(url, access)
+    chronik_buckets::open(url, cloud_access(allows_instance_credentials))
 }
 
 pub(super) fn url_option(name: &'static str) -> Arg {

@@ -1,11 +1,13 @@
 //! The positions of many groups, for copying them to another cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated as m;
 use chronik_protocol::{ApiKey, Str};
 use chronik_types::{CollectBTree, NodeId, Offset, PartitionId};
+use futures_util::future::join_all;
 use m::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
@@ -13,7 +15,7 @@ use m::offset_fetch_response::{
 use super::groups::{BY_NAME_MAX, all_offsets_of};
 use super::share_groups::{offsets_request, positions};
 use super::{Client, ListedGroup};
-use crate::lag::Place;
+use crate::lag::{Place, Positions};
 use crate::{ClientError, Connection};
 
 /// Bounds the response of a coordinator.
@@ -22,6 +24,10 @@ const GROUPS_PER_REQUEST: usize = 100;
 const OFFSETS_PER_COMMIT: usize = 200;
 /// Kafka 3.0 added this version of OffsetFetch, which reads many groups at once.
 const MANY_GROUPS_MIN: i16 = 8;
+/// Kafka 2.5 added this one, which can wait for transactions.
+const STABLE_MIN: i16 = 7;
+/// For the ends of a share group's partitions.
+const ENDS_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A committed offset, or the start offset of a share group.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -38,7 +44,7 @@ pub type Commits = BTreeMap<Place, Commit>;
 type ByGroup = Vec<(String, Result<Commits, ClientError>)>;
 
 impl Client {
-    /// The offsets that listed groups have of these topics; one attempt. With `require_stable`, a group fails with
+    /// The offsets that listed groups have of these topics; one attempt, at all coordinators side by side. With `require_stable`, a group fails with
     /// UNSTABLE_OFFSET_COMMIT while a transaction holds one of them.
     pub fn commits_of<'a>(
         &'a self,
@@ -52,39 +58,97 @@ impl Client {
                 let names = requests.entry((group.coordinator, group.is_share_group()));
                 names.or_default().push(Str::from(&group.group));
             }
-            let mut all = BTreeMap::new();
-            for ((node, are_shares), names) in requests {
-                let incomplete = |api| ClientError::Incomplete {
-                    api,
-                    subject: format!("node {node}"),
-                };
-                let mut failure = None;
-                for names in names.chunks(GROUPS_PER_REQUEST) {
-                    let found = async {
-                        let addr = self
-                            .addr_of(node)
-                            .ok_or_else(|| incomplete(ApiKey::Metadata))?;
-                        let connection = self.connection(&addr).await?;
-                        match are_shares {
-                            true => start_offsets(&connection, names, topics).await,
-                            false => committed(&connection, names, topics, require_stable).await,
-                        }
-                    };
-                    match found.await {
-                        Ok(found) => all.extend(found),
-                        Err(error) => {
-                            failure = Some(error);
-                            break;
-                        }
-                    }
+            let reads = requests
+                .into_iter()
+                .map(|(key, names)| self.commits_at(key, names, topics, require_stable));
+            let reads = join_all(reads.collect::<Vec<_>>()).await;
+            reads.into_iter().flatten().collect_btree()
+        })
+    }
+
+    async fn commits_at(
+        &self,
+        (node, are_shares): (NodeId, bool),
+        names: Vec<Str>,
+        topics: &BTreeSet<&str>,
+        require_stable: bool,
+    ) -> BTreeMap<String, Result<Commits, ClientError>> {
+        let incomplete = |api| ClientError::Incomplete {
+            api,
+            subject: format!("node {node}"),
+        };
+        let (mut all, mut failure) = (BTreeMap::new(), incomplete(ApiKey::OffsetFetch));
+        for names in names.chunks(GROUPS_PER_REQUEST) {
+            let found = async {
+                let addr = self
+                    .addr_of(node)
+                    .ok_or_else(|| incomplete(ApiKey::Metadata))?;
+                let connection = self.connection(&addr).await?;
+                match are_shares {
+                    true => self.start_offsets(&connection, names, topics).await,
+                    false => committed(&connection, names, topics, require_stable).await,
                 }
-                let failure = failure.unwrap_or_else(|| incomplete(ApiKey::OffsetFetch));
-                for name in names {
-                    (all.entry(name.to_string())).or_insert_with(|| Err(failure.clone()));
+            };
+            match found.await {
+                Ok(found) => all.extend(found),
+                Err(error) => {
+                    failure = error;
+                    break;
                 }
             }
-            all
-        })
+        }
+        for name in names {
+            (all.entry(name.to_string())).or_insert_with(|| Err(failure.clone()));
+        }
+        all
+    }
+
+    /// Kafka's stored start offset trails what a share group has accepted. Without a lag, the group is at least
+    /// at the end that the partition had before.
+    async fn start_offsets(
+        &self,
+        connection: &Connection,
+        names: &[Str],
+        topics: &BTreeSet<&str>,
+    ) -> Result<ByGroup, ClientError> {
+        let is_done = |found: &Positions, place: &Place| {
+            found.share_lags.as_ref().and_then(|it| it.get(place)) == Some(&0)
+        };
+        let mut groups = share_positions(connection, names, topics).await?;
+        let mut done = BTreeSet::new();
+        for found in groups.iter().filter_map(|(_, found)| found.as_ref().ok()) {
+            done.extend(
+                found
+                    .offsets
+                    .keys()
+                    .filter(|place| is_done(found, place))
+                    .cloned(),
+            );
+        }
+        let mut bounds = BTreeMap::new();
+        if !done.is_empty() {
+            bounds = self.log_bounds(done, ENDS_PATIENCE).await;
+            if let Some(((topic, id), _)) = bounds.iter().find(|(_, it)| it.end.is_none()) {
+                let (api, subject) = (ApiKey::ListOffsets, format!("{topic}-{id}"));
+                return Err(ClientError::Incomplete { api, subject });
+            }
+            groups = share_positions(connection, names, topics).await?;
+        }
+        let commits = |found: Positions| {
+            let commits = found.offsets.iter().map(|(place, start)| {
+                let end = bounds
+                    .get(place)
+                    .and_then(|it| it.end)
+                    .filter(|_| is_done(&found, place));
+                let (offset, metadata) = (end.map_or(*start, |end| end.max(*start)), String::new());
+                (place.clone(), Commit { offset, metadata })
+            });
+            commits.collect_btree()
+        };
+        Ok((groups
+            .into_iter()
+            .map(|(name, found)| (name, found.map(commits))))
+        .collect())
     }
 
     /// Sets offsets of a group that has no members. They carry no leader epoch, since another cluster's
@@ -106,23 +170,20 @@ impl Client {
     }
 }
 
-async fn start_offsets(
+async fn share_positions(
     connection: &Connection,
     names: &[Str],
     topics: &BTreeSet<&str>,
-) -> Result<ByGroup, ClientError> {
+) -> Result<Vec<(String, Result<Positions, ClientError>)>, ClientError> {
     let response = connection.ask(&offsets_request(names)).await?;
     let groups = response.groups.iter().map(|group| {
-        let commits = positions(group).map(|found| {
-            let offsets = found.offsets.into_iter();
-            let offsets = offsets.filter(|((topic, _), _)| topics.contains(topic.as_str()));
-            let commits = offsets.map(|(place, offset)| {
-                let metadata = String::new();
-                (place, Commit { offset, metadata })
-            });
-            commits.collect_btree()
+        let found = positions(group).map(|mut found| {
+            found
+                .offsets
+                .retain(|(topic, _), _| topics.contains(topic.as_str()));
+            found
         });
-        (group.group_id.to_string(), commits)
+        (group.group_id.to_string(), found)
     });
     Ok(groups.collect())
 }
@@ -148,7 +209,7 @@ async fn committed(
                 group_id: name.clone(),
                 topics: None,
                 groups: Vec::new(),
-                require_stable,
+                require_stable: require_stable && version >= STABLE_MIN,
             };
             (name, connection.send(&request, version))
         });

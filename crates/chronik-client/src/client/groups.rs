@@ -132,11 +132,14 @@ impl Client {
 
     async fn list_groups_once(&self) -> Result<Vec<ListedGroup>, ClientError> {
         self.refresh(Some(&[]), super::IfMissing::Fail).await?;
-        let mut groups = Vec::new();
-        for (node, broker) in &self.cluster().brokers {
+        let (cluster, mut groups) = (self.cluster(), Vec::new());
+        let lists = cluster.brokers.iter().map(|(node, broker)| async move {
             let connection = self.connection(&broker.addr).await?;
             let response = connection.ask(&m::ListGroupsRequest::default()).await?;
-            groups.extend(ListedGroup::all_in(response, *node)?);
+            ListedGroup::all_in(response, *node)
+        });
+        for list in futures_util::future::join_all(lists.collect::<Vec<_>>()).await {
+            groups.extend(list?);
         }
         groups.sort_by(|a, b| a.group.cmp(&b.group));
         Ok(groups)

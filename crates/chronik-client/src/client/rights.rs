@@ -1,6 +1,6 @@
 //! What the client's user may do, found out without changing anything.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated as m;
@@ -10,6 +10,9 @@ use m::metadata_request::MetadataRequestTopic;
 
 use super::Client;
 use crate::ClientError;
+
+/// Kafka 2.3 added this version of Metadata, which has the rights on topics.
+const RIGHTS_MIN: i16 = 8;
 
 /// The operations that are allowed on a resource, with a bit for each code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,7 +39,8 @@ impl Client {
             let request = m::MetadataRequest {
                 topics: Some(topics.iter().map(named).collect()),
                 allow_auto_topic_creation: false,
-                include_topic_authorized_operations: true,
+                include_topic_authorized_operations: self.version_of(ApiKey::Metadata).await?
+                    >= RIGHTS_MIN,
                 ..Default::default()
             };
             self.try_any(&request, |response| {
@@ -80,6 +84,49 @@ impl Client {
                 Ok(response.groups.iter().all(|it| it.error_code != denied))
             })
             .await
+        })
+    }
+
+    /// Whether this user may describe a transactional id that no ACL names.
+    pub fn may_describe_any_transaction(&self) -> BoxFuture<'_, Result<bool, ClientError>> {
+        Box::pin(async move {
+            let request = m::DescribeTransactionsRequest {
+                transactional_ids: vec![Str::from_static("__no_such_id")],
+            };
+            let denied = ErrorCode::TransactionalIdAuthorizationFailed.code();
+            self.try_any(&request, |response| {
+                Ok(response
+                    .transaction_states
+                    .iter()
+                    .all(|it| it.error_code != denied))
+            })
+            .await
+        })
+    }
+
+    /// The topics that the brokers have logs of, also those that this user may not describe. It needs Describe on
+    /// the cluster; one attempt.
+    pub fn stored_topics(&self) -> BoxFuture<'_, Result<BTreeSet<String>, ClientError>> {
+        Box::pin(async move {
+            let (api, cluster) = (ApiKey::DescribeLogDirs, self.cluster());
+            let request = &m::DescribeLogDirsRequest {
+                topics: None,
+                ..Default::default()
+            };
+            let lists = cluster.brokers.values().map(|broker| async move {
+                let response = self.connection(&broker.addr).await?.ask(request).await?;
+                ClientError::check(api, "", response.error_code, None)?;
+                // Before Kafka 3.2 a refusal has no error code.
+                let denied = response
+                    .results
+                    .is_empty()
+                    .then_some(ErrorCode::ClusterAuthorizationFailed);
+                ClientError::check(api, "", denied.map_or(0, ErrorCode::code), None)?;
+                let topics = response.results.into_iter().flat_map(|dir| dir.topics);
+                Ok::<Vec<_>, ClientError>(topics.map(|topic| topic.name.to_string()).collect())
+            });
+            let lists = futures_util::future::try_join_all(lists.collect::<Vec<_>>()).await?;
+            Ok(lists.into_iter().flatten().collect_btree())
         })
     }
 

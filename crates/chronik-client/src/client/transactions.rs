@@ -64,20 +64,23 @@ impl Client {
     /// The transaction protocol of the cluster's finalised `transaction.version`.
     pub fn transaction_version(&self) -> BoxFuture<'_, Result<TransactionVersion, ClientError>> {
         Box::pin(async move {
+            self.feature_level(TransactionVersion::NAME)
+                .await
+                .map(TransactionVersion::from_level)
+        })
+    }
+
+    /// The finalised level of a feature; 0 if the cluster has none.
+    pub fn feature_level<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<i16, ClientError>> {
+        Box::pin(async move {
             let request = api_versions_request();
-            let mut retry = self.retry();
-            loop {
-                match self.ask_any(&request).await {
-                    Ok(response) => {
-                        ClientError::check(ApiKey::ApiVersions, "", response.error_code, None)?;
-                        let mut features = response.finalized_features.iter();
-                        let found = features.find(|f| f.name.as_str() == TransactionVersion::NAME);
-                        let level = found.map_or(0, |feature| feature.max_version_level);
-                        return Ok(TransactionVersion::from_level(level));
-                    }
-                    Err(error) => retry.again(error).await?,
-                }
-            }
+            self.try_any(&request, |response| {
+                ClientError::check(ApiKey::ApiVersions, "", response.error_code, None)?;
+                let mut features = response.finalized_features.iter();
+                let found = features.find(|feature| feature.name.as_str() == name);
+                Ok(found.map_or(0, |feature| feature.max_version_level))
+            })
+            .await
         })
     }
 

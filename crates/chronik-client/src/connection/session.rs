@@ -55,6 +55,16 @@ impl Session {
                 verified.map_err(|error| self.shared.insecure(error))?;
                 last
             }
+            Sasl::AwsMskIam { signer } => {
+                let addr = &self.shared.addr;
+                let host = addr.rsplit_once(':').map_or(&**addr, |(host, _)| host);
+                let message = signer
+                    .sign(host)
+                    .await
+                    .map_err(|error| self.no_token(error))?;
+                self.handshake().await?;
+                self.authenticate(message.expose().to_owned()).await?
+            }
             Sasl::OAuthBearer { tokens } => {
                 // Before the handshake, so that no request waits for the identity provider.
                 let token = tokens.token().await.map_err(|error| self.no_token(error))?;

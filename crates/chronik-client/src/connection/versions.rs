@@ -30,7 +30,7 @@ impl Ranges {
             let level = match api {
                 ApiKey::DescribeShareDelivery => ChronikVersion::ShareState,
                 ApiKey::ImportBatches => ChronikVersion::Import,
-                ApiKey::FlushBackup => ChronikVersion::BackupFlush,
+                ApiKey::FlushBackup | ApiKey::ImportTransactions => ChronikVersion::CutOver,
                 _ => ChronikVersion::Operations,
             };
             api.is_extension() && feature.is_some_and(|it| it.max_version >= level as i16)

@@ -98,7 +98,7 @@ fn alter_one(
                 "its configuration cannot be replaced",
             ));
         }
-        crate::topic_import::check_change(&before, &mut after, alteration.replace)?;
+        crate::topic_import::check_change(image, &before, &mut after, alteration.replace)?;
         let topic = image.topic(name.as_str());
         let partitions = topic.map_or(0, crate::TopicImage::partition_count);
         registry_topic::complete(image, name.as_str(), partitions, &mut after)?;

@@ -112,7 +112,11 @@ fn create_one(
         }
     };
     capacity.take(placements.iter().flatten())?;
-    records.extend(new_partitions(image, topic.id, first, placements));
+    let resource = crate::record::ConfigResource::Topic(topic.name.clone());
+    let epoch = crate::topic_import::first_epoch(
+        image.config(&resource, crate::topic_import::LEADER_EPOCH),
+    );
+    records.extend(new_partitions(image, (topic.id, epoch), first, placements));
     Ok(())
 }
 

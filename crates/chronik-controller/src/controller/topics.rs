@@ -147,7 +147,9 @@ fn create_one(
         });
     }
     records.extend(registry_topic::first_ownership(image, &created.configs));
-    let new = new_partitions(image, id, PartitionId::new(0), replicas);
+    let epoch = created.configs.get(crate::topic_import::LEADER_EPOCH);
+    let epoch = crate::topic_import::first_epoch(epoch.map(String::as_str));
+    let new = new_partitions(image, (id, epoch), PartitionId::new(0), replicas);
     records.extend(new);
     Ok((records, created))
 }
@@ -368,7 +370,7 @@ pub(super) fn check_replicas(image: &MetadataImage, replicas: &[NodeId]) -> Item
 /// New partitions from `first` on: the ISR starts with the live replicas, and one with room leads.
 pub(super) fn new_partitions(
     image: &MetadataImage,
-    topic: TopicId,
+    (topic, leader_epoch): (TopicId, chronik_types::LeaderEpoch),
     first: PartitionId,
     placements: Vec<Vec<NodeId>>,
 ) -> impl Iterator<Item = MetadataRecord> {
@@ -389,6 +391,7 @@ pub(super) fn new_partitions(
                     .min_by_key(|node| (full.contains(node), image.node_intent(*node).maintenance)),
                 replicas,
                 isr,
+                leader_epoch,
                 ..PartitionRegistration::default()
             },
         }

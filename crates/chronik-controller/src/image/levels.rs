@@ -29,6 +29,8 @@ pub enum Capability {
     Backup,
     /// Tiered storage, whose evicted records an older leader would take for deleted ones.
     Tiering,
+    /// What an import keeps of its source beside the records, which an older node would refuse or lose.
+    CutOver,
 }
 
 impl MetadataImage {
@@ -45,6 +47,10 @@ impl MetadataImage {
             Capability::Transactions => ("Transactions need", ChronikVersion::Transactions),
             Capability::Registry => ("The schema registry needs", ChronikVersion::Registry),
             Capability::Import => ("Importing topics needs", ChronikVersion::Import),
+            Capability::CutOver => (
+                "Importing leader epochs and transactional ids needs",
+                ChronikVersion::CutOver,
+            ),
             Capability::Backup => ("The backup needs", ChronikVersion::Backup),
             Capability::Tiering => ("Tiered storage needs", ChronikVersion::Tiering),
             Capability::AdvertisedListeners => (

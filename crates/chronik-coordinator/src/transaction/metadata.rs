@@ -103,12 +103,17 @@ pub struct TransactionMetadata {
     pub version: TransactionVersion,
     /// The principal that the id's memory counts against.
     pub owner: Owner,
+    /// Its producer id in the cluster that it was imported from. Until InitProducerId, `producer` is that id with
+    /// [`ProducerId::IMPORTED_BIT`], which can write nothing.
+    pub source_id: Option<ProducerId>,
 }
 
 impl TransactionMetadata {
     /// Checks that a request comes from the current producer.
     pub(super) fn check_producer(&self, producer: Producer) -> Result<(), ErrorCode> {
-        if producer.id != self.producer.id {
+        if producer.id != self.producer.id && Some(producer.id) == self.source_id {
+            Err(ErrorCode::ProducerFenced)
+        } else if producer.id != self.producer.id || producer.id.is_imported() {
             Err(ErrorCode::InvalidProducerIdMapping)
         } else if producer.epoch != self.producer.epoch || !producer.is_usable() {
             Err(ErrorCode::ProducerFenced)

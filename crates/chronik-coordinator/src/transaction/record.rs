@@ -8,7 +8,7 @@
 //! Versions 0 and 1 are read, and version 1 is written. The format has no field for the previous
 //! epoch, so it is derived: one below the current epoch if the producer id is the same, and otherwise
 //! the last epoch of the previous id. The tagged field 10000, the hash of the owner, is Chronik's own
-//! and is written from level 6 of `chronik.version` on.
+//! and is written from level 6 of `chronik.version` on, and 10001, the producer id of an imported id, from level 14 on.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -88,6 +88,7 @@ fn to_value(metadata: &TransactionMetadata) -> TransactionLogValue {
             TransactionVersion::V2 => 2,
         },
         owner_hash: metadata.owner.0,
+        source_producer_id: metadata.source_id.map_or(-1, ProducerId::get),
     }
 }
 
@@ -132,5 +133,7 @@ fn from_value(value: TransactionLogValue) -> Result<TransactionMetadata, ReplayE
         updated: Timestamp::from_millis(value.transaction_last_update_timestamp_ms),
         version: TransactionVersion::from_level(value.client_transaction_version),
         owner: Owner(value.owner_hash),
+        source_id: (value.source_producer_id >= 0)
+            .then(|| ProducerId::new(value.source_producer_id)),
     })
 }

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_protocol::Str;
-use chronik_types::{ErrorCode, ProducerId, TopicPartition, TransactionResult, TransactionVersion};
+use chronik_types::{
+    ErrorCode, ProducerId, Timestamp, TopicPartition, TransactionResult, TransactionVersion,
+};
 
 use super::eviction::{EvictionPlan, Owner};
 use super::metadata::{Producer, TransactionMetadata, TransactionState};
@@ -71,6 +73,15 @@ pub enum Operation {
         /// The partitions.
         partitions: Vec<TopicPartition>,
     },
+    /// Takes over the id's last transaction from another cluster, so that its producer can repeat EndTxn.
+    Import {
+        /// As that cluster has it.
+        producer: Producer,
+        /// `None` if the producer has begun no transaction.
+        result: Option<TransactionResult>,
+        /// When the transaction began.
+        started: Option<Timestamp>,
+    },
     /// EndTxn.
     End {
         /// The caller.
@@ -99,6 +110,8 @@ pub struct ListFilter {
 pub enum Reply {
     /// To `Init` and `End`: what the producer continues with.
     Producer(Producer),
+    /// To `Import`: false if the id was used here since.
+    Imported(bool),
     /// To `Add` and `MarkersWritten`.
     Done,
     /// To `Verify`: for each partition, whether it is in the transaction.

@@ -13,6 +13,8 @@
 //! In the first protocol the epoch stays, and a complete state accepts only its own result. Every
 //! epoch that a producer receives passes [`Rules::usable`], which rotates an exhausted producer id.
 
+mod imported;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -70,11 +72,19 @@ impl Rules {
                 let verified = partitions.iter().map(|p| current.partitions.contains(p));
                 Ok(Transition::Keep(Reply::Verified(verified.collect())))
             }
+            Operation::Import {
+                producer,
+                result,
+                started,
+            } => Ok(self.import(current, *producer, *result, *started)),
             Operation::End {
                 producer,
                 result,
                 version,
-            } => self.end(known?, *producer, *result, *version),
+            } => match current.is_some_and(|it| it.producer.id.is_imported()) {
+                true => imported::end(known?, *producer, *result, *version),
+                false => self.end(known?, *producer, *result, *version),
+            },
         }
     }
 
@@ -99,6 +109,9 @@ impl Rules {
         }
         let (producer, previous) = match current {
             None => (self.unused.ok_or(Reply::NeedsProducerId)?, None),
+            Some(current) if current.producer.id.is_imported() => {
+                (self.succeed(current.producer)?, None)
+            }
             Some(current) if expected.is_some() && expected == current.previous => {
                 (self.usable(current.producer)?, expected)
             }
@@ -125,6 +138,7 @@ impl Rules {
             updated: self.now,
             version: TransactionVersion::V1,
             owner: self.owner,
+            source_id: current.and_then(|it| it.source_id),
         };
         Ok(Transition::Write(metadata, Reply::Producer(producer)))
     }

@@ -21,7 +21,7 @@ pub(crate) struct Fingerprint {
     base: i64,
     pub(super) next: i64,
     max_timestamp: i64,
-    is_empty: bool,
+    pub(super) is_empty: bool,
     /// The first timestamp and the CRC of the records; `None` once compaction has rewritten the batch.
     contents: Option<(i64, u32)>,
 }
@@ -40,7 +40,7 @@ impl Fingerprint {
         }
     }
 
-    fn contradicts(&self, other: &Self) -> bool {
+    pub(super) fn contradicts(&self, other: &Self) -> bool {
         let contents = self.contents.zip(other.contents);
         let differs = self.base != other.base || contents.is_some_and(|(a, b)| a != b);
         differs && !self.is_empty && !other.is_empty

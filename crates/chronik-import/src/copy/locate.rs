@@ -56,7 +56,7 @@ pub(super) async fn locate(
         };
         Ok((route?, tail))
     });
-    let tails = target.ask_leaders(asked.collect(), read_tails).await;
+    let tails = self::tails(&target, asked.collect()).await;
     let routes = source.routes(&partitions).await;
     let starts = (source.offsets(&routes, OffsetSpec::Earliest, ReadUncommitted)).await;
     let ends = (source.offsets(&routes, OffsetSpec::Latest, ReadUncommitted)).await;
@@ -85,17 +85,38 @@ pub(super) async fn locate(
     located.collect()
 }
 
-enum Tail {
+pub(super) enum Tail {
     Known(Option<Fingerprint>),
     /// The batch that ends at this offset must be read.
     Before(i64),
 }
 
+/// `None` for a partition in which no batch ends at that offset.
+pub(super) async fn tails(
+    endpoint: &Endpoint,
+    asked: Results<(Route, Tail)>,
+) -> Results<Option<Fingerprint>> {
+    let side = endpoint.side;
+    (endpoint.ask_leaders(asked, move |connection, asked| {
+        read_tails(side, connection, asked)
+    }))
+    .await
+}
+
 async fn read_tails(
+    side: Side,
     connection: Connection,
     asked: Vec<(Route, Tail)>,
 ) -> Result<Results<Option<Fingerprint>>, ClientError> {
-    let unread = Fault::Transient("target: the last batch of the copy was not returned".to_owned());
+    let unread = Fault::Transient(format!(
+        "{side}: the last batch of the copy was not returned"
+    ));
+    // The source has more records after that batch.
+    let partition_bytes = if side == Side::Source {
+        64 << 10
+    } else {
+        TAIL_LIMITS.bytes
+    };
     let (mut results, mut pending) = (Vec::new(), VecDeque::new());
     for (index, (route, tail)) in asked.into_iter().enumerate() {
         results.push(match tail {
@@ -109,13 +130,14 @@ async fn read_tails(
     while !pending.is_empty() {
         let count = pending.len().min(TAILS_PER_REQUEST);
         let (indexes, wanted): (Vec<_>, Vec<_>) = pending.drain(..count).unzip();
-        let fetched = requests::fetch(&connection, &wanted, TAIL_LIMITS).await?;
+        let fetched =
+            requests::fetch_at_most(&connection, &wanted, TAIL_LIMITS, partition_bytes).await?;
         let mut left_out = Vec::new();
         for ((index, wanted), data) in indexes.into_iter().zip(wanted).zip(fetched) {
             let records = match data {
                 Ok(data) => data.and_then(|data| data.records).unwrap_or_default(),
                 Err(error) => {
-                    results[index] = Err(Fault::of(Side::Target, &error));
+                    results[index] = Err(Fault::of(side, &error));
                     continue;
                 }
             };

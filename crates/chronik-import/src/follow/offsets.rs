@@ -1,13 +1,16 @@
 //! Copies the groups' offsets while the source's consumers run.
 //!
 //! ```text
-//! for some groups at a time: read the target ─► read the source ─► do the topics still import? ─► write
+//! for some groups of each coordinator: read the target ─► read the source ─► do the topics still import? ─► write
 //! ```
 //! Keeps: only the source's own offsets are written, also beyond the copy's end, and never for a group that has members.
 //! A promotion's offsets are not overwritten by older ones: it writes them after the source was quiet for its
 //! idle time, and nothing is sent here later than [`FRESH`] after it was read.
 //! Absent: a fence for a commit that was sent in time, but hangs in the target during a whole promotion.
 
+mod deleted;
+
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +28,7 @@ use crate::{Error, Migration, TopicCopy};
 /// Half of a promotion's default idle time.
 const FRESH: Duration = Duration::from_secs(1);
 const GROUPS_PER_STEP: usize = 4 * GROUPS_AT_ONCE;
+const STEPS_AT_ONCE: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Outcome {
@@ -94,6 +98,8 @@ fn counts<'a>(source: &Endpoint, topics: &'a [Arc<TopicCopy>]) -> Counts<'a> {
 pub(super) struct Offsets {
     /// The source's offsets when they were last copied, by group.
     seen: BTreeMap<String, Commits>,
+    /// Those that it has no longer shown since.
+    vanished: BTreeMap<String, Commits>,
 }
 
 impl Offsets {
@@ -108,8 +114,17 @@ impl Offsets {
         let mut groups = source.client.list_groups().await.map_err(Error::Source)?;
         groups.retain(|group| brings_share_groups || !group.is_share_group());
         // The list is sorted by name.
-        (self.seen).retain(|name, _| groups.binary_search_by(|it| it.group.cmp(name)).is_ok());
-        if groups.is_empty() {
+        self.seen.retain(|name, commits| {
+            let is_listed = groups.binary_search_by(|it| it.group.cmp(name)).is_ok();
+            if !is_listed {
+                self.vanished
+                    .entry(name.clone())
+                    .or_default()
+                    .append(commits);
+            }
+            is_listed
+        });
+        if groups.is_empty() && self.vanished.is_empty() {
             return Ok(Outcome::Complete);
         }
         let existing = target.client.list_groups().await.map_err(Error::Target)?;
@@ -118,16 +133,25 @@ impl Offsets {
         groups.retain(|group| !existing.get(&group.group).is_some_and(has_members));
         // A step then waits for one coordinator of the source.
         groups.sort_by_key(|group| group.coordinator);
-        let mut failures = Failures::default();
-        let counts = counts(source, topics);
-        for groups in groups.chunks(GROUPS_PER_STEP) {
-            let here = groups
-                .iter()
-                .filter_map(|it| existing.get(&it.group).cloned());
-            let groups = (groups, &here.collect::<Vec<_>>()[..]);
-            self.copy_some(migration, groups, &counts, &mut failures)
-                .await?;
+        let (failures, counts) = (RefCell::<Failures>::default(), counts(source, topics));
+        let steps = groups
+            .chunk_by(|a, b| a.coordinator == b.coordinator)
+            .flat_map(|it| it.chunks(GROUPS_PER_STEP));
+        let steps =
+            steps.map(|groups| self.copy_some(migration, (groups, &existing), &counts, &failures));
+        let steps =
+            futures_util::stream::iter(steps.collect::<Vec<_>>()).buffer_unordered(STEPS_AT_ONCE);
+        let (copied, mut result) = (steps.collect::<Vec<_>>().await, Ok(()));
+        for step in copied {
+            match step {
+                Ok(groups) => groups.into_iter().for_each(|it| self.note_copied(it)),
+                Err(error) => result = Err(error),
+            }
         }
+        result?;
+        let mut failures = failures.into_inner();
+        self.delete_vanished(migration, topics, &existing, &mut failures)
+            .await?;
         for (error, groups) in &failures.refused {
             warnings.add(format!(
                 "the offsets of {} are not copied ({error})",
@@ -143,14 +167,27 @@ impl Offsets {
         })
     }
 
-    /// `groups` are the source's, and those of them that the target has.
+    fn note_copied(&mut self, (name, commits): (String, Commits)) {
+        let mut gone = self.seen.remove(&name).unwrap_or_default();
+        gone.extend(self.vanished.remove(&name).unwrap_or_default());
+        gone.retain(|place, _| !commits.contains_key(place));
+        self.vanished
+            .extend((!gone.is_empty()).then(|| (name.clone(), gone)));
+        self.seen.insert(name, commits);
+    }
+
+    /// `groups` are the source's, and `existing` the target's. Returns the offsets of those that were copied.
     async fn copy_some(
-        &mut self,
+        &self,
         migration: &Migration<'_>,
-        (groups, here): (&[ListedGroup], &[ListedGroup]),
+        (groups, existing): (&[ListedGroup], &BTreeMap<String, ListedGroup>),
         counts: &Counts<'_>,
-        failures: &mut Failures,
-    ) -> Result<(), Error> {
+        failures: &RefCell<Failures>,
+    ) -> Result<BTreeMap<String, Commits>, Error> {
+        let here = groups
+            .iter()
+            .filter_map(|it| existing.get(&it.group).cloned());
+        let here = &here.collect::<Vec<_>>();
         let Migration { source, target, .. } = migration;
         let topics: BTreeSet<_> = counts.keys().copied().collect_btree();
         let before = target.client.commits_of(here, &topics, false).await;
@@ -164,8 +201,8 @@ impl Offsets {
                 before.get(name).map(Result::as_ref).transpose(),
             ) {
                 (None, _) => {}
-                (Some(Err(error)), _) => failures.add(source, name, &error),
-                (Some(Ok(_)), Err(error)) => failures.add(target, name, error),
+                (Some(Err(error)), _) => failures.borrow_mut().add(source, name, &error),
+                (Some(Ok(_)), Err(error)) => failures.borrow_mut().add(target, name, error),
                 (Some(Ok(mut commits)), Ok(before)) => {
                     commits.retain(|(topic, id), _| {
                         counts
@@ -173,7 +210,7 @@ impl Offsets {
                             .is_some_and(|count| id.get() < *count)
                     });
                     writes.push((group, changes(&commits, self.seen.get(name), before)));
-                    current.insert(name, commits);
+                    current.insert(name.clone(), commits);
                 }
             }
         }
@@ -203,17 +240,12 @@ impl Offsets {
         while let Some((name, result)) = written.next().await {
             match result {
                 Some(Ok(())) => continue,
-                Some(Err(error)) => failures.add(target, name, &error),
-                None => failures.is_delayed = true,
+                Some(Err(error)) => failures.borrow_mut().add(target, name, &error),
+                None => failures.borrow_mut().is_delayed = true,
             }
             current.remove(name);
         }
-        (self.seen).extend(
-            current
-                .into_iter()
-                .map(|(name, commits)| (name.clone(), commits)),
-        );
-        Ok(())
+        Ok(current)
     }
 }
 

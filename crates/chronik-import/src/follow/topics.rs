@@ -1,26 +1,21 @@
-//! Adds the source's new topics and partitions to a running copy, and repeats changes of their settings.
-//!
-//! Keeps: a setting is changed only when it changes at the source, so the operator's own values stay, and only
-//! while the topic imports, so cleaning up the source after a promotion deletes nothing here.
+//! Adds the source's new topics and partitions to a running copy, and looks for changes of their settings.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_client::{ConfigChange, ConfigEntry, ConfigSource, Topic};
+use chronik_client::Topic;
 use chronik_types::{CollectBTree, Instant};
 
 use super::{Warnings, may_pass};
 use crate::copy::{Change, Changes};
 use crate::endpoint::Partition;
-use crate::topics::{TOPICS_PER_REQUEST, count, replication_factor};
+use crate::settings::Overrides;
+use crate::topics::{TOPICS_PER_REQUEST, count};
 use crate::{Error, IfAbsent, Migration, Selection, TopicCopy, settings};
 
 /// How long a topic that was refused is left alone.
 const REFUSAL_WAIT: Duration = Duration::from_secs(30);
-
-/// The source's settings that are not its defaults.
-type Overrides = BTreeMap<String, Option<String>>;
 
 struct Known {
     copy: Arc<TopicCopy>,
@@ -41,8 +36,6 @@ pub(super) struct Topics {
     known: BTreeMap<String, Known>,
     /// When to try each again, and the warning.
     refused: BTreeMap<String, (Instant, String)>,
-    /// The replication factors at the target.
-    replicas: BTreeMap<String, i16>,
     changes: Changes,
 }
 
@@ -54,7 +47,7 @@ impl Topics {
         changes: Changes,
     ) -> Self {
         let known = copies.into_iter().map(|copy| {
-            let overrides = None;
+            let overrides = copy.followed.clone();
             (copy.name.clone(), Known { copy, overrides })
         });
         Self {
@@ -62,7 +55,6 @@ impl Topics {
             if_absent,
             known: known.collect_btree(),
             refused: BTreeMap::new(),
-            replicas: BTreeMap::new(),
             changes,
         }
     }
@@ -83,16 +75,21 @@ impl Topics {
         let Migration { source, target, .. } = migration;
         let originals = source.client.all_topics().await.map_err(Error::Source)?;
         let existing = target.client.all_topics().await.map_err(Error::Target)?;
-        let factors = existing
-            .iter()
-            .map(|(name, it)| (name.clone(), replication_factor(it)));
-        self.replicas = factors.collect_btree();
         self.known.retain(|name, known| {
             let id = known.copy.target_id;
             let is_there = existing.get(name).is_some_and(|topic| topic.id == Some(id));
             (self.changes.borrow_mut()).extend((!is_there).then_some(Change::Remove(id)));
             is_there
         });
+        let present = self.known.values().map(|it| &it.copy);
+        let present = present.filter(|copy| {
+            originals
+                .get(&copy.name)
+                .is_some_and(|it| copy.is_copy_of(it))
+        });
+        (self.changes.borrow_mut()).push(Change::Resume(
+            present.map(|it| it.target_id).collect_btree(),
+        ));
         let mut wanted = self.selection.among(&originals);
         wanted.retain(|name| {
             (self.known.get(name)).is_none_or(|known| known.lacks_partitions_of(&originals[name]))
@@ -129,11 +126,11 @@ impl Topics {
             .await?
         {
             let mut partitions = Partition::all_of(std::slice::from_ref(&copy));
-            let (mut changes, mut overrides) = (self.changes.borrow_mut(), None);
+            let (mut changes, mut overrides) = (self.changes.borrow_mut(), copy.followed.clone());
             match self.known.remove(&copy.name) {
                 Some(known) if known.copy.target_id == copy.target_id => {
                     partitions.retain(|it| it.id.get() >= known.copy.partitions);
-                    overrides = known.overrides;
+                    overrides = overrides.or(known.overrides);
                 }
                 Some(known) => changes.push(Change::Remove(known.copy.target_id)),
                 None => {}
@@ -164,10 +161,7 @@ impl Topics {
         });
         let names: Vec<_> = followed.map(|(name, _)| name.clone()).collect();
         for names in names.chunks(TOPICS_PER_REQUEST) {
-            let configs = source
-                .configs_of_topics(names, None)
-                .await
-                .map_err(Error::Source)?;
+            let configs = migration.source.settings_of(names, None).await?;
             let mut retentions = Vec::new();
             if catches_up
                 && names
@@ -183,55 +177,15 @@ impl Topics {
                 let keeps_less = retentions
                     .get(at)
                     .and_then(|it| settings::keeps_less(it, &entries));
-                let repeated = self.repeat_changes(migration, name, entries, keeps_less.is_some());
-                result = result.and(repeated.await);
+                let Some(known) = self.known.get_mut(name) else {
+                    continue;
+                };
+                let before = known.overrides.as_ref();
+                let repeated =
+                    migration.repeat_settings(&known.copy, before, entries, keeps_less.is_some());
+                result = result.and(repeated.await.map(|now| known.overrides = Some(now)));
             }
         }
         result
-    }
-
-    async fn repeat_changes(
-        &mut self,
-        migration: &Migration<'_>,
-        name: &String,
-        mut entries: Vec<ConfigEntry>,
-        keeps_less: bool,
-    ) -> Result<(), Error> {
-        let (Some(known), Some(replicas)) = (self.known.get_mut(name), self.replicas.get(name))
-        else {
-            return Ok(());
-        };
-        let overrides = entries
-            .iter()
-            .filter(|it| it.source != ConfigSource::Default);
-        let now: Overrides =
-            (overrides.map(|it| (it.name.clone(), it.value.clone()))).collect_btree();
-        entries.retain(|entry| match &known.overrides {
-            Some(before) => before.get(&entry.name) != now.get(&entry.name),
-            None => keeps_less && settings::RETENTION.contains(&entry.name.as_str()),
-        });
-        // The local retention must stay within the total one. Tiering itself is for the operator to change.
-        entries.retain(|entry| entry.name != chronik_controller::tiering::ENABLED);
-        let configs = settings::translate(&entries, &BTreeMap::new(), (*replicas, true)).configs;
-        let target = &migration.target;
-        if !configs.is_empty()
-            && !target
-                .importing(std::slice::from_ref(name))
-                .await?
-                .is_empty()
-        {
-            let texts: Vec<_> = configs
-                .iter()
-                .map(|(key, value)| format!("{key}={value}"))
-                .collect();
-            let changes = configs
-                .into_iter()
-                .map(|(key, value)| ConfigChange::Set(key, value));
-            let changes = [(name.clone(), changes.collect())];
-            (target.client.alter_topics(&changes).await).map_err(Error::Target)?;
-            (migration.observer).notice(&format!("{name}: set {}", texts.join(", ")));
-        }
-        known.overrides = Some(now);
-        Ok(())
     }
 }

@@ -63,7 +63,7 @@ impl Planner {
                 .map(|it| it.group.clone())
                 .collect()
         };
-        let text = "only the start offsets of share groups move, without their settings and delivery counts, so records after those offsets are delivered again";
+        let text = "only the start offsets of share groups move, without their settings and delivery counts, so a group with a lag gets some records again";
         self.note("features", text, named(ListedGroup::is_share_group));
         let text = "Kafka Connect keeps its state in its configuration, offset and status topics; move them together with its data";
         self.note(
@@ -75,7 +75,7 @@ impl Planner {
             .list_transactions(&TransactionFilter::default())
             .await;
         let ids = self.readable("transactional ids", ids).unwrap_or_default();
-        let text = "transactional ids begin anew, so their producers must end their transactions before the promotion";
+        let text = "transactional ids move with their last outcome, so their producers must end their transactions before the promotion";
         self.note(
             "features",
             text,

@@ -6,9 +6,9 @@ use chronik_client::Client;
 use chronik_controller::acl::AclOperation::{self, Alter, AlterConfigs, DescribeConfigs, Read};
 
 use super::Planner;
+use crate::Error;
 use crate::endpoint::Endpoint;
 use crate::groups::for_each;
-use crate::{Error, Selection};
 
 /// Create is checked by validating the new topics, because it may be granted on the cluster instead.
 const AT_TARGET: [(AclOperation, &str); 4] = [
@@ -21,17 +21,9 @@ const AT_SOURCE: [(AclOperation, &str); 2] = [(Read, "Read"), (DescribeConfigs, 
 
 impl Planner {
     /// Returns the topics for which no right is missing.
-    pub(super) async fn check_rights(
-        &mut self,
-        selection: &Selection,
-        names: &[String],
-    ) -> Result<Vec<String>, Error> {
+    pub(super) async fn check_rights(&mut self, names: &[String]) -> Result<Vec<String>, Error> {
         let source = self.source.clone();
         let mut lacking = self.check_topics(&source, names, &AT_SOURCE).await?;
-        if selection.names.is_none() && source.hides_topics().await? {
-            let text = "the source hides the topics that its user may not describe, so this list may lack some";
-            self.add("rights", false, text, Vec::new());
-        }
         let groups = source.client.list_groups().await.map_err(Error::Source)?;
         if !source
             .client

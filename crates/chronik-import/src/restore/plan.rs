@@ -10,7 +10,7 @@ use chronik_client::{ConfigEntry, ConfigSource};
 use chronik_controller::{registry_topic, schema_validation};
 use chronik_records::time::rfc3339;
 use chronik_remote::{Backup, CatalogTopic, Choice, PartitionPoint, Place};
-use chronik_types::{CollectBTree, PartitionId, Timestamp, TopicName};
+use chronik_types::{CollectBTree, LeaderEpoch, PartitionId, Timestamp, TopicName};
 
 use super::list::describe_topics;
 use super::pin::{Asked, FirstRun, Pin};
@@ -84,6 +84,12 @@ impl PlannedTopic {
         manifests
             .map(|it| it.end().get() - it.log_start.get())
             .sum()
+    }
+
+    /// The greatest leader epoch of its records.
+    pub(super) fn last_epoch(&self) -> Option<LeaderEpoch> {
+        let entries = self.points.iter().flat_map(|it| it.manifest.entries());
+        entries.map(|it| it.last_epoch).max()
     }
 
     pub(super) fn partitions(&self) -> impl Iterator<Item = (Place, &PartitionPoint)> {
@@ -185,7 +191,7 @@ impl Restore<'_> {
         let (selection, topics) = (&options.selection, self.backup.catalog.topics.iter());
         let selected = topics.filter(|topic| {
             let is_named = |name: &String| select::is_named(topic, name);
-            !selection.excluded.contains(&topic.name)
+            !selection.is_excluded(&topic.name)
                 && (selection.names.as_ref()).is_none_or(|names| names.iter().any(is_named))
         });
         let names = selected.map(|it| options.rename.as_ref().unwrap_or(&it.name).clone());

@@ -35,14 +35,9 @@ pub(super) fn topics(
     state: impl Fn(&CatalogTopic) -> TargetState,
     observer: &dyn Observer,
 ) -> Result<Vec<CatalogTopic>, Unclear> {
-    let is_included = |topic: &&CatalogTopic| !selection.excluded.contains(&topic.name);
-    let unknown = (selection.excluded.iter())
-        .filter(|name| backup.catalog.topics.iter().all(|it| it.name != **name));
-    let unknown = some_of(unknown);
-    if !unknown.is_empty() {
-        observer.warning(&format!(
-            "--exclude names no topic of the backup: {unknown}"
-        ));
+    let is_included = |topic: &&CatalogTopic| !selection.is_excluded(&topic.name);
+    for finding in selection.findings(backup.catalog.topics.iter().map(|it| &it.name)) {
+        observer.warning(&finding.to_string());
     }
     let mut chosen = Vec::new();
     if selection.names.is_none() {

@@ -108,6 +108,7 @@ pub enum ApiKey {
     DescribeShareDelivery = 10004,
     ImportBatches = 10005,
     FlushBackup = 10006,
+    ImportTransactions = 10007,
 }
 
 impl ApiKey {
@@ -211,6 +212,7 @@ impl ApiKey {
         Self::DescribeShareDelivery,
         Self::ImportBatches,
         Self::FlushBackup,
+        Self::ImportTransactions,
     ];
 
     /// The number on the wire.
@@ -319,6 +321,7 @@ impl ApiKey {
             10004 => Some(Self::DescribeShareDelivery),
             10005 => Some(Self::ImportBatches),
             10006 => Some(Self::FlushBackup),
+            10007 => Some(Self::ImportTransactions),
             _ => None,
         }
     }
@@ -424,6 +427,7 @@ impl ApiKey {
             Self::DescribeShareDelivery => "DescribeShareDelivery",
             Self::ImportBatches => "ImportBatches",
             Self::FlushBackup => "FlushBackup",
+            Self::ImportTransactions => "ImportTransactions",
         }
     }
 
@@ -528,6 +532,7 @@ impl ApiKey {
             Self::DescribeShareDelivery => 0..=0,
             Self::ImportBatches => 0..=0,
             Self::FlushBackup => 0..=0,
+            Self::ImportTransactions => 0..=0,
         }
     }
 
@@ -632,6 +637,7 @@ impl ApiKey {
             Self::DescribeShareDelivery => 0,
             Self::ImportBatches => 0,
             Self::FlushBackup => 0,
+            Self::ImportTransactions => 0,
         }
     }
 
@@ -736,6 +742,7 @@ impl ApiKey {
             Self::DescribeShareDelivery => Some(0),
             Self::ImportBatches => Some(0),
             Self::FlushBackup => Some(0),
+            Self::ImportTransactions => Some(0),
         }
     }
 }

@@ -24,6 +24,8 @@ pub struct TransactionLogValue {
     pub client_transaction_version: i16,
     /// v1+, tag 10000
     pub owner_hash: i64,
+    /// v1+, tag 10001
+    pub source_producer_id: i64,
 }
 
 impl Default for TransactionLogValue {
@@ -41,6 +43,7 @@ impl Default for TransactionLogValue {
             transaction_start_timestamp_ms: 0,
             client_transaction_version: 0,
             owner_hash: 0,
+            source_producer_id: -1,
         }
     }
 }
@@ -65,6 +68,7 @@ impl Wire for TransactionLogValue {
             2 => d.tagged(&mut m.client_transaction_version),
             3 => d.tagged(&mut m.next_producer_epoch),
             10000 => d.tagged(&mut m.owner_hash),
+            10001 => d.tagged(&mut m.source_producer_id),
             _ => Ok(false),
         })?;
         Ok(m)
@@ -99,6 +103,9 @@ impl Wire for TransactionLogValue {
         }
         if v >= 1 && self.owner_hash != 0 {
             e.tagged(tags, 10000, &self.owner_hash)?;
+        }
+        if v >= 1 && self.source_producer_id != -1 {
+            e.tagged(tags, 10001, &self.source_producer_id)?;
         }
         Ok(())
     }

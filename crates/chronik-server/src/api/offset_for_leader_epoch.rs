@@ -1,9 +1,13 @@
 //! OffsetForLeaderEpoch: v2-v4. Where a leader epoch ended, for clients that check whether their
 //! log was cut (KIP-320). A replica id is for brokers and changes nothing here.
+//!
+//! Behaviour: a client may have its epoch from the cluster that a topic was imported from. So no epoch ends before
+//! the imported records do.
 
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::AclOperation;
+use chronik_controller::topic_import::Imported;
 use chronik_protocol::generated::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition,
 };
@@ -30,12 +34,13 @@ impl Handler for OffsetForLeaderEpoch {
         let image = context.node.image();
         let topics = request.topics.into_iter().map(|topic| {
             let found = context.resolve_topic(&image, TopicKey::Name(&topic.topic));
+            let imported = found.ok().and_then(|topic| image.imported(&topic.name));
             let id = found.map(|topic| topic.id);
             OffsetForLeaderTopicResult {
                 partitions: topic
                     .partitions
                     .iter()
-                    .map(|asked| respond(asked, look_up(&context, id, asked)))
+                    .map(|asked| respond(asked, look_up(&context, id, imported.as_ref(), asked)))
                     .collect(),
                 topic: topic.topic,
             }
@@ -53,6 +58,7 @@ impl Handler for OffsetForLeaderEpoch {
 fn look_up(
     context: &Context,
     topic: Result<TopicId, ErrorCode>,
+    imported: Option<&Imported>,
     asked: &OffsetForLeaderPartition,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
     let topic = topic?;
@@ -68,7 +74,11 @@ fn look_up(
     if epoch == positions.leader_epoch {
         return Ok(Some((epoch, positions.high_watermark)));
     }
-    Ok(partition.epoch_end(epoch))
+    let found = partition.epoch_end(epoch);
+    let floor = imported.map(|it| it.end(asked.partition, positions.high_watermark.get()));
+    let floor =
+        floor.filter(|floor| epoch.get() >= 0 && found.is_none_or(|(_, end)| end.get() < *floor));
+    Ok(floor.map(|end| (epoch, Offset::new(end))).or(found))
 }
 
 fn respond(

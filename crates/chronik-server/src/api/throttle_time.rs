@@ -58,5 +58,5 @@ with_field! {
 without_field! {
     SaslHandshakeResponse SaslAuthenticateResponse DescribeQuorumResponse OperateClusterResponse
     DescribeOperationsResponse RecoverQuorumResponse DescribeSecurityResponse WriteTxnMarkersResponse
-    DescribeShareDeliveryResponse ImportBatchesResponse FlushBackupResponse
+    DescribeShareDeliveryResponse ImportBatchesResponse FlushBackupResponse ImportTransactionsResponse
 }

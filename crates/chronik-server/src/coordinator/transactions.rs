@@ -93,6 +93,19 @@ impl TransactionCoordinator {
         }
     }
 
+    /// [`Operation::Import`]. Returns false if the id was used here since.
+    pub(crate) async fn import(
+        &self,
+        image: &MetadataImage,
+        transactional_id: &str,
+        import: Operation,
+    ) -> Result<bool, ErrorCode> {
+        match self.operate(image, transactional_id, import).await? {
+            Reply::Imported(is_imported) => Ok(is_imported),
+            other => unexpected(&other),
+        }
+    }
+
     /// Adds partitions to a producer's transaction, all or none.
     pub(crate) async fn add_partitions(
         &self,

@@ -256,6 +256,7 @@ impl MigrationClients {
                     brings_groups: true,
                 },
                 verifies: true,
+                brings_transactions: true,
             };
             let command = async {
                 match is_forced {
@@ -269,7 +270,7 @@ impl MigrationClients {
             ));
             steps += 1 + rng.below(stride_max);
             let status = standby.status(&selection(), None).await.unwrap_or_default();
-            let is_promoted = (status.iter()).any(|it| it.state == TopicState::Promoted);
+            let is_promoted = (status.topics.iter()).any(|it| it.state == TopicState::Promoted);
             if is_promoted && moved.is_none() {
                 steps = 0;
                 moved = Some(match is_forced {

@@ -2,6 +2,7 @@
 //!
 //! The client test `migration.moves` has the main path, with real clients and killed processes.
 
+mod cut_over;
 mod follow;
 mod import_batches;
 mod plan;
@@ -317,11 +318,11 @@ async fn a_promotion_waits_for_the_source_rewinds_no_group_and_reports_later_wri
     producer.commit().await.unwrap();
     member.leave(&coordinator).await.unwrap();
     commit(&target, "tried", 2).await;
-    pair.source
-        .run("topic alter orders --config retention.ms=-1", "");
+    pair.target
+        .run("topic alter orders --config retention.ms=600000000", "");
     pair.fails(
         "promote orders",
-        "would lose records, because retention.ms is 604800000 at the target",
+        "would lose records, because retention.ms is 600000000 at the target",
     );
     pair.target
         .run("topic alter orders --config retention.ms=-1", "");

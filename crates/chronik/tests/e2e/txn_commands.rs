@@ -229,6 +229,11 @@ async fn a_transaction_that_no_coordinator_has_is_found_and_aborted() {
         "blocks read_committed consumers of orders-0 at offset 0",
     );
     assert_refused(&run(&node, dir, "txn find-hanging"), 1, ABORT_FIRST);
+    let empty = data_dir();
+    let (code, plan) =
+        Node::start(empty.path()).command(&["migrate", "plan", "--from", &node.kafka]);
+    let blocker = "abort`: --topic orders --partition 0 --start-offset 0";
+    assert!(code == Some(1) && plan.contains(blocker), "{plan}");
     assert_refused(
         &run(&node, dir, ABORT_FIRST),
         2,

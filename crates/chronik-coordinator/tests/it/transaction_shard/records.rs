@@ -89,3 +89,11 @@ fn the_owner_is_stored_in_a_tagged_field_of_its_own() {
         coordinator.owner
     );
 }
+
+#[test]
+fn a_stored_imported_id_is_read() {
+    let value = "00014000000000000007000300002710040100000000000003e800000000000001f401914e080000000000000007";
+    let metadata = read(bytes(value)).unwrap().unwrap();
+    assert_eq!(metadata.producer, producer(1 << 62 | 7, 3));
+    assert_eq!(metadata.source_id.map(|id| id.get()), Some(7));
+}

@@ -26,6 +26,13 @@ fn operation(words: &[&str]) -> Operation {
             partitions: partitions().collect(),
             version: TransactionVersion::V1,
         },
+        "import" => Operation::Import {
+            producer: parse(words[1]),
+            result: Some(TransactionResult::from_committed(words[2] == "committed")),
+            started: Some(chronik_types::Timestamp::from_millis(
+                words[3].parse().unwrap(),
+            )),
+        },
         "verify" => Operation::Verify {
             producer: parse(words[1]),
             partitions: partitions().collect(),
@@ -109,6 +116,37 @@ fn the_first_protocol_keeps_the_epoch_and_repeats_only_its_own_result() {
         commit1 1:0 => 1:0 | CompleteCommit 1:0
         abort1 1:0 => INVALID_TXN_STATE | CompleteCommit 1:0
         verify 1:0 1 => Verified([false]) | CompleteCommit 1:0
+    "#]],
+    );
+}
+
+#[test]
+fn an_imported_id_repeats_only_the_sources_outcome_and_never_ends_a_transaction_of_this_cluster() {
+    check(
+        0,
+        expect![[r#"
+        import 1:4 aborted 0 => Imported(true) | CompleteAbort 4611686018427387905:4
+        commit1 1:4 => INVALID_TXN_STATE | CompleteAbort 4611686018427387905:4
+        import 1:5 committed 0 => Imported(true) | CompleteCommit 4611686018427387905:5
+        failover => - | CompleteCommit 4611686018427387905:5
+        commit1 1:5 => 1:5 | CompleteCommit 4611686018427387905:5
+        commit2 1:4 => 1:5 | CompleteCommit 4611686018427387905:5
+        commit1 1:4 => PRODUCER_FENCED | CompleteCommit 4611686018427387905:5
+        commit1 2:5 => INVALID_PRODUCER_ID_MAPPING | CompleteCommit 4611686018427387905:5
+        abort1 1:5 => INVALID_TXN_STATE | CompleteCommit 4611686018427387905:5
+        add 1:5 0 => PRODUCER_FENCED | CompleteCommit 4611686018427387905:5
+        add 4611686018427387905:5 0 => INVALID_PRODUCER_ID_MAPPING | CompleteCommit 4611686018427387905:5
+        init => 1:6 | Empty 1:6
+        import 1:5 committed 0 => Imported(false) | Empty 1:6
+        add 1:6 0 => Done | Ongoing 1:6
+        commit1 1:5 => PRODUCER_FENCED | Ongoing 1:6
+        import 7:0 committed 9000 => Imported(false) | Ongoing 1:6
+        abort1 1:6 => 1:6 | PrepareAbort 1:6
+        markers => 1 Abort 1:6 V1 Requested | CompleteAbort 1:6
+        import 7:0 committed 9000 => Imported(true) | CompleteCommit 4611686018427387911:0
+        init => 2:1 | Empty 2:1
+        failover => - | Empty 2:1
+        commit1 7:0 => PRODUCER_FENCED | Empty 2:1
     "#]],
     );
 }

@@ -386,6 +386,7 @@ impl Plan {
         let is_evicted = positions.is_evicted(Offset::new(request.fetch_offset));
         match diverging(held, request, positions) {
             Ok(None) => {}
+            Ok(Some(_)) | Err(_) if follows_imported(context, held, request, positions) => {}
             Ok(Some(diverging)) => {
                 outcome.has_error = true;
                 data.diverging_epoch = diverging;
@@ -458,6 +459,18 @@ fn find(
     let number = PartitionId::new(key.partition);
     let held = context.node.partition(topic.id, number);
     held.map_err(Refusal::from)
+}
+
+/// Whether the record before the fetch offset is from another cluster, as the client's epoch may be.
+fn follows_imported(
+    context: &Context,
+    partition: &Partition,
+    request: &FetchPartition,
+    positions: Positions,
+) -> bool {
+    let imported = context.node.image().imported(partition.name().topic);
+    let end = imported.map(|it| it.end(request.partition, positions.high_watermark.get()));
+    end.is_some_and(|end| (positions.log_start.get()..=end).contains(&request.fetch_offset))
 }
 
 /// Whether the log below the fetch offset is another one than the client read (KIP-595). An offset

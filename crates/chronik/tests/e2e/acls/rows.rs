@@ -562,6 +562,7 @@ fn cluster_apis(t: &mut Table) {
     t.add(0, alter, with!(RemoveRaftVoterRequest { voter_id: 99 }));
     t.add(0, describe, m::DescribeOperationsRequest::default());
     t.add(0, describe, m::FlushBackupRequest::default());
+    t.add(0, alter, m::ImportTransactionsRequest::default());
     t.add(0, alter, m::ImportBatchesRequest::default());
     let configs = &[cluster(DescribeConfigs)];
     t.add(0, configs, m::DescribeSecurityRequest::default());

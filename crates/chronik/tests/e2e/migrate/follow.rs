@@ -18,7 +18,7 @@ pub(super) fn until(what: &str, holds: impl Fn() -> bool) {
     }
 }
 
-fn says(node: &Node, line: &str, text: &str) -> bool {
+pub(super) fn says(node: &Node, line: &str, text: &str) -> bool {
     let (code, said) = node.command(&line.split(' ').collect::<Vec<_>>());
     code == Some(0) && said.contains(text)
 }

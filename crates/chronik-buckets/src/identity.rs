@@ -1,0 +1,68 @@
+//! The credentials that S3 would get, for another service of AWS.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_io::Clock;
+use chronik_io::sync::Mutex;
+use chronik_types::Instant;
+use object_store::aws::AwsCredentialProvider;
+
+use crate::{Access, credentials, errors};
+
+/// After this time the files are read again, because their keys may have been rotated.
+const AGE_MAX: Duration = Duration::from_secs(300);
+
+/// An access key. It has no `Debug`.
+pub struct AwsKeys {
+    /// The access key id.
+    pub id: String,
+    /// The secret access key.
+    pub secret: String,
+    /// The session token of a temporary key.
+    pub token: Option<String>,
+}
+
+/// Where the variables and profiles of AWS say that the keys come from.
+pub struct AwsIdentity {
+    access: Access,
+    clock: Clock,
+    provider: Mutex<(AwsCredentialProvider, Instant)>,
+    /// As the variables or the profile set it.
+    pub region: Option<String>,
+}
+
+fn find(access: &Access) -> Result<(AwsCredentialProvider, Option<String>), String> {
+    let (client, region) =
+        credentials::s3("unused", access).map_err(|text| errors::hidden(text, access))?;
+    Ok((Arc::clone(client.credentials()), region))
+}
+
+impl AwsIdentity {
+    /// Makes no request yet. Fails if nothing names credentials.
+    pub fn new(access: Access) -> Result<Self, String> {
+        let ((provider, region), clock) = (find(&access)?, Clock::real());
+        Ok(Self {
+            provider: Mutex::new((provider, clock.now())),
+            access,
+            clock,
+            region,
+        })
+    }
+
+    /// The present keys. The error has no secret.
+    pub async fn keys(&self) -> Result<AwsKeys, String> {
+        let (mut provider, found_at) = self.provider.lock().clone();
+        if self.clock.now().since(found_at) > AGE_MAX {
+            provider = find(&self.access)?.0;
+            *self.provider.lock() = (Arc::clone(&provider), self.clock.now());
+        }
+        let keys = provider.get_credential().await;
+        let keys = keys.map_err(|error| errors::of_request(&error, &self.access).to_string())?;
+        Ok(AwsKeys {
+            id: keys.key_id.clone(),
+            secret: keys.secret_key.clone(),
+            token: keys.token.clone(),
+        })
+    }
+}

@@ -1,0 +1,150 @@
+//! Reads the last outcomes of many transactional ids, and gives them to another cluster.
+
+use std::collections::BTreeMap;
+
+use chronik_io::task::BoxFuture;
+use chronik_protocol::ApiKey;
+use chronik_protocol::generated as m;
+use chronik_types::{ErrorCode, NodeId};
+use futures_util::future::{join_all, try_join_all};
+use m::import_transactions_request::ImportedTransaction;
+
+use super::coordinator::CoordinatorKey::Transaction;
+use super::{Client, IfMissing, ListedTransaction};
+use crate::ClientError;
+
+const IDS_PER_REQUEST: usize = 1_000;
+
+/// A transactional id whose last transaction is decided.
+#[derive(Clone, Debug)]
+pub struct EndedTransaction(ImportedTransaction);
+
+impl EndedTransaction {
+    /// The transactional id.
+    pub fn id(&self) -> &str {
+        &self.0.transactional_id
+    }
+}
+
+impl Client {
+    /// Those of these ids that have no ongoing transaction; one attempt.
+    pub fn ended_transactions<'a>(
+        &'a self,
+        listed: &'a [ListedTransaction],
+    ) -> BoxFuture<'a, Result<Vec<EndedTransaction>, ClientError>> {
+        Box::pin(async move {
+            let mut by_node = BTreeMap::<NodeId, Vec<&str>>::new();
+            for id in listed {
+                by_node
+                    .entry(id.coordinator)
+                    .or_default()
+                    .push(&id.transactional_id);
+            }
+            let reads: Vec<_> = by_node
+                .iter()
+                .map(|(node, ids)| self.ended_at(*node, ids))
+                .collect();
+            Ok(try_join_all(reads).await?.into_iter().flatten().collect())
+        })
+    }
+
+    async fn ended_at(
+        &self,
+        node: NodeId,
+        ids: &[&str],
+    ) -> Result<Vec<EndedTransaction>, ClientError> {
+        let (api, subject) = (ApiKey::DescribeTransactions, format!("node {node}"));
+        let addr = self
+            .addr_of(node)
+            .ok_or(ClientError::Incomplete { api, subject })?;
+        let (connection, mut ended) = (self.connection(&addr).await?, Vec::new());
+        for ids in ids.chunks(IDS_PER_REQUEST) {
+            let request = m::DescribeTransactionsRequest {
+                transactional_ids: ids.iter().map(|id| (*id).into()).collect(),
+            };
+            for found in connection.ask(&request).await?.transaction_states {
+                if found.error_code == ErrorCode::TransactionalIdNotFound.code() {
+                    continue;
+                }
+                ClientError::check(api, &found.transactional_id, found.error_code, None)?;
+                let state = found.transaction_state.as_str();
+                if state == "Empty" || state.ends_with("Commit") || state.ends_with("Abort") {
+                    ended.push(EndedTransaction(ImportedTransaction {
+                        transactional_id: found.transactional_id,
+                        producer_id: found.producer_id,
+                        producer_epoch: found.producer_epoch,
+                        transaction_state: found.transaction_state,
+                        transaction_start_time_ms: found.transaction_start_time_ms,
+                    }));
+                }
+            }
+        }
+        Ok(ended)
+    }
+
+    /// Returns the ids that this cluster keeps as they are, because they were used here since.
+    pub fn import_transactions<'a>(
+        &'a self,
+        transactions: &'a [EndedTransaction],
+    ) -> BoxFuture<'a, Result<Vec<String>, ClientError>> {
+        Box::pin(async move {
+            let mut kept = Vec::new();
+            for some in transactions.chunks(IDS_PER_REQUEST) {
+                let (mut pending, mut retry) = (some.to_vec(), self.retry());
+                while let Err(error) = self.import_once(&mut pending, &mut kept).await {
+                    retry.again(error).await?;
+                }
+            }
+            Ok(kept)
+        })
+    }
+
+    /// Each node takes the ids that it coordinates. Those that none has taken stay in `pending`.
+    async fn import_once(
+        &self,
+        pending: &mut Vec<EndedTransaction>,
+        kept: &mut Vec<String>,
+    ) -> Result<(), ClientError> {
+        let (api, Some(first)) = (ApiKey::ImportTransactions, pending.first()) else {
+            return Ok(());
+        };
+        // This creates the coordinators' topic.
+        self.coordinator(Transaction(first.id())).await?;
+        let cluster = self.refresh(Some(&[]), IfMissing::Fail).await?;
+        let request = &m::ImportTransactionsRequest {
+            transactions: pending.iter().map(|it| it.0.clone()).collect(),
+        };
+        let calls = cluster.brokers.values().map(|broker| async move {
+            let response = self.connection(&broker.addr).await?.ask(request).await?;
+            ClientError::check(
+                api,
+                "",
+                response.error_code,
+                response.error_message.as_deref(),
+            )?;
+            Ok::<_, ClientError>(response.results)
+        });
+        let responses = join_all(calls.collect::<Vec<_>>()).await;
+        let mut failure = responses.iter().find_map(|it| it.as_ref().err()).cloned();
+        for (at, transaction) in std::mem::take(pending).into_iter().enumerate() {
+            let results = responses
+                .iter()
+                .flatten()
+                .filter_map(|results| results.get(at));
+            let rank = |code: i16| (code != 0, code == ErrorCode::NotCoordinator.code());
+            let best = results.min_by_key(|it| rank(it.error_code));
+            let code = best.map_or(ErrorCode::NotCoordinator.code(), |it| it.error_code);
+            match ClientError::check(api, transaction.id(), code, None) {
+                Ok(()) => kept.extend(
+                    best.filter(|it| !it.is_imported)
+                        .map(|_| transaction.id().to_owned()),
+                ),
+                Err(error) => {
+                    failure.get_or_insert(error);
+                    pending.push(transaction);
+                }
+            }
+        }
+        failure.filter(|_| !pending.is_empty()).map_or(Ok(()), Err)
+    }
+}

@@ -1,0 +1,203 @@
+//! Compares the settings of both clusters' brokers that a client can notice. One broker speaks for each cluster.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+use chronik_client::{ClientError, ConfigEntry, ConfigSource, ConfigTarget};
+
+use crate::endpoint::Endpoint;
+use crate::{Finding, settings};
+
+/// The names, or their beginnings.
+const NOTICED: [&str; 33] = [
+    "auto.create.topics.enable",
+    "compression.",
+    "connections.max.",
+    "default.replication.factor",
+    "delegation.token.expiry.time.ms",
+    "delegation.token.max.lifetime.ms",
+    "delete.topic.enable",
+    "fetch.max.bytes",
+    "group.",
+    "log.cleaner.delete.retention.ms",
+    "log.cleaner.max.compaction.lag.ms",
+    "log.cleaner.min.compaction.lag.ms",
+    "log.cleanup.policy",
+    "log.message.timestamp.",
+    "log.retention.bytes",
+    "log.retention.hours",
+    "log.retention.minutes",
+    "log.retention.ms",
+    "max.connection",
+    "message.max.bytes",
+    "max.request.partition.size.limit",
+    "min.insync.replicas",
+    "num.partitions",
+    "offset.metadata.max.bytes",
+    "offsets.retention.minutes",
+    "producer.id.expiration.ms",
+    "quota.window.",
+    "socket.request.max.bytes",
+    "transaction.max.timeout.ms",
+    "transaction.partition.verification.enable",
+    "transaction.two.phase.commit.enable",
+    "transactional.id.expiration.ms",
+    "unclean.leader.election.enable",
+];
+/// Among those, the ones that only tune the brokers.
+const UNNOTICED: [&str; 4] = [
+    "group.coordinator.append",
+    "group.coordinator.cached",
+    "group.coordinator.threads",
+    "group.coordinator.background",
+];
+
+/// Whether the target would refuse a request that the source accepts.
+fn is_stricter(name: &str, (theirs, ours): (&str, &str)) -> bool {
+    let order = ours
+        .parse::<i64>()
+        .ok()
+        .zip(theirs.parse::<i64>().ok())
+        .map(|(a, b)| a.cmp(&b));
+    let is_limit = name.ends_with("max.session.timeout.ms")
+        || (name.starts_with("group.") && name.ends_with("max.size"))
+        || [
+            "transaction.max.timeout.ms",
+            "offset.metadata.max.bytes",
+            "socket.request.max.bytes",
+        ]
+        .contains(&name);
+    (is_limit && order == Some(Ordering::Less))
+        || (name == "group.min.session.timeout.ms" && order == Some(Ordering::Greater))
+}
+
+fn is_noticed(name: &str) -> bool {
+    let begins = |prefix: &&str| name.starts_with(prefix);
+    NOTICED.iter().any(begins) && !UNNOTICED.iter().any(begins)
+}
+
+/// `target` is `None` if there is none yet. Where both have their defaults, only a stricter one counts.
+fn compare(source: &[ConfigEntry], target: Option<&[ConfigEntry]>) -> Vec<Finding> {
+    let mut changes = BTreeMap::<(bool, &str), Vec<String>>::new();
+    for entry in source.iter().filter(|it| is_noticed(&it.name)) {
+        let (name, is_set) = (&entry.name, entry.source != ConfigSource::Default);
+        let Some(theirs) = entry.value.as_deref().map(str::trim) else {
+            continue;
+        };
+        let own = target.and_then(|entries| entries.iter().find(|it| it.name == *name));
+        let ours = own.and_then(|it| it.value.as_deref()).unwrap_or("unset");
+        let is_blocker = is_stricter(name, (theirs, ours));
+        let is_chosen = is_set || own.is_some_and(|it| it.source != ConfigSource::Default);
+        let how = match (target, own) {
+            _ if settings::is_same(theirs, ours) || !(is_chosen || is_blocker) => continue,
+            (None, _) => "give the target's nodes the same",
+            (Some(_), None) => "Chronik does not have them",
+            (Some(_), Some(own)) if own.read_only => {
+                "add them to the configuration of the target's nodes, or to `chronik start` with --set, and restart the nodes"
+            }
+            (Some(_), Some(_)) => "",
+        };
+        changes
+            .entry((!is_blocker, how))
+            .or_default()
+            .push(format!("{name}={theirs}"));
+    }
+    let findings = changes.into_iter().map(|((is_note, how), pairs)| {
+        let subject = match is_note {
+            true => "clients can notice these settings of the source's brokers",
+            false => {
+                "the target would refuse clients that these settings of the source's brokers allow"
+            }
+        };
+        let command = format!(
+            "align it with `chronik config set --cluster {}`",
+            pairs.join(" ")
+        );
+        Finding {
+            kind: "brokers",
+            is_blocker: !is_note,
+            text: format!("{subject}; {}", if how.is_empty() { &command } else { how }),
+            names: pairs,
+        }
+    });
+    findings.collect()
+}
+
+async fn read(endpoint: &Endpoint) -> Result<Vec<ConfigEntry>, (&Endpoint, ClientError)> {
+    let Some(node) = endpoint.client.cluster().brokers.keys().next().copied() else {
+        return Ok(Vec::new());
+    };
+    let entries = endpoint
+        .client
+        .describe_configs(&ConfigTarget::Broker(node))
+        .await;
+    entries.map_err(|error| (endpoint, error))
+}
+
+pub(crate) async fn findings(source: &Endpoint, target: Option<&Endpoint>) -> Vec<Finding> {
+    let compared = async {
+        let ours = match target {
+            Some(target) => Some(read(target).await?),
+            None => None,
+        };
+        Ok(compare(&read(source).await?, ours.as_deref()))
+    };
+    compared
+        .await
+        .unwrap_or_else(|(endpoint, error): (&Endpoint, ClientError)| {
+            let text = format!(
+                "the brokers' settings were not compared ({}: {error})",
+                endpoint.side
+            );
+            vec![Finding::plain("brokers", text)]
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stricter_limit_blocks_and_each_difference_comes_with_its_remedy() {
+        let entry =
+            |(name, value, source, read_only): (&str, &str, ConfigSource, bool)| ConfigEntry {
+                name: name.to_owned(),
+                value: Some(value.to_owned()),
+                source,
+                read_only,
+                sensitive: false,
+            };
+        let (set, default) = (ConfigSource::Static, ConfigSource::Default);
+        let source = [
+            ("transaction.max.timeout.ms", "3600000", set, true),
+            ("message.max.bytes", "5000000", set, false),
+            ("group.max.session.timeout.ms", "60000", set, true),
+            ("default.replication.factor", "1", default, true),
+            ("num.io.threads", "16", set, false),
+        ];
+        let target = [
+            ("transaction.max.timeout.ms", "900000", default, true),
+            ("message.max.bytes", "1048588", default, false),
+            ("group.max.session.timeout.ms", "1800000", default, true),
+            ("default.replication.factor", "3", default, true),
+        ];
+        let findings = compare(&source.map(entry), Some(&target.map(entry)));
+        let found = findings
+            .iter()
+            .map(|it| (it.is_blocker, it.names.join(" ")));
+        let expected = [
+            (true, "transaction.max.timeout.ms=3600000"),
+            (false, "message.max.bytes=5000000"),
+            (false, "group.max.session.timeout.ms=60000"),
+        ];
+        assert_eq!(
+            found.collect::<Vec<_>>(),
+            expected.map(|(is, names)| (is, names.to_owned()))
+        );
+        assert!(
+            findings[1]
+                .text
+                .ends_with("`chronik config set --cluster message.max.bytes=5000000`")
+        );
+    }
+}

@@ -1,0 +1,417 @@
+//! Surveys both clusters, and names each topic, partition, setting and group that differs: for `promote`, `verify`
+//! and `status`.
+//!
+//! Keeps: nothing is changed, and what could not be compared is a finding too. A blocker is something that the target
+//! lacks and will not get by itself. Absent: the records, which `verify` compares.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_client::health::some_of;
+use chronik_client::{ClientError, Commits, ListedGroup, Topic};
+use chronik_controller::acl::AclOperation;
+use chronik_protocol::ApiKey;
+use chronik_types::CollectBTree;
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use crate::copy::can_continue;
+use crate::endpoint::{Endpoint, Fault, Partition};
+use crate::groups::has_members;
+use crate::topics::{TOPICS_PER_REQUEST, count, replication_factor};
+use crate::{Error, Finding, Migration, Selection, TopicCopy, brokers, settings};
+
+/// For each part that a broker which is down would hold up.
+const PATIENCE: Duration = Duration::from_secs(20);
+const REQUESTS_AT_ONCE: usize = 8;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Scope<'a> {
+    pub(crate) has_groups: bool,
+    /// The topics that were promoted just now, sorted. Then no other may still be importing.
+    pub(crate) promoted: Option<&'a [String]>,
+}
+
+impl Scope<'_> {
+    pub(crate) const ALL: Self = Self {
+        has_groups: true,
+        promoted: None,
+    };
+
+    /// Whether the target's own clients may have changed the topic.
+    fn is_in_use(self, copy: &TopicCopy) -> bool {
+        copy.is_promoted()
+            && self
+                .promoted
+                .is_none_or(|names| names.binary_search(&copy.name).is_err())
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Comparison {
+    pub(crate) copies: Vec<Arc<TopicCopy>>,
+    /// The source's other topics: each with its partitions, and whether the target has another of its name.
+    pub(crate) uncopied: Vec<(String, i32, bool)>,
+    /// The copies with a partition that cannot go on.
+    pub(crate) stopped: BTreeSet<String>,
+    /// Blockers first.
+    pub(crate) findings: Vec<Finding>,
+}
+
+impl Migration<'_> {
+    /// Warns of how the clusters differ beside their records. Returns all findings, and the blockers as a text.
+    pub async fn compare_clusters(
+        &self,
+        selection: &Selection,
+    ) -> Result<(Vec<Finding>, Option<String>), Error> {
+        let findings = compare(&self.source, &self.target, selection, Scope::ALL)
+            .await?
+            .findings;
+        let blockers = self.warn_of(&findings);
+        Ok((findings, blockers))
+    }
+}
+
+/// Fails for a named topic that neither cluster has.
+pub(crate) async fn compare(
+    source: &Endpoint,
+    target: &Endpoint,
+    selection: &Selection,
+    scope: Scope<'_>,
+) -> Result<Comparison, Error> {
+    let originals = source.client.all_topics().await.map_err(Error::Source)?;
+    let cluster = source.source_id().await?;
+    target.check_target(&cluster).await?;
+    let existing = target.client.all_topics().await.map_err(Error::Target)?;
+    let names = [
+        selection.among(&originals),
+        selection.among_copies(&existing),
+    ];
+    let names: BTreeSet<_> = names.into_iter().flatten().collect_btree();
+    let unknown = some_of(selection.named().filter(|it| !names.contains(*it)));
+    if !unknown.is_empty() {
+        return Err(Error::Failed(format!(
+            "found in neither cluster: {unknown}"
+        )));
+    }
+    let survey = target
+        .survey(&cluster, &Vec::from_iter(names), &originals)
+        .await?;
+    let mut comparison = Comparison {
+        copies: survey.copies.into_iter().map(Arc::new).collect(),
+        findings: source.check_selection(selection, &originals).await?,
+        ..Comparison::default()
+    };
+    let is_original = |name: &String| originals.contains_key(name) && selection.includes(name);
+    let (taken, own): (Vec<_>, Vec<_>) = survey.foreign.into_iter().partition(is_original);
+    for (names, is_taken) in [(survey.absent, false), (taken, true)] {
+        let uncopied = names
+            .into_iter()
+            .filter_map(|name| Some((count(originals.get(&name)?), name)));
+        comparison
+            .uncopied
+            .extend(uncopied.map(|(count, name)| (name, count, is_taken)));
+    }
+    comparison
+        .findings
+        .extend(Finding::note("topics", "only at the target", own));
+    comparison.compare_topics(selection, scope);
+
+    let mut paired = comparison.copies.clone();
+    paired.retain(|copy| copy.is_at_source);
+    let (stopped, settings, groups, brokers) = tokio::join!(
+        biased;
+        within("partitions", find_stopped(source, target, &paired)),
+        within("settings", compare_settings(source, target, &paired, &existing)),
+        within("groups", compare_groups(source, target, &paired, scope)),
+        within("brokers", async { Ok(brokers::findings(source, Some(target)).await) }),
+    );
+    let blocked = stopped
+        .iter()
+        .filter(|it| it.is_blocker)
+        .flat_map(|it| &it.names);
+    comparison.stopped = blocked
+        .filter_map(|name| Some(name.rsplit_once('-')?.0.to_owned()))
+        .collect_btree();
+    // A setting of the brokers can still be changed afterwards.
+    let brokers = brokers.into_iter().map(|it| Finding {
+        is_blocker: false,
+        ..it
+    });
+    comparison.findings.extend(
+        [stopped, settings, groups]
+            .into_iter()
+            .flatten()
+            .chain(brokers),
+    );
+    comparison.findings.sort_by_key(|it| !it.is_blocker);
+    Ok(comparison)
+}
+
+async fn within(
+    kind: &'static str,
+    part: impl Future<Output = Result<Vec<Finding>, Error>>,
+) -> Vec<Finding> {
+    let cause = match tokio::time::timeout(PATIENCE, Box::pin(part)).await {
+        Ok(Ok(findings)) => return findings,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("no result within {} s", PATIENCE.as_secs()),
+    };
+    vec![Finding::plain(
+        kind,
+        format!("the {kind} were not compared ({cause})"),
+    )]
+}
+
+impl Comparison {
+    fn compare_topics(&mut self, selection: &Selection, scope: Scope<'_>) {
+        let uncopied = |is_taken| {
+            self.uncopied
+                .iter()
+                .filter(move |it| it.2 == is_taken)
+                .map(|it| &it.0)
+        };
+        let copies = |test: &dyn Fn(&TopicCopy) -> bool| -> Vec<&String> {
+            self.copies
+                .iter()
+                .filter(|it| test(it))
+                .map(|it| &it.name)
+                .collect()
+        };
+        let is_due = |it: &TopicCopy| {
+            scope.promoted.is_some() && it.is_at_source && selection.includes(&it.name)
+        };
+        let lacks_partitions = |it: &TopicCopy| it.target_partitions < it.partitions;
+        let again = if scope.promoted.is_some() {
+            "; run the command again"
+        } else {
+            ""
+        };
+        let blockers = [
+            Finding::note(
+                "topics",
+                format!("only at the source{again}"),
+                uncopied(false),
+            ),
+            Finding::note(
+                "topics",
+                "at the target, but not a copy from this source",
+                uncopied(true),
+            ),
+            Finding::note(
+                "topics",
+                format!("copied, but still refusing writes{again}"),
+                copies(&|it| !it.is_promoted() && is_due(it)),
+            ),
+            Finding::note(
+                "partitions",
+                "the source has got more partitions than the promoted topic has",
+                copies(&|it| it.is_promoted() && lacks_partitions(it)),
+            ),
+        ];
+        let notes = [
+            Finding::note(
+                "topics",
+                "deleted at the source, and their copies refuse writes; delete them, or promote them with --force",
+                copies(&|it| !it.is_promoted() && !it.is_at_source),
+            ),
+            Finding::note(
+                "partitions",
+                "the source has partitions that are not copied yet",
+                copies(&|it| !it.is_promoted() && lacks_partitions(it)),
+            ),
+            Finding::note(
+                "partitions",
+                "the target has more partitions than the source",
+                copies(&|it| it.target_partitions > it.partitions),
+            ),
+        ];
+        let findings = blockers
+            .into_iter()
+            .flatten()
+            .map(Finding::blocking)
+            .chain(notes.into_iter().flatten());
+        self.findings.extend(findings);
+    }
+}
+
+/// One finding for each text.
+fn grouped(kind: &'static str, found: impl IntoIterator<Item = (String, String)>) -> Vec<Finding> {
+    let mut by_text = BTreeMap::<String, Vec<String>>::new();
+    for (text, name) in found {
+        by_text.entry(text).or_default().push(name);
+    }
+    (by_text
+        .into_iter()
+        .filter_map(|(text, names)| Finding::note(kind, text, names)))
+    .collect()
+}
+
+/// The names of the blockers are partitions.
+async fn find_stopped(
+    source: &Endpoint,
+    target: &Endpoint,
+    copies: &[Arc<TopicCopy>],
+) -> Result<Vec<Finding>, Error> {
+    let mut partitions = Partition::all_of(copies);
+    partitions.retain(|it| !it.topic.is_promoted() && it.id.get() < it.topic.target_partitions);
+    if partitions.is_empty() {
+        return Ok(Vec::new());
+    }
+    let names: Vec<_> = copies.iter().map(|it| it.name.clone()).collect();
+    let rights = source
+        .client
+        .topic_rights(&names)
+        .await
+        .map_err(Error::Source)?;
+    let (mut stopped, mut unchecked) = (Vec::new(), Vec::new());
+    for (partition, result) in partitions
+        .iter()
+        .zip(can_continue(source, target, &partitions).await)
+    {
+        let is_denied = rights
+            .get(&partition.topic.name)
+            .is_some_and(|it| it.lacks(AclOperation::Read.code()));
+        let name = partition.to_string();
+        match result {
+            _ if is_denied => stopped.push((
+                "the copy waits, because the source's user lacks Read".to_owned(),
+                name,
+            )),
+            Ok(()) | Err(Fault::Promoted) => {}
+            Err(Fault::Permanent(text)) => {
+                stopped.push((format!("the copy cannot go on ({text})"), name))
+            }
+            Err(Fault::Refused(text) | Fault::Login(text)) => {
+                stopped.push((format!("the copy waits ({text})"), name))
+            }
+            Err(Fault::Transient(text) | Fault::Missing(text)) => {
+                unchecked.push((
+                    format!("it was not checked whether the copy can go on ({text})"),
+                    name,
+                ));
+            }
+        }
+    }
+    let stopped = grouped("partitions", stopped)
+        .into_iter()
+        .map(Finding::blocking);
+    Ok(stopped.chain(grouped("partitions", unchecked)).collect())
+}
+
+async fn compare_settings(
+    source: &Endpoint,
+    target: &Endpoint,
+    copies: &[Arc<TopicCopy>],
+    existing: &BTreeMap<String, Topic>,
+) -> Result<Vec<Finding>, Error> {
+    source
+        .client
+        .version_of(ApiKey::DescribeConfigs)
+        .await
+        .map_err(Error::Source)?;
+    let names: Vec<_> = copies.iter().map(|it| it.name.clone()).collect();
+    let reads = names.chunks(TOPICS_PER_REQUEST).map(|names| async move {
+        let (theirs, ours) = tokio::try_join!(biased; source.settings_of(names, None), target.settings_of(names, None))?;
+        let mut found = Vec::new();
+        for ((name, theirs), ours) in names.iter().zip(theirs).zip(ours) {
+            let replicas = existing.get(name).map_or(1, replication_factor);
+            let differences = settings::differences(&ours, &theirs, replicas);
+            found.extend(differences.into_iter().map(|text| (text, name.clone())));
+        }
+        Ok::<_, Error>(found)
+    });
+    let found = stream::iter(reads.collect::<Vec<_>>()).buffered(REQUESTS_AT_ONCE);
+    let found = found.try_concat().await?;
+    Ok(grouped("settings", found))
+}
+
+type Offsets = BTreeMap<String, Result<Commits, ClientError>>;
+
+async fn offsets(
+    endpoint: &Endpoint,
+    topics: &BTreeSet<&str>,
+) -> Result<(Vec<ListedGroup>, Offsets), Error> {
+    let listed = endpoint
+        .client
+        .list_groups()
+        .await
+        .map_err(|error| endpoint.error(error))?;
+    let offsets = endpoint.client.commits_of(&listed, topics, false).await;
+    Ok((listed, offsets))
+}
+
+async fn compare_groups(
+    source: &Endpoint,
+    target: &Endpoint,
+    copies: &[Arc<TopicCopy>],
+    scope: Scope<'_>,
+) -> Result<Vec<Finding>, Error> {
+    if !scope.has_groups || copies.is_empty() {
+        return Ok(Vec::new());
+    }
+    let copies: BTreeMap<_, _> = copies
+        .iter()
+        .map(|it| (it.name.as_str(), &**it))
+        .collect_btree();
+    let topics: BTreeSet<_> = copies.keys().copied().collect_btree();
+    let ((listed, theirs), (_, ours)) =
+        tokio::try_join!(biased; offsets(source, &topics), offsets(target, &topics))?;
+    let (mut found, none) = (BTreeSet::new(), Ok(Commits::new()));
+    for name in theirs
+        .keys()
+        .chain(ours.keys())
+        .collect_btree::<BTreeSet<_>>()
+    {
+        let (theirs, ours) = match (
+            theirs.get(name).unwrap_or(&none),
+            ours.get(name).unwrap_or(&none),
+        ) {
+            (Ok(theirs), Ok(ours)) => (theirs, ours),
+            (Err(error), _) | (_, Err(error)) => {
+                let cause = error
+                    .code()
+                    .map_or_else(|| error.to_string(), |code| code.to_string());
+                found.insert((
+                    format!("the offsets of these groups were not compared ({cause})"),
+                    name.clone(),
+                ));
+                continue;
+            }
+        };
+        let group = listed
+            .binary_search_by(|it| it.group.cmp(name))
+            .ok()
+            .map(|at| &listed[at]);
+        for place in theirs.keys().chain(ours.keys()) {
+            let (copy, offset) = (copies[place.0.as_str()], |it: &Commits| {
+                it.get(place).map(|it| it.offset)
+            });
+            let text = match (offset(theirs), offset(ours)) {
+                (theirs, ours) if theirs == ours || (theirs < ours && scope.is_in_use(copy)) => {
+                    continue;
+                }
+                (None, _) => {
+                    "these groups have offsets at the target that the source does not have"
+                }
+                (theirs, ours) if theirs < ours => {
+                    "these groups are further at the target than at the source"
+                }
+                _ if copy.is_promoted() => {
+                    "these groups are further at the source, and will read some records again"
+                }
+                // The promotion brings share groups, and a group that runs is always a little ahead.
+                (_, ours)
+                    if group.is_some_and(|it| {
+                        it.is_share_group() || (has_members(it) && ours.is_some())
+                    }) =>
+                {
+                    continue;
+                }
+                _ => "the latest offsets of these groups are not copied yet",
+            };
+            found.insert((text.to_owned(), name.clone()));
+        }
+    }
+    Ok(grouped("groups", found))
+}

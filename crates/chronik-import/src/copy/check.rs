@@ -1,0 +1,74 @@
+//! Whether copies can go on, found out from the clusters alone. Changes nothing.
+
+use chronik_client::OffsetSpec::{Earliest, Latest};
+use chronik_types::IsolationLevel::ReadUncommitted;
+
+use super::locate::{Tail, tails};
+use crate::endpoint::{Endpoint, Fault, Partition, Results};
+
+/// One attempt. A partition fails as its copy would: for good if the source no longer has its last batch.
+pub(crate) async fn can_continue(
+    source: &Endpoint,
+    target: &Endpoint,
+    partitions: &[Partition],
+) -> Results<()> {
+    let routes = target.routes(partitions).await;
+    let starts = target.offsets(&routes, Earliest, ReadUncommitted).await;
+    let ends = target.offsets(&routes, Latest, ReadUncommitted).await;
+    let asked = routes
+        .into_iter()
+        .zip(starts)
+        .zip(ends.clone())
+        .map(|((route, start), end)| {
+            let (start, end) = (start?, end?);
+            Ok((
+                route?,
+                if start < end {
+                    Tail::Before(end)
+                } else {
+                    Tail::Known(None)
+                },
+            ))
+        });
+    // What the target refuses this user says nothing about the copy.
+    let copied = tails(target, asked.collect()).await.into_iter();
+    let copied: Vec<_> = copied
+        .map(|tail| tail.map_err(|it| Fault::Transient(it.to_string())))
+        .collect();
+
+    let routes = source.routes(partitions).await;
+    let starts = source.offsets(&routes, Earliest, ReadUncommitted).await;
+    let source_ends = source.offsets(&routes, Latest, ReadUncommitted).await;
+    let mut expected = vec![None; partitions.len()];
+    let asked = routes.into_iter().enumerate().map(|(at, route)| {
+        let (route, source_end) = (route?, source_ends[at].clone()?);
+        let end = ends[at]
+            .clone()
+            .map_err(|it| Fault::Transient(it.to_string()))?;
+        if source_end < end {
+            return Err(Fault::Permanent(format!(
+                "the source was truncated: it ends at offset {source_end}, and the copy at {end}"
+            )));
+        }
+        let start = starts[at].clone()?;
+        expected[at] = copied[at]
+            .clone()?
+            .filter(|tail| start < end && !tail.is_empty);
+        Ok((
+            route,
+            expected[at].map_or(Tail::Known(None), |tail| Tail::Before(tail.next)),
+        ))
+    });
+    let found = tails(source, asked.collect()).await.into_iter();
+    let results = found.zip(expected).zip(partitions).map(|((found, expected), partition)| {
+        let is_compacted = partition.topic.tombstone_retention.is_some();
+        match (found?, expected) {
+            (found, Some(tail)) if found.map_or(!is_compacted, |it| it.contradicts(&tail)) => Err(Fault::Permanent(format!(
+                "the source was truncated: it has other records than the copy before offset {}",
+                tail.next
+            ))),
+            _ => Ok(()),
+        }
+    });
+    results.collect()
+}

@@ -1,0 +1,59 @@
+//! Something that the operator of a move should know.
+
+use std::fmt;
+
+use chronik_client::health::some_of;
+
+/// A fact about some topics, users, groups or settings.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Finding {
+    /// What it is about: `topics`, `settings`, `brokers`, `groups`, `disk`, `rights`, `users` or `features`.
+    pub kind: &'static str,
+    /// Whether the move cannot succeed until it is mended.
+    pub is_blocker: bool,
+    /// A sentence that the names complete.
+    pub text: String,
+    /// What it applies to; may be empty.
+    pub names: Vec<String>,
+}
+
+impl Finding {
+    /// One without names.
+    pub(crate) fn plain(kind: &'static str, text: impl Into<String>) -> Self {
+        Self {
+            kind,
+            is_blocker: false,
+            text: text.into(),
+            names: Vec::new(),
+        }
+    }
+
+    /// `None` if it applies to no name.
+    pub(crate) fn note(
+        kind: &'static str,
+        text: impl Into<String>,
+        names: impl IntoIterator<Item = impl ToString>,
+    ) -> Option<Self> {
+        let names: Vec<_> = names.into_iter().map(|name| name.to_string()).collect();
+        (!names.is_empty()).then(|| Self {
+            names,
+            ..Self::plain(kind, text)
+        })
+    }
+
+    pub(crate) fn blocking(self) -> Self {
+        Self {
+            is_blocker: true,
+            ..self
+        }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.names.is_empty() {
+            true => f.write_str(&self.text),
+            false => write!(f, "{}: {}", self.text, some_of(&self.names)),
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Deletes the copied offsets that the source no longer has.
+//!
+//! Keeps: only the group's coordinator can say so, because one that is moving lists no group. An offset stays if the
+//! target's consumers have changed it, or if the source has deleted its topic. Absent: a deletion while no copy ran,
+//! which `status` and the promotion name.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_client::{Client, ClientError, Commits, ListedGroup};
+use chronik_types::CollectBTree;
+
+use super::{Failures, Offsets, counts};
+use crate::groups::{for_each, has_members};
+use crate::{Error, Migration, TopicCopy};
+
+/// So that the deletion of many groups does not hold up the offsets of the others.
+const GROUPS_PER_ROUND: usize = 256;
+
+impl Offsets {
+    /// `existing` are the target's groups.
+    pub(super) async fn delete_vanished(
+        &mut self,
+        migration: &Migration<'_>,
+        topics: &[Arc<TopicCopy>],
+        existing: &BTreeMap<String, ListedGroup>,
+        failures: &mut Failures,
+    ) -> Result<(), Error> {
+        let Migration { source, target, .. } = migration;
+        let is_idle = |name: &String| existing.get(name).is_some_and(|it| !has_members(it));
+        self.vanished
+            .retain(|name, commits| !commits.is_empty() && is_idle(name));
+        let groups: Vec<_> = self
+            .vanished
+            .keys()
+            .take(GROUPS_PER_ROUND)
+            .map(|name| existing[name].clone())
+            .collect();
+        if groups.is_empty() {
+            return Ok(());
+        }
+        let read = |client: Client, name: String| async move {
+            let positions = async {
+                client
+                    .group_positions(&client.describe_group(&name).await?)
+                    .await
+            };
+            let positions = positions.await;
+            Ok((name, positions))
+        };
+        let kept = for_each(
+            &source.client,
+            groups.iter().map(|it| it.group.clone()),
+            read,
+        )
+        .await;
+        // After the groups: a topic's deletion takes its offsets with it.
+        source.client.all_topics().await.map_err(Error::Source)?;
+        let followed: Vec<_> = counts(source, topics)
+            .into_keys()
+            .map(str::to_owned)
+            .collect();
+        let importing = target.importing(&followed).await?;
+        let names: BTreeSet<_> = importing.iter().map(String::as_str).collect_btree();
+        let mut here = target.client.commits_of(&groups, &names, false).await;
+        for (name, kept) in kept.map_err(Error::Source)? {
+            let (kept, here) = match (kept, here.remove(&name).transpose()) {
+                (Ok(kept), Ok(here)) => (kept.offsets, here.unwrap_or_default()),
+                (Err(error), _) => {
+                    failures.add(source, &name, &error);
+                    continue;
+                }
+                (_, Err(error)) => {
+                    failures.add(target, &name, &error);
+                    continue;
+                }
+            };
+            let mut gone = self.vanished[&name].clone();
+            gone.retain(|place, copied| {
+                !kept.contains_key(place) && here.get(place) == Some(copied)
+            });
+            match delete(&target.client, &existing[&name], &gone).await {
+                // What the source still has is remembered, so that a later deletion is noticed.
+                Ok(()) => {
+                    let mut rest = self.vanished.remove(&name).unwrap_or_default();
+                    rest.retain(|place, _| kept.contains_key(place));
+                    self.seen.entry(name).or_default().extend(rest);
+                }
+                Err(error) => failures.add(target, &name, &error),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The group goes too once it has no offsets.
+async fn delete(client: &Client, group: &ListedGroup, gone: &Commits) -> Result<(), ClientError> {
+    let (name, places) = (&group.group, gone.keys().collect::<Vec<_>>());
+    for places in places.chunk_by(|a, b| a.0 == b.0) {
+        let (topic, ids): (_, Vec<_>) = (&places[0].0, places.iter().map(|it| it.1).collect());
+        match group.is_share_group() {
+            true => client.delete_share_group_offsets(name, topic).await?,
+            false => client.delete_group_offsets(name, topic, &ids).await?,
+        }
+    }
+    if !gone.is_empty()
+        && client
+            .group_positions(&client.describe_group(name).await?)
+            .await?
+            .offsets
+            .is_empty()
+    {
+        // Without the right to that, it expires.
+        let _ = client.delete_group(name).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,97 @@
+//! Repeats changes of the source's settings in their copies.
+//!
+//! Keeps: a setting is changed only when it has changed at the source, so the operator's own values stay, and only
+//! while the topic imports, so cleaning up the source after a promotion deletes nothing here. The copy records what
+//! the source had, so a change between two runs is found too.
+
+use std::collections::BTreeMap;
+
+use chronik_client::{ConfigChange, ConfigEntry};
+use chronik_controller::{tiering, topic_import};
+
+use crate::settings::{self, Overrides};
+use crate::topics::{TOPICS_PER_REQUEST, replication_factor};
+use crate::{Error, Migration, TopicCopy};
+
+impl Migration<'_> {
+    /// For the copies that have recorded the source's settings. Returns whether those have changed.
+    pub(crate) async fn catch_up_on_settings(&self, copies: &[TopicCopy]) -> Result<bool, Error> {
+        let copies: Vec<_> = copies
+            .iter()
+            .filter(|it| it.is_at_source && it.followed.is_some())
+            .collect();
+        let mut has_changed = false;
+        for copies in copies.chunks(TOPICS_PER_REQUEST) {
+            let names: Vec<_> = copies.iter().map(|it| it.name.clone()).collect();
+            for (copy, entries) in copies
+                .iter()
+                .zip(self.source.settings_of(&names, None).await?)
+            {
+                let before = copy.followed.as_ref();
+                match self.repeat_settings(copy, before, entries, false).await {
+                    Ok(now) => has_changed |= Some(&now) != before,
+                    Err(Error::Target(error)) if !super::may_pass(&error) => {
+                        self.warn_once(format!(
+                            "the changed settings of {} are not copied: {error}",
+                            copy.name
+                        ));
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Ok(has_changed)
+    }
+
+    /// Sets those of the source's `entries` that have changed since `before`. If that is unknown and the copy
+    /// `keeps_less`, it sets the retention. Returns the next value of `before`.
+    pub(super) async fn repeat_settings(
+        &self,
+        copy: &TopicCopy,
+        before: Option<&Overrides>,
+        mut entries: Vec<ConfigEntry>,
+        keeps_less: bool,
+    ) -> Result<Overrides, Error> {
+        let (now, name, target) = (Overrides::of(&entries), &copy.name, &self.target);
+        if before == Some(&now) {
+            return Ok(now);
+        }
+        entries.retain(|entry| match before {
+            Some(before) => before.differs(&now, &entry.name),
+            None => keeps_less && settings::RETENTION.contains(&entry.name.as_str()),
+        });
+        // The local retention must stay within the total one. Tiering itself is for the operator to change.
+        entries.retain(|entry| entry.name != tiering::ENABLED);
+        let replicas = target
+            .client
+            .cluster()
+            .topics
+            .get(name)
+            .map_or(1, replication_factor);
+        let mut configs = settings::translate(&entries, &BTreeMap::new(), (replicas, true)).configs;
+        let texts: Vec<_> = configs
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect();
+        if copy.followed.is_some() || target.keeps_state().await? {
+            configs.insert(topic_import::SETTINGS.to_owned(), now.encode());
+        }
+        if configs.is_empty()
+            || target
+                .importing(std::slice::from_ref(name))
+                .await?
+                .is_empty()
+        {
+            return Ok(now);
+        }
+        let changes = configs
+            .into_iter()
+            .map(|(key, value)| ConfigChange::Set(key, value));
+        let changes = [(name.clone(), changes.collect())];
+        (target.client.alter_topics(&changes).await).map_err(Error::Target)?;
+        if !texts.is_empty() {
+            (self.observer).notice(&format!("{name}: set {}", texts.join(", ")));
+        }
+        Ok(now)
+    }
+}

@@ -1,0 +1,79 @@
+//! ImportTransactions: v0, Chronik's own. Takes over transactional ids, with their last outcome, from another cluster.
+//!
+//! Behaviour: each id has its own result, and NOT_COORDINATOR at another node than its coordinator. An id that was used
+//! here since is kept.
+
+use std::ops::RangeInclusive;
+
+use chronik_controller::Capability;
+use chronik_controller::acl::AclOperation;
+use chronik_coordinator::transaction::{Operation, TransactionState};
+use chronik_protocol::generated::import_transactions_request::ImportedTransaction;
+use chronik_protocol::generated::import_transactions_response::ImportTransactionResult;
+use chronik_protocol::generated::{
+    ImportTransactionsRequest as Request, ImportTransactionsResponse as Response,
+};
+use chronik_types::{ErrorCode, Timestamp};
+use futures_util::future::join_all;
+
+use super::super::{Access, Context, Handled, Handler, message};
+use super::producer;
+
+/// Their records share one commit.
+const IDS_AT_ONCE: usize = 128;
+
+pub(in crate::api) struct ImportTransactions;
+
+impl Handler for ImportTransactions {
+    type Request = Request;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<Request> = Access::cluster(AclOperation::Alter, |_, _, error| Response {
+        error_code: error.code.code(),
+        error_message: message(error.message),
+        results: Vec::new(),
+    });
+
+    async fn handle(context: Context, request: Request) -> Handled<Response> {
+        let mut response = Response::default();
+        if let Err(error) = context.node.wait_for_level(Capability::CutOver).await {
+            (response.error_code, response.error_message) =
+                (error.code.code(), message(error.message));
+            return response.into();
+        }
+        for some in request.transactions.chunks(IDS_AT_ONCE) {
+            let imports: Vec<_> = some.iter().map(|it| import(&context, it)).collect();
+            let results = join_all(imports).await.into_iter();
+            response
+                .results
+                .extend(results.map(|result| ImportTransactionResult {
+                    error_code: result.err().map_or(0, ErrorCode::code),
+                    is_imported: result == Ok(true),
+                }));
+        }
+        response.into()
+    }
+}
+
+async fn import(context: &Context, asked: &ImportedTransaction) -> Result<bool, ErrorCode> {
+    let mut states = TransactionState::ALL.into_iter();
+    let result = match states.find(|it| it.as_str() == asked.transaction_state.as_str()) {
+        _ if asked.producer_id < 0 || asked.producer_epoch < 0 => {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        None | Some(TransactionState::Ongoing) => return Err(ErrorCode::InvalidRequest),
+        Some(TransactionState::Empty) => None,
+        Some(TransactionState::Prepare(result) | TransactionState::Complete(result)) => {
+            Some(result)
+        }
+    };
+    let started = asked.transaction_start_time_ms;
+    let import = Operation::Import {
+        producer: producer(asked.producer_id, asked.producer_epoch),
+        result,
+        started: (started >= 0).then(|| Timestamp::from_millis(started)),
+    };
+    let (node, image) = (&context.node, context.node.image());
+    node.transactions
+        .import(&image, &asked.transactional_id, import)
+        .await
+}
