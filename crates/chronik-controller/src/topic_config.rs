@@ -74,6 +74,8 @@ const MAX: &str = "9223372036854775807";
 pub const TOPIC_CONFIGS: &[TopicConfig] = &[
     row("chronik.durability", Text, "quorum-fsync", OneOf("quorum-fsync|quorum-memory"), "",
         "Durability of acknowledged writes: quorum-fsync (synced to disk) or quorum-memory (in the page cache, as in Kafka). Defaults to the cluster's value."),
+    row(topic_import::GROUPS, Text, "", Any, "",
+        "Checksums of the groups whose offsets of an importing topic chronik migrate has copied. The promotion removes it."),
     row(topic_import::LEADER_EPOCH, Int, "0", between(0.0, 2e9), "",
         "The first leader epoch of an importing topic's partitions, which lies above those of its source. The promotion removes it."),
     row(topic_import::PROMOTED, Text, "", Any, "",

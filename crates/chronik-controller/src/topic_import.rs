@@ -23,9 +23,11 @@ pub const PROMOTED: &str = "chronik.import.promoted";
 pub const LEADER_EPOCH: &str = "chronik.import.leader.epoch";
 /// The source's settings as they were last copied, for the command that copies their changes.
 pub const SETTINGS: &str = "chronik.import.settings";
-/// All four. They are state, and are never copied to another topic.
-pub const NAMES: [&str; 4] = [SOURCE, PROMOTED, LEADER_EPOCH, SETTINGS];
-const WHILE_IMPORTING: [&str; 2] = [LEADER_EPOCH, SETTINGS];
+/// Checksums of the names of the groups whose offsets were copied, for the command that copies their deletion.
+pub const GROUPS: &str = "chronik.import.groups";
+/// All of them. They are state, and are never copied to another topic.
+pub const NAMES: [&str; 5] = [SOURCE, PROMOTED, LEADER_EPOCH, SETTINGS, GROUPS];
+const WHILE_IMPORTING: [&str; 3] = [LEADER_EPOCH, SETTINGS, GROUPS];
 
 /// What DescribeConfigs can return as one value.
 const VALUE_BYTES_MAX: usize = 32_767;

@@ -52,6 +52,22 @@ const UNNOTICED: [&str; 4] = [
     "group.coordinator.background",
 ];
 
+/// Among those, the defaults of topics' settings.
+const TOPIC_DEFAULTS: [&str; 5] = [
+    "compression.",
+    "log.",
+    "message.max.bytes",
+    "min.insync.replicas",
+    "unclean.",
+];
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Effect {
+    Refusal,
+    TopicDefault,
+    Noticed,
+}
+
 /// Whether the target would refuse a request that the source accepts.
 fn is_stricter(name: &str, (theirs, ours): (&str, &str)) -> bool {
     let order = ours
@@ -78,7 +94,7 @@ fn is_noticed(name: &str) -> bool {
 
 /// `target` is `None` if there is none yet. Where both have their defaults, only a stricter one counts.
 fn compare(source: &[ConfigEntry], target: Option<&[ConfigEntry]>) -> Vec<Finding> {
-    let mut changes = BTreeMap::<(bool, &str), Vec<String>>::new();
+    let mut changes = BTreeMap::<(Effect, &str), Vec<String>>::new();
     for entry in source.iter().filter(|it| is_noticed(&it.name)) {
         let (name, is_set) = (&entry.name, entry.source != ConfigSource::Default);
         let Some(theirs) = entry.value.as_deref().map(str::trim) else {
@@ -97,17 +113,21 @@ fn compare(source: &[ConfigEntry], target: Option<&[ConfigEntry]>) -> Vec<Findin
             }
             (Some(_), Some(_)) => "",
         };
+        let effect = match TOPIC_DEFAULTS.iter().any(|prefix| name.starts_with(prefix)) {
+            true => Effect::TopicDefault,
+            false if is_blocker => Effect::Refusal,
+            false => Effect::Noticed,
+        };
         changes
-            .entry((!is_blocker, how))
+            .entry((effect, how))
             .or_default()
             .push(format!("{name}={theirs}"));
     }
-    let findings = changes.into_iter().map(|((is_note, how), pairs)| {
-        let subject = match is_note {
-            true => "clients can notice these settings of the source's brokers",
-            false => {
-                "the target would refuse clients that these settings of the source's brokers allow"
-            }
+    let findings = changes.into_iter().map(|((effect, how), pairs)| {
+        let subject = match effect {
+            Effect::Refusal => "the target would refuse clients that these settings of the source's brokers allow",
+            Effect::TopicDefault => "the copies get these defaults of the source's brokers, and topics that clients create later do not. At the target they would also change every topic without a value of its own",
+            Effect::Noticed => "clients can notice these settings of the source's brokers",
         };
         let command = format!(
             "align it with `chronik config set --cluster {}`",
@@ -115,7 +135,7 @@ fn compare(source: &[ConfigEntry], target: Option<&[ConfigEntry]>) -> Vec<Findin
         );
         Finding {
             kind: "brokers",
-            is_blocker: !is_note,
+            is_blocker: effect == Effect::Refusal,
             text: format!("{subject}; {}", if how.is_empty() { &command } else { how }),
             names: pairs,
         }

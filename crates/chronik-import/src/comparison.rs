@@ -116,6 +116,7 @@ pub(crate) async fn compare(
         .findings
         .extend(Finding::note("topics", "only at the target", own));
     comparison.compare_topics(selection, scope);
+    comparison.compare_histories(&originals, &existing);
 
     let mut paired = comparison.copies.clone();
     paired.retain(|copy| copy.is_at_source);
@@ -164,6 +165,32 @@ async fn within(
 }
 
 impl Comparison {
+    fn compare_histories(
+        &mut self,
+        originals: &BTreeMap<String, Topic>,
+        existing: &BTreeMap<String, Topic>,
+    ) {
+        let both = self
+            .copies
+            .iter()
+            .filter_map(|it| Some((it, originals.get(&it.name)?, existing.get(&it.name)?)));
+        let (same, recreated): (Vec<_>, Vec<_>) = both.partition(|(copy, ..)| copy.is_at_source);
+        let text = "the source has deleted the topic that was copied, and has another of its name";
+        let recreated = Finding::note(
+            "topics",
+            text,
+            recreated.iter().map(|(copy, ..)| &copy.name),
+        );
+        let lower = same.iter().filter(|(_, original, copy)| {
+            let mut pairs = original.partitions.values().zip(copy.partitions.values());
+            pairs.any(|(theirs, ours)| ours.leader_epoch < theirs.leader_epoch)
+        });
+        let text = "copied before `chronik cluster upgrade`, so a consumer that has stored a leader epoch of the source may stall; seek without the epoch, or copy the topic anew";
+        let lower = Finding::note("partitions", text, lower.map(|(copy, ..)| &copy.name));
+        self.findings
+            .extend(recreated.map(Finding::blocking).into_iter().chain(lower));
+    }
+
     fn compare_topics(&mut self, selection: &Selection, scope: Scope<'_>) {
         let uncopied = |is_taken| {
             self.uncopied

@@ -66,7 +66,7 @@ impl Endpoint {
         let is_open =
             (client.acls().await).is_err_and(|it| it.code() == Some(ErrorCode::SecurityDisabled));
         let text = format!(
-            "it cannot be shown that the source hides no topic or group from its user, as it does for each that has only other users' ACLs ({error}); use a super user, or one with Describe on the cluster"
+            "it cannot be shown that the source hides no topic, group or transactional id from its user, as it does for each that has only other users' ACLs ({error}); use a super user, or one with Describe on the cluster"
         );
         Ok((hidden, (!is_open).then_some(text)))
     }

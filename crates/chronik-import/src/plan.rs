@@ -161,6 +161,8 @@ impl Planner {
             .await?;
         self.check_formats(&usable, &originals).await;
         self.check_hanging(&usable).await;
+        self.findings
+            .extend(self.source.hidden_transactions().await?);
         self.check_features(&names).await;
         let settings = brokers::findings(&self.source, self.target.as_ref()).await;
         self.findings.extend(settings);

@@ -7,9 +7,11 @@
 //! Keeps: group offsets are written only before a topic's promotion, so a second run rewinds no group.
 //! Absent: fencing the source, which is only read; a write after the last observation is reported.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_client::health::some_of;
+use chronik_types::CollectBTree;
 use chronik_variants::BrokenVariant;
 
 use crate::comparison::{Scope, compare};
@@ -92,6 +94,10 @@ impl Migration<'_> {
         let mut ends = Vec::new();
         if let Some((bounds, groups)) = &quiet {
             ends.extend(bounds.iter().map(|bounds| Some(bounds.end)));
+            if options.quiet.brings_groups {
+                Box::pin(self.delete_vanished_offsets(&pending.topics, &groups.commits)).await?;
+                self.warn_of_share_groups(&pending, bounds, groups);
+            }
             if options.brings_transactions {
                 promoted.transactions = Box::pin(self.copy_transactions()).await.map_err(|error| {
                     Error::Failed(format!("nothing was promoted: the transactional ids were not copied ({error}). Run the command again, or pass --no-transactions"))
@@ -147,6 +153,10 @@ impl Migration<'_> {
                 "the topics are promoted, but the move is not complete: {blockers}"
             )));
         }
+        if options.brings_transactions && quiet.is_none() {
+            // The first run may have lacked a right, or the feature level.
+            promoted.transactions = Box::pin(self.copy_transactions()).await?;
+        }
         let unrecorded = earlier
             .iter()
             .filter(|topic| topic.promoted_end(0).is_none());
@@ -158,6 +168,22 @@ impl Migration<'_> {
         }
         promoted.findings = findings;
         Ok(promoted)
+    }
+
+    fn warn_of_share_groups(&self, pending: &Pending, bounds: &[Bounds], groups: &Groups) {
+        let ends = pending.partitions.iter().zip(bounds);
+        let ends: BTreeMap<_, _> = ends
+            .map(|(it, bounds)| ((it.topic.name.clone(), it.id), bounds.end))
+            .collect_btree();
+        let has_lag = |name: &&String| {
+            let mut starts = groups.commits.get(*name).into_iter().flatten();
+            starts
+                .any(|(place, start)| ends.get(place).is_some_and(|end| start.offset.get() < *end))
+        };
+        let text = "these share groups have a lag, and get all records from their stored start offsets on, also some that they have accepted";
+        self.warn_of(
+            Finding::note("groups", text, groups.shares.iter().filter(has_lag)).as_slice(),
+        );
     }
 
     /// Refuses at once what waiting cannot mend.

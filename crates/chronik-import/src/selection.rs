@@ -79,9 +79,13 @@ impl Selection {
 
     /// Adds the value of `--exclude`: names and regular expressions, separated by commas.
     pub fn exclude(&mut self, text: &str) -> Result<(), String> {
-        let is_list = !text.contains(['{', '[']);
+        let mut is_enclosed = false;
+        let is_separator = |c| {
+            is_enclosed = (is_enclosed || "{[".contains(c)) && !"]}".contains(c);
+            c == ',' && !is_enclosed
+        };
         for part in text
-            .split(|c| c == ',' && is_list)
+            .split(is_separator)
             .map(str::trim)
             .filter(|it| !it.is_empty())
         {
@@ -223,7 +227,7 @@ mod tests {
     #[test]
     fn an_exclusion_is_a_list_of_names_and_patterns_and_those_without_a_match_are_named() {
         let mut selection = Selection::default();
-        for text in ["a.b, c,tmp.*", "x{2,3}", "old*,typo"] {
+        for text in ["a.b, c,tmp.*", "typo,x{2,3},old*"] {
             selection.exclude(text).unwrap();
         }
         let names = [

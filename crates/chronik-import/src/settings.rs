@@ -107,6 +107,15 @@ impl Overrides {
         self.0.get(name) != other.0.get(name)
     }
 
+    /// Whether this setting of a copy is its own, and not as it came from the source.
+    pub(crate) fn is_replaced_in(&self, copy: &[ConfigEntry], name: &str) -> bool {
+        let own = copy
+            .iter()
+            .find(|it| it.name == name && it.source == ConfigSource::Topic);
+        let own = own.and_then(|it| it.value.as_deref());
+        own.is_some_and(|own| self.0.get(name).is_none_or(|copied| !is_same(own, copied)))
+    }
+
     /// The value of `chronik.import.settings`: `1;<name>=<value>;...`, where 1 is the format's version.
     pub(crate) fn encode(&self) -> String {
         let pairs = self

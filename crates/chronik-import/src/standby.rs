@@ -260,11 +260,8 @@ impl Standby {
         }
         let (earlier, pending): (Vec<_>, Vec<_>) =
             copies.iter().cloned().partition(|it| it.is_promoted());
-        let mut bounds = self
-            .target
-            .bounds(&Partition::all_of(&pending))
-            .await?
-            .into_iter();
+        let all_bounds = self.target.bounds(&Partition::all_of(&pending)).await?;
+        let mut bounds = all_bounds.iter();
         let newest = self.newest(&pending).await;
         let topics = pending.iter().map(|copy| {
             let partitions = (0..copy.partitions).zip(bounds.by_ref());
@@ -279,6 +276,8 @@ impl Standby {
         });
         let topics: Vec<_> = topics.collect();
         self.check_rights(&topics).await?;
+        self.check_group_rights(&Partition::all_of(&pending), &all_bounds)
+            .await?;
         Ok(Forced {
             topics,
             findings,
@@ -315,6 +314,33 @@ impl Standby {
                 return refuse(&format!("AlterConfigs on {}", topic.name));
             } else if lacks(Read) && !topic.open_partitions.is_empty() {
                 return refuse(&format!("Read on {}", topic.name));
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_group_rights(
+        &self,
+        partitions: &[Partition],
+        bounds: &[Bounds],
+    ) -> Result<(), Error> {
+        for name in self
+            .beyond_ends(partitions, bounds)
+            .await
+            .map_err(Error::Target)?
+            .commits
+            .keys()
+        {
+            if !self
+                .target
+                .client
+                .may_read_group(name)
+                .await
+                .map_err(Error::Target)?
+            {
+                return Err(Error::Failed(format!(
+                    "nothing was promoted: the target's user lacks Read on the group {name}"
+                )));
             }
         }
         Ok(())
@@ -357,6 +383,24 @@ impl Standby {
         partitions: &[Partition],
         bounds: &[Bounds],
     ) -> Result<(), ClientError> {
+        let (client, mut groups) = (
+            &self.target.client,
+            self.beyond_ends(partitions, bounds).await?,
+        );
+        for name in &groups.shares {
+            if let Some(starts) = groups.commits.remove(name) {
+                groups::set_start_offsets(client, name, &starts).await?;
+            }
+        }
+        groups::commit(client, groups.commits).await
+    }
+
+    /// The idle groups that have offsets beyond these ends, with the ends in their place.
+    async fn beyond_ends(
+        &self,
+        partitions: &[Partition],
+        bounds: &[Bounds],
+    ) -> Result<Groups, ClientError> {
         let ends = partitions.iter().zip(bounds);
         let ends =
             ends.map(|(it, bounds)| ((it.topic.name.clone(), it.id), Offset::new(bounds.end)));
@@ -376,11 +420,6 @@ impl Standby {
             });
             !commits.is_empty() && !groups.with_members.contains(name)
         });
-        for name in &groups.shares {
-            if let Some(starts) = groups.commits.remove(name) {
-                groups::set_start_offsets(client, name, &starts).await?;
-            }
-        }
-        groups::commit(client, groups.commits).await
+        Ok(groups)
     }
 }

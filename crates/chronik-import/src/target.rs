@@ -120,8 +120,17 @@ impl Endpoint {
             return Ok(());
         }
         let client = &self.client;
-        let described = client.describe_producers(&open).await;
-        for ((topic, id), producers) in described.map_err(Error::Target)? {
+        let described = client
+            .describe_producers(&open)
+            .await
+            .map_err(Error::Target)?;
+        let open = described
+            .values()
+            .flatten()
+            .filter(|it| it.transaction_start.is_some());
+        let ids = open.map(|it| it.identity.id).filter(|id| id.is_imported());
+        self.forget_outcomes(ids.collect()).await?;
+        for ((topic, id), producers) in described {
             for producer in producers {
                 if producer.transaction_start.is_some() && producer.identity.id.is_imported() {
                     let epoch = producer.coordinator_epoch;

@@ -59,6 +59,8 @@ pub struct TopicCopy {
     pub(crate) keeps_less: Option<String>,
     /// The source's settings when they were last copied, if the target has recorded them.
     pub(crate) followed: Option<Overrides>,
+    /// The value of `chronik.import.groups`.
+    pub(crate) copied_groups: String,
 }
 
 impl TopicCopy {
@@ -80,6 +82,7 @@ impl TopicCopy {
             retention: retention.cloned().collect(),
             keeps_less: None,
             followed: value(topic_import::SETTINGS).and_then(Overrides::parse),
+            copied_groups: value(topic_import::GROUPS).unwrap_or_default().to_owned(),
             identity: value(topic_import::SOURCE).or(promoted_from)?.to_owned(),
             promotion,
         })
@@ -100,6 +103,7 @@ impl TopicCopy {
             retention: Vec::new(),
             keeps_less: None,
             followed: None,
+            copied_groups: String::new(),
         }
     }
 

@@ -3,13 +3,58 @@
 //! Absent: which topics a transaction had, which the source does not say once it has ended. So all ids are copied.
 
 use chronik_client::health::some_of;
-use chronik_client::{ClientError, TransactionFilter};
+use chronik_client::{ClientError, EndedTransaction, TransactionFilter};
+use chronik_controller::acl::ResourceType;
+use chronik_types::ProducerId;
 
-use crate::{Error, Migration};
+use crate::endpoint::Endpoint;
+use crate::{Error, Finding, Migration};
 
 /// Flink leaves an id for each checkpoint and task, and needs only the last ones.
 const IDS_MAX: usize = 100_000;
 const CONSEQUENCE: &str = "so a job that repeats its last commit, as Flink does, cannot resume";
+
+impl Endpoint {
+    /// Tries each name and prefix that an ACL of this source has, and one that none has.
+    pub(crate) async fn hidden_transactions(&self) -> Result<Option<Finding>, Error> {
+        const ANY: &str = "any other";
+        let acls = self.client.acls().await.unwrap_or_default().into_iter();
+        let acls = acls.filter(|it| {
+            it.resource_type == ResourceType::TransactionalId.code() && it.name != "*"
+        });
+        let mut ids: Vec<_> = acls.map(|it| it.name).collect();
+        ids.sort();
+        ids.dedup();
+        ids.push(ANY.to_owned());
+        let hidden = match self.client.hidden_transactions(&ids).await {
+            Err(ClientError::Version { .. }) => Vec::new(),
+            hidden => hidden.map_err(Error::Source)?,
+        };
+        let text = format!(
+            "the source hides transactional ids from its user, {CONSEQUENCE} with one of them; promote as a super user, also afterwards. Their names begin with"
+        );
+        Ok(Finding::note("rights", text, hidden))
+    }
+
+    /// For producers whose last transaction this target is about to abort. An earlier promotion may have brought
+    /// their ids with the outcome of an earlier one.
+    pub(crate) async fn forget_outcomes(&self, producer_ids: Vec<ProducerId>) -> Result<(), Error> {
+        if producer_ids.is_empty() || !self.keeps_state().await? {
+            return Ok(());
+        }
+        let filter = TransactionFilter {
+            producer_ids,
+            ..TransactionFilter::default()
+        };
+        let forgotten = async {
+            let listed = self.client.list_transactions(&filter).await?;
+            let ended = self.client.ended_transactions(&listed).await?.into_iter();
+            let ended: Vec<_> = ended.map(EndedTransaction::without_outcome).collect();
+            self.client.import_transactions(&ended).await
+        };
+        forgotten.await.map(drop).map_err(Error::Target)
+    }
+}
 
 impl Migration<'_> {
     /// Returns how many were copied.
@@ -34,12 +79,8 @@ impl Migration<'_> {
                 Err(error) => retry.again(error).await.map_err(Error::Source)?,
             }
         };
-        if !source
-            .may_describe_any_transaction()
-            .await
-            .map_err(Error::Source)?
-        {
-            self.warn_once(format!("the source hides the transactional ids that its user may not describe, {CONSEQUENCE} with one of those"));
+        if let Some(finding) = self.source.hidden_transactions().await? {
+            self.warn_once(finding.to_string());
         }
         if left_out > 0 {
             self.warn_once(format!(
@@ -50,14 +91,16 @@ impl Migration<'_> {
             return Ok(0);
         }
         if !self.target.keeps_state().await? {
-            self.warn_once(format!("the target takes no transactional ids before `chronik cluster upgrade`, {CONSEQUENCE}"));
+            self.warn_once(format!("the target takes no transactional ids before `chronik cluster upgrade`, {CONSEQUENCE}; run that, and then this command again"));
             return Ok(0);
         }
         let kept = self.target.client.import_transactions(&ended).await;
         let kept = kept.map_err(Error::Target)?;
         if !kept.is_empty() {
             let names = some_of(&kept);
-            (self.observer).notice(&format!("these transactional ids were used at the target since, and stay as they are: {names}"));
+            (self.observer).warning(&format!(
+                "these transactional ids are in use at the target, and stay as they are: {names}"
+            ));
         }
         Ok(ended.len() - kept.len())
     }

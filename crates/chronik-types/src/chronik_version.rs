@@ -42,7 +42,7 @@ pub enum ChronikVersion {
     /// Tiered storage: `remote.storage.enable=true`, `chronik.remote.store.id`, and manifests that may have the
     /// only copy of records.
     Tiering = 13,
-    /// `chronik.import.leader.epoch`, `chronik.import.settings` and imported transactional ids. Nodes that support
+    /// `chronik.import.leader.epoch`, `.settings` and `.groups`, and imported transactional ids. Nodes that support
     /// it serve FlushBackup and ImportTransactions.
     CutOver = 14,
 }

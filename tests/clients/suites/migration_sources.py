@@ -113,10 +113,11 @@ def hidden_topics(context: Context) -> None:
         for topic in ["orders", "payments"]:
             chronik(source, "topic", "create", topic)
         allow = ["AclCommand", "--bootstrap-server", source.bootstrap, "--add", "--allow-principal", "User:other"]
-        context.java(*allow, "--operation", "Read", "--topic", "payments")
+        context.java(*allow, "--operation", "Write", "--topic", "payments", "--transactional-id", "flink-1")
         code, plan, _ = migrate(target, far, "plan")
         blockers = [it["names"] for it in plan["findings"] if it["blocker"]]
         assert (code, blockers) == (1, [["payments"], ["transaction.max.timeout.ms=3600000"]]), plan
+        assert ["flink-1"] in [it["names"] for it in plan["findings"]], plan
         for line, expected in [("copy --all --once", 0), ("status", 0), ("verify --all", 1), ("promote --all", 1)]:
             code, result, said = migrate(target, far, line)
             assert code == expected and "--exclude: payments" in f"{result}{said}", (line, result, said)

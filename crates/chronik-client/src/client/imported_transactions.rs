@@ -15,7 +15,7 @@ use crate::ClientError;
 
 const IDS_PER_REQUEST: usize = 1_000;
 
-/// A transactional id whose last transaction is decided.
+/// A transactional id with the outcome of its last transaction, if that has one.
 #[derive(Clone, Debug)]
 pub struct EndedTransaction(ImportedTransaction);
 
@@ -24,10 +24,17 @@ impl EndedTransaction {
     pub fn id(&self) -> &str {
         &self.0.transactional_id
     }
+
+    /// The same id as if it had begun no transaction, so that no commit can be repeated.
+    #[must_use]
+    pub fn without_outcome(mut self) -> Self {
+        (self.0.transaction_state, self.0.transaction_start_time_ms) = ("Empty".into(), -1);
+        self
+    }
 }
 
 impl Client {
-    /// Those of these ids that have no ongoing transaction; one attempt.
+    /// An ongoing transaction has no outcome; one attempt.
     pub fn ended_transactions<'a>(
         &'a self,
         listed: &'a [ListedTransaction],
@@ -68,15 +75,19 @@ impl Client {
                 }
                 ClientError::check(api, &found.transactional_id, found.error_code, None)?;
                 let state = found.transaction_state.as_str();
-                if state == "Empty" || state.ends_with("Commit") || state.ends_with("Abort") {
-                    ended.push(EndedTransaction(ImportedTransaction {
-                        transactional_id: found.transactional_id,
-                        producer_id: found.producer_id,
-                        producer_epoch: found.producer_epoch,
-                        transaction_state: found.transaction_state,
-                        transaction_start_time_ms: found.transaction_start_time_ms,
-                    }));
-                }
+                let is_decided = state.ends_with("Commit") || state.ends_with("Abort");
+                let last = EndedTransaction(ImportedTransaction {
+                    transactional_id: found.transactional_id,
+                    producer_id: found.producer_id,
+                    producer_epoch: found.producer_epoch,
+                    transaction_state: found.transaction_state,
+                    transaction_start_time_ms: found.transaction_start_time_ms,
+                });
+                ended.push(if is_decided {
+                    last
+                } else {
+                    last.without_outcome()
+                });
             }
         }
         Ok(ended)

@@ -87,18 +87,22 @@ impl Client {
         })
     }
 
-    /// Whether this user may describe a transactional id that no ACL names.
-    pub fn may_describe_any_transaction(&self) -> BoxFuture<'_, Result<bool, ClientError>> {
+    /// Those of these transactional ids that this user may not describe. They need not exist.
+    pub fn hidden_transactions<'a>(
+        &'a self,
+        ids: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<String>, ClientError>> {
         Box::pin(async move {
             let request = m::DescribeTransactionsRequest {
-                transactional_ids: vec![Str::from_static("__no_such_id")],
+                transactional_ids: ids.iter().map(Str::from).collect(),
             };
             let denied = ErrorCode::TransactionalIdAuthorizationFailed.code();
             self.try_any(&request, |response| {
-                Ok(response
+                let hidden = response
                     .transaction_states
                     .iter()
-                    .all(|it| it.error_code != denied))
+                    .filter(|it| it.error_code == denied);
+                Ok(hidden.map(|it| it.transactional_id.to_string()).collect())
             })
             .await
         })

@@ -9,6 +9,7 @@
 //! Absent: a fence for a commit that was sent in time, but hangs in the target during a whole promotion.
 
 mod deleted;
+mod recorded;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,6 +101,8 @@ pub(super) struct Offsets {
     seen: BTreeMap<String, Commits>,
     /// Those that it has no longer shown since.
     vanished: BTreeMap<String, Commits>,
+    /// The value of `chronik.import.groups` that each topic has, once those were read.
+    recorded: Option<BTreeMap<String, String>>,
 }
 
 impl Offsets {
@@ -111,6 +114,7 @@ impl Offsets {
         warnings: &mut Warnings<'_>,
     ) -> Result<Outcome, Error> {
         let Migration { source, target, .. } = migration;
+        self.recall(target, topics).await?;
         let mut groups = source.client.list_groups().await.map_err(Error::Source)?;
         groups.retain(|group| brings_share_groups || !group.is_share_group());
         // The list is sorted by name.
@@ -152,6 +156,7 @@ impl Offsets {
         let mut failures = failures.into_inner();
         self.delete_vanished(migration, topics, &existing, &mut failures)
             .await?;
+        self.record(target, topics).await;
         for (error, groups) in &failures.refused {
             warnings.add(format!(
                 "the offsets of {} are not copied ({error})",

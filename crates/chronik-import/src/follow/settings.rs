@@ -1,12 +1,12 @@
 //! Repeats changes of the source's settings in their copies.
 //!
-//! Keeps: a setting is changed only when it has changed at the source, so the operator's own values stay, and only
+//! Keeps: a setting is changed only when it has changed at the source, so the operator's own values stay until then, and only
 //! while the topic imports, so cleaning up the source after a promotion deletes nothing here. The copy records what
-//! the source had, so a change between two runs is found too.
+//! the source had, so a change between two runs is found too. A retention that the operator has set is never shortened.
 
 use std::collections::BTreeMap;
 
-use chronik_client::{ConfigChange, ConfigEntry};
+use chronik_client::{ConfigChange, ConfigEntry, ConfigSource};
 use chronik_controller::{tiering, topic_import};
 
 use crate::settings::{self, Overrides};
@@ -14,11 +14,11 @@ use crate::topics::{TOPICS_PER_REQUEST, replication_factor};
 use crate::{Error, Migration, TopicCopy};
 
 impl Migration<'_> {
-    /// For the copies that have recorded the source's settings. Returns whether those have changed.
+    /// Returns whether the source's settings have changed, or were not recorded.
     pub(crate) async fn catch_up_on_settings(&self, copies: &[TopicCopy]) -> Result<bool, Error> {
         let copies: Vec<_> = copies
             .iter()
-            .filter(|it| it.is_at_source && it.followed.is_some())
+            .filter(|it| it.is_at_source && !it.is_promoted())
             .collect();
         let mut has_changed = false;
         for copies in copies.chunks(TOPICS_PER_REQUEST) {
@@ -43,22 +43,41 @@ impl Migration<'_> {
         Ok(has_changed)
     }
 
-    /// Sets those of the source's `entries` that have changed since `before`. If that is unknown and the copy
-    /// `keeps_less`, it sets the retention. Returns the next value of `before`.
+    /// Sets those of the source's `entries` that have changed since `before`. If that is unknown, it sets those
+    /// that only the source's topic has, and with `catches_up` a longer retention. Returns the next value of `before`.
     pub(super) async fn repeat_settings(
         &self,
         copy: &TopicCopy,
         before: Option<&Overrides>,
         mut entries: Vec<ConfigEntry>,
-        keeps_less: bool,
+        catches_up: bool,
     ) -> Result<Overrides, Error> {
         let (now, name, target) = (Overrides::of(&entries), &copy.name, &self.target);
         if before == Some(&now) {
             return Ok(now);
         }
-        entries.retain(|entry| match before {
-            Some(before) => before.differs(&now, &entry.name),
-            None => keeps_less && settings::RETENTION.contains(&entry.name.as_str()),
+        let ours = target
+            .settings_of(std::slice::from_ref(name), None)
+            .await?
+            .concat();
+        let (keeps_less, keeps_more) = (
+            settings::keeps_less(&ours, &entries),
+            settings::keeps_less(&entries, &ours),
+        );
+        let unknown = Overrides::default();
+        entries.retain(|entry| {
+            let is_retention = settings::RETENTION.contains(&entry.name.as_str());
+            let is_replaced = before
+                .unwrap_or(&unknown)
+                .is_replaced_in(&ours, &entry.name);
+            let is_due = match before {
+                Some(before) => before.differs(&now, &entry.name),
+                None => {
+                    (entry.source == ConfigSource::Topic && !is_replaced)
+                        || (catches_up && is_retention && keeps_less.is_some())
+                }
+            };
+            is_due && !(is_retention && is_replaced && keeps_more.is_some())
         });
         // The local retention must stay within the total one. Tiering itself is for the operator to change.
         entries.retain(|entry| entry.name != tiering::ENABLED);

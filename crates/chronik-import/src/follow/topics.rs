@@ -12,7 +12,7 @@ use crate::copy::{Change, Changes};
 use crate::endpoint::Partition;
 use crate::settings::Overrides;
 use crate::topics::{TOPICS_PER_REQUEST, count};
-use crate::{Error, IfAbsent, Migration, Selection, TopicCopy, settings};
+use crate::{Error, IfAbsent, Migration, Selection, TopicCopy};
 
 /// How long a topic that was refused is left alone.
 const REFUSAL_WAIT: Duration = Duration::from_secs(30);
@@ -142,16 +142,15 @@ impl Topics {
         Ok(())
     }
 
-    /// Reads the settings of all topics, or of the new ones. With `catches_up`, a new one gets the source's
-    /// retention if its own is shorter.
+    /// Reads the settings of all topics, or of the new ones. With `catches_up`, one that has recorded none
+    /// gets the source's retention if its own is shorter.
     pub(super) async fn follow_settings(
         &mut self,
         migration: &Migration<'_>,
         of_all: bool,
         catches_up: bool,
     ) -> Result<(), Error> {
-        let (source, target) = (&migration.source.client, &migration.target.client);
-        let (originals, mut result) = (source.cluster(), Ok(()));
+        let (originals, mut result) = (migration.source.client.cluster(), Ok(()));
         let followed = self.known.iter().filter(|(name, known)| {
             let is_same = originals
                 .topics
@@ -162,27 +161,12 @@ impl Topics {
         let names: Vec<_> = followed.map(|(name, _)| name.clone()).collect();
         for names in names.chunks(TOPICS_PER_REQUEST) {
             let configs = migration.source.settings_of(names, None).await?;
-            let mut retentions = Vec::new();
-            if catches_up
-                && names
-                    .iter()
-                    .any(|name| self.known[name].overrides.is_none())
-            {
-                let read = target
-                    .configs_of_topics(names, Some(&settings::RETENTION))
-                    .await;
-                retentions = read.map_err(Error::Target)?;
-            }
-            for (at, (name, entries)) in names.iter().zip(configs).enumerate() {
-                let keeps_less = retentions
-                    .get(at)
-                    .and_then(|it| settings::keeps_less(it, &entries));
+            for (name, entries) in names.iter().zip(configs) {
                 let Some(known) = self.known.get_mut(name) else {
                     continue;
                 };
                 let before = known.overrides.as_ref();
-                let repeated =
-                    migration.repeat_settings(&known.copy, before, entries, keeps_less.is_some());
+                let repeated = migration.repeat_settings(&known.copy, before, entries, catches_up);
                 result = result.and(repeated.await.map(|now| known.overrides = Some(now)));
             }
         }

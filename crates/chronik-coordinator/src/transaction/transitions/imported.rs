@@ -8,11 +8,12 @@ use std::collections::BTreeSet;
 use chronik_types::{ErrorCode, ProducerId, Timestamp, TransactionResult, TransactionVersion};
 
 use super::{Rules, Transition};
-use crate::transaction::metadata::{Producer, TransactionMetadata, TransactionState};
+use crate::transaction::metadata::{Producer, TransactionMetadata, TransactionState, elapsed};
 use crate::transaction::request::Reply;
 
 impl Rules {
-    /// An id that is in use here is replaced only by a transaction that began after its last use, as after a trial.
+    /// An id of this cluster is replaced only as after a trial: by a transaction that began long after its last use.
+    /// Its producer may still run otherwise.
     pub(super) fn import(
         &self,
         current: Option<&TransactionMetadata>,
@@ -21,7 +22,10 @@ impl Rules {
         started: Option<Timestamp>,
     ) -> Transition {
         let is_in_use = |it: &TransactionMetadata| {
-            !it.producer.id.is_imported() && (it.state.is_open() || started <= Some(it.updated))
+            !it.producer.id.is_imported()
+                && (it.state.is_open()
+                    || started
+                        .is_none_or(|at| elapsed(it.updated, at.min(self.now)) <= self.timeout_max))
         };
         if current.is_some_and(is_in_use) {
             return Transition::Keep(Reply::Imported(false));

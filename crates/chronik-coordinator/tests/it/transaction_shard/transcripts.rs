@@ -143,7 +143,9 @@ fn an_imported_id_repeats_only_the_sources_outcome_and_never_ends_a_transaction_
         import 7:0 committed 9000 => Imported(false) | Ongoing 1:6
         abort1 1:6 => 1:6 | PrepareAbort 1:6
         markers => 1 Abort 1:6 V1 Requested | CompleteAbort 1:6
-        import 7:0 committed 9000 => Imported(true) | CompleteCommit 4611686018427387911:0
+        import 7:0 committed 9000 => Imported(false) | CompleteAbort 1:6
+        wait 1000000 => - | CompleteAbort 1:6
+        import 7:0 committed 1000000 => Imported(true) | CompleteCommit 4611686018427387911:0
         init => 2:1 | Empty 2:1
         failover => - | Empty 2:1
         commit1 7:0 => PRODUCER_FENCED | Empty 2:1

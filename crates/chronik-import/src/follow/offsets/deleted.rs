@@ -1,8 +1,7 @@
 //! Deletes the copied offsets that the source no longer has.
 //!
 //! Keeps: only the group's coordinator can say so, because one that is moving lists no group. An offset stays if the
-//! target's consumers have changed it, or if the source has deleted its topic. Absent: a deletion while no copy ran,
-//! which `status` and the promotion name.
+//! target's consumers have changed it, or if the source has deleted its topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,6 +15,25 @@ use crate::{Error, Migration, TopicCopy};
 
 /// So that the deletion of many groups does not hold up the offsets of the others.
 const GROUPS_PER_ROUND: usize = 256;
+
+impl Migration<'_> {
+    /// Before a promotion. `at_source` are the groups' offsets of these topics. What stays is found by the comparison.
+    pub(crate) async fn delete_vanished_offsets(
+        &self,
+        topics: &[Arc<TopicCopy>],
+        at_source: &BTreeMap<String, Commits>,
+    ) -> Result<(), Error> {
+        let mut offsets = Offsets::default();
+        let existing = offsets.recall(&self.target, topics).await?;
+        for (name, commits) in at_source {
+            offsets.note_copied((name.clone(), commits.clone()));
+        }
+        for _ in 0..offsets.vanished.len().div_ceil(GROUPS_PER_ROUND) {
+            (offsets.delete_vanished(self, topics, &existing, &mut Failures::default())).await?;
+        }
+        Ok(())
+    }
+}
 
 impl Offsets {
     /// `existing` are the target's groups.

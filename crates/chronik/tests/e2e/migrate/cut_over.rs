@@ -308,7 +308,73 @@ fn a_plan_is_blocked_by_a_limit_that_the_source_has_raised() {
         1
     );
     assert_eq!(
-        named(&pair.run("plan --json").json(1), "clients can notice"),
+        named(&pair.run("plan --json").json(1), "config set"),
         json!([])
+    );
+}
+
+#[tokio::test]
+async fn a_group_that_is_deleted_between_two_runs_goes_and_the_targets_own_groups_and_retention_stay()
+ {
+    let pair = Pair::new();
+    let (source, target) = (&pair.source, &pair.target);
+    let (theirs, ours) = (connect(source).await, connect(target).await);
+    pair.fill("orders", "a\nb\n");
+    for group in ["first", "second", "kept"] {
+        commit(&theirs, group, 1).await;
+    }
+    pair.succeeds("copy --all --once");
+    commit(&ours, "own", 1).await;
+    target.run("topic alter orders --config retention.ms=-1", "");
+    source.run("topic alter orders --config retention.ms=1000000", "");
+    for (group, command) in [
+        ("first", "copy --all --once"),
+        ("second", "promote --all --idle 0"),
+    ] {
+        assert_eq!(committed(&ours, group).await, [1]);
+        source.run(&format!("group delete {group}"), "");
+        pair.succeeds(command);
+        assert_eq!(committed(&ours, group).await, [0; 0]);
+    }
+    assert_eq!(
+        [
+            committed(&ours, "kept").await,
+            committed(&ours, "own").await
+        ],
+        [[1]; 2]
+    );
+    assert!(says(target, "topic describe orders", "retention.ms=-1"));
+    source.run("topic delete orders", "");
+    pair.fill("orders", "stray\n");
+    pair.fails("promote orders", "has another of its name: orders");
+}
+
+#[tokio::test]
+async fn an_outcome_that_an_earlier_promotion_has_brought_does_not_outlive_a_forced_one() {
+    let pair = Pair::new();
+    let source = connect(&pair.source).await;
+    let (topic, mut job) = (
+        Topic::create(&source, "orders", 1).await,
+        producer(&source, "job", TransactionVersion::V1).await,
+    );
+    pair.fill("other", "a\n");
+    topic.write(&mut job, "committed").await;
+    job.commit().await.unwrap();
+    pair.succeeds("promote other --idle 0");
+    topic.write(&mut job, "open").await;
+    pair.succeeds("copy orders --once");
+    pair.succeeds("promote orders --force --yes");
+    let request = EndTxnRequest {
+        transactional_id: "job".into(),
+        producer_id: job.identity().id.get(),
+        producer_epoch: job.identity().epoch.get(),
+        committed: true,
+    };
+    let target = chronik_client::Connection::connect(&pair.target.kafka)
+        .await
+        .unwrap();
+    assert_eq!(
+        target.send(&request, 4).await.unwrap().error_code,
+        ErrorCode::InvalidTxnState.code()
     );
 }

@@ -1,0 +1,114 @@
+//! Records in each topic which groups were copied, so that a later run can tell them from the target's own.
+//!
+//! The value of `chronik.import.groups` is `1;<checksum of a name>;...`, where 1 is its version. Absent: share groups,
+//! and the groups of a topic beyond [`GROUPS_MAX`]. Their deletion is copied only while a copy runs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_client::{ConfigChange, ListedGroup};
+use chronik_controller::topic_import;
+use chronik_types::CollectBTree;
+
+use super::Offsets;
+use crate::endpoint::Endpoint;
+use crate::topics::TOPICS_PER_REQUEST;
+use crate::{Error, TopicCopy};
+
+/// What fits into one value.
+const GROUPS_MAX: usize = 3_000;
+
+fn checksum(group: &str) -> String {
+    format!("{:08x}", crc_fast::crc32_iscsi(group.as_bytes()))
+}
+
+fn parse(value: &str) -> BTreeSet<&str> {
+    let checksums = value.strip_prefix("1;").into_iter();
+    checksums.flat_map(|it| it.split(';')).collect_btree()
+}
+
+impl Offsets {
+    /// Once: takes the offsets that earlier runs have copied for vanished, until the source shows them. Returns
+    /// their groups. One that has had members at the target has a protocol type.
+    pub(super) async fn recall(
+        &mut self,
+        target: &Endpoint,
+        topics: &[Arc<TopicCopy>],
+    ) -> Result<BTreeMap<String, ListedGroup>, Error> {
+        if self.recorded.is_some() {
+            return Ok(BTreeMap::new());
+        }
+        let recorded = topics.iter().filter(|it| !it.copied_groups.is_empty());
+        let by_topic: BTreeMap<_, _> = recorded
+            .clone()
+            .map(|it| (it.name.as_str(), parse(&it.copied_groups)))
+            .collect_btree();
+        let mut groups = Vec::new();
+        if !by_topic.is_empty() {
+            groups = target.client.list_groups().await.map_err(Error::Target)?;
+            groups.retain(|it| it.protocol_type.is_empty());
+        }
+        let names: BTreeSet<_> = by_topic.keys().copied().collect_btree();
+        for (name, commits) in target.client.commits_of(&groups, &names, false).await {
+            let (mut commits, checksum) = (commits.unwrap_or_default(), checksum(&name));
+            commits.retain(|(topic, _), _| by_topic[topic.as_str()].contains(checksum.as_str()));
+            self.vanished
+                .extend((!commits.is_empty()).then_some((name, commits)));
+        }
+        self.recorded = Some(
+            recorded
+                .map(|it| (it.name.clone(), it.copied_groups.clone()))
+                .collect_btree(),
+        );
+        Ok(groups
+            .into_iter()
+            .map(|it| (it.group.clone(), it))
+            .collect_btree())
+    }
+
+    /// What fails, as for a topic that was promoted meanwhile, is tried again in the next round.
+    pub(super) async fn record(&mut self, target: &Endpoint, topics: &[Arc<TopicCopy>]) {
+        let mut by_topic = BTreeMap::<&str, BTreeSet<String>>::new();
+        for (name, commits) in self.seen.iter().chain(&self.vanished) {
+            for (topic, _) in commits.keys() {
+                by_topic.entry(topic).or_default().insert(checksum(name));
+            }
+        }
+        let recorded = self.recorded.get_or_insert_default();
+        // A target that has recorded no settings is too old for this.
+        let values = topics
+            .iter()
+            .filter(|it| it.followed.is_some())
+            .filter_map(|topic| {
+                let checksums = by_topic.get(topic.name.as_str())?.iter().take(GROUPS_MAX);
+                let value = checksums.fold("1".to_owned(), |value, it| value + ";" + it);
+                (recorded.get(&topic.name) != Some(&value)).then(|| (topic.name.clone(), value))
+            });
+        for values in values.collect::<Vec<_>>().chunks(TOPICS_PER_REQUEST) {
+            let change = |(name, value): &(String, String)| {
+                (
+                    name.clone(),
+                    vec![ConfigChange::Set(
+                        topic_import::GROUPS.to_owned(),
+                        value.clone(),
+                    )],
+                )
+            };
+            let changes: Vec<_> = values.iter().map(change).collect();
+            if target.client.alter_topics(&changes).await.is_ok() {
+                recorded.extend(values.iter().cloned());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_value_is_read() {
+        assert!(parse("1;0000002a;e3069283").contains(checksum("123456789").as_str()));
+        assert!(parse("2;e3069283").is_empty());
+    }
+}
