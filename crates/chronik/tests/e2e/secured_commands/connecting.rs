@@ -131,7 +131,7 @@ fn wrong_settings_fail_at_once_and_say_what_to_change() {
         chronik: cannot connect to @SASL: the listener accepts SCRAM-SHA-512, not SCRAM-SHA-256: choose one with --sasl-mechanism
         [exit 1]
         $ cluster status --bootstrap @SASL --tls-ca pki/ca.pem --sasl-username alice --sasl-password-file alice.secret --sasl-mechanism GSSAPI
-        chronik: Kerberos (GSSAPI) is not supported: use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER
+        chronik: Kerberos (GSSAPI) is not supported: use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER or AWS_MSK_IAM
         [exit 2]
         $ cluster status --bootstrap @OPEN --tls-ca pki/ca.pem
         chronik: cannot connect to @OPEN: the listener does not use TLS: connect to its TLS port, or remove the TLS options
