@@ -244,19 +244,26 @@ def throttled(context: Context) -> None:
     with site(context, 1_000, **{"remote.log.manager.copy.max.bytes.per.second": rate}) as here:
         key = here.create("orders", 24, {"remote.storage.enable": "true"})
         here.until_backed_up()
-        stops, producer, began = threading.Event(), here.producer(), time.monotonic()
+        stops, is_written = threading.Event(), threading.Event()
+        producer, began = here.producer(), time.monotonic()
 
         def write() -> None:
             while not stops.wait(0.2):
                 for partition in range(24):
                     producer.produce("orders", bytes(70_000), partition=partition)
-                producer.flush(WAIT_SECONDS)
+                if producer.flush(WAIT_SECONDS) == 0:
+                    is_written.set()
 
         writer = threading.Thread(target=write, daemon=True)
         writer.start()
 
+        # A partition that has records before the others takes turns for which nobody else waits.
+        assert is_written.wait(WAIT_SECONDS)
+        all_wait = time.monotonic() + 1
+
         def uploads() -> Counter[str]:
-            return Counter(it.key.split("/")[4] for it in here.store.puts(key) if "/chunks/" in it.key)
+            puts = (it for it in here.store.puts(key) if "/chunks/" in it.key and it.time > all_wait)
+            return Counter(it.key.split("/")[4] for it in puts)
 
         eventually("the partitions upload", lambda: uploads().total() >= 30, 2 * WAIT_SECONDS)
         counts = uploads()
@@ -281,7 +288,12 @@ def reads_hang(context: Context) -> None:
             here.until_evicted(topic)
         since = time.monotonic()
         here.store.fault = lambda request: HANG if request.method == "GET" and stuck in request.key else None
-        hung = lambda: [it.key for it in here.store.requests if it.time > since and stuck in it.key]  # noqa: E731
+
+        def hung() -> list[str]:
+            """The reads of records. A sweep of the topic may list it and read its manifests at the same time."""
+            reads = (it for it in list(here.store.requests) if it.time > since and it.method == "GET")
+            return [it.key for it in reads if stuck in it.key and "/chunks/" in it.key]
+
         blocked = confluent.consumer(here.context, log_level=0)
         blocked.assign([TopicPartition("stuck", partition, OFFSET_BEGINNING) for partition in range(80)])
         eventually("every partition's read hangs", lambda: blocked.poll(0.1) or len(set(hung())) == 80, 15)
