@@ -128,7 +128,8 @@ def abort_across_leaders(context: Context) -> None:
         here.until_evicted("orders")
         expected = [b"b", *values, b"last"]
         assert [record.value for _, record in read(cluster, "orders", 0)] == expected
-        assert read_with_java(cluster, "orders", len(expected)) == expected
+        found = read_with_java(cluster, "orders", len(expected))
+        assert found == expected, (len(found), len(expected), [it for it in found if it not in expected][:5], found[:3])
 
 
 @test("tiering.erased_values", RECORDS, [], 200, ["small", "large"], long=["large"], **OWN_NODES)
