@@ -99,7 +99,7 @@ def run_some(context, tests, jobs):
 
 
 def run_one(context, test):
-    """One test in a process and session of its own; (seconds, why it failed or None)."""
+    """One test in a process group of its own; (seconds, why it failed or None)."""
     began = time.monotonic()
     receiver, sender = multiprocessing.Pipe(duplex=False)
     child = multiprocessing.Process(target=child_main, args=(context, test.name, sender))
@@ -110,7 +110,7 @@ def run_one(context, test):
     except EOFError:
         child.join(5)
         failure = f"its process died with {child.exitcode}"
-    # The verdict is in: whatever is left of the test's session, its programs included, goes.
+    # The verdict is in: whatever is left of the test's group, its programs included, goes.
     try:
         os.killpg(child.pid, signal.SIGKILL)
     except ProcessLookupError:
@@ -120,7 +120,9 @@ def run_one(context, test):
 
 
 def child_main(context, name, sender):
-    os.setsid()
+    # Not a session: Linux shares the CPU equally among sessions (autogroup), and the idle nodes of a test would use
+    # up its share.
+    os.setpgid(0, 0)
     threading.Thread(target=end_with_runner, daemon=True).start()
     try:
         harness.TESTS[name].run(context)

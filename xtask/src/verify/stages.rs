@@ -150,7 +150,8 @@ pub(super) const STAGES: &[Stage] = &[
         about: "simulation tests",
         after: &["build", "simbuild"],
         is_long: false,
-        minutes_max: 25,
+        // It gets the CPU time that all other stages leave.
+        minutes_max: 45,
         run: sim,
     },
     Stage {
