@@ -213,7 +213,7 @@ impl Verifier<'_> {
         points: &[Vec<PartitionPoint>],
     ) {
         let (cluster, absent) = (backup.archive.cluster(), some_of(backup.absent_nodes()));
-        if !absent.is_empty() {
+        if !absent.is_empty() && !topics.is_empty() {
             let text = format!(
                 "the store has nothing of node {absent} of cluster {cluster}, so its partitions cannot be checked"
             );

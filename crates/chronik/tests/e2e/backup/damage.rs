@@ -290,6 +290,20 @@ fn a_manifest_that_is_lost_with_its_chunk_is_not_passed_off_as_complete() {
 }
 
 #[test]
+fn a_new_cluster_without_topics_passes_the_check_before_its_nodes_have_written() {
+    let site = site();
+    site.backed_up();
+    site.source.pause().unwrap();
+    for path in files(&site.store, "/nodes/") {
+        std::fs::remove_file(path).unwrap();
+    }
+    assert_eq!(
+        site.inspect("verify").json(0)["topics"],
+        Value::Array(vec![])
+    );
+}
+
+#[test]
 fn a_copy_without_indexes_and_manifests_fails_the_check_and_its_chunks_return() {
     let site = site();
     site.fill_slowly("orders", &["a", "b"]);
