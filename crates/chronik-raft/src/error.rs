@@ -73,6 +73,8 @@ pub enum ProposeError {
         /// Who does, if that is known.
         leader: Option<Member>,
     },
+    /// It was not appended: no majority has answered this leader within its lease, or it is handing over.
+    Refused,
     /// It is larger than an entry may be.
     TooLarge(EntryTooLarge),
     /// A step does not finish. The outcome is unknown.
@@ -92,6 +94,7 @@ impl fmt::Display for ProposeError {
                 leader: Some(leader),
             } => write!(f, "not the quorum leader; the leader is {leader}"),
             Self::NotLeader { leader: None } => f.write_str("not the quorum leader"),
+            Self::Refused => f.write_str("the quorum leader takes no writes at the moment"),
             Self::TooLarge(error) => error.fmt(f),
             Self::Stalled { step } => write!(f, "the {step} step timed out"),
             Self::Stopped => f.write_str("the node is shutting down"),

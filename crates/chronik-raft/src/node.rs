@@ -31,7 +31,9 @@ use chronik_io::task::BoxFuture;
 use chronik_io::{Env, ExitCode, MOVE_ASIDE, task};
 use chronik_types::{ClusterId, Instant, LogIndex};
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::errors::{ClientWriteError, InitializeError, LinearizableReadError, RaftError};
+use openraft::errors::{
+    ClientWriteError, ForwardReason, InitializeError, LinearizableReadError, RaftError,
+};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use openraft::{Instant as _, ReadPolicy, Snapshot, SnapshotPolicy};
@@ -359,6 +361,9 @@ impl RaftNode {
         let result: ClientWriteResult<TypeConfig> =
             complete.await.map_err(|_| ProposeError::Stopped)?;
         let response = result.map_err(|error| match error {
+            ClientWriteError::ForwardToLeader(to) if to.reason != ForwardReason::NotLeader => {
+                ProposeError::Refused
+            }
             ClientWriteError::ForwardToLeader(to) | ClientWriteError::LogEntryDiscarded(to) => {
                 ProposeError::NotLeader {
                     leader: to.leader_id,

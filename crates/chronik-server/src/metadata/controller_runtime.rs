@@ -9,7 +9,8 @@
 //! Keeps I15: it starts deciding when the image has applied a barrier that it wrote itself in this
 //! term, each batch names the decision it was computed on, and after any rejection the task starts
 //! anew with a new barrier. Answers without records wait for the batch too, or for a read barrier:
-//! they may rest on a record that is not committed yet.
+//! they may rest on a record that is not committed yet. Requests of which nothing has reached the
+//! log are decided again after the next barrier, or sent to the next leader.
 //! Brokers whose session is over are fenced from here: by a decision like any other, made on the
 //! state that the table of sessions was compared with.
 //! Absent: what is decided (`chronik-controller`), and waiting for this node's own image.
@@ -81,6 +82,7 @@ pub(crate) fn start(
         clock: env.clock.clone(),
         sessions,
         submissions,
+        queued: VecDeque::new(),
         attempts: Attempts::default(),
     };
     task::spawn_owner(&env.exit, "controller", runtime.run());
@@ -95,6 +97,8 @@ struct Runtime {
     clock: Clock,
     sessions: Arc<BrokerSessions>,
     submissions: mpsc::Receiver<Submission>,
+    /// Taken from `submissions`, and not in any entry. They outlast a term.
+    queued: VecDeque<Submission>,
     attempts: Attempts,
 }
 
@@ -143,12 +147,13 @@ impl Runtime {
             if leadership.is_local {
                 return Some(leadership.term);
             }
+            let leader = leadership.leader.map(|member| member.node_id);
+            if leader.is_some() {
+                self.queued.drain(..).for_each(|it| refuse(it, leader));
+            }
             tokio::select! {
                 changed = self.leadership.changed() => changed.ok()?,
-                submission = self.submissions.recv(), if leadership.leader.is_some() => {
-                    let leader = leadership.leader.map(|member| member.node_id);
-                    refuse(submission?, leader);
-                }
+                submission = self.submissions.recv(), if leader.is_some() => refuse(submission?, leader),
             }
         }
     }
@@ -164,43 +169,33 @@ impl Runtime {
         let before = self.raft.last_other_leader();
         let before = before.map(|(member, heard)| (member.node_id, heard));
         self.sessions.begin(&image, before, self.clock.now());
-        let mut queued = VecDeque::new();
         loop {
-            let (fenced, next_look) = self.fence(&image, &mut queued);
-            if queued.is_empty() {
+            // A fencing that is not applied in this term is dropped with its receiver.
+            let (fenced, next_look) = self.fence(&image);
+            if self.queued.is_empty() {
                 match self.next_submission(term, next_look).await {
-                    Ok(Some(submission)) => queued.push_back(submission),
+                    Ok(Some(submission)) => self.queued.push_back(submission),
                     Ok(None) => continue,
                     Err(ended) => return ended,
                 }
             }
-            while queued.len() < QUEUE
+            while self.queued.len() < QUEUE
                 && let Ok(submission) = self.submissions.try_recv()
             {
-                queued.push_back(submission);
+                self.queued.push_back(submission);
             }
-            queued.make_contiguous().sort_by_key(|s| s.request.order());
-            match self.decide(term, &image, &mut queued).await {
-                Ok(newer) => {
-                    image = newer;
-                    fenced.into_iter().for_each(Fencing::tell);
-                }
-                Err(ended) => {
-                    queued
-                        .into_iter()
-                        .for_each(|submission| refuse(submission, None));
-                    return ended;
-                }
+            let queued = self.queued.make_contiguous();
+            queued.sort_by_key(|s| s.request.order());
+            match self.decide(term, &image).await {
+                Ok(newer) => image = newer,
+                Err(ended) => return ended,
             }
+            fenced.into_iter().for_each(Fencing::tell);
         }
     }
 
     /// Queues the fencing of brokers whose session is over, and tells when to look again.
-    fn fence(
-        &self,
-        image: &MetadataImage,
-        queued: &mut VecDeque<Submission>,
-    ) -> (Vec<Fencing>, Option<Instant>) {
+    fn fence(&mut self, image: &MetadataImage) -> (Vec<Fencing>, Option<Instant>) {
         let contact_ago = self.raft.metrics().contact_ago;
         self.sessions
             .note_quorum_contact(contact_ago.unwrap_or_default());
@@ -212,7 +207,7 @@ impl Runtime {
                 broker_epoch,
                 status: WantedStatus::Fenced,
             });
-            queued.push_front(Submission {
+            self.queued.push_front(Submission {
                 request,
                 requester: None,
                 reply,
@@ -262,7 +257,6 @@ impl Runtime {
         &mut self,
         term: u64,
         image: &std::sync::Arc<MetadataImage>,
-        queued: &mut VecDeque<Submission>,
     ) -> Result<std::sync::Arc<MetadataImage>, TermEnded> {
         let members = self.raft.metrics().members.into_iter();
         let voters = members.filter(|member| member.voter);
@@ -270,7 +264,7 @@ impl Runtime {
             .set_voters(voters.map(|voter| voter.member.node_id));
         let mut batch = DecisionBatch::new(&self.controller, image);
         let (mut decided, mut changes) = (Vec::new(), Vec::new());
-        while let Some(submission) = queued.pop_front() {
+        while let Some(submission) = self.queued.pop_front() {
             if submission.reply.is_closed() {
                 // Whoever asked was told that it failed.
                 continue;
@@ -285,26 +279,25 @@ impl Runtime {
                 Ok(response) => {
                     if batch.len() > before {
                         let made = Changes::of(&submission.request, &response);
-                        changes.push((made, submission.requester));
+                        changes.push((made, submission.requester.clone()));
                     }
-                    decided.push((submission.reply, response));
+                    decided.push((submission, response));
                 }
                 Err(full) if full.never_fits => {
                     let _ = submission.reply.send(Err(ControllerError::TooLarge));
                 }
                 Err(_) => {
-                    queued.push_front(submission);
+                    self.queued.push_front(submission);
                     break;
                 }
             }
         }
         if batch.is_empty() {
             let Ok(()) = self.raft.read_barrier().await else {
-                lost(decided);
-                return Err(TermEnded);
+                return Err(self.requeue(decided));
             };
             let index = image.applied().unwrap_or_default();
-            for (reply, response) in decided {
+            for (Submission { reply, .. }, response) in decided {
                 let _ = reply.send(Ok((index, response)));
             }
             return Ok(std::sync::Arc::clone(image));
@@ -316,27 +309,34 @@ impl Runtime {
                 for (made, requester) in changes {
                     made.tell(requester.as_ref());
                 }
-                for (reply, response) in decided {
+                for (Submission { reply, .. }, response) in decided {
                     let response = response.settle(assumed, applied.index);
                     // A caller that gave up has its timeout already.
                     let _ = reply.send(Ok((applied.index, response)));
                 }
                 Ok(applied.image)
             }
+            Err(ProposeError::Refused) => Err(self.requeue(decided)),
             Err(error) => {
                 if is_handed_over(&error) {
                     tracing::debug!(event = "decision_rejected", term, %error, "metadata change rejected: the controller changed; the caller retries with the new controller");
                 } else {
                     tracing::warn!(event = "decision_rejected", term, %error, "the outcome of a metadata change is unknown");
                 }
-                lost(decided);
+                decided.into_iter().for_each(|(it, _)| refuse(it, None));
                 Err(TermEnded)
             }
         }
     }
-}
 
-type Reply = oneshot::Sender<Result<(LogIndex, ControllerResponse), ControllerError>>;
+    /// Forgets decisions that have not reached the log.
+    fn requeue(&mut self, decided: Vec<(Submission, ControllerResponse)>) -> TermEnded {
+        for (submission, _) in decided.into_iter().rev() {
+            self.queued.push_front(submission);
+        }
+        TermEnded
+    }
+}
 
 /// A broker that this task has asked itself to fence.
 struct Fencing {
@@ -360,14 +360,8 @@ impl Fencing {
 /// Whether a proposal failed because this node leads no more, as at every stop of a leader.
 const fn is_handed_over(error: &ProposeError) -> bool {
     match error {
-        ProposeError::NotLeader { .. } | ProposeError::Stopped => true,
+        ProposeError::NotLeader { .. } | ProposeError::Refused | ProposeError::Stopped => true,
         ProposeError::Conflict | ProposeError::TooLarge(_) | ProposeError::Stalled { .. } => false,
-    }
-}
-
-fn lost(decided: Vec<(Reply, ControllerResponse)>) {
-    for (reply, _) in decided {
-        let _ = reply.send(Err(ControllerError::NotController { leader: None }));
     }
 }
 

@@ -1,10 +1,13 @@
 //! Processes that are killed, and processes that stand still.
 
+use std::time::Duration;
+
 use rustix::process::Signal;
 
 use super::super::load::{Load, TOPIC};
 use super::super::{Cluster, Told, in_time, pause};
 use super::{SMALL, replaced};
+use crate::wire;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_controller_is_killed_and_with_it_what_it_leads() {
@@ -97,4 +100,26 @@ async fn a_node_that_stands_still_for_longer_is_replaced_and_comes_back() {
     load.finish(&cluster).await;
     let told: &[(&str, &[usize])] = &[("broker_fenced", &[heir]), ("was_fenced", &[still])];
     cluster.assert_told(told, &["no_leader"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_waits_while_the_controllers_majority_stands_still() {
+    // Longer than the leader's lease.
+    const STILL: Duration = Duration::from_secs(1);
+    let cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
+    let controller = cluster.controller(1).await;
+    let connection = cluster.connect(controller).await;
+    let others = cluster.others(controller);
+    for id in others {
+        cluster.node(id).pause().unwrap();
+    }
+    tokio::time::sleep(STILL).await;
+    tokio::join!(wire::create_topic(&connection, "orders", &[]), async {
+        tokio::time::sleep(STILL).await;
+        for id in others {
+            cluster.node(id).signal(Signal::CONT);
+        }
+    });
+    let whole = |told: &Told| told.partitions.len() == 1;
+    cluster.until_all_tell(&[1, 2, 3], &["orders"], whole).await;
 }
