@@ -22,12 +22,14 @@ use crate::{CopyProgress, Error, TopicCopy};
 
 /// Partitions that are read at a time.
 const PARTITIONS_AT_ONCE: usize = 16;
-/// Small chunks are joined into requests of this size.
-const REQUEST_BYTES: usize = 512 << 10;
+/// Pieces are joined into requests of at least this size.
+const REQUEST_BYTES_MIN: usize = 512 << 10;
+/// A partition with many reads is alone, and has the memory for larger requests, which the target syncs less often.
+const REQUEST_BYTES_PER_READ: usize = 64 << 10;
 /// With a slow store they are sent after this time, so that the restore makes progress and its connection stays open.
 const JOIN_TIME_MAX: Duration = Duration::from_millis(500);
-/// Of one partition.
-const REQUESTS_IN_FLIGHT: usize = 3;
+/// Of one partition: a quarter as many as it has reads, and at least these.
+const REQUESTS_IN_FLIGHT_MIN: usize = 3;
 /// The reads of the store that the partitions share, and the most of one. Each holds up to about 1 MiB.
 const READS_AT_ONCE: usize = 48;
 const PARTITION_READS_MAX: usize = 32;
@@ -124,6 +126,7 @@ struct Pipeline<'a> {
     connection: Connection,
     bytes: &'a Cell<u64>,
     sent_end: i64,
+    in_flight_max: usize,
     sent: VecDeque<(
         usize,
         chronik_io::task::BoxFuture<'static, Results<Imported>>,
@@ -141,7 +144,7 @@ impl Pipeline<'_> {
         };
         let imports = std::iter::once((self.job.partition.clone(), import));
         (self.sent).push_back((bytes, Box::pin(requests::import(&self.connection, imports))));
-        self.settle(REQUESTS_IN_FLIGHT - 1).await
+        self.settle(self.in_flight_max - 1).await
     }
 
     async fn settle(&mut self, in_flight: usize) -> Result<(), Fault> {
@@ -278,6 +281,7 @@ impl Restore<'_> {
             connection,
             bytes,
             sent_end: found.end,
+            in_flight_max: (reads_at_once / 4).max(REQUESTS_IN_FLIGHT_MIN),
             sent: VecDeque::new(),
         };
         let from = Offset::new(found.end).max(manifest.log_start);
@@ -287,6 +291,7 @@ impl Restore<'_> {
             ahead: reads_at_once,
             on_damage: self.backup.on_damage,
         };
+        let request_bytes = (reads_at_once * REQUEST_BYTES_PER_READ).max(REQUEST_BYTES_MIN);
         let mut sent_at = self.target.clock.now();
         let mut pieces = archive.read_records(job.place, manifest, reading);
         while let Some(piece) = pieces.try_next().await? {
@@ -318,7 +323,7 @@ impl Restore<'_> {
             end = new.last().unwrap_or(first).1.next_offset();
             joined.push(batches.slice(first.0..));
             let is_due = self.target.clock.now().since(sent_at) >= JOIN_TIME_MAX;
-            if is_due || joined.iter().map(Bytes::len).sum::<usize>() >= REQUEST_BYTES {
+            if is_due || joined.iter().map(Bytes::len).sum::<usize>() >= request_bytes {
                 sent_at = self.target.clock.now();
                 pipeline.send(concatenated(&mut joined), end).await?;
             }
