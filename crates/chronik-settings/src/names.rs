@@ -68,7 +68,10 @@ pub(crate) fn unknown_to_nodes(name: &str) -> String {
     if let Some(reason) = broker_setting_effect(name) {
         return format!("has no effect in Chronik, remove it: {reason}");
     }
-    match nearest(name, SETTINGS.iter().map(|setting| setting.name)) {
+    // The name in milliseconds would be bad advice for a value in hours.
+    let aliases = RENAMED.iter().map(|(alias, ..)| *alias);
+    let names = SETTINGS.iter().map(|setting| setting.name).chain(aliases);
+    match nearest(name, names.filter(|other| *other != name)) {
         Some(near) => format!("unknown setting; did you mean {near}?"),
         None => "unknown setting; `chronik config reference` lists them".to_owned(),
     }
@@ -100,6 +103,7 @@ mod tests {
             "num.io.threads",
             "unclean.leader.election.enable",
             "node.idd",
+            "log.retention.hour",
             "nonsense",
         ]
         .map(unknown_to_nodes);
@@ -107,6 +111,7 @@ mod tests {
             has no effect in Chronik, remove it: all work shares one thread pool with a thread per CPU core
             this is a dynamic cluster-wide setting: use `chronik config set --cluster unclean.leader.election.enable=VALUE`
             unknown setting; did you mean node.id?
+            unknown setting; did you mean log.retention.hours?
             unknown setting; `chronik config reference` lists them"#]]
         .assert_eq(&told.join("\n"));
     }
