@@ -10,6 +10,7 @@ pub(crate) mod kafka;
 mod ordinal;
 mod paths;
 pub(crate) mod properties;
+pub(crate) mod temporary;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -149,6 +150,8 @@ pub(crate) fn read_with_defaults(
     }
     log_filter::directives(found.config.text("chronik.log.level")).map_err(usage)?;
     read_secrets(&mut found.config)?;
+    let temporary = temporary::check(&found.config).map_err(usage)?;
+    found.remarks.extend(temporary);
     let weaknesses = found
         .config
         .weaknesses(found.config.has_internal_listener());

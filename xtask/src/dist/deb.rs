@@ -5,15 +5,17 @@ use crate::process::{command, create_dir, root};
 use std::path::Path;
 
 /// Files of `deploy/debian`, and their paths in the package.
-const FILES: [(&str, &str); 5] = [
+const FILES: [(&str, &str); 7] = [
     ("chronik.service", "usr/lib/systemd/system/chronik.service"),
     (
         "chronik-migrate.service",
         "usr/lib/systemd/system/chronik-migrate.service",
     ),
     ("chronik.toml", "etc/chronik/chronik.toml"),
+    ("needrestart.conf", "etc/needrestart/conf.d/chronik.conf"),
     ("postinst", "DEBIAN/postinst"),
     ("prerm", "DEBIAN/prerm"),
+    ("postrm", "DEBIAN/postrm"),
 ];
 
 /// Returns the package's file name.
@@ -44,10 +46,9 @@ pub(super) fn build(release: &Release, prefix: &Path) -> Result<String, String> 
          write is synced to disk by default.\n"
     );
     write(&tree.join("DEBIAN/control"), control)?;
-    write(
-        &tree.join("DEBIAN/conffiles"),
-        "/etc/chronik/chronik.toml\n",
-    )?;
+    let conffiles = FILES.iter().filter(|(_, path)| path.starts_with("etc/"));
+    let conffiles: Vec<_> = conffiles.map(|(_, path)| format!("/{path}\n")).collect();
+    write(&tree.join("DEBIAN/conffiles"), conffiles.concat())?;
     output(command("chmod").args(["-R", "u=rwX,go=rX,a-s"]).arg(&tree))?;
     // Operators add passwords to it. `postinst` gives it to the service's group.
     output(

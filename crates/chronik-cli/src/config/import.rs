@@ -117,6 +117,7 @@ fn import(text: &str, flags: Given, secret: Given) -> Result<Imported, String> {
     }
     let config = given::resolve(kept)?;
     crate::log_filter::directives(config.text("chronik.log.level"))?;
+    remarks.extend(given::temporary::check(&config).unwrap_or_else(|why| vec![why]));
     let toml = lines.into_values().collect();
     Ok(Imported { toml, remarks })
 }

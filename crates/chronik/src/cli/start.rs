@@ -1,6 +1,7 @@
 //! Runs the node of `chronik start` until a signal stops it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_cli::os::{keep_free_memory, signals};
 use chronik_cli::{Failure, Outcome, Start, Summary};
@@ -10,6 +11,9 @@ use chronik_settings::NodeConfig;
 use tokio::signal::unix::SignalKind;
 
 use crate::{logging, os};
+
+/// How long the service manager waits for a node that waits for its cluster. The machine's boot waits with it.
+const START_WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub(super) fn run(start: Start) -> Outcome {
     let Start {
@@ -70,17 +74,22 @@ async fn serve(config: NodeConfig, levels: Arc<logging::Levels>, summary: &Summa
         };
         Failure::new(code, error.to_string())
     })?;
-    let watchdog = os::Watchdog::from_environment();
-    tokio::select! {
-        () = node.until_ready() => {
+    let announce = async {
+        let mut ready = std::pin::pin!(node.until_ready());
+        if (tokio::time::timeout(START_WAIT_MAX, &mut ready).await).is_err() {
+            os::notify("READY=1\nSTATUS=Not ready: waiting for the cluster; see `chronik health`");
+            ready.await;
+            os::notify("STATUS=");
+        } else {
             os::notify("READY=1");
-            summary.print(node.kafka_addresses(), node.http_address(), node.registry_address());
         }
-        _ = terminate.recv() => return stop(node, &levels, terminate, interrupt).await,
-        _ = interrupt.recv() => return stop(node, &levels, terminate, interrupt).await,
-    }
+        let (http, registry) = (node.http_address(), node.registry_address());
+        summary.print(node.kafka_addresses(), http, registry);
+        std::future::pending().await
+    };
     tokio::select! {
-        () = watchdog.run() => unreachable!("the watchdog runs for ever"),
+        () = announce => {}
+        () = os::Watchdog::from_environment().run() => unreachable!("the watchdog runs for ever"),
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
