@@ -24,13 +24,14 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install stable --profile minimal
+      - run: sudo apt-get update && sudo apt-get install --yes busybox-static
       - run: cargo xtask dist
       - name: Check that the tag names this version
         if: github.ref_type == 'tag'
         env:
           ARCH: ${{ matrix.arch }}
         run: test -f "target/dist/chronik-${GITHUB_REF_NAME#v}-linux-$ARCH.tar.gz"
-      - name: Install the packages, produce a record and read a backtrace
+      - name: Unpack the packages, produce a record and read a backtrace
         run: sudo CI=true python3 -B tests/deploy/run.py test_packages
       - uses: actions/upload-artifact@v4
         with:
@@ -75,6 +76,9 @@ jobs:
           buildah manifest create chronik
           for archive in dist/*.oci.tar; do buildah manifest add chronik "oci-archive:$archive"; done
           buildah manifest push --all chronik "docker://$IMAGE:$version"
+          buildah manifest create shell
+          for archive in dist/*.oci-shell.tar; do buildah manifest add shell "oci-archive:$archive"; done
+          buildah manifest push --all shell "docker://$IMAGE:$version-shell"
           helm push "dist/chronik-$version.tgz" "oci://$IMAGE/charts"
       - run: sha256sum chronik* >SHA256SUMS
         working-directory: dist

@@ -10,7 +10,7 @@ services:
     depends_on: [minio]
     environment:
       CHRONIK_LISTENERS: HOST://:9092,SERVICES://:29092
-      CHRONIK_ADVERTISED_LISTENERS: HOST://localhost:9092,SERVICES://chronik:29092
+      CHRONIK_ADVERTISED_LISTENERS: HOST://127.0.0.1:9092,SERVICES://chronik:29092
       CHRONIK_REMOTE_URL: s3://backups/chronik
       CHRONIK_REMOTE_UPLOAD_INTERVAL_MS: "10000"
       AWS_ENDPOINT_URL: http://minio:9000

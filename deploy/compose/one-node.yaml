@@ -1,5 +1,5 @@
 # One node without authentication, for development: docker compose -f one-node.yaml up --wait
-# Clients on the host use localhost:9092, and other services of this project chronik:29092.
+# Clients on the host use 127.0.0.1:9092, and other services of this project chronik:29092.
 name: chronik
 
 services:
@@ -8,7 +8,7 @@ services:
     command: [start, --dev]
     environment:
       CHRONIK_LISTENERS: HOST://:9092,SERVICES://:29092
-      CHRONIK_ADVERTISED_LISTENERS: HOST://localhost:9092,SERVICES://chronik:29092
+      CHRONIK_ADVERTISED_LISTENERS: HOST://127.0.0.1:9092,SERVICES://chronik:29092
       CHRONIK_CREATE_TOPICS: greetings:3
       # The ports below are open to this machine only.
       CHRONIK_CONSOLE_MODE: read-write

@@ -1,7 +1,7 @@
 # Three nodes without client authentication:
 #   (umask 077 && echo "CHRONIK_CLUSTER_SECRET=$(head -c 24 /dev/urandom | base64)" >.env)
 #   docker compose -f three-nodes.yaml up --wait
-# Clients on the host use localhost:9092 to 9094, and other services of this project chronik-1:9092.
+# Clients on the host use 127.0.0.1:9092 to 9094, and other services of this project chronik-1:9092.
 name: chronik-cluster
 
 x-node: &node
@@ -30,7 +30,7 @@ services:
     hostname: chronik-1
     environment:
       <<: *environment
-      CHRONIK_ADVERTISED_LISTENERS: SERVICES://chronik-1:9092,HOST://localhost:9092
+      CHRONIK_ADVERTISED_LISTENERS: SERVICES://chronik-1:9092,HOST://127.0.0.1:9092
     ports:
       - 127.0.0.1:9092:19092
       - 127.0.0.1:9080:9080
@@ -43,7 +43,7 @@ services:
     hostname: chronik-2
     environment:
       <<: *environment
-      CHRONIK_ADVERTISED_LISTENERS: SERVICES://chronik-2:9092,HOST://localhost:9093
+      CHRONIK_ADVERTISED_LISTENERS: SERVICES://chronik-2:9092,HOST://127.0.0.1:9093
     ports:
       - 127.0.0.1:9093:19092
       - 127.0.0.1:9081:9080
@@ -56,7 +56,7 @@ services:
     hostname: chronik-3
     environment:
       <<: *environment
-      CHRONIK_ADVERTISED_LISTENERS: SERVICES://chronik-3:9092,HOST://localhost:9094
+      CHRONIK_ADVERTISED_LISTENERS: SERVICES://chronik-3:9092,HOST://127.0.0.1:9094
     ports:
       - 127.0.0.1:9094:19092
       - 127.0.0.1:9082:9080

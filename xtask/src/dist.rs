@@ -1,5 +1,5 @@
-//! `cargo xtask dist`: the tarball, the Debian package and the container image of this machine's
-//! architecture. All three have the same stripped binary; its symbols are a file beside them.
+//! `cargo xtask dist`: the tarball, the Debian package and the container images of this machine's
+//! architecture. All have the same stripped binary; its symbols are a file beside them.
 //!
 //! The same binary and commit give the same bytes: archives have sorted names, fixed owners and the
 //! commit's time. `tests/deploy` tests the results. Absent: cross-compilation and signatures.
@@ -109,12 +109,16 @@ fn package(binary: Option<&Path>) -> Result<Vec<PathBuf>, String> {
     let tarball = format!("{name}.tar.gz");
     let mut tar = release.tar(0, &release.staging, &release.out.join(&tarball));
     output(tar.args(["--create", "--use-compress-program=gzip -n", &name]))?;
-    let names = [
+    let mut names = vec![
         tarball,
         deb::build(&release, &prefix)?,
-        image::build(&release, &name)?,
+        image::build(&release, &name, image::Variant::Plain)?,
         symbols,
     ];
+    match image::has_static_busybox() {
+        true => names.push(image::build(&release, &name, image::Variant::Shell)?),
+        false => eprintln!("warning: skipped the image with a shell; install busybox-static"),
+    }
     let sums = output(command("sha256sum").args(&names).current_dir(&release.out))?;
     write(&release.out.join("SHA256SUMS"), sums)?;
     let _ = std::fs::remove_dir_all(&release.staging);

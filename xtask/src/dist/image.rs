@@ -1,4 +1,4 @@
-//! The container image as an OCI archive, built without a container engine.
+//! The container images as OCI archives, built without a container engine.
 //!
 //! ```text
 //! oci-layout, index.json ─► manifest ─► configuration, one layer      (all in blobs/sha256/)
@@ -6,7 +6,7 @@
 //! ```
 
 use super::{NOTICES, Release, copy, deploy, failed, output, write};
-use crate::process::{command, create_dir, root};
+use crate::process::{command, create_dir, root, succeeds};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -14,12 +14,49 @@ use std::path::{Path, PathBuf};
 const USER: u32 = 65532;
 const BINARY: &str = "/usr/bin/chronik";
 const VOLUME: &str = "var/lib/chronik";
+/// Where compose files for Kafka keep their data.
+const KAFKA_DATA: &str = "var/lib/kafka/data";
+const BUSYBOX: &str = "/bin/busybox";
+const ENTRYPOINT: &str = "/usr/bin/entrypoint";
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
+/// Files of `deploy/image/shell`, and the paths at which Testcontainers and compose files for Kafka run them.
+const SCRIPTS: [(&str, &str); 8] = [
+    ("entrypoint", ENTRYPOINT),
+    ("bash", "/bin/bash"),
+    ("run", "/etc/kafka/docker/run"),
+    ("run", "/etc/confluent/docker/run"),
+    ("run", "/etc/confluent/docker/launch"),
+    ("nothing", "/etc/confluent/docker/bash-config"),
+    ("nothing", "/etc/confluent/docker/configure"),
+    ("nothing", "/usr/bin/zookeeper-server-start"),
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Variant {
+    /// Only the binary.
+    Plain,
+    /// With BusyBox, and scripts in place of those of Kafka's images.
+    Shell,
+}
+
+/// Whether this machine has what [`Variant::Shell`] needs. ldd fails for a static binary.
+pub(super) fn has_static_busybox() -> bool {
+    Path::new(BUSYBOX).exists() && !succeeds(command("ldd").arg(BUSYBOX))
+}
+
 /// Returns the archive's file name.
-pub(super) fn build(release: &Release, name: &str) -> Result<String, String> {
-    let layout = release.staging.join("oci");
-    let layer = layer(release)?;
+pub(super) fn build(release: &Release, name: &str, variant: Variant) -> Result<String, String> {
+    let suffix = match variant {
+        Variant::Plain => "",
+        Variant::Shell => "-shell",
+    };
+    let layout = release.staging.join(format!("oci{suffix}"));
+    let tree = release.staging.join(format!("root{suffix}"));
+    if variant == Variant::Shell {
+        add_shell(&tree)?;
+    }
+    let layer = layer(release, &tree)?;
     let diff_id = digest(&layer)?;
     output(command("gzip").arg("-n").arg(&layer))?;
     let layer = layer.with_extension("tar.gz");
@@ -33,16 +70,17 @@ pub(super) fn build(release: &Release, name: &str) -> Result<String, String> {
         write(&file, value.to_string())?;
         add_blob(&layout, &file, media_type)
     };
-    let config = configuration(release, &diff_id);
+    let config = configuration(release, &diff_id, variant);
     let config = add_json(&config, "application/vnd.oci.image.config.v1+json")?;
     let manifest =
         json!({ "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer] });
     let mut manifest = add_json(&manifest, MANIFEST)?;
     // With `localhost`, no engine looks for the image in a public registry. The release workflow renames it.
-    let tag = format!("localhost/chronik:{}", release.version);
+    let version = format!("{}{suffix}", release.version);
+    let tag = format!("localhost/chronik:{version}");
     manifest["platform"] = json!({ "os": "linux", "architecture": release.arch });
     manifest["annotations"] = json!({
-        "org.opencontainers.image.ref.name": release.version,
+        "org.opencontainers.image.ref.name": version,
         "io.containerd.image.name": tag,
     });
     let index = json!({
@@ -60,7 +98,7 @@ pub(super) fn build(release: &Release, name: &str) -> Result<String, String> {
     for (file, value) in &files {
         write(&layout.join(file), value.to_string())?;
     }
-    let name = format!("{name}.oci.tar");
+    let name = format!("{name}.oci{suffix}.tar");
     let mut tar = release.tar(0, &layout, &release.out.join(&name));
     output(
         tar.args(["--create", "blobs"])
@@ -69,9 +107,30 @@ pub(super) fn build(release: &Release, name: &str) -> Result<String, String> {
     Ok(name)
 }
 
-/// The root file system as an uncompressed archive. The user owns only the volume.
-fn layer(release: &Release) -> Result<PathBuf, String> {
-    let tree = release.staging.join("root");
+fn add_shell(tree: &Path) -> Result<(), String> {
+    let inside = |path: &str| tree.join(path.trim_start_matches('/'));
+    copy(Path::new(BUSYBOX), &inside(BUSYBOX))?;
+    for (file, path) in SCRIPTS {
+        copy(&deploy("image/shell").join(file), &inside(path))?;
+    }
+    for applet in output(command(BUSYBOX).arg("--list"))?.lines() {
+        let link = inside("bin").join(applet);
+        if !link.exists() {
+            std::os::unix::fs::symlink("busybox", &link).map_err(failed("write", &link))?;
+        }
+    }
+    let doc = inside("usr/share/doc/busybox");
+    for file in ["doc/busybox-static/copyright", "common-licenses/GPL-2"] {
+        let from = Path::new("/usr/share").join(file);
+        copy(&from, &doc.join(from.file_name().unwrap_or_default()))?;
+    }
+    let format = "--showformat=BusyBox is unchanged from the package ${Package} ${Version} of ${Maintainer}.\nIts source: apt-get source ${source:Package}=${source:Version}\n";
+    let source = output(command("dpkg-query").args(["--show", format, "busybox-static"]))?;
+    write(&doc.join("SOURCE"), source)
+}
+
+/// The root file system as an uncompressed archive. The user owns only the directories for data.
+fn layer(release: &Release, tree: &Path) -> Result<PathBuf, String> {
     let inside = |path: &Path| tree.join(path.strip_prefix("/").unwrap_or(path));
     copy(&release.binary, &inside(Path::new(BINARY)))?;
     for library in &release.libraries {
@@ -85,30 +144,41 @@ fn layer(release: &Release) -> Result<PathBuf, String> {
     let passwd = format!("chronik:x:{USER}:{USER}::/{VOLUME}:/sbin/nologin\n");
     write(&tree.join("etc/passwd"), passwd)?;
     write(&tree.join("etc/group"), format!("chronik:x:{USER}:\n"))?;
-    create_dir(&tree.join(VOLUME))?;
-    let (archive, volume) = (release.staging.join("layer.tar"), format!("./{VOLUME}"));
-    let mut system = release.tar(0, &tree, &archive);
-    output(system.args(["--create", "--exclude", &volume, "."]))?;
-    output(
-        release
-            .tar(USER, &tree, &archive)
-            .args(["--append", &volume]),
-    )?;
+    let writable = [
+        (VOLUME, USER, "--mode=755"),
+        (KAFKA_DATA, USER, "--mode=755"),
+        ("tmp", 0, "--mode=1777"),
+    ];
+    let archive = release.staging.join("layer.tar");
+    let mut system = release.tar(0, tree, &archive);
+    for (path, ..) in writable {
+        create_dir(&tree.join(path))?;
+        system.arg(format!("--exclude=./{path}"));
+    }
+    output(system.args(["--create", "."]))?;
+    for (path, owner, mode) in writable {
+        let mut tar = release.tar(owner, tree, &archive);
+        output(tar.args([mode, "--append", &format!("./{path}")]))?;
+    }
     Ok(archive)
 }
 
-fn configuration(release: &Release, diff_id: &str) -> Value {
+fn configuration(release: &Release, diff_id: &str, variant: Variant) -> Value {
     const SECOND_NS: u64 = 1_000_000_000;
+    let entrypoint = match variant {
+        Variant::Plain => BINARY,
+        Variant::Shell => ENTRYPOINT,
+    };
     json!({
         "architecture": release.arch,
         "os": "linux",
         "rootfs": { "type": "layers", "diff_ids": [diff_id] },
         "config": {
             "User": format!("{USER}:{USER}"),
-            "Entrypoint": [BINARY],
+            "Entrypoint": [entrypoint],
             "Cmd": ["start"],
             // The defaults are in a file, because variables would override the user's own file.
-            "Env": ["PATH=/usr/bin", "CHRONIK_CONFIG=/etc/chronik/chronik.toml"],
+            "Env": ["PATH=/usr/bin:/bin", "CHRONIK_CONFIG=/etc/chronik/chronik.toml"],
             "WorkingDir": format!("/{VOLUME}"),
             "Volumes": { format!("/{VOLUME}"): {} },
             "ExposedPorts": { "9080/tcp": {}, "9092/tcp": {} },
