@@ -149,7 +149,8 @@ fn layered_on(
         )?);
     }
     let has_node_file = args.try_contains_id(super::given::FILE).unwrap_or(false);
-    if profile.is_some() || has_node_file || settings.get(COMMAND_CONFIG).is_some() {
+    let names_node = has_node_file && !has_address;
+    if profile.is_some() || names_node || settings.get(COMMAND_CONFIG).is_some() {
         return Ok(settings);
     }
     let Some(default) = profiles()?.default_profile() else {

@@ -6,6 +6,7 @@ mod api;
 mod configure;
 mod grow_volumes;
 mod remove_nodes;
+mod retry;
 
 use clap::{ArgMatches, Command};
 
@@ -19,6 +20,7 @@ pub(crate) fn command() -> Command {
         .subcommand(configure::command())
         .subcommand(grow_volumes::command())
         .subcommand(remove_nodes::command())
+        .subcommand(retry::command())
 }
 
 pub(crate) fn run(args: &ArgMatches) -> Outcome {
@@ -26,6 +28,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         Some(("configure", args)) => cluster::run(configure::run(args)),
         Some(("grow-volumes", args)) => cluster::run(grow_volumes::run(args)),
         Some(("remove-nodes", args)) => cluster::run(remove_nodes::run(args)),
+        Some(("retry", args)) => retry::run(args),
         _ => unreachable!("clap requires one of the subcommands"),
     }
 }

@@ -16,6 +16,11 @@ clusterDomain: cluster.local
 # Node settings by name, such as `num.partitions: 6` or `--set config.num.partitions=6`. A change restarts the pods
 # one by one.
 config: {}
+# `helm upgrade` refuses invalid settings, and a restart of healthy pods while another is down. To override that once,
+# set the number of the revision, which a refusal names.
+skipChecksInRevision: 0
+# Whether a Job validates the settings first. Turn it off if they name files that only a node's pod gets, as from Vault.
+checkSettings: true
 # Topics to create at start, as NAME[:PARTITIONS[:REPLICAS]].
 topics: []
 
@@ -43,7 +48,8 @@ schemaRegistry:
   enabled: false
 
 backup:
-  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX turns the backup on.
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX turns the backup on. For file:///PATH, mount a
+  # volume that all pods share with extraVolumes.
   url: ""
   # A Secret whose keys become variables, such as AWS_ACCESS_KEY_ID, and files in /etc/chronik-backup.
   existingSecret: ""
@@ -118,6 +124,14 @@ persistence:
   # install here.
   initialSize: ""
 
+# A second volume for each node's journal, whose syncs then do not compete with segments.
+journal:
+  enabled: false
+  # The journal takes at most a sixteenth of it.
+  size: 10Gi
+  # Default: that of persistence.
+  storageClass: ""
+
 # A node sizes its memory budget by the container's limit. A ResourceQuota on limits.cpu needs that limit too.
 resources:
   requests:
@@ -145,6 +159,9 @@ preStopWaitSeconds: 60
 
 # Items as in a container's `env`, or a map of names to values.
 extraEnv: []
+# Items as in a pod's `volumes` and a container's `volumeMounts`, for the nodes and the backup's CronJob.
+extraVolumes: []
+extraVolumeMounts: []
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []

@@ -50,7 +50,7 @@ As JSON:
 {{- $bytes := include "chronik.bytes" $size | int64 }}
 {{- $templateSize := include "chronik.text" .Values.persistence.initialSize | default $size }}
 {{- range include "chronik.installed" . | fromJson | dig "spec" "volumeClaimTemplates" list }}
-{{- $templateSize = .spec.resources.requests.storage }}
+{{- if eq .metadata.name "data" }}{{ $templateSize = .spec.resources.requests.storage }}{{ end }}
 {{- end }}
 {{- $templateBytes := include "chronik.bytes" $templateSize | int64 }}
 {{- if lt $bytes $templateBytes }}
@@ -69,4 +69,30 @@ As JSON:
 {{- end }}
 {{- end }}
 {{- toJson (dict "templateSize" $templateSize "size" $size "smallClaims" $smallClaims "largeClaims" $largeClaims) }}
+{{- end }}
+
+{{/* The names of the ConfigMaps that the nodes' pods have, or get when they are created again, as a JSON list. */}}
+{{- define "chronik.configMapsInUse" -}}
+{{- $installed := include "chronik.installed" . | fromJson }}
+{{- $specs := list (dig "spec" "template" "spec" dict $installed) }}
+{{- range include "chronik.pods" . | fromJsonArray }}
+{{- $specs = append $specs (dig "spec" dict .) }}
+{{- end }}
+{{- $names := list }}
+{{- range $specs }}{{ $names = append $names (include "chronik.configMapOf" .) }}{{ end }}
+{{- compact $names | uniq | toJson }}
+{{- end }}
+
+{{/* The name of the ConfigMap in a pod's specification. */}}
+{{- define "chronik.configMapOf" -}}
+{{- range .volumes }}{{ if eq .name "config" }}{{ .configMap.name }}{{ end }}{{ end }}
+{{- end }}
+
+{{/* The nodes' pods by ordinal, as a JSON list. A pod that should exist and does not is an empty object. */}}
+{{- define "chronik.pods" -}}
+{{- $pods := list }}
+{{- range include "chronik.installed" . | fromJson | dig "spec" "replicas" 0 | default .Values.replicas | int | until }}
+{{- $pods = append $pods (lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" (include "chronik.name" $) .) | default dict) }}
+{{- end }}
+{{- toJson $pods }}
 {{- end }}

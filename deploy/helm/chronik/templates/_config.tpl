@@ -37,6 +37,9 @@
 {{- if include "chronik.isTrue" (.Values.schemaRegistry).enabled }}
 {{- $_ := set $settings "chronik.registry.listener" ":8081" }}
 {{- end }}
+{{- if include "chronik.hasJournal" . }}
+{{- $_ := set $settings "chronik.journal.dir" "/var/lib/chronik-journal" }}
+{{- end }}
 {{- with (.Values.backup).url }}
 {{- $_ := set $settings "chronik.remote.url" . }}
 {{- end }}
@@ -66,6 +69,9 @@
 {{- /* The init container adds it. */}}
 {{- $_ := unset $settings "advertised.listeners" }}
 {{- end }}
+{{- range $name := list "log.dirs" "chronik.journal.dir" "chronik.remote.url" }}
+{{- include "chronik.checkDirectory" (dict "root" $ "name" $name "path" (get $settings $name | join "," | trimPrefix "file://")) }}
+{{- end }}
 {{- if and (include "chronik.rackLabel" .) (hasKey $settings "broker.rack") }}
 {{- fail "config has broker.rack, which rack.enabled sets for each pod: remove one of them" }}
 {{- end }}
@@ -79,4 +85,35 @@
 {{- end }}
 {{ toJson $name }} = {{ $literal }}
 {{- end }}
+{{- end }}
+
+{{/* The default profile of commands in a node's pod; empty if they need none. */}}
+{{- define "chronik.profile" -}}
+{{- if or .Values.tls.existingSecret .Values.auth.existingSecret -}}
+default = "admin"
+[profiles.admin]
+bootstrap = {{ include "chronik.bootstrap" . | toJson }}
+{{- if .Values.tls.existingSecret }}
+tls-ca = "/etc/chronik-tls/ca.crt"
+{{- end }}
+{{- if .Values.auth.existingSecret }}
+sasl-username = "admin"
+sasl-password-file = "/etc/chronik-users/admin"
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The data of the ConfigMap, as YAML. */}}
+{{- define "chronik.files" -}}
+chronik.toml: |
+  {{- include "chronik.config" . | trim | nindent 2 }}
+{{- with include "chronik.profile" . }}
+profiles.toml: |
+  {{- nindent 2 . }}
+{{- end }}
+{{- end }}
+
+{{/* The name changes with the content, so a pod keeps its configuration until it is replaced. */}}
+{{- define "chronik.configMap" -}}
+{{ include "chronik.name" . }}-{{ include "chronik.files" . | sha256sum | trunc 10 }}
 {{- end }}

@@ -13,6 +13,32 @@ may be missing, and has its default in a template as well as in values.yaml.
 {{ include "chronik.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{/* The first pods, which exist for as long as they are voters. */}}
+{{- define "chronik.bootstrap" -}}
+{{- $servers := list }}
+{{- range until (int (min 3 .Values.voters .Values.replicas)) }}
+{{- $servers = append $servers (printf "%s-%d.%s:9092" (include "chronik.name" $) . (include "chronik.domain" $)) }}
+{{- end }}
+{{- join "," $servers }}
+{{- end }}
+
+{{- define "chronik.clusterSecret" -}}
+{{ include "chronik.text" .Values.clusterSecret.existingSecret | default (printf "%s-cluster" (include "chronik.name" .)) }}
+{{- end }}
+
+{{/* Not empty if the journal has a volume of its own. */}}
+{{- define "chronik.hasJournal" -}}
+{{ include "chronik.isTrue" (.Values.journal).enabled }}
+{{- end }}
+
+{{- define "chronik.journalSize" -}}
+{{ include "chronik.text" .Values.journal.size | default "10Gi" }}
+{{- end }}
+
+{{- define "chronik.journalClass" -}}
+{{ include "chronik.text" (.Values.journal.storageClass | default .Values.persistence.storageClass | default "") }}
+{{- end }}
+
 {{- define "chronik.protocol" -}}
 {{ if .Values.auth.existingSecret }}SASL_{{ end }}{{ if .Values.tls.existingSecret }}SSL{{ else }}PLAINTEXT{{ end }}
 {{- end }}
@@ -60,9 +86,28 @@ app.kubernetes.io/component: node
 {{- end }}
 {{- end }}
 
-{{/* The StatefulSet in the cluster as JSON. It is empty before the first install, and for `helm template`. */}}
+{{/*
+The StatefulSet in the cluster as JSON. It is empty before the first install, and for `helm template`. After
+`kubectl delete --cascade=orphan` it has only what the pods show, and no metadata.
+*/}}
 {{- define "chronik.installed" -}}
-{{- lookup "apps/v1" "StatefulSet" .Release.Namespace (include "chronik.name" .) | default dict | toJson }}
+{{- $name := include "chronik.name" . }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | default dict }}
+{{- if and (not $installed) .Release.IsUpgrade }}
+{{- range (lookup "v1" "Pod" .Release.Namespace "").items }}
+{{- $ordinal := trimPrefix (print $name "-") .metadata.name }}
+{{- if and (ne $ordinal .metadata.name) (regexMatch "^[0-9]+$" $ordinal) (ge (int $ordinal) (dig "spec" "replicas" 0 $installed)) }}
+{{- $count := add1 $ordinal }}
+{{- $installed = dict "spec" (dict "replicas" $count "template" (dict "spec" .spec)) "status" (dict "replicas" $count) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- toJson $installed }}
+{{- end }}
+
+{{/* Not empty if the nodes have a ServiceAccount of their own. */}}
+{{- define "chronik.hasAccount" -}}
+{{- if or (include "chronik.external" . | fromJson) (include "chronik.rackLabel" .) (.Values.backup).serviceAccountAnnotations }}true{{ end }}
 {{- end }}
 
 {{/* Not empty if the platform assigns the user and the groups. */}}

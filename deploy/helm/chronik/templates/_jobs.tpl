@@ -11,11 +11,7 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- $root := . }}
 {{- $users := include "chronik.text" ($root.Values.auth.existingSecret | default "") }}
 {{- $tls := include "chronik.text" ($root.Values.tls.existingSecret | default "") }}
-{{- $servers := list }}
-{{- range until (int (min 3 $root.Values.replicas)) }}
-{{- $servers = append $servers (printf "%s-%d.%s:9092" (include "chronik.name" $root) . (include "chronik.domain" $root)) }}
-{{- end }}
-{{- $login := list "--bootstrap" (join "," $servers) }}
+{{- $login := list "--bootstrap" (include "chronik.bootstrap" $root) }}
 {{- $mounts := list }}
 {{- $volumes := list }}
 {{- if $users }}
@@ -31,27 +27,18 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{ dict "args" $login "mounts" $mounts "volumes" $volumes | toJson }}
 {{- end }}
 
-{{/*
-Part of a pod that runs `commands` in order as the admin; `root` is the chart's context. The image has no shell, so
-each command is a container.
-*/}}
-{{- define "chronik.adminCommands" -}}
-{{- $root := .root }}
-{{- $login := include "chronik.adminLogin" $root | fromJson -}}
-{{ include "chronik.pod" $root }}
+{{/* Part of a pod that runs `args` with the admin's files; `root` is the chart's context. */}}
+{{- define "chronik.adminPod" -}}
+{{- $login := include "chronik.adminLogin" .root | fromJson -}}
+{{ include "chronik.pod" .root }}
+restartPolicy: Never
 automountServiceAccountToken: false
 volumes: {{ toJson $login.volumes }}
-{{- range $index, $command := .commands }}
-{{- if eq (add1 $index) (len $.commands) }}
 containers:
-{{- else if eq $index 0 }}
-initContainers:
-{{- end }}
-  - name: step-{{ $index }}
-    {{- include "chronik.jobContainer" $root | nindent 4 }}
-    args: {{ concat $command $login.args | toJson }}
+  - name: chronik
+    {{- include "chronik.jobContainer" .root | nindent 4 }}
+    args: {{ toJson .args }}
     volumeMounts: {{ toJson $login.mounts }}
-{{- end }}
 {{- end }}
 
 {{/* The name of the Job that grows the claims; empty if there is none. A Job cannot change, so each has its own name. */}}

@@ -101,7 +101,7 @@ Copies the leaves of `from` to `to`, under their dotted names. Nested keys come 
   "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 "Ei" 0x1p60 }}
 {{- $unit := get $units (trimPrefix $number $text) }}
 {{- if not (and $number $unit) }}
-{{- fail (printf "%q is not a size: write persistence.size as 20Gi or 500G" $text) }}
+{{- fail (printf "%q is not a size: write it as 20Gi or 500G" $text) }}
 {{- end }}
 {{- mulf $number $unit | ceil | int64 }}
 {{- end }}

@@ -8,6 +8,7 @@ metadata:
   annotations:
     helm.sh/hook: pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
 spec:
   # A refusal fails the upgrade at once, and the pod stays with the reason.
   backoffLimit: 0
@@ -15,6 +16,6 @@ spec:
     metadata:
       labels: {{- include "chronik.labels" $ | nindent 8 }}
     spec:
-      restartPolicy: Never
-      {{- include "chronik.adminCommands" (dict "root" $ "commands" (list (concat (list "kubernetes" "remove-nodes") .))) | nindent 6 }}
+      {{- $args := concat (list "kubernetes" "remove-nodes") . (include "chronik.adminLogin" $ | fromJson).args }}
+      {{- include "chronik.adminPod" (dict "root" $ "args" $args) | nindent 6 }}
 {{- end }}

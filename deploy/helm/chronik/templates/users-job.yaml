@@ -6,7 +6,10 @@
 {{- $users = append $users (dict "name" . "acls" (list (list "--operation" "describe" "--cluster"))) }}
 {{- end }}
 {{- if and $users (int .Values.replicas) }}
-{{- $commands := list (list "cluster" "status" "--wait-healthy" "10m") }}
+{{- if regexMatch `^v?0\.[0-3]\.` (include "chronik.text" .Values.image.tag) }}
+{{- fail "this chart creates users with a command of image 0.4.0: remove image.tag, or use the chart of that version" }}
+{{- end }}
+{{- $commands := list }}
 {{- range $user := $users }}
 {{- $name := include "chronik.text" $user.name | required "each item of auth.users needs a name" }}
 {{- $commands = append $commands (list "user" "create" $name "--if-not-exists" "--password-file" (printf "/etc/chronik-users/%s" $name)) }}
@@ -14,7 +17,9 @@
 {{- $commands = append $commands (concat (list "acl" "add" "--principal" (printf "User:%s" $name)) (include "chronik.texts" . | fromJsonArray)) }}
 {{- end }}
 {{- end }}
-{{- $commands = append $commands (list "user" "list") }}
+{{- $args := list "kubernetes" "retry" }}
+{{- $login := (include "chronik.adminLogin" . | fromJson).args }}
+{{- range $commands }}{{ $args = concat . $login | toJson | append $args }}{{ end }}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -23,11 +28,13 @@ metadata:
   annotations:
     helm.sh/hook: post-install,post-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
 spec:
+  # The command repeats what may pass. This is for a pod that is evicted.
+  backoffLimit: 1
   template:
     metadata:
       labels: {{- include "chronik.labels" . | nindent 8 }}
     spec:
-      restartPolicy: OnFailure
-      {{- include "chronik.adminCommands" (dict "root" . "commands" $commands) | nindent 6 }}
+      {{- include "chronik.adminPod" (dict "root" . "args" $args) | nindent 6 }}
 {{- end }}

@@ -6,7 +6,11 @@
 {{- if include "chronik.isTrue" $backup.instanceCredentials }}
 {{- $args = append $args "--instance-credentials" }}
 {{- end }}
-{{- $secret := include "chronik.text" $backup.existingSecret }}
+{{- $inputs := include "chronik.nodeInputs" . | fromJson }}
+{{- $mounts := list }}
+{{- $volumes := list }}
+{{- range $inputs.mounts }}{{ if not (has .name (list "tls" "users")) }}{{ $mounts = append $mounts . }}{{ end }}{{ end }}
+{{- range $inputs.volumes }}{{ if not (has .name (list "tls" "users")) }}{{ $volumes = append $volumes . }}{{ end }}{{ end }}
 {{- $labels := merge (dict "app.kubernetes.io/component" "verify") (include "chronik.labels" . | fromYaml) }}
 apiVersion: batch/v1
 kind: CronJob
@@ -35,13 +39,7 @@ spec:
               {{- include "chronik.jobContainer" . | nindent 14 }}
               args: {{ concat $args (include "chronik.texts" ($backup.verify.args | default list) | fromJsonArray) | toJson }}
               env: {{ include "chronik.extraEnv" . }}
-              {{- with $secret }}
-              envFrom:
-                - secretRef: {name: {{ quote . }}}
-              volumeMounts:
-                - {name: backup, mountPath: /etc/chronik-backup, readOnly: true}
-          volumes:
-            - name: backup
-              secret: {secretName: {{ quote . }}, defaultMode: 288}
-              {{- end }}
+              envFrom: {{ toJson $inputs.envFrom }}
+              volumeMounts: {{ toJson $mounts }}
+          volumes: {{ toJson $volumes }}
 {{- end }}

@@ -1,0 +1,67 @@
+//! `chronik kubernetes retry`: runs commands in order, each until it succeeds.
+//!
+//! A Job needs one container for all of them, so its log shows what it is waiting for.
+
+use std::io::Write as _;
+use std::process::{self, Stdio};
+use std::time::{Duration, Instant};
+
+use chronik_io::ExitCode;
+use clap::{Arg, ArgMatches, Command};
+use serde_json::json;
+
+use crate::Outcome;
+use crate::load_test::{duration, failure, option, usage, value};
+use crate::output::{json_flag, note, result};
+
+const PAUSE: Duration = Duration::from_secs(2);
+
+pub(super) fn command() -> Command {
+    Command::new("retry")
+        .about("Run chronik commands in order, and repeat each while it exits with 1")
+        .args([
+            Arg::new("COMMAND")
+                .required(true)
+                .num_args(1..)
+                .value_parser(|text: &str| serde_json::from_str::<Vec<String>>(text))
+                .help("The arguments of a command, as a JSON array of strings"),
+            option("wait", "DURATION", "Begin no repetition after this long")
+                .default_value("10m")
+                .value_parser(duration),
+            json_flag(),
+        ])
+}
+
+pub(super) fn run(args: &ArgMatches) -> Outcome {
+    let (limit, started): (Duration, _) = (value(args, "wait"), Instant::now());
+    let cannot_run = |error| failure(format!("cannot run chronik: {error}"));
+    let program = std::env::current_exe().map_err(cannot_run)?;
+    let commands = args.get_many::<Vec<String>>("COMMAND");
+    let commands: Vec<_> = commands.into_iter().flatten().collect();
+    for words in &commands {
+        let shown = format!("chronik {}", words.join(" "));
+        note(&shown);
+        let mut last_errors = Vec::new();
+        loop {
+            let mut command = process::Command::new(&program);
+            command.args(*words).stdin(Stdio::null());
+            let ended = command.stdout(std::io::stderr()).output();
+            let ended = ended.map_err(cannot_run)?;
+            if ended.stderr != last_errors {
+                // The log of a pod cannot be closed.
+                let _ = std::io::stderr().write_all(&ended.stderr);
+                last_errors = ended.stderr;
+            }
+            match ended.status.code() {
+                Some(0) => break,
+                Some(code) if code == ExitCode::Usage as i32 => {
+                    return Err(usage(format!("`{shown}` is invalid")));
+                }
+                Some(1) if started.elapsed() < limit => std::thread::sleep(PAUSE),
+                Some(_) | None => return Err(failure(format!("`{shown}` failed"))),
+            }
+        }
+    }
+    let json = json!({ "succeeded": commands.len() });
+    result(args, &json, "all commands succeeded")
+}
