@@ -1,33 +1,28 @@
-"""A real etcd, kube-apiserver and kube-controller-manager on loopback, with RBAC and the default admission plugins.
-
-Absent: a scheduler, kube-proxy, and the controllers of volumes and load balancers. `kubelet.py` and the tests stand in.
-"""
+"""Kubernetes' control plane on the pods' bridge, with RBAC and the default admission plugins and controllers."""
 
 import json
 import secrets
 import ssl
-import subprocess
 import urllib.error
 import urllib.request
-from pathlib import Path
 from typing import Any
 
-from support import Case, run, until
+from support import daemon, needs, run, scratch, until
 
-HOST, PORT = "127.0.0.1", "6443"
-CONTROLLERS = "statefulset,job,resourcequota,serviceaccount,garbagecollector,pvc-protection,root-ca-cert-publisher"
-PROD = "api/v1/namespaces/prod"
+HOST, PORT = "10.77.0.1", "6443"
+SERVICES = "10.96.0.0/24"
 
 
 class ControlPlane:
-    def __init__(self, case: Case, kubeconfig: Path) -> None:
-        case.needs("etcd", "kube-apiserver", "kube-controller-manager", "openssl")
-        self.case, self.dir = case, case.dir / "control-plane"
-        self.dir.mkdir(0o700)
+    def __init__(self) -> None:
+        needs("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "openssl")
+        self.dir = scratch()
+        self.kubeconfig = self.dir / "kubeconfig"
+        self.kubeconfig.touch(0o600)
         self.token = secrets.token_hex()
         key, cert, tokens = self.dir / "key.pem", self.dir / "cert.pem", self.dir / "tokens.csv"
         tokens.write_text(f"{self.token},admin,admin,system:masters\n")
-        subject = ["-subj", "/CN=test", "-addext", f"subjectAltName=IP:{HOST}"]
+        subject = ["-subj", "/CN=test", "-addext", f"subjectAltName=IP:{HOST},IP:10.96.0.1"]
         run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", key, "-out", cert, *subject)
         self.tls = ssl.create_default_context(cafile=cert)
         cluster = {"server": f"https://{HOST}:{PORT}", "certificate-authority": str(cert)}
@@ -37,24 +32,23 @@ class ControlPlane:
             "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
             "current-context": "test",
         }
-        kubeconfig.write_text(json.dumps({"apiVersion": "v1", "kind": "Config"} | config))
-        etcd = f"http://{HOST}:2379"
-        self.start(
+        self.kubeconfig.write_text(json.dumps({"apiVersion": "v1", "kind": "Config"} | config))
+        etcd = "http://127.0.0.1:2379"
+        daemon(
             "etcd",
             f"--data-dir={self.dir / 'etcd'}",
             f"--listen-client-urls={etcd}",
             f"--advertise-client-urls={etcd}",
-            f"--listen-peer-urls=http://{HOST}:2380",
+            "--listen-peer-urls=http://127.0.0.1:2380",
             "--unsafe-no-fsync",
         )
-        server = self.start(
+        server = daemon(
             "kube-apiserver",
             f"--etcd-servers={etcd}",
             f"--bind-address={HOST}",
             f"--advertise-address={HOST}",
             f"--secure-port={PORT}",
-            # A loopback address cannot be an endpoint of the Service `kubernetes`.
-            "--endpoint-reconciler-type=none",
+            "--kubelet-preferred-address-types=InternalIP",
             f"--tls-cert-file={cert}",
             f"--tls-private-key-file={key}",
             f"--token-auth-file={tokens}",
@@ -62,7 +56,7 @@ class ControlPlane:
             "--service-account-issuer=test",
             f"--service-account-key-file={key}",
             f"--service-account-signing-key-file={key}",
-            "--service-cluster-ip-range=10.96.0.0/24",
+            f"--service-cluster-ip-range={SERVICES}",
         )
 
         def is_ready() -> bool:
@@ -73,12 +67,9 @@ class ControlPlane:
                 return False
 
         until("the API server is ready", is_ready)
-        flags = [f"--controllers={CONTROLLERS}", f"--root-ca-file={cert}", "--leader-elect=false", "--secure-port=0"]
-        self.start("kube-controller-manager", f"--kubeconfig={kubeconfig}", *flags)
-
-    def start(self, program: str, *flags: str) -> "subprocess.Popen[str]":
-        with (self.case.dir.parent / f"deploy-{program}.log").open("w") as log:
-            return self.case.spawn(program, *flags, stdout=log, stderr=log, cwd=self.dir)
+        flags = [f"--kubeconfig={self.kubeconfig}", "--leader-elect=false", "--secure-port=0"]
+        daemon("kube-controller-manager", *flags, f"--root-ca-file={cert}", f"--flex-volume-plugin-dir={self.dir}/flex")
+        daemon("kube-scheduler", *flags)
 
     def send(self, method: str, path: str, body: object = None) -> bytes:
         headers = {

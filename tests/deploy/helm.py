@@ -4,10 +4,10 @@ import json
 import os
 import re
 import textwrap
+from pathlib import Path
 from typing import Any
 
-from engine import Engine
-from support import ROOT, Case, run
+from support import ROOT, Case, needs, run, scratch
 
 CHART = ROOT / "deploy/helm/chronik"
 # A chart that makes helm convert its own output to JSON.
@@ -17,11 +17,12 @@ TO_JSON = """{{- $items := list }}
 
 
 class Helm:
-    def __init__(self, case: Case) -> None:
-        case.needs("helm")
+    def __init__(self, case: Case, namespace: str = "prod") -> None:
+        needs("helm")
+        self.namespace = namespace
         self.dir = case.dir / "helm"
         self.dir.mkdir()
-        # It names no cluster until a control plane writes it.
+        # It names no cluster until a test writes it.
         self.kubeconfig = self.dir / "kubeconfig"
         self.kubeconfig.touch(0o600)
 
@@ -30,7 +31,7 @@ class Helm:
             (self.dir / "values.yaml").write_text(textwrap.dedent(values))
             args = (*args, "--values", self.dir / "values.yaml")
         env = {"PATH": os.environ["PATH"], "HOME": str(self.dir)}
-        return run("helm", "--kubeconfig", self.kubeconfig, "--namespace", "prod", *args, env=env, timeout=360)
+        return run("helm", "--kubeconfig", self.kubeconfig, "--namespace", self.namespace, *args, env=env, timeout=360)
 
     def render(self, *args: str, values: str = "", kind: str | None = None) -> list[dict[str, Any]]:
         """The objects of the release `log`."""
@@ -43,10 +44,10 @@ class Helm:
         return [item for item in items if item and kind in (None, item["kind"])]
 
 
-def certificates(engine: Engine, *hosts: str) -> dict[str, str]:
+def certificates(chronik: Path, *hosts: str) -> dict[str, str]:
     """The keys of a Secret as cert-manager writes it."""
-    pki = engine.case.dir / "pki"
-    run(engine.root / "usr/bin/chronik", "tls", "init", "--dir", pki, "--host", ",".join(hosts))
+    pki = scratch() / "pki"
+    run(chronik, "tls", "init", "--dir", pki, "--host", ",".join(hosts))
     pem = next(pki.glob("node-*.pem")).read_text()
     blocks = re.findall(r"(?s)-----BEGIN .*?-----END [^-]*-----\n", pem)
     return {

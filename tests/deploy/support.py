@@ -12,7 +12,8 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 DIST = ROOT / "target/dist"
-IN_CI = os.environ.get("CI") == "true"
+# The variable with the directory that is deleted after the sandbox.
+SCRATCH = "DEPLOY_SCRATCH"
 TIMEOUT = 120
 
 
@@ -24,11 +25,42 @@ def run(*words: object, **options: Any) -> str:
     return str(done.stdout)
 
 
-def until(what: str, check: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT
+def succeeds(*words: object, stdin: str = "") -> bool:
+    command = [str(word) for word in words]
+    done = subprocess.run(command, capture_output=True, input=stdin.encode(), timeout=TIMEOUT, check=False)
+    return done.returncode == 0
+
+
+def needs(*programs: str) -> None:
+    missing = [program for program in programs if not shutil.which(program)]
+    assert not missing, f"not installed: {', '.join(missing)}; see 'Packages and releases' in CONTRIBUTING.md"
+
+
+def scratch() -> Path:
+    """A new directory that lasts as long as the sandbox."""
+    path = Path(tempfile.mkdtemp(prefix="", dir=os.environ[SCRATCH]))
+    path.chmod(0o755)
+    return path
+
+
+def log_file(name: str) -> Path:
+    return ROOT / f"target/deploy-{name}.log"
+
+
+def daemon(program: str, *args: object) -> "subprocess.Popen[bytes]":
+    """Starts a process that ends with the module's tests."""
+    with log_file(program).open("w") as log:
+        process = subprocess.Popen([program, *map(str, args)], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+    unittest.addModuleCleanup(process.wait)
+    unittest.addModuleCleanup(process.kill)
+    return process
+
+
+def until(what: str, check: Callable[[], object], seconds: float = TIMEOUT) -> None:
+    deadline = time.monotonic() + seconds
     while not check():
         assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.2)
+        time.sleep(0.5)
 
 
 def artifact(pattern: str) -> Path:
@@ -45,15 +77,7 @@ class Case(unittest.TestCase):
     """A test with a directory of its own."""
 
     def setUp(self) -> None:
-        self.dir = Path(tempfile.mkdtemp(prefix="deploy-", dir=ROOT / "target"))
-        self.dir.chmod(0o755)
-        self.addCleanup(shutil.rmtree, self.dir)
-
-    def needs(self, *programs: str) -> None:
-        for program in programs:
-            if not shutil.which(program):
-                self.assertFalse(IN_CI, f"{program} is not installed")
-                self.skipTest(f"{program} is not installed")
+        self.dir = scratch()
 
     def spawn(self, *words: object, **options: Any) -> "subprocess.Popen[str]":
         """Starts a process that ends with the test."""

@@ -1,18 +1,10 @@
-"""The Helm chart without an API server: values arrive as typed, and rendered pods start and restart one by one."""
+"""The Helm chart without an API server: values arrive as typed."""
 
-import base64
-import json
-import subprocess
 import tomllib
-from functools import partial
 from typing import Any
 
-import pods
-from engine import Container, Engine
-from helm import CHART, Helm, certificates
-from support import Case, run, until, version
-
-DOMAIN = "log-chronik-headless.prod.svc.cluster.local"
+from helm import CHART, Helm
+from support import Case, run
 
 
 class Values(Case):
@@ -161,6 +153,12 @@ class Values(Case):
             "persistence: {size: 20GB}": "as 20Gi",
             "persistence: {size: 1Gi, initialSize: 2G}": "cannot shrink",
             "config: {ssl.key.password: 12345678901234567890}": "put it in quotes",
+            "backup: {url: 'file:///mnt/backup'}": "extraVolumes",
+            "config: {log.dirs: /tmp/kafka-logs}": "outlasts a pod",
+            "{config: {log.dirs: /a/b}, extraVolumes: [{name: a, emptyDir: {}}], "
+            "extraVolumeMounts: [{name: a, mountPath: /a}]}": "outlasts a pod",
+            "extraVolumes: [name: tls]": "another name",
+            "{image: {tag: 0.3.0}, auth: {existingSecret: a, users: [name: b]}}": "remove image.tag",
             "replicas: three": "whole number",
         }.items():
             with self.subTest(values), self.assertRaisesRegex(AssertionError, remedy):
@@ -182,92 +180,12 @@ class Values(Case):
                 self.assertEqual({name in context for name in ["runAsUser", "runAsGroup", "fsGroup"]}, {has_user})
                 self.assertTrue(context["runAsNonRoot"])
 
-
-class Chart(Case):
-    def install(self, values: dict[str, Any]) -> None:
-        helm = Helm(self)
-        helm.run("lint", "--strict", CHART, values=json.dumps(values))
-        items = helm.render(values=json.dumps(values))
-        self.objects = {item["kind"]: item for item in items}
-        self.files = {item["metadata"]["name"]: item["data"] for item in items if item["kind"] == "ConfigMap"}
-        for secret in (item for item in items if item["kind"] == "Secret"):
-            data = {key: base64.b64decode(value).decode() for key, value in secret["data"].items()}
-            self.files[secret["metadata"]["name"]] = data
-        self.pod = self.objects["StatefulSet"]["spec"]["template"]["spec"]
-        (self.node,) = self.pod["containers"]
-        self.assertEqual(self.node["image"], f"localhost/chronik:{version()}")
-        # Every selector finds the nodes' pods, and none finds the Job's.
-        labels = {
-            kind: item["spec"]["template"]["metadata"]["labels"]
-            for kind, item in self.objects.items()
-            if kind in ("StatefulSet", "Job")
-        }
-        for selector in (item["spec"]["selector"] for item in items if "selector" in item.get("spec", {})):
+    def test_the_chart_passes_the_linter_and_selectors_find_only_the_nodes(self) -> None:
+        values = "{auth: {existingSecret: a, users: [name: b]}, journal: {enabled: true}}"
+        self.helm.run("lint", "--strict", CHART, values=values)
+        specs = [(item["kind"], item.get("spec", {})) for item in self.helm.render("--is-upgrade", values=values)]
+        pods = [(kind, spec["template"]["metadata"]["labels"]) for kind, spec in specs if "template" in spec]
+        self.assertEqual(sorted(kind for kind, _ in pods), ["Job", "Job", "StatefulSet"])
+        for selector in (spec["selector"] for _, spec in specs if "selector" in spec):
             wanted = selector.get("matchLabels", selector).items()
-            self.assertEqual([kind for kind, own in labels.items() if wanted <= own.items()], ["StatefulSet"])
-        self.engine = Engine(self)
-        self.running: dict[int, tuple[Container, subprocess.Popen[str]]] = {}
-
-    def container(self, name: str, pod: dict[str, Any], spec: dict[str, Any]) -> Container:
-        pod = {"metadata": {"name": name}, "spec": pod | {"volumes": [*pod["volumes"], {"name": "data"}]}}
-        container = pods.container(self.engine, pod, spec, lambda _, name: self.files[name])
-        self.engine.attach(container, f"{name}.{DOMAIN}")
-        return container
-
-    def start(self, *ordinals: int) -> None:
-        for ordinal in ordinals:
-            container = self.container(f"log-chronik-{ordinal}", self.pod, self.node)
-            self.running[ordinal] = (container, self.engine.start(container))
-        for ordinal in ordinals:
-            for probe in ["startupProbe", "readinessProbe", "livenessProbe"]:
-                until(f"the {probe} of pod {ordinal} succeeds", partial(self.probe, ordinal, probe))
-
-    def probe(self, ordinal: int, name: str) -> bool:
-        container, process = self.running[ordinal]
-        self.assertIsNone(process.poll(), f"pod {ordinal} exited; see target/deploy-{container.hostname}.log")
-        return pods.probe(container, self.node, name)
-
-    def test_one_pod_stores_a_record_as_a_user_that_the_image_does_not_know(self) -> None:
-        config = {"num.partitions": 2, "log.retention.ms": 86400000}
-        assigned = {"runAsUser": 1000650000, "runAsGroup": 0}
-        self.install({"replicas": 1, "config": config, "openShift": True, "podSecurityContext": assigned})
-        self.assertNotIn("lifecycle", self.node)
-        self.start(0)
-        container, _ = self.running[0]
-        self.engine.chronik(container, "produce", "greetings", "-p", "1", stdin="hello\n")
-        self.assertEqual(self.engine.chronik(container, "consume", "greetings", "--last", "1"), "hello\n")
-
-    def test_a_secured_cluster_grows_and_restarts_without_refusing_a_write(self) -> None:
-        user = {"name": "billing", "acls": [["--producer", "--consumer", "--topic", "orders", "--group", "billing"]]}
-        auth = {"existingSecret": "passwords", "users": [user]}
-        self.install(
-            {"replicas": 4, "topics": ["orders:2", "wide:1:4"], "tls": {"existingSecret": "tls"}, "auth": auth}
-        )
-        self.files["tls"] = certificates(self.engine, f"*.{DOMAIN}")
-        self.files["passwords"] = {"admin": "the admin's password", "billing": "another password"}
-        self.start(0, 1, 2)
-        job = self.objects["Job"]["spec"]["template"]["spec"]
-        # The Job runs again at every upgrade.
-        for step in 2 * (job["initContainers"] + job["containers"]):
-            client = self.container("job", job, step)
-            run(*self.engine.command(client))
-
-        def chronik(user: str, *args: str, stdin: str = "") -> str:
-            login = ["--sasl-username", user, "--sasl-password-file", f"/etc/chronik-users/{user}"]
-            bootstrap = f"log-chronik-0.{DOMAIN}:9092,log-chronik-1.{DOMAIN}:9092"
-            options = [*login, "--tls-ca", "/etc/chronik-tls/ca.crt", "-b", bootstrap]
-            return self.engine.chronik(client, *args, *options, stdin=stdin)
-
-        self.assertNotIn("wide", chronik("admin", "topic", "list"))
-        self.start(3)
-        until("the topic with four replicas exists", lambda: "wide" in chronik("admin", "topic", "list"))
-        for ordinal in [3, 2, 1, 0]:
-            container, process = self.running[ordinal]
-            run(*self.engine.command(container, self.node["lifecycle"]["preStop"]["exec"]["command"]))
-            self.stop(process)
-            del self.engine.names[f"{container.hostname}.{DOMAIN}"]
-            chronik("billing", "produce", "orders", stdin=f"{ordinal}\n")
-            self.start(ordinal)
-        chronik("admin", "cluster", "status", "--wait-healthy", "1m", "--nodes", "4")
-        consumed = chronik("billing", "consume", "orders", "-g", "billing", "--from-beginning", "-e")
-        self.assertEqual(sorted(consumed.split()), ["0", "1", "2", "3"])
+            self.assertEqual([kind for kind, labels in pods if wanted <= labels.items()], ["StatefulSet"])

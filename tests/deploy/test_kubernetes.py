@@ -1,222 +1,332 @@
-"""The Helm chart on a real API server, in a namespace with the restricted pod security level and a ResourceQuota."""
+"""The Helm chart on a real kubelet."""
 
 import base64
 import json
+import re
 import ssl
 import urllib.request
 from functools import partial
-from pathlib import Path
 from typing import Any
 
-import pods
-from control_plane import PROD, ControlPlane
-from engine import Container, Engine
-from helm import CHART, Helm, certificates
-from kubelet import NODES, TOKEN, Kubelet
-from support import ROOT, Case, run, until
+from control_plane import HOST
+from helm import CHART, certificates
+from kubelet import NODE
+from release import Load, Release
+from support import ROOT, run, succeeds, until, version
 
 RELEASE_0_1_0 = "58fd2c22"
-DOMAIN = "log-chronik-headless.prod.svc.cluster.local"
-STATEFUL_SET = "apis/apps/v1/namespaces/prod/statefulsets/log-chronik"
-JOBS = "apis/batch/v1/namespaces/prod/jobs"
-QUOTA = {"requests.cpu": "8", "requests.memory": "8Gi", "limits.cpu": "16", "limits.memory": "8Gi"}
-# The quota needs a limit on CPU, which the chart leaves to the user.
-VALUES = {"resources": {"limits": {"cpu": 2}}, "persistence": {"storageClass": "growing"}}
 PASSWORDS = {"admin": "the admin's password", "billing": "another password", "prometheus": "a third password"}
+RECORDS = "".join(f"{number}\n" for number in range(100))
+# Below the outage that the stop of a second pod causes, and far above an election.
+PAUSE_MAX = 20
 
 
-class Kubernetes(Case):
-    def setUp(self) -> None:
-        super().setUp()
-        self.helm = Helm(self)
-        self.api = api = ControlPlane(self, self.helm.kubeconfig)
-        api.create("api/v1/namespaces", "prod", {"pod-security.kubernetes.io/enforce": "restricted"})
-        api.create(f"{PROD}/resourcequotas", "quota", spec={"hard": QUOTA})
-        for name in ["growing", "fixed"]:
-            fields = {"provisioner": "example.com/none", "allowVolumeExpansion": name == "growing"}
-            api.create("apis/storage.k8s.io/v1/storageclasses", name, **fields)
-        until("the quota is counted", lambda: api.get(f"{PROD}/resourcequotas/quota")["status"].get("used"))
-        until("the namespace has its CA", lambda: api.get(f"{PROD}/configmaps/kube-root-ca.crt"))
-        self.engine = Engine(self)
-        self.kubelet = Kubelet(api, self.engine)
-        self.client = Container("client")
-        self.engine.attach(self.client)
-        self.login: list[str] = []
+class Kubernetes(Release):
+    def check_records(self) -> None:
+        consumed = self.chronik("consume", "orders", "--from-beginning", "-e")
+        self.assertEqual(sorted(consumed.split()), sorted(RECORDS.split()))
 
-    def install(self, values: dict[str, Any], *flags: str, chart: Path = CHART) -> None:
-        self.helm.run("install", "log", chart, *flags, values=json.dumps(VALUES | values))
+    def create_certificates(self) -> None:
+        tls = certificates(self.binary, f"*.{self.domain}", self.service, HOST)
+        self.api.create(f"{self.core}/secrets", "tls", stringData=tls)
+        (self.dir / "ca.crt").write_text(tls["ca.crt"])
 
-    def upgrade(self, *pairs: str) -> str:
-        return self.helm.run("upgrade", "log", CHART, "--reuse-values", *(f"--set={pair}" for pair in pairs))
+    def test_under_load_it_upgrades_scales_loses_a_pod_and_a_volume_and_restores(self) -> None:
+        self.dns.keep_seconds = 30
+        shared = {"accessModes": ["ReadWriteMany"], "storageClassName": "fixed"}
+        shared["resources"] = {"requests": {"storage": "1Gi"}}
+        self.api.create(f"{self.core}/persistentvolumeclaims", "store", spec=shared)
+        self.install(
+            {
+                "config": {"chronik.remote.upload.interval.ms": 2000},
+                "journal": {"enabled": True},
+                "backup": {"url": "file:///mnt/store", "verify": {"schedule": "0 3 29 2 *"}},
+                "extraVolumes": [{"name": "store", "persistentVolumeClaim": {"claimName": "store"}}],
+                "extraVolumeMounts": [{"name": "store", "mountPath": "/mnt/store"}],
+            }
+        )
+        self.wait_until_healthy(3)
+        self.assertTrue(list(self.volumes.path(self.claims()["journal-log-chronik-0"]).glob("journal-*/*")))
+        self.chronik("produce", "orders", stdin=RECORDS)
+        load = Load(self)
 
-    def wait_for_pods(self, count: int) -> None:
-        def is_rolled_out() -> bool:
-            self.assertEqual(self.kubelet.errors, [])
-            found = self.api.get(STATEFUL_SET)
-            counts = {found["status"].get(name, 0) for name in ["replicas", "readyReplicas", "updatedReplicas"]}
-            return found["status"].get("observedGeneration") == found["metadata"]["generation"] and counts == {count}
+        self.upgrade("config.num.partitions=2", f"image.tag={version()}-shell")
+        self.wait_until_healthy(3)
+        self.upgrade("replicas=4")
+        self.wait_until_healthy(4)
+        self.chronik("cluster", "rebalance", "--wait")
+        self.upgrade("replicas=3")
+        self.wait_until_healthy(3)
 
-        until(f"{count} pods are up to date and ready", is_rolled_out)
+        self.crash(1)
+        self.wait_until_healthy(3)
+        for claim in ["data-log-chronik-2", "journal-log-chronik-2"]:
+            self.kubectl("delete", "pvc", claim, "--wait=false")
+        lost = self.claims()["data-log-chronik-2"]["metadata"]["uid"]
+        self.replace(2)
+        self.wait_until_healthy(3)
+        self.assertNotEqual(self.claims()["data-log-chronik-2"]["metadata"]["uid"], lost)
 
-    def chronik(self, *args: str, stdin: str = "") -> str:
-        return self.engine.chronik(self.client, *args, *self.login, "-b", f"log-chronik-0.{DOMAIN}:9092", stdin=stdin)
+        self.in_pod("remote", "status", "--wait", "1m")
+        self.chronik("topic", "delete", "orders")
+        until("the deletion is stored", lambda: "deleted" in self.in_pod("remote", "list"))
+        self.in_pod("remote", "restore", "orders")
+        self.check_records()
+        self.kubectl("create", "job", "verify", "--from=cronjob/log-chronik-verify")
+        until("the backup is checked", lambda: "no object is missing" in self.logs("job/verify", "verify"))
+        load.finish(PAUSE_MAX)
 
-    def claim_sizes(self) -> list[str]:
-        claims = self.api.get(f"{PROD}/persistentvolumeclaims")["items"]
-        return [claim["spec"]["resources"]["requests"]["storage"] for claim in claims]
+    def test_no_mistake_in_an_upgrade_interrupts_writes(self) -> None:
+        self.install({})
+        self.wait_until_healthy(3)
+        load = Load(self)
+        mistake = "config.log.retention.hour=24"
+        self.assertRegex(self.refusal(mistake), "did you mean log.retention.hours")
+        self.assertIn("num.partitions", self.refusal("extraEnv.CHRONIK_NUM_PARTITIONS=many"))
+        self.api.create(f"{self.core}/secrets", "other", stringData={"secret": "another secret of the test"})
+        self.assertIn("another cluster secret", self.refusal("clusterSecret.existingSecret=other"))
 
-    def log_of(self, job: str) -> str:
-        return "".join(log for pod, log in list(self.kubelet.logs.items()) if pod.startswith(f"log-chronik-{job}-"))
+        self.upgrade(mistake, "checkSettings=false")
+        until("the last pod fails", lambda: self.container(2).get("restartCount"))
+        self.upgrade("config.log.retention.day=1")
+        until("the last pod fails anew", lambda: "log.retention.day" in self.logs("log-chronik-2"))
+        load.finish(PAUSE_MAX)
+        # This interrupts writes, because the last pod is down too.
+        self.crash(0)
+        self.chronik("produce", "pulse", stdin="hello\n")
+        self.helm.run("rollback", "log", "1")
+        self.wait_until_healthy(3)
+
+        secret = self.api.get(f"{self.core}/secrets/log-chronik-cluster")["data"]
+        self.api.create(f"{self.core}/secrets", "same", data=secret)
+        self.upgrade("clusterSecret.existingSecret=same", "config.num.partitions=2")
+        self.assertEqual(self.api.get(f"{self.core}/secrets/log-chronik-cluster")["data"], secret)
+        self.wait_until_healthy(3)
+        (in_use,) = (it["configMap"]["name"] for it in self.pod(0)["spec"]["volumes"] if it["name"] == "config")
+        self.helm.run("rollback", "log", "1")
+        self.assertIn(in_use, self.config_maps())
+        self.wait_until_healthy(3)
+
+        self.chronik("topic", "delete", "pulse")
+        load = Load(self)
+        volume = self.volumes.path(self.claims()["data-log-chronik-0"])
+        volume.rename(volume.with_suffix(".away"))
+        self.replace(0)
+        refusal = self.refusal("config.num.partitions=3")
+        self.assertIn("while log-chronik-0 is not ready", refusal)
+        (override,) = re.findall(r"--set (skipChecksInRevision=\d+)", refusal)
+        dry_run = ["upgrade", "log", CHART, "--reuse-values", "--dry-run=server", "--set=config.num.partitions=3"]
+        self.helm.run(*dry_run, "--set", override)
+        # An upgrade that restarts nothing is allowed, and the override does not outlast it.
+        self.upgrade(override)
+        self.assertIn("is not ready", self.refusal("config.num.partitions=3"))
+        volume.with_suffix(".away").rename(volume)
+        self.wait_until_healthy(3)
+        load.finish(PAUSE_MAX)
+        self.upgrade()
+        self.assertEqual(len(self.config_maps()), 1)
+
+    def config_maps(self) -> set[str]:
+        found = self.selected("configmaps", {"app.kubernetes.io/instance": "log"})
+        return {item["metadata"]["name"] for item in found if "helm.sh/hook" not in item["metadata"]["annotations"]}
+
+    def test_a_running_release_gets_tls_and_a_journal_in_the_steps_that_the_refusals_name(self) -> None:
+        self.install({"topics": ["orders:3"]})
+        self.wait_until_healthy(3)
+        self.chronik("produce", "orders", stdin=RECORDS)
+        self.create_certificates()
+        self.assertIn("accept, then connect, then require", self.refusal("tls.existingSecret=tls"))
+        self.upgrade("tls.existingSecret=tls", "config.chronik.internal.tls=accept")
+        self.assertIn("which has off", self.refusal("config.chronik.internal.tls=connect"))
+        self.login = ["--tls-ca", self.dir / "ca.crt"]
+        self.wait_until_healthy(3)
+        load = Load(self)
+
+        (command,) = re.findall("run `kubectl (.*)`", self.refusal("journal.enabled=true"))
+        self.kubectl(*command.split())
+        self.upgrade("journal.enabled=true", "config.chronik.internal.tls=connect")
+        for ordinal in range(3):
+            self.replace(ordinal, grace_seconds=100)
+            until(f"pod {ordinal} is ready", lambda ordinal=ordinal: self.container(ordinal).get("ready"))
+        self.wait_until_healthy(3)
+        self.assertIn("kubectl patch pvc", self.refusal("journal.size=20Gi"))
+        self.assertIn("journal_moved", self.logs("log-chronik-0"))
+
+        (setting,) = re.findall(r"--set (config.chronik.journal.dir=/[^,]*)", self.refusal("journal.enabled=false"))
+        self.upgrade(setting, "config.chronik.internal.tls=require")
+        self.wait_until_healthy(3)
+        self.assertEqual(list(self.volumes.path(self.claims()["journal-log-chronik-0"]).glob("journal-*/*")), [])
+        self.kubectl(*command.split())
+        self.upgrade("journal.enabled=false", "config.chronik.journal.dir=null")
+        self.wait_until_healthy(3)
+        load.finish(PAUSE_MAX)
+        self.check_records()
+        self.assertIn("connect, then accept, then off", self.refusal("config.chronik.internal.tls=off"))
 
     def test_a_release_of_0_1_0_upgrades_grows_its_volumes_and_scales_both_ways(self) -> None:
         archive = self.dir / "old.tar"
         run("git", "-c", "safe.directory=*", "-C", ROOT, "archive", "-o", archive, RELEASE_0_1_0, "deploy/helm")
         run("tar", "-xf", archive, "-C", self.dir)
         values = {"config": {"num.partitions": 4, "log.retention.ms": 604800000}, "topics": ["orders"]}
-        self.install(values, chart=self.dir / "deploy/helm/chronik")
-        self.wait_for_pods(3)
-        records = "".join(f"{number}\n" for number in range(100))
-        self.chronik("produce", "orders", stdin=records)
-        secret = self.api.get(f"{PROD}/secrets/log-chronik-cluster")["data"]
+        self.install(values | {"image": {"tag": version()}}, chart=self.dir / "deploy/helm/chronik")
+        self.wait_until_healthy(3)
+        self.chronik("produce", "orders", stdin=RECORDS)
+        secret = self.api.get(f"{self.core}/secrets/log-chronik-cluster")["data"]
+        shared = self.api.get(f"{self.core}/configmaps/log-chronik")["data"]
 
         # The reused values have none of the defaults that later charts added.
         added = "rack.enabled=true,external.enabled=true,external.type=NodePort,external.allowWithoutAuth=true"
+        self.kubectl("label", "--overwrite", "node", NODE, "topology.kubernetes.io/zone=zone-a")
         self.upgrade("config.num.partitions=6", "persistence.size=50Gi", added)
-        self.wait_for_pods(3)
-        self.assertEqual(self.api.get(f"{PROD}/secrets/log-chronik-cluster")["data"], secret)
+        self.assertEqual(self.api.get(f"{self.core}/configmaps/log-chronik")["data"], shared)
+        self.wait_until_healthy(3)
+        self.assertEqual(self.api.get(f"{self.core}/secrets/log-chronik-cluster")["data"], secret)
         until("the claims have grown", lambda: self.claim_sizes() == 3 * ["50Gi"])
-        with self.assertRaisesRegex(AssertionError, "cannot shrink"):
-            self.upgrade("persistence.size=10Gi")
+        self.assertIn("cannot shrink", self.refusal("persistence.size=10Gi"))
 
+        self.upgrade("replicas=5")
+        self.wait_until_healthy(5)
         # The sixth pod never starts, as in a Kubernetes cluster that is full.
-        self.kubelet.unschedulable.add("log-chronik-5")
+        self.kubectl("patch", "quota", "quota", "--patch", json.dumps({"spec": {"hard": {"limits.cpu": "11"}}}))
         self.upgrade("replicas=6")
-        self.chronik("cluster", "status", "--wait-healthy", "90s", "--nodes", "5")
         until("the new claims have grown", lambda: self.claim_sizes() == 6 * ["50Gi"])
         self.chronik("topic", "create", "wide", "--replication-factor", "4")
         self.chronik("cluster", "reassign", "orders", "--replicas", "4,3,0", "--wait")
-        with self.assertRaisesRegex(AssertionError, "pre-upgrade hooks failed"):
-            self.upgrade("replicas=3")
-        self.assertRegex(self.log_of("scale-down"), "no node was removed.*more replicas: wide")
-        self.assertEqual(self.api.get(STATEFUL_SET)["spec"]["replicas"], 6)
+        self.assertRegex(self.refusal("replicas=3"), "no node was removed.*more replicas: wide")
         self.chronik("cluster", "status", "--wait-healthy", "1m", "--nodes", "5")
 
         self.chronik("topic", "delete", "wide")
         self.upgrade("replicas=3")
-        self.wait_for_pods(3)
-        self.chronik("cluster", "status", "--wait-healthy", "90s", "--nodes", "3")
-        consumed = self.chronik("consume", "orders", "--from-beginning", "-e")
-        self.assertEqual(sorted(consumed.split()), sorted(records.split()))
+        self.wait_until_healthy(3)
+        self.check_records()
 
-        with self.assertRaisesRegex(AssertionError, "kubectl delete pvc -n prod data-log-chronik-3"):
-            self.upgrade("replicas=4")
-        self.api.send("DELETE", f"{PROD}/persistentvolumeclaims/data-log-chronik-3")
-        until("the claim is gone", lambda: len(self.claim_sizes()) == 5)
+        self.assertIn(f"kubectl delete pvc -n {self.namespace} data-log-chronik-3", self.refusal("replicas=4"))
+        self.kubectl("delete", "pvc", "data-log-chronik-3")
         self.assertIn("stay larger than persistence.size", self.upgrade("replicas=4", "persistence.size=30Gi"))
-        self.chronik("cluster", "status", "--wait-healthy", "90s", "--nodes", "4")
+        self.wait_until_healthy(4)
 
     def test_one_pod_grows_to_three_voters_and_shrinks_again(self) -> None:
         def wait_for_voters(count: int) -> None:
-            self.wait_for_pods(count)
-            self.chronik("cluster", "status", "--wait-healthy", "90s", "--nodes", str(count))
+            self.wait_until_healthy(count)
             status = partial(self.chronik, "cluster", "status", "--json")
             until(f"{count} nodes vote", lambda: json.loads(status())["metadata"]["voters"] == count)
             self.assertEqual(self.chronik("consume", "greetings", "--last", "1"), "hello\n")
 
-        # The hook of the last pod would wait in vain for a safe moment.
-        self.install({"replicas": 1, "preStopWaitSeconds": 0})
-        self.wait_for_pods(1)
+        # The hook of the last pod would wait in vain for a safe moment. The image does not know this user.
+        assigned = {"runAsUser": 1000650000, "runAsGroup": 0, "fsGroup": 1000650000}
+        self.install({"replicas": 1, "preStopWaitSeconds": 0, "openShift": True, "podSecurityContext": assigned})
+        self.wait_until_healthy(1)
         self.chronik("produce", "greetings", stdin="hello\n")
         self.upgrade("replicas=3")
         wait_for_voters(3)
+        # Without the StatefulSet, the pods tell which nodes must be removed.
+        self.kubectl("delete", "statefulset", "log-chronik", "--cascade=orphan")
         self.upgrade("replicas=1")
         wait_for_voters(1)
-        for ordinal in [1, 2]:
-            self.api.send("DELETE", f"{PROD}/persistentvolumeclaims/data-log-chronik-{ordinal}")
-        until("the claims are gone", lambda: len(self.claim_sizes()) == 1)
+        self.kubectl("delete", "pvc", "data-log-chronik-1", "data-log-chronik-2")
         self.upgrade("replicas=3")
         wait_for_voters(3)
 
-    def test_a_secured_cluster_has_racks_external_addresses_and_a_service_monitor(self) -> None:
+    def test_a_secured_release_has_users_racks_external_addresses_and_commands_in_its_pods(self) -> None:
         self.define("monitoring.coreos.com", "ServiceMonitor")
-        tls = certificates(self.engine, f"*.{DOMAIN}", *NODES.values())
-        self.api.create(f"{PROD}/secrets", "tls", stringData=tls)
-        self.api.create(f"{PROD}/secrets", "passwords", stringData=PASSWORDS)
-        files = self.engine.volume("client", PASSWORDS | {"ca.crt": tls["ca.crt"]})
-        self.client.mounts["/login"] = files
-        self.login = ["--tls-ca=/login/ca.crt", "--sasl-username=admin", "--sasl-password-file=/login/admin"]
-        user = {"name": "billing", "acls": [["--producer", "--consumer", "--topic", "orders", "--group", 20000000]]}
+        self.create_certificates()
+        self.api.create(f"{self.core}/secrets", "passwords", stringData=PASSWORDS)
+        for name, password in PASSWORDS.items():
+            (self.dir / name).write_text(password)
+        ca = ["--tls-ca", self.dir / "ca.crt"]
+        self.login = [*ca, "--sasl-username=admin", "--sasl-password-file", self.dir / "admin"]
+        self.kubectl("label", "--overwrite", "node", NODE, "topology.kubernetes.io/zone=zone-a")
+        # Nothing listens there.
+        keys = {"AWS_ENDPOINT_URL": "http://127.0.0.1:9", "AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b"}
+        self.api.create(f"{self.core}/secrets", "keys", stringData=keys)
         self.install(
             {
                 "topics": ["orders:3"],
                 "tls": {"existingSecret": "tls"},
-                "auth": {"existingSecret": "passwords", "users": [user]},
+                "auth": {"existingSecret": "passwords"},
+                "backup": {"url": "s3://backups/chronik", "existingSecret": "keys"},
                 "rack": {"enabled": True},
                 "external": {"enabled": True, "type": "NodePort", "firstNodePort": 31090},
                 "serviceMonitor": {"enabled": True, "user": "prometheus", "labels": {"release": 1}},
             }
         )
         self.wait_for_pods(3)
-        for ordinal, host in enumerate(NODES.values()):
-            self.assertIn(f"zone-{ordinal}", self.chronik("config", "describe", "--broker", str(ordinal)))
-            self.assertNotIn(TOKEN, self.kubelet.running[f"log-chronik-{ordinal}"].mounts)
-            self.forward(ordinal, host, "nodePort")
+        until("the backup fails", lambda: not succeeds(*self.command("cluster", "status")))
+        user = "auth.users[0].name=billing,auth.users[0].acls[0]"
+        self.assertIn("--topics", self.refusal(user + "={--producer,--topics,orders}"))
+        self.upgrade(user + "={--producer,--consumer,--topic,orders,--group,20000000}")
 
-        # This client cannot resolve the names of pods.
-        outside = [self.unpack_tarball() / "bin/chronik"]
-        login = ["-b", f"{NODES['worker-1']}:31091", "--tls-ca", files / "ca.crt"]
-        with self.assertRaises(AssertionError):
-            run(*outside, "topic", "list", *login)
-        login += ["--sasl-username", "billing", "--sasl-password-file", files / "billing"]
+        self.assertIn("zone-a", self.chronik("config", "describe", "--broker", "2"))
+        self.assertNotIn("serviceaccount", json.dumps(self.pod(0)["spec"]["containers"]))
+        outside = ["-b", f"{HOST}:31091", *ca]
+        self.assertFalse(succeeds(self.binary, "topic", "list", *outside))
+        outside += ["--sasl-username", "billing", "--sasl-password-file", self.dir / "billing"]
         for partition in "012":
-            run(*outside, "produce", "orders", "-p", partition, *login, input=f"{partition}\n")
-        consumed = run(*outside, "consume", "orders", "-g", "20000000", "--from-beginning", "-e", *login)
+            run(self.binary, "produce", "orders", "-p", partition, *outside, input=f"{partition}\n")
+        consumed = run(self.binary, "consume", "orders", "-g", "20000000", "--from-beginning", "-e", *outside)
         self.assertEqual(sorted(consumed.split()), ["0", "1", "2"])
         self.assertIn("chronik_active_controller", self.scrape())
 
-        # The Jobs log in, before and after the change.
-        self.upgrade("replicas=4")
-        self.chronik("cluster", "status", "--wait-healthy", "90s", "--nodes", "4")
+        shared = {"accessModes": ["ReadWriteMany"], "storageClassName": "fixed"}
+        shared["resources"] = {"requests": {"storage": "1Gi"}}
+        self.api.create(f"{self.core}/persistentvolumeclaims", "store", spec=shared)
+        self.upgrade(
+            "backup.url=file:///mnt/store,config.chronik.remote.upload.interval.ms=2000,replicas=4",
+            "extraVolumes[0].name=store,extraVolumes[0].persistentVolumeClaim.claimName=store",
+            "extraVolumeMounts[0].name=store,extraVolumeMounts[0].mountPath=/mnt/store",
+        )
+        self.wait_until_healthy(4)
+        self.in_pod("cluster", "upgrade", ordinal=3)
+        self.in_pod("cluster", "status")
+        self.in_pod("remote", "status", "--wait", "1m")
+        self.in_pod("topic", "delete", "orders")
+        until("the deletion is stored", lambda: "deleted" in self.in_pod("remote", "list"))
+        self.in_pod("remote", "restore", "orders")
+        self.assertEqual(sorted(self.in_pod("consume", "orders", "--from-beginning").split()), ["0", "1", "2"])
+        # The admin's login stays with the release's own address.
+        with self.assertRaisesRegex(AssertionError, "--tls"):
+            self.in_pod("topic", "list", "-b", "127.0.0.1:9092")
         self.upgrade("replicas=3")
-        self.assertIn("node 3 is removed", self.log_of("scale-down"))
-        self.assertEqual(self.api.get(f"{PROD}/services/log-chronik-3-external"), {})
+        self.wait_until_healthy(3)
+        self.assertEqual(self.api.get(f"{self.core}/services/log-chronik-3-external"), {})
 
     def test_a_pod_waits_for_its_label_and_its_load_balancer_and_keeps_its_data_when_stopped(self) -> None:
         flags = [
-            "--set=persistence.storageClass=fixed,image.tag=20270101,rack.label=rack",
+            "--set=persistence.storageClass=fixed,rack.label=rack",
             "--set=podAnnotations.prometheus.io/port=9080,nodeSelector.example.com/fast=true",
             "--set=extraEnv[0].name=CHRONIK_NUM_PARTITIONS,extraEnv[0].value=2",
             "--set=extraEnv[1].name=CHRONIK_CLUSTER_SECRET,extraEnv[1].value=1234567890123456789",
             "--set=tolerations[0].key=kafka,tolerations[0].value=true,image.pullSecrets={registry}",
         ]
+        self.kubectl("label", "node", NODE, "example.com/fast=true")
         external = {"enabled": True, "allowWithoutAuth": True, "annotations": {"name": "$(POD_NAME).example"}}
         self.install({"replicas": 1, "rack": {"enabled": True}, "external": external}, *flags)
-        template = self.api.get(STATEFUL_SET)["spec"]["template"]
-        self.assertEqual(template["metadata"]["annotations"]["prometheus.io/port"], "9080")
-        self.assertEqual(template["spec"]["nodeSelector"], {"example.com/fast": "true"})
-        until("the label is missed", lambda: "has no label rack" in self.kubelet.logs.get("log-chronik-0", ""))
-        self.api.send("PATCH", "api/v1/nodes/worker-0", {"metadata": {"labels": {"rack": "1"}}})
-        log = self.dir.parent / "deploy-log-chronik-0.log"
-        until("the address is missed", lambda: "waiting for the address" in log.read_text())
-        service = f"{PROD}/services/log-chronik-0-external"
+        self.assertEqual(
+            self.stateful_set()["spec"]["template"]["metadata"]["annotations"]["prometheus.io/port"], "9080"
+        )
+        configure = partial(self.logs, "log-chronik-0", "configure")
+        until("the label is missed", lambda: "has no label rack" in configure())
+        self.kubectl("label", "node", NODE, "rack=1")
+        until("the address is missed", lambda: "waiting for the address" in configure())
+        service = f"{self.core}/services/log-chronik-0-external"
         self.assertEqual(self.api.get(service)["metadata"]["annotations"]["name"], "log-chronik-0.example")
-        self.api.set_status(service, loadBalancer={"ingress": [{"hostname": "localhost"}]})
-        self.wait_for_pods(1)
-        self.forward(0, "127.0.0.1", "port")
-        outside = self.unpack_tarball() / "bin/chronik"
-        run(outside, "produce", "greetings", "-p1", "-b", "localhost:9094", input="hello\n")
+        # kube-proxy forwards it.
+        self.api.set_status(service, loadBalancer={"ingress": [{"ip": "10.96.0.2"}]})
+        self.wait_until_healthy(1)
+        run(self.binary, "produce", "greetings", "-p1", "-b", "10.96.0.2:9094", input="hello\n")
 
         # Pods that were admitted with a fixed user keep it on OpenShift, also through a stop.
         self.define("security.openshift.io", "SecurityContextConstraint")
-        self.assertIn("A Job grows the volumes", self.upgrade("persistence.size=1Ti"))
-        until("the Job gives the reason", lambda: "must have allowVolumeExpansion" in self.log_of("grow"))
+        self.addCleanup(self.kubectl, "delete", "crd", "securitycontextconstraints.security.openshift.io")
+        (job,) = re.findall(r"job/\S+", self.upgrade("persistence.size=1Ti"))
+        until("the Job gives the reason", lambda: "must have allowVolumeExpansion" in self.logs(job, "grow"))
         self.assertIn("kubectl patch pvc", self.upgrade("persistence.growClaims=false"))
         self.upgrade("replicas=0")
         self.wait_for_pods(0)
-        until("the Job is gone", lambda: not self.api.get(JOBS)["items"])
+        until("the Job is gone", lambda: not self.kubectl("get", "jobs"))
         self.upgrade("replicas=1")
-        self.assertEqual(self.api.get(STATEFUL_SET)["spec"]["template"]["spec"]["securityContext"]["runAsUser"], 65532)
-        self.wait_for_pods(1)
+        self.assertEqual(self.stateful_set()["spec"]["template"]["spec"]["securityContext"]["runAsUser"], 65532)
+        self.wait_until_healthy(1)
         self.assertEqual(self.chronik("consume", "greetings", "--last", "1"), "hello\n")
 
     def define(self, group: str, kind: str) -> None:
@@ -229,23 +339,17 @@ class Kubernetes(Case):
 
     def selected(self, resource: str, labels: dict[str, str]) -> list[Any]:
         selector = ",".join(f"{name}={value}" for name, value in labels.items())
-        return list(self.api.get(f"{PROD}/{resource}?labelSelector={selector}")["items"])
-
-    def forward(self, ordinal: int, host: str, field: str) -> None:
-        """Does for the external Service of a pod what kube-proxy or a load balancer would."""
-        service = self.api.get(f"{PROD}/services/log-chronik-{ordinal}-external")["spec"]
-        (pod,), (port,) = self.selected("pods", service["selector"]), service["ports"]
-        target = pods.port(pod["spec"]["containers"][0], port["targetPort"])
-        self.engine.publish(host, port[field], self.kubelet.running[pod["metadata"]["name"]], target)
+        return list(self.api.get(f"{self.core}/{resource}?labelSelector={selector}")["items"])
 
     def scrape(self) -> str:
         """Reads the metrics of the last pod with what the ServiceMonitor gives to Prometheus."""
-        monitor = self.api.get("apis/monitoring.coreos.com/v1/namespaces/prod/servicemonitors/log-chronik")["spec"]
+        monitor = json.loads(self.kubectl("get", "servicemonitor/log-chronik", "--output=json"))["spec"]
         (service,), (endpoint,) = self.selected("services", monitor["selector"]["matchLabels"]), monitor["endpoints"]
         (port,) = (port["targetPort"] for port in service["spec"]["ports"] if port["name"] == endpoint["port"])
 
         def secret(reference: dict[str, str]) -> str:
-            return self.kubelet.read("secret", reference["name"])[reference["key"]]
+            data = self.api.get(f"{self.core}/secrets/{reference['name']}")["data"]
+            return base64.b64decode(data[reference["key"]]).decode()
 
         class NamedServer(ssl.SSLContext):
             def wrap_socket(self, sock: Any, **_: Any) -> ssl.SSLSocket:
@@ -254,7 +358,7 @@ class Kubernetes(Case):
         context = NamedServer(ssl.PROTOCOL_TLS_CLIENT)
         context.load_verify_locations(cadata=secret(endpoint["tlsConfig"]["ca"]["secret"]))
         login = f"{secret(endpoint['basicAuth']['username'])}:{secret(endpoint['basicAuth']['password'])}"
-        url = f"{endpoint['scheme']}://{self.kubelet.running['log-chronik-2'].address}:{port}{endpoint['path']}"
+        url = f"{endpoint['scheme']}://{self.pod(2)['status']['podIP']}:{port}{endpoint['path']}"
         request = urllib.request.Request(url, headers={"Authorization": b"Basic " + base64.b64encode(login.encode())})
         with urllib.request.urlopen(request, context=context) as response:
             return str(response.read().decode())

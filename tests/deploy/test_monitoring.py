@@ -8,7 +8,7 @@ import urllib.request
 from functools import partial
 from typing import Any
 
-from support import ROOT, Case, run, until
+from support import ROOT, Case, needs, run, until
 
 RULES = ROOT / "deploy/monitoring/prometheus-rules.yml"
 DASHBOARD = ROOT / "deploy/monitoring/grafana-dashboard.json"
@@ -33,9 +33,10 @@ def has_data(query: str) -> bool:
 
 class Monitoring(Case):
     def test_every_panel_has_data_and_an_alert_follows_the_node(self) -> None:
-        self.needs("prometheus")
+        needs("prometheus")
         chronik = self.unpack_tarball() / "bin/chronik"
-        node = self.spawn(chronik, "start", "--dev", stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        backup = f"--set=chronik.remote.url=file://{self.dir}/store"
+        node = self.spawn(chronik, "start", "--dev", backup, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         self.round_trip(chronik)
         run(chronik, "consume", "greetings", "-g", "g", "--from-beginning", "-e")
         run(chronik, "topic", "create", "greetings", "--if-not-exists")

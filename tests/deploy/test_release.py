@@ -9,8 +9,9 @@ import textwrap
 import urllib.request
 from typing import Any
 
+import images
 from helm import Helm
-from support import ROOT, Case, artifact, run, until, version
+from support import ROOT, Case, artifact, needs, run, until, version
 
 WORKFLOW = ROOT / ".github/workflows/release.yml"
 REGISTRY = "127.0.0.1:5000"
@@ -25,11 +26,11 @@ def script(step: str) -> str:
 
 class Release(Case):
     def test_the_workflow_passes_actionlint(self) -> None:
-        self.needs("actionlint")
+        needs("actionlint")
         run("actionlint", WORKFLOW, cwd=ROOT)
 
     def test_the_published_chart_and_the_compose_files_name_the_published_image(self) -> None:
-        self.needs("buildah", "docker-registry", "openssl")
+        needs("buildah", "docker-registry", "openssl")
         helm, key, cert = Helm(self), self.dir / "key.pem", self.dir / "cert.pem"
         subject = ["-subj", "/CN=test", "-addext", "subjectAltName=IP:127.0.0.1"]
         run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", key, "-out", cert, *subject)
@@ -54,7 +55,8 @@ class Release(Case):
         until("the registry responds", lambda: get("") is not None)
         shutil.copytree(ROOT / "deploy", self.dir / "deploy")
         (self.dir / "dist").mkdir()
-        shutil.copy(artifact("*.oci.tar"), self.dir / "dist")
+        for archive in images.ours():
+            shutil.copy(archive, self.dir / "dist")
         storage = self.dir / "storage.conf"
         storage.write_text(f'[storage]\ndriver = "vfs"\ngraphroot = "{self.dir}/graph"\nrunroot = "{self.dir}/run"\n')
         env = {
@@ -68,9 +70,6 @@ class Release(Case):
             "GITHUB_REF_NAME": f"v{version()}",
             "GITHUB_ENV": str(self.dir / "variables"),
         }
-        # buildah keeps a cache here whatever its storage is.
-        run("mount", "-t", "tmpfs", "none", "/var/lib")
-        self.addCleanup(run, "umount", "/var/lib")
         run("bash", "-ec", script("Name the image"), cwd=self.dir, env=env)
         env |= dict(line.split("=", 1) for line in (self.dir / "variables").read_text().splitlines())
         run("bash", "-ec", script("Publish the image"), cwd=self.dir, env=env)
@@ -78,6 +77,7 @@ class Release(Case):
         image = f"{REGISTRY}/owner/name:{version()}"
         (manifest,) = get(f"owner/name/manifests/{version()}")["manifests"]
         self.assertIn(f"-linux-{manifest['platform']['architecture']}.", artifact("*.oci.tar").name)
+        self.assertNotEqual(get(f"owner/name/manifests/{version()}-shell")["manifests"], [manifest])
         chart = [f"oci://{REGISTRY}/owner/name/charts/chronik", "--version", version(), "--ca-file", cert]
         self.assertIn(f'image: "{image}"', helm.run("template", "log", *chart))
         for name in ["one-node", "three-nodes"]:

@@ -42,11 +42,20 @@ const SYSTEM: &[(&str, &[&str])] = &[
 /// The same for programs that only `verify --full` needs.
 const SYSTEM_FULL: &[(&str, &[&str])] = &[("chromium", &["chromium"])];
 
-/// The same for `tests/deploy`. Only CI installs them, because Debian starts the last two as services.
+/// The same for `tests/deploy`. Only CI installs them, because Debian starts some of them as services.
 const SYSTEM_DEPLOY: &[(&str, &[&str])] = &[
     ("ip", &["iproute2"]),
     ("openssl", &["openssl"]),
     ("systemd-analyze", &["systemd"]),
+    ("systemd-nspawn", &["systemd-container"]),
+    ("debootstrap", &["debootstrap"]),
+    ("busybox", &["busybox-static"]),
+    ("podman", &["podman", "netavark", "aardvark-dns"]),
+    ("containerd", &["containerd", "containernetworking-plugins"]),
+    ("runc", &["runc"]),
+    ("catatonit", &["catatonit"]),
+    ("iptables", &["iptables"]),
+    ("conntrack", &["conntrack"]),
     ("buildah", &["buildah"]),
     ("docker-registry", &["docker-registry"]),
     ("prometheus", &["prometheus"]),

@@ -253,13 +253,13 @@ pub(super) const STAGES: &[Stage] = &[
     },
     Stage {
         name: "dist",
-        about: "the packages, compose files, chart, alert rules and `cargo install`",
+        about: "the packages on Podman, systemd and a kubelet; alert rules; `cargo install`",
         after: &[
             "setup", "build", "test", "cluster", "clients", "crash", "chaos", "sim", "clippy",
             "doc", "variants", "accept", "upgrade",
         ],
         is_long: true,
-        minutes_max: 45,
+        minutes_max: 75,
         run: |run| dist::run_stage(&run.log, run.deadline),
     },
     Stage {
