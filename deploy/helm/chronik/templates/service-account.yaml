@@ -2,7 +2,7 @@
 {{- $external := include "chronik.external" . | fromJson }}
 {{- $rackLabel := include "chronik.rackLabel" . }}
 {{- $identity := (.Values.backup).serviceAccountAnnotations }}
-{{- if or $external $rackLabel $identity }}
+{{- if include "chronik.hasAccount" . }}
 # For the init container, which reads the pod's Service and its Kubernetes node, and for the backup's identity.
 apiVersion: v1
 kind: ServiceAccount
