@@ -7,6 +7,7 @@ use crate::{Failure, Setup, tools};
 
 /// The heap of each node.
 const HEAP: &str = "1g";
+const RECORD_BYTES: &str = "1024";
 
 /// Formats one combined broker and controller per host in a folder, and returns their command
 /// lines. Each uses two ports, counting up from `first_port`; `properties` are `KEY=VALUE`.
@@ -30,4 +31,39 @@ pub(crate) fn commands(
     let output = tools::run(&mut prepare)?;
     let words: Result<_, serde_json::Error> = output.lines().map(serde_json::from_str).collect();
     words.map_err(|e| Failure::new(format!("no command to start Kafka: {e}: {output}")))
+}
+
+/// Writes records of 1 KiB with `kafka-producer-perf-test` and its defaults, and returns its MB/s. `runner` is `xtask`.
+pub(crate) fn perf_test(
+    runner: &Path,
+    at: &str,
+    topic: &str,
+    records: u64,
+) -> Result<f64, Failure> {
+    let count = records.to_string();
+    let said = tools::run(
+        Command::new(runner)
+            .args(["kafka", "run", "org.apache.kafka.tools.ProducerPerformance"])
+            .args(["--bootstrap-server", at, "--topic", topic])
+            .args(["--num-records", &count, "--record-size", RECORD_BYTES])
+            .args(["--throughput", "-1"]),
+    )?;
+    let total = said.lines().rev().find_map(|line| {
+        let rest = line.strip_prefix(&format!("{count} records sent, "))?;
+        rest.split(' ').next()?.parse::<f64>().ok()
+    });
+    let rate = total.ok_or_else(|| Failure::new(format!("no total in: {said}")))?;
+    Ok(rate * 1024.0 / 1e6)
+}
+
+/// Fails unless the topic has exactly the records of [`perf_test`].
+pub(crate) fn read_back_perf_test(at: &str, topic: &str, records: u64) -> Result<(), Failure> {
+    let words = ["-C", "-b", at, "-t", topic, "-e", "-q", "-f", "%S\n"];
+    let sizes = tools::run(Command::new("kcat").args(words))?;
+    match sizes.lines().filter(|size| *size == RECORD_BYTES).count() as u64 {
+        found if found == records => Ok(()),
+        found => Err(Failure::new(format!(
+            "{topic} holds {found} of {records} records"
+        ))),
+    }
 }

@@ -10,6 +10,7 @@
 //! knows how a node keeps its promises.
 
 mod bench;
+mod capped_volume;
 pub mod chaos;
 mod cli;
 mod cluster;

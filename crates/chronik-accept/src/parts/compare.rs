@@ -4,6 +4,7 @@
 //! throughput does not. [`NOTES`] has the method.
 
 mod broker;
+mod capped;
 mod compaction;
 mod floor;
 mod ratios;
@@ -19,13 +20,14 @@ use self::throughput::{BURSTS, COMPARED, SUSTAINED};
 use self::tls::TlsFiles;
 use self::workload::Session;
 use super::{Part, interleaved};
+use crate::capped_volume::CappedVolume;
 use crate::page_cache::PageCache;
 use crate::{Failure, Outcome, Setup, Size, Verdict, tools};
 
 pub(super) const NOTES: &str = "\
 The broker runs on core 0 and librdkafka on core 1. Kafka is one combined node with its default durability, the page
 cache. The broker that is not measured is stopped with SIGSTOP, which keeps what the JVM has compiled. Kafka is warmed
-up with rounds of 1 GB until three agree within 10 %. Pairs run in the order A B B A, and the first is discarded. The
+up with rounds of 1 GB until three agree within 10 % in speed and CPU. Pairs run in the order A B B A, and the first is discarded. The
 page cache is filled before each run, and records are read back before a figure counts. A GB is 10^9 bytes of payload,
 and CPU is the time of the broker's threads. Figures are the median [lowest, highest] of the pairs, and ratios are
 Chronik's divided by Kafka's. A throughput target is met by the median, any other by eight of nine pairs or all of fewer.
@@ -33,6 +35,7 @@ Chronik's divided by Kafka's. A throughput target is met by the median, any othe
 ";
 
 const THROUGHPUT: &str = "throughput";
+const CAPPED: &str = "capped";
 const LATENCY: &str = "latency";
 const TAIL: &str = "tail";
 const TLS: &str = "tls";
@@ -43,6 +46,11 @@ pub(super) const PARTS: &[Part] = &[
         name: THROUGHPUT,
         about: "throughput and CPU on 16 partitions, also beside a minimal durable broker",
         run: |setup, size| run(setup, size, THROUGHPUT),
+    },
+    Part {
+        name: CAPPED,
+        about: "sustained writes on a volume with the caps of gp3: 125 MiB/s and 3,000 writes a second",
+        run: |setup, size| run(setup, size, CAPPED),
     },
     Part {
         name: LATENCY,
@@ -70,7 +78,7 @@ pub(super) const PARTS: &[Part] = &[
 #[derive(clap::Args, Clone, PartialEq, Debug, Default)]
 #[command(next_help_heading = "For `compare`; with any of them no page is written")]
 pub(crate) struct Options {
-    /// Measure only this row of `throughput`, such as idempotent or sustained; may be repeated
+    /// Measure only this row of `throughput` or `capped`, such as idempotent or twenty; may be repeated
     #[arg(long)]
     row: Vec<String>,
     /// Pairs of runs after the discarded first pair
@@ -106,7 +114,7 @@ struct Plan {
     fill: bool,
     /// False on a machine that was found to empty its page cache by itself.
     cache_stays: bool,
-    /// Of the throughput; empty for all.
+    /// Empty for all.
     rows: Vec<String>,
 }
 
@@ -116,7 +124,8 @@ const CLAIM_SECONDS: f64 = 20.5;
 
 impl Plan {
     fn of(setup: &Setup, size: Size, part: &str) -> Result<Self, String> {
-        let (options, rows) = (&setup.compare, COMPARED.map(|row| row.name));
+        let (options, capped) = (&setup.compare, capped::ROWS.map(|row| row.name));
+        let rows = [&COMPARED.map(|row| row.name)[..], &capped].concat();
         if let Some(unknown) = options.row.iter().find(|it| !rows.contains(&it.as_str())) {
             return Err(format!(
                 "unknown row {unknown}; the rows are {}",
@@ -141,9 +150,10 @@ impl Plan {
             seconds: options
                 .seconds
                 .unwrap_or(if is_full { 22.0 } else { seconds }),
-            fill: is_full && !options.no_fill,
+            // The capped volume has a bound on its dirty pages instead.
+            fill: is_full && !options.no_fill && part != CAPPED,
             cache_stays: true,
-            rows: match options.row.is_empty() && setup.quick {
+            rows: match options.row.is_empty() && setup.quick && part == THROUGHPUT {
                 true => BURSTS.map(str::to_owned).to_vec(),
                 false => options.row.clone(),
             },
@@ -166,7 +176,10 @@ impl Plan {
                 !is_kafka_warm,
                 "Kafka's last three rounds of warm-up did not agree",
             ),
-            (!self.fill, "free memory, not a full page cache"),
+            (
+                !self.fill && part != CAPPED,
+                "free memory, not a full page cache",
+            ),
             (!self.cache_stays, "the machine empties its page cache"),
         ];
         let found = all
@@ -184,17 +197,29 @@ impl Plan {
 fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure> {
     let mut outcome = Outcome::default();
     let has_tools = tools::is_there("taskset", "--version") && tools::is_there("kcat", "-V");
-    let (Some(client), Some(_), true) = (&setup.librdkafka, &setup.kafka, has_tools) else {
+    let (Some(client), Some(runner), true) = (&setup.librdkafka, &setup.kafka, has_tools) else {
         outcome.skip(setup, part, "librdkafka, kcat, taskset or Kafka is missing")?;
         return Ok(outcome);
     };
     let (mut plan, folder) = (Plan::of(setup, size, part)?, setup.folder(part)?);
-    let dir = folder.path();
+    if part == CAPPED && !CappedVolume::is_possible() {
+        outcome.skip(
+            setup,
+            part,
+            "it needs root, losetup and the blkio controller of cgroup v1",
+        )?;
+        return Ok(outcome);
+    }
+    // Declared before the brokers, so that it is unmounted after they have ended.
+    let volume = (part == CAPPED).then(|| CappedVolume::mount(folder.path()));
+    let volume = volume.transpose()?;
+    let dir = volume.as_ref().map_or_else(|| folder.path(), CappedVolume::path);
     plan.cache_stays = !plan.fill || PageCache::new(dir).stays_full()?;
     let tls = (part == TLS).then(|| TlsFiles::create(setup.chronik(), dir, plan.records));
     let tls = tls.transpose()?;
     let mut session = Session::new(&plan, client, dir);
-    let chronik = Broker::chronik(setup, dir, tls.as_ref())?;
+    let settings = volume.as_ref().map_or(&[][..], |_| &capped::SETTINGS);
+    let chronik = Broker::chronik(setup, dir, tls.as_ref(), settings)?;
     session.warm(&chronik)?;
     chronik.node.pause()?;
     let kafka = Broker::kafka(setup, dir, tls.as_ref())?;
@@ -206,19 +231,24 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
         let (broker, pair) = ([&chronik, &kafka][system], turn / 2);
         broker.node.resume()?;
         session.settle(broker)?;
-        match (part, &tls) {
-            (_, Some(tls)) => session.tls(broker, tls, pair)?,
-            (THROUGHPUT, _) => session.throughput(broker, pair)?,
-            (LATENCY, _) => session.latency(broker, pair)?,
-            (TAIL, _) => session.tail(broker, pair)?,
+        match (part, &tls, &volume) {
+            (_, Some(tls), _) => session.tls(broker, tls, pair)?,
+            (_, _, Some(volume)) => session.capped(broker, volume, runner, pair)?,
+            (THROUGHPUT, ..) => session.throughput(broker, pair)?,
+            (LATENCY, ..) => session.latency(broker, pair)?,
+            (TAIL, ..) => session.tail(broker, pair)?,
             _ => session.compaction(broker, pair)?,
         }
         broker.node.pause()?;
-        if part == THROUGHPUT && pair > 0 && turn % 2 == 1 {
-            session.floors(pair)?;
+        match (part, &volume) {
+            _ if pair == 0 || turn % 2 == 0 => {}
+            (_, Some(volume)) => session.capped_floors(volume, pair)?,
+            (THROUGHPUT, _) => session.floors(pair)?,
+            _ => {}
         }
     }
 
+    capped::judge(&session.runs, &mut outcome);
     targets::judge(&session.runs, part, &mut outcome);
     if part == THROUGHPUT {
         ratios::judge(&session.runs, &mut outcome);

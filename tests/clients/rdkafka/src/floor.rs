@@ -1,9 +1,10 @@
 //! The floor: the least that a durable broker must do for a real producer.
 //!
-//! One thread receives requests, computes their checksums, writes segments and a recycled journal, syncs that once for
-//! all requests that have arrived, and acknowledges them. The ways differ in the segments:
-//! - `before`: written before the journal, written back as they grow, and synced by a second thread every 64 MiB;
-//! - `lazy`: written while the journal's write is under way, and never synced, as in a burst.
+//! One thread receives requests, computes their checksums, writes them, syncs once for all requests that have arrived,
+//! and acknowledges them. The ways differ in what is synced:
+//! - `before`: a recycled journal. Segments are written back as they grow, and synced by a second thread every 64 MiB;
+//! - `burst`: a journal that holds the whole run, and so is not in the page cache. Segments are never synced;
+//! - `segments`: the segments, without a journal, so every byte is written once.
 //!
 //! Every topic has 16 partitions. Absent: reads, recovery, indexes, and any check of a request.
 
@@ -44,15 +45,25 @@ const UNSUPPORTED_VERSION: i64 = 35;
 /// Where a batch has its number of records.
 const RECORD_COUNT_AT: usize = 57;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Before,
+    Burst { journal_bytes: u64 },
+    Segments,
+}
+
 pub(crate) fn run(mut args: Args) -> Result<(), String> {
     let dir: PathBuf = args.need("dir")?;
-    let is_lazy = match args.need::<String>("way")?.as_str() {
-        "before" => false,
-        "lazy" => true,
-        other => return Err(format!("--way {other}: before or lazy")),
+    let way = match args.need::<String>("way")?.as_str() {
+        "before" => Way::Before,
+        "burst" => Way::Burst {
+            journal_bytes: args.need("journal-bytes")?,
+        },
+        "segments" => Way::Segments,
+        other => return Err(format!("--way {other}: before, burst or segments")),
     };
     args.end()?;
-    let served = Store::create(&dir, is_lazy).and_then(serve);
+    let served = Store::create(&dir, way).and_then(serve);
     served.map_err(|error| format!("{}: {error}", dir.display()))
 }
 
@@ -283,21 +294,31 @@ struct Segment {
 }
 
 struct Store {
+    way: Way,
     journal: File,
+    journal_bytes: u64,
     journal_at: u64,
     segments: Vec<Segment>,
-    /// Wakes the thread that syncs the segments; `None` in the way `lazy`.
+    /// Wakes the thread that syncs the segments; only in the way `before`.
     checkpoints: Option<SyncSender<()>>,
     since_checkpoint: u64,
 }
 
 impl Store {
-    fn create(dir: &Path, is_lazy: bool) -> io::Result<Self> {
+    fn create(dir: &Path, way: Way) -> io::Result<Self> {
+        let journal_bytes = match way {
+            Way::Before => JOURNAL_BYTES,
+            Way::Burst { journal_bytes } => journal_bytes.max(JOURNAL_BYTES),
+            Way::Segments => 0,
+        };
         let mut journal = File::create(dir.join("journal"))?;
-        for _ in 0..JOURNAL_BYTES / ZEROS.len() as u64 {
+        for _ in 0..journal_bytes.div_ceil(ZEROS.len() as u64) {
             journal.write_all(&ZEROS)?;
         }
         journal.sync_all()?;
+        if way != Way::Before {
+            rustix::fs::fadvise(&journal, 0, None, rustix::fs::Advice::DontNeed)?;
+        }
         let (mut segments, mut copies) = (Vec::new(), Vec::new());
         for number in 0..PARTITIONS {
             let file = File::create(dir.join(format!("segment-{number}")))?;
@@ -318,10 +339,12 @@ impl Store {
             }
         });
         Ok(Self {
+            way,
             journal,
+            journal_bytes,
             journal_at: 0,
             segments,
-            checkpoints: (!is_lazy).then_some(checkpoints),
+            checkpoints: (way == Way::Before).then_some(checkpoints),
             since_checkpoint: 0,
         })
     }
@@ -330,24 +353,39 @@ impl Store {
         let bytes_of =
             |(index, range, _): &Batch| IoSlice::new(&connections[*index].input[range.clone()]);
         let mut pieces: Vec<_> = batches.iter().map(bytes_of).collect();
+        self.write_segments(batches, &pieces)?;
+        if self.way == Way::Segments {
+            return self.sync_segments();
+        }
         let bytes: u64 = pieces.iter().map(|piece| piece.len() as u64).sum();
         let padded = bytes.next_multiple_of(PAGE);
         pieces.push(IoSlice::new(&ZEROS[..(padded - bytes) as usize]));
-        if self.journal_at + padded > JOURNAL_BYTES {
+        if self.journal_at + padded > self.journal_bytes {
             self.journal_at = 0;
-        }
-        if self.checkpoints.is_some() {
-            self.write_segments(batches, &pieces)?;
         }
         if rustix::io::pwritev(&self.journal, &pieces, self.journal_at)? as u64 != padded {
             return Err(io::ErrorKind::WriteZero.into());
         }
-        if self.checkpoints.is_none() {
-            start_writeback(&self.journal, self.journal_at..self.journal_at + padded);
-            self.write_segments(batches, &pieces)?;
-        }
         self.journal_at += padded;
         self.journal.sync_data()
+    }
+
+    /// All data is on the device before the first sync, so the filesystem commits its own journal once.
+    fn sync_segments(&mut self) -> io::Result<()> {
+        let segments = self.segments.iter_mut();
+        let mut grown: Vec<_> = segments.filter(|it| it.size > it.written_back).collect();
+        for flag in [
+            libc::SYNC_FILE_RANGE_WRITE,
+            libc::SYNC_FILE_RANGE_WAIT_BEFORE,
+        ] {
+            for segment in &grown {
+                sync_range(&segment.file, segment.written_back..segment.size, flag);
+            }
+        }
+        grown.iter_mut().try_for_each(|segment| {
+            segment.written_back = segment.size;
+            segment.file.sync_data()
+        })
     }
 
     fn write_segments(&mut self, batches: &[Batch], pieces: &[IoSlice]) -> io::Result<()> {
@@ -360,7 +398,8 @@ impl Store {
             };
             let whole = segment.size / PAGE * PAGE;
             if whole - segment.written_back >= WRITEBACK_BYTES {
-                start_writeback(&segment.file, segment.written_back..whole);
+                let range = segment.written_back..whole;
+                sync_range(&segment.file, range, libc::SYNC_FILE_RANGE_WRITE);
                 segment.written_back = whole;
             }
             self.since_checkpoint += piece.len() as u64;
@@ -374,8 +413,8 @@ impl Store {
     }
 }
 
-fn start_writeback(file: &File, range: Range<u64>) {
+fn sync_range(file: &File, range: Range<u64>, flag: u32) {
     let (offset, bytes) = (range.start as i64, (range.end - range.start) as i64);
     // SAFETY: the descriptor is open while the file is borrowed, and the call takes no memory.
-    unsafe { libc::sync_file_range(file.as_raw_fd(), offset, bytes, libc::SYNC_FILE_RANGE_WRITE) };
+    unsafe { libc::sync_file_range(file.as_raw_fd(), offset, bytes, flag) };
 }

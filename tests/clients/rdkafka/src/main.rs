@@ -37,7 +37,7 @@ const USAGE: &str = "rdkafka-clients COMMAND [--NAME VALUE]...
   configure    --bootstrap H:P --topic T [--config KEY=VALUE]...
   delete       --bootstrap H:P --topic T
   version
-  floor        --dir D --way before|lazy
+  floor        --dir D --way before|segments, or --way burst --journal-bytes N
 `produce` and `latency` create the topic if it is not there, with [--replicas 1] and
 [--config KEY=VALUE]... A value begins with its number.";
 

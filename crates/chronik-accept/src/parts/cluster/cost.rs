@@ -6,7 +6,6 @@
 //! was written is read back before its figure counts.
 
 use std::path::Path;
-use std::process::Command;
 
 use chronik_testkit::stats::median;
 use serde::Deserialize;
@@ -18,13 +17,12 @@ use crate::page_cache::PageCache;
 use crate::parts::interleaved;
 use crate::process::Cpu;
 use crate::setup::{block_on, progress};
-use crate::{Failure, Outcome, Setup, Size, tools};
+use crate::{Failure, Outcome, Setup, Size, kafka, tools};
 
 /// Of Kafka's CPU.
 const SHARE_MAX: f64 = 0.33;
 /// Of Kafka's throughput.
 const SPEED_MIN: f64 = 2.0;
-const RECORD_BYTES: &str = "1024";
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     block_on(cost(setup, size))
@@ -133,21 +131,9 @@ impl Producer<'_> {
             }
             Self::Java(runner) => runner,
         };
-        let said = tools::run(
-            Command::new(runner)
-                .args(["kafka", "run", "org.apache.kafka.tools.ProducerPerformance"])
-                .args(["--bootstrap-server", at, "--topic", topic])
-                .args(["--num-records", &count, "--record-size", RECORD_BYTES])
-                .args(["--throughput", "-1"]),
-        )?;
-        let total = said.lines().rev().find_map(|line| {
-            let rest = line.strip_prefix(&format!("{count} records sent, "))?;
-            rest.split(' ').next()?.parse::<f64>().ok()
-        });
-        let rate = total.ok_or_else(|| Failure::new(format!("no total in: {said}")))?;
         Ok(Said {
             bytes: f64::from(records) * 1024.0,
-            mb_per_s: rate * 1024.0 / 1e6,
+            mb_per_s: kafka::perf_test(runner, at, topic, records.into())?,
         })
     }
 
@@ -157,15 +143,7 @@ impl Producer<'_> {
             let words = [&["consume", "--records", &count][..], &place].concat();
             return client.run::<Said>(&words).map(drop);
         }
-        let words = ["-C", "-b", at, "-t", topic, "-e", "-q", "-f", "%S\n"];
-        let sizes = tools::run(Command::new("kcat").args(words))?;
-        let found = sizes.lines().filter(|size| *size == RECORD_BYTES).count();
-        match u32::try_from(found) == Ok(records) {
-            true => Ok(()),
-            false => Err(Failure::new(format!(
-                "{topic} holds {found} of {records} records"
-            ))),
-        }
+        kafka::read_back_perf_test(at, topic, records.into())
     }
 }
 

@@ -78,11 +78,12 @@ pub(super) fn on_client_core(program: &Path) -> Command {
 }
 
 impl Broker {
-    /// The node with its defaults, but for `CHRONIK_SET`, on an empty directory below `dir`.
+    /// The node with its defaults, but for `CHRONIK_SET` and `more`, on an empty directory below `dir`.
     pub(super) fn chronik(
         setup: &Setup,
         dir: &Path,
         tls: Option<&TlsFiles>,
+        more: &[(&str, &str)],
     ) -> Result<Self, String> {
         let (system, data_dir) = (System::Chronik, dir.join("chronik"));
         let mut launcher = pinned(
@@ -90,7 +91,8 @@ impl Broker {
             system,
             &setup.work,
         );
-        for (setting, value) in CHRONIK_SET {
+        let settings = [&CHRONIK_SET, more].concat();
+        for (setting, value) in &settings {
             launcher.setting(setting, value);
         }
         let ports = Reserved::consecutive(3)?;
@@ -106,8 +108,9 @@ impl Broker {
         Ok(Self {
             system,
             node,
-            flags: CHRONIK_SET
+            flags: (settings.iter())
                 .map(|(name, value)| format!("{name}={value}"))
+                .collect::<Vec<_>>()
                 .join(" "),
             data_dir,
             ports,

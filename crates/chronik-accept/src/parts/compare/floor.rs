@@ -14,14 +14,17 @@ pub(super) enum Way {
     /// As they grow: the limit of a sustained load.
     Before,
     /// After the run: the limit of a burst.
-    Lazy,
+    Burst,
+    /// Before each acknowledgement, without a journal: the limit where the disk's throughput is capped.
+    Segments,
 }
 
 impl Way {
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Before => "before",
-            Self::Lazy => "lazy",
+            Self::Burst => "burst",
+            Self::Segments => "segments",
         }
     }
 }
@@ -33,12 +36,16 @@ pub(super) struct Floor {
 }
 
 impl Floor {
-    pub(super) fn start(program: &Path, dir: &Path, way: Way) -> Result<Self, String> {
+    /// For a run with this much payload.
+    pub(super) fn start(program: &Path, dir: &Path, way: Way, bytes: u64) -> Result<Self, String> {
         let mut command = supervised("taskset");
         command.args(["-c", BROKER_CORE]).arg(program);
         command
             .args(["floor", "--way", way.name(), "--dir"])
             .arg(dir);
+        if way == Way::Burst {
+            command.args(["--journal-bytes", &(bytes / 4 * 5).to_string()]);
+        }
         let child = command.stdout(Stdio::piped()).spawn();
         let mut floor = Self {
             child: child.map_err(|e| format!("cannot start the floor: {e}"))?,

@@ -14,24 +14,24 @@ use crate::Outcome;
 const GROWTH_MAX: f64 = 2.0;
 
 /// One figure of both systems, pair by pair.
-struct Pairs {
+pub(super) struct Pairs {
     chronik: Vec<f64>,
     kafka: Vec<f64>,
 }
 
 impl Pairs {
-    fn of(runs: &Runs, workload: &str, figure: &str) -> Self {
+    pub(super) fn of(runs: &Runs, workload: &str, figure: &str) -> Self {
         Self {
             chronik: runs.column(workload, "chronik", figure),
             kafka: runs.column(workload, "kafka", figure),
         }
     }
 
-    fn ratios(&self) -> Vec<f64> {
+    pub(super) fn ratios(&self) -> Vec<f64> {
         ratios(&self.chronik, &self.kafka)
     }
 
-    fn text(&self, decimals: usize) -> String {
+    pub(super) fn text(&self, decimals: usize) -> String {
         let (ours, kafka) = (middle(&self.chronik), middle(&self.kafka));
         let ratio = spread(&self.ratios(), 2);
         format!("{ours:.decimals$}; Kafka {kafka:.decimals$}; ratio {ratio}")
@@ -182,7 +182,7 @@ pub(super) fn ratios(ours: &[f64], theirs: &[f64]) -> Vec<f64> {
 }
 
 /// The median; not a number if nothing was measured, so that no target is met.
-fn middle(values: &[f64]) -> f64 {
+pub(super) fn middle(values: &[f64]) -> f64 {
     match values {
         [] => f64::NAN,
         _ => median(&mut values.to_vec()),
@@ -201,7 +201,7 @@ mod tests {
                 kafka: vec![80.0],
             };
             let floor = FloorFigures {
-                way: Way::Lazy,
+                way: Way::Burst,
                 rates: vec![100.0],
                 costs: vec![1.0],
             };

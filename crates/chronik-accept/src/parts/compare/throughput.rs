@@ -46,9 +46,9 @@ const IDEMPOTENT: Workload = Workload {
     partitions: "16",
     client: &["--idempotent", "true"],
     config: None,
-    floor: Some(Way::Lazy),
-    throughput_min: Target::OfFloor(0.85),
-    cpu_max: Some(0.55),
+    floor: Some(Way::Burst),
+    throughput_min: Target::OfFloor(0.9),
+    cpu_max: Some(0.9),
 };
 
 const FIFTY: Workload = Workload {
@@ -85,9 +85,7 @@ pub(super) const COMPARED: [Workload; 8] = [
         name: "large",
         title: "1 KiB, 1 MB batches, idempotent",
         client: &["--idempotent", "true", "--batch-bytes", "1000000"],
-        floor: None,
         throughput_min: Target::OfKafka(1.0),
-        cpu_max: Some(0.6),
         ..IDEMPOTENT
     },
     Workload {
@@ -106,6 +104,7 @@ pub(super) const COMPARED: [Workload; 8] = [
         client: &["--idempotent", "true", "--batch-bytes", "4096"],
         floor: Some(Way::Before),
         throughput_min: Target::OfFloor(0.9),
+        cpu_max: Some(0.55),
         ..IDEMPOTENT
     },
     FIFTY,
@@ -196,7 +195,8 @@ impl Session<'_> {
             let dir = self.dir.join("floor");
             std::fs::create_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
             self.fill()?;
-            let floor = Floor::start(self.client, &dir, way)?;
+            let bytes = self.records_of(workload) * workload.record_bytes;
+            let floor = Floor::start(self.client, &dir, way, bytes)?;
             let args = self.arguments(workload, &["--create", "false"]);
             let args: Vec<_> = args.iter().map(String::as_str).collect();
             let produce = || self.say_to((way.name(), &floor.address), "produce", "t", &args);

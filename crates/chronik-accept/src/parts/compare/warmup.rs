@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::broker::{Broker, System};
-use super::workload::{SIZE, Session, number};
+use super::workload::{SIZE, Session, measured, number};
 use crate::setup::progress;
 
 const ROUND_RECORDS: u64 = 1_000_000;
-/// Kafka is warm when the throughput of this many rounds in a row is within [`SPREAD_MAX`].
+/// Kafka is warm when both the throughput and the CPU time of this many rounds in a row are within [`SPREAD_MAX`].
 const AGREEING_ROUNDS: usize = 3;
 const SPREAD_MAX: f64 = 1.1;
 /// Longer than the pause after which a journal grows.
@@ -16,18 +16,20 @@ const QUIET: Duration = Duration::from_secs(2);
 impl Session<'_> {
     /// Returns whether the broker is warm: Kafka's JVM has compiled its code, or Chronik's journal has grown.
     pub(super) fn warm(&self, broker: &Broker) -> Result<bool, String> {
-        let mut rates = Vec::new();
+        let (mut rates, mut costs) = (Vec::new(), Vec::new());
         for round in 0..self.plan.warmup_rounds_max {
             let topic = format!("warm-up-{round}");
-            let rate = number(&self.produce(broker, &topic, ROUND_RECORDS)?, "mb_per_s")?;
-            progress(format!("warming {}: {rate:.0} MB/s", broker.system.name()));
+            let (used, said) = measured(broker, || self.produce(broker, &topic, ROUND_RECORDS))?;
+            let (name, rate, cpu) = (broker.system.name(), number(&said, "mb_per_s")?, used.cpu);
+            progress(format!("warming {name}: {rate:.0} MB/s, {cpu:.2} CPU-s"));
+            costs.push(cpu);
             self.consume(broker, &topic, ROUND_RECORDS)?;
             self.delete(broker, &topic, ROUND_RECORDS * SIZE)?;
             rates.push(rate);
             if broker.system == System::Chronik {
                 return until_journal_has_grown(broker).map(|()| true);
             }
-            if have_settled(&rates) {
+            if have_settled(&rates) && have_settled(&costs) {
                 return Ok(true);
             }
         }
