@@ -203,6 +203,13 @@ pub trait File: Debug + Send + Sync + 'static {
     fn sync(&self) -> IoFuture<()>;
     /// [`File::write_at`] and then [`File::sync`], both off the caller's thread.
     fn commit(&self, bufs: Vec<Bytes>, offset: u64) -> IoFuture<()>;
+    /// [`File::commit`] past the page cache, for bytes that nobody reads soon. A plain commit where the filesystem
+    /// cannot do that, or unless `offset` and the length are multiples of 4,096.
+    fn commit_uncached(&self, bufs: Vec<Bytes>, offset: u64) -> IoFuture<()> {
+        self.commit(bufs, offset)
+    }
+    /// Takes the file's synced pages out of the page cache, without waiting. A hint.
+    fn drop_cached(&self) {}
 }
 
 /// Reads exactly `len` bytes at `offset`, or fewer at the end of the file.

@@ -5,7 +5,7 @@
 //! all of it is taken. Files are made 0640 and directories 0750; a stricter umask narrows that.
 //! Many files are made durable by one `syncfs`, which also writes what nobody asked for: it pays
 //! only where the alternative is hundreds of flushes of the device.
-//! Absent: no io_uring, no appends with O_DIRECT.
+//! Absent: no io_uring.
 //! macOS is best effort: `F_FULLFSYNC` stands for `fdatasync`,
 //! nothing starts writeback early, and residency is never known.
 
@@ -25,6 +25,8 @@ use rustix::io::{Errno, retry_on_intr};
 use super::pool::{Pool, Urgency};
 use super::{DirEntry, DirLock, Disk, File, IoFuture, OpenMode, Space};
 
+#[cfg(target_os = "linux")]
+mod direct;
 #[cfg(target_os = "linux")]
 mod page_cache;
 mod relocate;
@@ -47,6 +49,8 @@ const ZEROS_LEN: usize = 1 << 20;
 #[derive(Debug, Default)]
 pub struct RealDisk {
     pool: Arc<Pool>,
+    #[cfg(target_os = "linux")]
+    direct_buffer: Arc<direct::Buffer>,
 }
 
 impl RealDisk {
@@ -81,6 +85,10 @@ impl Disk for RealDisk {
         Ok(Arc::new(RealFile {
             fd: Arc::new(file.into()),
             pool: Arc::clone(&self.pool),
+            #[cfg(target_os = "linux")]
+            direct_buffer: Arc::clone(&self.direct_buffer),
+            #[cfg(target_os = "linux")]
+            direct: std::sync::OnceLock::new(),
         }))
     }
 
@@ -183,6 +191,11 @@ impl Disk for RealDisk {
 struct RealFile {
     fd: Arc<OwnedFd>,
     pool: Arc<Pool>,
+    #[cfg(target_os = "linux")]
+    direct_buffer: Arc<direct::Buffer>,
+    /// Few files need it.
+    #[cfg(target_os = "linux")]
+    direct: std::sync::OnceLock<Arc<direct::Direct>>,
 }
 
 impl File for RealFile {
@@ -311,6 +324,27 @@ impl File for RealFile {
             write_all(&fd, &bufs, offset)?;
             sync_data(&fd)
         })
+    }
+
+    #[cfg(target_os = "linux")]
+    fn commit_uncached(&self, bufs: Vec<Bytes>, offset: u64) -> IoFuture<()> {
+        let (fd, buffer) = (Arc::clone(&self.fd), Arc::clone(&self.direct_buffer));
+        let direct = Arc::clone(self.direct.get_or_init(Arc::default));
+        self.pool.run(Urgency::Commit, move || {
+            if !direct.write(&fd, &buffer, &bufs, offset)? {
+                write_all(&fd, &bufs, offset)?;
+            }
+            sync_data(&fd)
+        })
+    }
+
+    #[cfg(target_os = "linux")]
+    fn drop_cached(&self) {
+        let fd = Arc::clone(&self.fd);
+        self.pool.hint(move || {
+            // A hint that is not taken costs only memory.
+            let _ = rustix::fs::fadvise(&fd, 0, None, rustix::fs::Advice::DontNeed);
+        });
     }
 }
 

@@ -86,6 +86,7 @@ suite![
     reading_stops_at_the_end_of_the_file,
     a_resident_read_tells_the_same_as_a_read,
     a_commit_is_a_write_and_a_sync,
+    an_uncached_commit_replaces_cached_bytes_at_any_size_and_place,
     a_dropped_commit_still_writes,
     two_handles_see_one_file,
     a_handle_that_only_reads_cannot_write,
@@ -204,6 +205,26 @@ async fn a_commit_is_a_write_and_a_sync(on: On) {
     file.write_back(0, 4096).await.unwrap();
     file.sync().await.unwrap();
     on.disk.sync_dir(&on.dir).await.unwrap();
+}
+
+async fn an_uncached_commit_replaces_cached_bytes_at_any_size_and_place(on: On) {
+    const FILE_BYTES: usize = 10 << 20;
+    let (file, mut expected) = (on.create("f"), vec![0xff; FILE_BYTES]);
+    file.write_at(&[expected.clone().into()], 0).unwrap();
+    for (at, len) in [
+        (4096, 4096),
+        (8192, 9 << 20),
+        (0, 8192),
+        (5, 4096),
+        (4096, 7),
+    ] {
+        let bytes: Bytes = (0..len).map(|n| ((n + at) % 251) as u8).collect();
+        let bufs = vec![bytes.slice(..3), Bytes::new(), bytes.slice(3..)];
+        file.commit_uncached(bufs, at as u64).await.unwrap();
+        expected[at..at + len].copy_from_slice(&bytes);
+        let found = read_up_to(&*file, 0, FILE_BYTES + 1).unwrap();
+        assert!(found == expected, "{len} bytes at {at}");
+    }
 }
 
 async fn a_dropped_commit_still_writes(on: On) {

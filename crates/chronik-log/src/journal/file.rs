@@ -1,5 +1,5 @@
 //! Journal files. Each is written with zeros once and then used again and again under new
-//! sequences; its name is only a slot.
+//! sequences; its name is only a slot. Only recovery reads them, so they are kept out of the page cache.
 //!
 //! ```text
 //!  0 magic "CHRJ" | 4 format version u32 = 1 | 8 file sequence u64 | 16 first live sequence u64
@@ -182,7 +182,7 @@ impl JournalFile {
     pub(crate) async fn erase_header(&self) -> Result<(), FileError> {
         let zeros = Bytes::from_static(&[0; FRAMES_AT as usize]);
         self.file
-            .commit(vec![zeros], 0)
+            .commit_uncached(vec![zeros], 0)
             .await
             .map_err(|e| FileError::new("write and sync", &self.path, e))
     }

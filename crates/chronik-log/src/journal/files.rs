@@ -84,6 +84,9 @@ impl Files {
 
     /// Takes over the files that recovery leaves.
     pub(crate) fn start(&self, current: (u64, JournalFile), free: Vec<JournalFile>) {
+        for file in free.iter().chain([&current.1]) {
+            file.file.drop_cached();
+        }
         let mut inner = self.inner.lock();
         let slots = free.iter().map(|file| file.slot);
         inner.last_slot = slots.fold(current.1.slot, u32::max);
@@ -320,6 +323,7 @@ impl Files {
         let range = at..made.bytes.min(at + FILL_STEP_BYTES);
         chronik_io::task::blocking(move || file.fill(&*disk, range)).await?;
         let synced = made.file.sync().await;
+        made.file.drop_cached();
         synced.map_err(|e| FileError::new("sync", &made.path, e))
     }
 
@@ -374,7 +378,6 @@ impl Inner {
     }
 
     fn add_free(&mut self, file: JournalFile) {
-        // The writer takes the last, so a steady load keeps reusing the same few files.
         let at = self.free.partition_point(|free| free.bytes <= file.bytes);
         self.free.insert(at, file);
     }

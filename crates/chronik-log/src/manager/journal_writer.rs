@@ -514,7 +514,7 @@ impl Writer {
             .waits
             .begin(WaitCause::JournalWrite, started);
         file.file
-            .commit(frames.out, self.position.at - before)
+            .commit_uncached(frames.out, self.position.at - before)
             .await
             .map_err(|e| FileError::new("write and sync", &file.path, e))?;
         self.position.at += bytes;

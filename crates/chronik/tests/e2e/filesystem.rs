@@ -61,13 +61,22 @@ impl Filesystem {
 
     /// A tmpfs; none where this user may not mount.
     pub(crate) fn tmpfs(test: &str, bytes: u64) -> Option<Self> {
+        Self::in_memory(test, "tmpfs", &format!("size={bytes}"))
+    }
+
+    /// A ramfs, which refuses `O_DIRECT`; none where this user may not mount.
+    pub(crate) fn ramfs(test: &str) -> Option<Self> {
+        Self::in_memory(test, "ramfs", "defaults")
+    }
+
+    fn in_memory(test: &str, kind: &str, options: &str) -> Option<Self> {
         if !is_root(test, "mount a filesystem") {
             return None;
         }
         let filesystem = Self { dir: data_dir() };
         std::fs::create_dir(filesystem.path()).unwrap();
         run(Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &format!("size={bytes}"), "none"])
+            .args(["-t", kind, "-o", options, "none"])
             .arg(filesystem.path()));
         Some(filesystem)
     }

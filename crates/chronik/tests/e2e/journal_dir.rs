@@ -1,13 +1,16 @@
-//! The journal on a device of its own.
+//! The journal on a device of its own, and outside the page cache.
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use chronik_client::Connection;
+use chronik_io::fs::{Disk, OpenMode, RealDisk};
 use chronik_protocol::Codec;
 use chronik_testkit::Launcher;
 
+use crate::filesystem::{Filesystem, MIB};
 use crate::node::{BINARY, Node, data_dir};
-use crate::wire::{batch, create_topic, produce};
+use crate::wire::{batch, create_topic, produce, read_all};
 
 fn spawn(data: &Path, journal: Option<&Path>) -> Node {
     let mut launcher = Launcher::new(BINARY, data);
@@ -48,4 +51,58 @@ async fn the_journal_moves_with_its_setting_and_keeps_what_only_it_holds() {
     let node = spawn(data.path(), Some(&mount_point));
     node.wait_for_line("is its volume mounted?");
     assert_ne!(node.ended(), Some(0));
+}
+
+/// Writes 6 MB through the journal and kills the node; then checks what the next one has recovered.
+async fn write_and_recover(data: &Path, while_running: impl Fn()) {
+    const COUNT: i64 = 100;
+    let value = |number: i64| vec![number as u8; 60_000];
+    let node = Node::start(data);
+    let connection = Connection::connect(&node.kafka).await.unwrap();
+    create_topic(&connection, "t", &[]).await;
+    for number in 0..COUNT {
+        let written = produce(&connection, "t", batch(Codec::None, &value(number))).await;
+        assert_eq!(written, Some((0, number)));
+    }
+    while_running();
+    node.kill();
+    let node = Node::start(data);
+    let connection = Connection::connect(&node.kafka).await.unwrap();
+    let expected: Vec<_> = (0..COUNT).map(|number| (number, value(number))).collect();
+    assert!(read_all(&connection, "t").await == expected);
+    while_running();
+}
+
+#[tokio::test]
+async fn the_journal_takes_no_page_cache_under_load_or_after_a_recovery() {
+    let Some(disk) = Filesystem::ext4("the journal's pages", 512 * MIB) else {
+        return;
+    };
+    let cached_pages = || {
+        let files = std::fs::read_dir(disk.data().join("journal")).unwrap();
+        // A file may be replaced meanwhile.
+        let files =
+            files.filter_map(|it| RealDisk::new().open(&it.ok()?.path(), OpenMode::Read).ok());
+        let counts = files.map(|file| {
+            let pages = (0..file.len().unwrap()).step_by(4096);
+            pages.filter(|at| file.is_resident(*at, 1)).count()
+        });
+        counts.sum::<usize>()
+    };
+    write_and_recover(&disk.data(), || {
+        // A new file is in the cache while it is filled.
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while let count @ 1.. = cached_pages() {
+            assert!(Instant::now() < deadline, "{count} pages stay cached");
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_journal_works_on_a_filesystem_without_direct_writes() {
+    if let Some(disk) = Filesystem::ramfs("a journal without O_DIRECT") {
+        write_and_recover(&disk.data(), || {}).await;
+    }
 }
