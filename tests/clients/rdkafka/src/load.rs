@@ -124,9 +124,19 @@ impl Share<'_> {
         }
         // `flush` polls for 100 ms at a time, which would count as the broker's time.
         while producer.in_flight_count() > 0 {
-            producer.poll(Duration::from_millis(3));
+            serve_deliveries(producer);
         }
         producer.context().all(sent)
+    }
+}
+
+/// Sleeps if there are none. `poll` with a timeout spins through its last millisecond, so that twenty producers
+/// would take two cores.
+fn serve_deliveries(producer: &BaseProducer<Deliveries>) {
+    let before = producer.in_flight_count();
+    producer.poll(Duration::ZERO);
+    if producer.in_flight_count() >= before {
+        std::thread::sleep(Duration::from_millis(3));
     }
 }
 
@@ -146,7 +156,7 @@ pub(crate) fn send(
         match producer.send(record) {
             Ok(()) => return Ok(()),
             Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), _)) => {
-                producer.poll(Duration::from_millis(10));
+                serve_deliveries(producer);
             }
             Err((error, _)) => return Err(text(error)),
         }
