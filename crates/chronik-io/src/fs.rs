@@ -94,6 +94,10 @@ pub trait Disk: Debug + Send + Sync + 'static {
             Ok(())
         })
     }
+    /// [`Disk::sync_files`] while clients wait: never queued behind background work.
+    fn commit_files(&self, files: Vec<Arc<dyn File>>) -> IoFuture<()> {
+        self.sync_files(files)
+    }
     /// [`Disk::sync_dir`] of every directory; those that are not there are returned.
     fn sync_dirs(&self, dirs: Vec<PathBuf>) -> IoFuture<Vec<PathBuf>> {
         let waits: Vec<_> = dirs.iter().map(|dir| self.sync_dir(dir)).collect();

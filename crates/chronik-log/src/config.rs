@@ -79,7 +79,8 @@ pub struct LogManagerOptions {
     pub journal_files_max: usize,
     /// The most payload bytes of one journal frame (a record larger than this has its own frame).
     pub journal_frame_bytes_max: usize,
-    /// Bytes of one log in one commit from which they bypass the journal; `None` journals everything.
+    /// Bytes of one log in one commit from which they bypass the journal; `None` journals everything. On a
+    /// saturated device a sixteenth of it can be enough.
     pub bypass_bytes: Option<u64>,
     /// The most bytes that the journal may take to absorb bursts; `None` absorbs none.
     pub burst_bytes: Option<u64>,

@@ -5,6 +5,7 @@
 //!
 //! - `recovery`: from a stopped directory to logs and a fresh journal file.
 //! - `journal_writer`: group commits. - `bypass`: large appends, which are synced in their segments.
+//! - `chooser`: from which size they are. - `gather`: when a small commit waits for more appends.
 //! - `housekeeper`: checkpoints, journal files. - `flush`: a sync of one log on request.
 //! - `burst_policy`: when writeback is deferred. - `bursts`: its task.
 //! - `cleaner`: compaction of the dirtiest log, and of the next.
@@ -19,6 +20,7 @@ mod bursts;
 mod bypass;
 mod callbacks;
 mod checkpoint_files;
+mod chooser;
 mod cleaner;
 mod expiry;
 mod flush;

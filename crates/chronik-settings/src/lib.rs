@@ -834,7 +834,7 @@ const GENERAL: &[Setting] = &[
         "chronik.journal.bypass.bytes",
         "524288",
         Kind::Int(0, i64::MAX),
-        "Bytes for one partition in one group commit from which they are synced in their segment instead of being written to the journal too; 0 journals everything.",
+        "Bytes for one partition in one group commit from which they are synced in their segment instead of being written to the journal too. On a saturated disk the node lowers this to a sixteenth while it measures that to be faster. 0 journals everything.",
     ),
     plain(
         "chronik.remote.url",

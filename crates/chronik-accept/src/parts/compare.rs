@@ -213,7 +213,9 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
     // Declared before the brokers, so that it is unmounted after they have ended.
     let volume = (part == CAPPED).then(|| CappedVolume::mount(folder.path()));
     let volume = volume.transpose()?;
-    let dir = volume.as_ref().map_or_else(|| folder.path(), CappedVolume::path);
+    let dir = volume
+        .as_ref()
+        .map_or_else(|| folder.path(), CappedVolume::path);
     plan.cache_stays = !plan.fill || PageCache::new(dir).stays_full()?;
     let tls = (part == TLS).then(|| TlsFiles::create(setup.chronik(), dir, plan.records));
     let tls = tls.transpose()?;

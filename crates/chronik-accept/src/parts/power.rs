@@ -21,8 +21,8 @@ const SMALL: [(&str, &str); 2] = [
 ];
 
 /// The rounds take turns: any load is a burst, for which no segment is synced; all appends are synced in their
-/// segments, as only large ones are otherwise; neither.
-const FORCED: [&[(&str, &str)]; 3] = [
+/// segments, as only large ones are otherwise; few bytes count as large, so the ways alternate; none of these.
+const FORCED: [&[(&str, &str)]; 4] = [
     &[],
     &[
         ("CHRONIK_JOURNAL_BURST_BYTES", "67108864"),
@@ -30,6 +30,7 @@ const FORCED: [&[(&str, &str)]; 3] = [
         ("CHRONIK_CHECKPOINT_MAX_BYTES", "131072"),
     ],
     &[("CHRONIK_JOURNAL_BYPASS_BYTES", "1")],
+    &[("CHRONIK_JOURNAL_BYPASS_BYTES", "4096")],
 ];
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
@@ -38,7 +39,7 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         outcome.skip(setup, "power", &reason)?;
         return Ok(outcome);
     }
-    let rounds = size.pick(20, 3);
+    let rounds = size.pick(20, 4);
     let keep = setup.work.join("power-history.jsonl");
     let judgement = block_on(cut(setup, rounds, "quorum-fsync", &keep))?;
     outcome.judge(

@@ -16,9 +16,9 @@ use tokio::sync::oneshot;
 use super::IoFuture;
 
 /// Threads at most; each starts when a job finds no idle one.
-const THREADS_MAX: usize = 5;
-/// Threads that background work never takes: one each for the journal, the Raft log and the disk probe.
-const COMMIT_THREADS: usize = 3;
+const THREADS_MAX: usize = 6;
+/// Threads that background work never takes: one each for the journal, segments, the Raft log and the disk probe.
+const COMMIT_THREADS: usize = 4;
 /// Background jobs waiting beyond which hints are dropped.
 const HINTS_MAX: usize = 64;
 

@@ -39,6 +39,9 @@ const DIRECTORY_MODE: u32 = 0o750;
 /// 8,000 files of 8 KiB, 0.7 s against 1.9 s, and a tenth of the CPU.
 #[cfg(target_os = "linux")]
 const MANY: usize = 256;
+/// The most threads that sync fewer files than that.
+#[cfg(target_os = "linux")]
+const SYNC_THREADS_MAX: usize = 8;
 /// What the kernel takes in one vectored call (`IOV_MAX` on Linux and macOS).
 #[cfg(target_os = "linux")]
 const BUFFERS_MAX: usize = 1024;
@@ -151,6 +154,12 @@ impl Disk for RealDisk {
     fn sync_files(&self, files: Vec<Arc<dyn File>>) -> IoFuture<()> {
         self.pool
             .run(Urgency::Background, move || sync_descriptors(&files))
+    }
+
+    #[cfg(target_os = "linux")]
+    fn commit_files(&self, files: Vec<Arc<dyn File>>) -> IoFuture<()> {
+        self.pool
+            .run(Urgency::Commit, move || sync_descriptors(&files))
     }
 
     #[cfg(target_os = "linux")]
@@ -504,22 +513,31 @@ fn sync_directory(fd: &OwnedFd) -> io::Result<()> {
 #[cfg(target_os = "linux")]
 fn sync_descriptors(files: &[Arc<dyn File>]) -> io::Result<()> {
     let no_descriptor = || io::Error::other("the file belongs to a different disk");
-    let fds = || {
-        files
-            .iter()
-            .map(|file| file.descriptor().ok_or_else(no_descriptor))
-    };
-    if files.len() < MANY {
-        return fds().try_for_each(|fd| sync_data(fd?));
-    }
-    let first = fds().next().ok_or_else(no_descriptor)??;
-    if !sync_filesystem(first)? {
-        return fds().try_for_each(|fd| sync_data(fd?));
+    let fds = files
+        .iter()
+        .map(|file| file.descriptor().ok_or_else(no_descriptor));
+    let fds = fds.collect::<io::Result<Vec<_>>>()?;
+    if fds.len() < MANY || !sync_filesystem(fds[0])? {
+        return sync_together(&fds);
     }
     // Its result says nothing of single files (and before Linux 5.8 nothing at all).
-    fds().try_for_each(|fd| check_written_back(fd?))?;
+    fds.iter().try_for_each(|fd| check_written_back(*fd))?;
     // XFS may leave the device's cache alone when its log has nothing new; this one does not.
-    sync_data(first)
+    sync_data(fds[0])
+}
+
+/// One after the other, each `fdatasync` would need a commit of the filesystem's journal. So all data is on the device
+/// before the first, and they run side by side, which also shares the commit for what is appended meanwhile.
+#[cfg(target_os = "linux")]
+fn sync_together(fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+    if let [fd] = fds {
+        return sync_data(fd);
+    }
+    let start = |fd: &BorrowedFd<'_>| sync_range(*fd, (0, 0), libc::SYNC_FILE_RANGE_WRITE);
+    fds.iter().try_for_each(start)?;
+    fds.iter().try_for_each(|fd| check_written_back(*fd))?;
+    let threads = fds.len().div_ceil(2).min(SYNC_THREADS_MAX);
+    crate::task::map_in_parallel(fds, threads, |fd| sync_data(fd)).map(drop)
 }
 
 /// The first call may tell of what another program failed to write; the second tells of this time.

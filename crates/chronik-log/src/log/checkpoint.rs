@@ -43,6 +43,7 @@ pub(crate) enum Scope {
 #[derive(Debug)]
 pub(crate) struct CheckpointWork {
     pub(crate) log: Arc<PartitionLog>,
+    scope: Scope,
     files: Vec<(PathBuf, Arc<dyn File>, u64)>,
     /// The partition's directory, if names in it changed.
     dir: Option<PathBuf>,
@@ -60,15 +61,6 @@ pub(crate) struct CheckpointWork {
     pub(crate) is_partial: bool,
 }
 
-impl CheckpointWork {
-    /// Starts writeback of everything without waiting.
-    pub(crate) fn start_writeback(&self) {
-        for (_, file, bytes) in &self.files {
-            file.start_writeback(0, *bytes);
-        }
-    }
-}
-
 /// Syncs what was taken, the files of all logs together. A failure ends the process, unless it is
 /// that a log was deleted meanwhile and its directory has another name now.
 pub(crate) async fn sync(shared: &Shared, works: &mut [CheckpointWork]) {
@@ -83,7 +75,11 @@ pub(crate) async fn sync(shared: &Shared, works: &mut [CheckpointWork]) {
     let files: Vec<_> = synced.map(|(_, file, _)| Arc::clone(file)).collect();
     let syncs = &shared.stats.checkpoint_syncs;
     syncs.fetch_add(files.len() as u64, Ordering::Relaxed);
-    if let Err(e) = disk.sync_files(files).await {
+    let synced = match works.iter().any(|work| work.scope == Scope::Commit) {
+        true => disk.commit_files(files),
+        false => disk.sync_files(files),
+    };
+    if let Err(e) = synced.await {
         fatal(shared, FileError::new("sync files such as", first, e)).await;
     }
     for work in works {
@@ -304,6 +300,7 @@ impl PartitionLog {
         state.checkpoints.coming_point = point;
         Ok(CheckpointWork {
             log: Arc::clone(self),
+            scope,
             files,
             dir: take_names.then(|| self.dir.clone()),
             rename,

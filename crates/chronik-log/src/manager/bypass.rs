@@ -13,7 +13,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_io::WaitCause;
 use chronik_io::task::spawn_owner;
+use chronik_types::Instant;
+use tokio::sync::OwnedMutexGuard;
 
+use super::chooser::{Chooser, Waiting};
 use super::housekeeper::checkpoint_logs;
 use crate::journal::record::{LogId, Record};
 use crate::log::{Entry, PartitionLog, Scope, Shared};
@@ -32,6 +35,10 @@ pub(super) struct Bypass {
     logs: BTreeMap<LogId, Parked>,
     /// Set by the checkpoint under way when it ends.
     checkpoint: Option<Arc<AtomicBool>>,
+    /// When it began to wait for appends, until it is measured.
+    began: Option<Instant>,
+    /// While the next one waits for more appends, and until when.
+    waiting: Option<(Waiting, Instant)>,
 }
 
 impl Bypass {
@@ -55,9 +62,10 @@ impl Bypass {
         &mut self,
         shared: &Arc<Shared>,
         held: &mut VecDeque<Entry>,
+        chooser: &Chooser,
         is_known: impl Fn(&Arc<PartitionLog>) -> bool,
     ) {
-        let Some(bytes_min) = shared.options.bypass_bytes else {
+        let Some(bytes_min) = chooser.bypass_bytes() else {
             return;
         };
         let is_deferring = shared.bursts.is_deferring();
@@ -69,6 +77,14 @@ impl Bypass {
             return;
         }
         self.checkpoint = None;
+        if self.logs.is_empty() {
+            self.waiting = None;
+            return;
+        }
+        let alone = Arc::clone(&shared.housekeeper.checkpointing).try_lock_owned();
+        if self.delay(shared.env.clock.now(), chooser, alone.is_err()) {
+            return;
+        }
         self.logs.retain(|_, parked| {
             // Half the size keeps a log on this path, so that a steady load does not alternate.
             let stays = !is_deferring
@@ -79,9 +95,29 @@ impl Bypass {
             }
             stays
         });
-        if !self.logs.is_empty() && !self.start_checkpoint(shared) {
-            self.release_all(held);
+        // Another checkpoint may take long. The last space of the journal is for the one that frees a file.
+        match alone.ok().filter(|_| shared.journal.files.has_next()) {
+            Some(alone) if !self.logs.is_empty() => self.start_checkpoint(shared, alone),
+            Some(_) | None => self.release_all(held),
         }
+    }
+
+    /// Whether the checkpoint that could begin now is to wait.
+    fn delay(&mut self, now: Instant, chooser: &Chooser, is_blocked: bool) -> bool {
+        let bytes = self.logs.values().map(|log| bytes_of(&log.appends)).sum();
+        let before = self.waiting.map(|(waiting, _)| waiting);
+        let waiting = Waiting {
+            logs: self.logs.len() as u64,
+            bytes,
+            since: before.map_or(now, |it| it.since),
+            last: before
+                .filter(|it| it.bytes == bytes)
+                .map_or(now, |it| it.last),
+            is_blocked,
+        };
+        self.began = Some(waiting.since);
+        self.waiting = chooser.delay_sync(now, waiting).map(|due| (waiting, due));
+        self.waiting.is_some()
     }
 
     fn park_large(
@@ -115,13 +151,7 @@ impl Bypass {
         }
     }
 
-    /// False if another checkpoint runs, which may take long, or if the journal is short of space:
-    /// what is left of it is for the checkpoint that frees a file.
-    fn start_checkpoint(&mut self, shared: &Arc<Shared>) -> bool {
-        let alone = Arc::clone(&shared.housekeeper.checkpointing).try_lock_owned();
-        let Some(alone) = alone.ok().filter(|_| shared.journal.files.has_next()) else {
-            return false;
-        };
+    fn start_checkpoint(&mut self, shared: &Arc<Shared>, alone: OwnedMutexGuard<()>) {
         let mut logs = Vec::with_capacity(self.logs.len());
         for parked in self.logs.values_mut() {
             let last = &parked.appends[parked.appends.len() - 1];
@@ -139,7 +169,6 @@ impl Bypass {
             is_over.store(true, Ordering::Release);
             own.journal.queue.wake_writer();
         });
-        true
     }
 
     /// Takes the appends that a checkpoint has made durable.
@@ -151,6 +180,16 @@ impl Bypass {
             !appends.is_empty()
         });
         durable
+    }
+
+    /// When [`Self::plan`] is to be called at the latest.
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.waiting.map(|(_, due)| due)
+    }
+
+    /// When the last checkpoint began; once for each.
+    pub(super) fn take_began(&mut self) -> Option<Instant> {
+        self.began.take()
     }
 
     /// Hands all parked appends back to the journal.
@@ -171,4 +210,13 @@ pub(super) fn bytes_of<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> u64 
     sizes
         .map(|entry| entry.record.encoded_bytes_max() as u64)
         .sum()
+}
+
+/// The bytes of the logs that have at least `bytes_min` among the entries.
+pub(super) fn large_bytes(entries: &[Entry], bytes_min: u64) -> u64 {
+    let mut bytes: BTreeMap<LogId, u64> = BTreeMap::new();
+    for entry in entries {
+        *bytes.entry(entry.log.id()).or_default() += bytes_of([entry]);
+    }
+    bytes.into_values().filter(|sum| *sum >= bytes_min).sum()
 }

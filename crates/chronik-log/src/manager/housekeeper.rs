@@ -194,7 +194,6 @@ async fn checkpoint_some(
                     let dir = shared.layout.partition(log.dir_name());
                     put_off = Some((log.dir_name(), FileError::new("write to", &dir, full)));
                 }
-                work.start_writeback();
                 works.push(work);
             }
             Ok(None) => {}

@@ -12,7 +12,7 @@
 //! The last part of the last free file is kept for checkpoint records, because only they can
 //! free another one. An append that fits no file is not journaled: it is durable once a checkpoint
 //! covers it, so a batch of any size needs no space but its own. Large appends take that path on
-//! purpose (`bypass`). A small window may first wait for more appends (`gather`).
+//! purpose (`bypass`), from a size that `chooser` sets. A small window may first wait for more appends (`gather`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,10 +20,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chronik_io::{ExitCode, WaitCause};
-use chronik_types::{Offset, TopicName};
+use chronik_types::{Instant, Offset, TopicName};
 
-use super::bypass::{Bypass, bytes_of};
+use super::bypass::{Bypass, bytes_of, large_bytes};
 use super::callbacks::Callbacks;
+use super::chooser::{Chooser, Commit, Way};
 use super::gather::{ENOUGH_BYTES, Gather};
 use crate::error::FileError;
 use crate::journal::file::{FRAMES_AT, FileHeader};
@@ -59,6 +60,7 @@ pub(super) struct Writer {
     taken: u64,
     bypass: Bypass,
     gather: Gather,
+    chooser: Chooser,
     /// Bytes of the state records of `logs`.
     catalog_bytes: usize,
 }
@@ -83,6 +85,7 @@ impl Writer {
         let catalog_bytes = logs.values().map(|log| state_bytes(log)).sum();
         shared.journal.files.set_catalog_bytes(catalog_bytes);
         Self {
+            chooser: Chooser::new(shared.options.bypass_bytes),
             shared,
             callbacks,
             taken: 0,
@@ -109,7 +112,12 @@ impl Writer {
     async fn serve(&mut self) -> Result<(), FileError> {
         loop {
             let idle = self.cover_owed.then_some(self.shared.options.idle_cover);
-            match self.shared.journal.queue.next(idle).await {
+            let due = self
+                .bypass
+                .due()
+                .map(|due| due.since(self.shared.env.clock.now()));
+            match self.shared.journal.queue.next(due.or(idle)).await {
+                Next::Idle if due.is_some() => self.write_window(Vec::new()).await?,
                 Next::Window(entries) => self.write_window(entries).await?,
                 Next::Switch(asked) => {
                     if self.position.at * 4 > self.shared.options.checkpoint_bytes {
@@ -151,7 +159,9 @@ impl Writer {
         let (count, logs) = (entries.len(), &self.logs);
         self.bypass.route(entries, &mut self.held);
         self.bypass
-            .plan(&self.shared, &mut self.held, |log| is_known(logs, log));
+            .plan(&self.shared, &mut self.held, &self.chooser, |log| {
+                is_known(logs, log)
+            });
         let commits = !self.held.is_empty();
         self.write_held().await?;
         if commits {
@@ -324,12 +334,14 @@ impl Writer {
 
     /// Writes and syncs entries that fit, then lets their consequences happen.
     async fn commit(&mut self, mut entries: Vec<Entry>) -> Result<(), FileError> {
+        let began = self.shared.env.clock.now();
         let mut frames = Frames::new(&self.position, self.durable_frames, self.frame_max());
         for entry in &mut entries {
             entry.log.note_written(entry.operation, &mut entry.record);
             frames.add(entry.log.id(), entry.operation, &entry.record);
         }
         self.write(frames, 0).await?;
+        self.measure(Way::Journal, Some(began), &entries);
         self.complete(entries)?;
         let bypassed = self.bypass.take_durable();
         if bypassed.is_empty() {
@@ -337,7 +349,26 @@ impl Writer {
         }
         let counter = &self.shared.stats.bypassed_bytes;
         counter.fetch_add(bytes_of(&bypassed), Ordering::Relaxed);
+        let began = self.bypass.take_began();
+        self.measure(Way::Segments, began, &bypassed);
         self.complete(bypassed)
+    }
+
+    /// Tells the chooser of a commit that has just ended. In a burst the journal's rate is not one that lasts.
+    fn measure(&mut self, way: Way, began: Option<Instant>, entries: &[Entry]) {
+        if self.shared.bursts.is_deferring() {
+            return;
+        }
+        let (now, bytes) = (self.shared.env.clock.now(), bytes_of(entries));
+        let bytes_min = self.chooser.bytes_min().filter(|min| bytes >= *min);
+        let commit = Commit {
+            way,
+            began: began.unwrap_or(now),
+            bytes,
+            pending_bytes: self.shared.journal.queue.pending_bytes(),
+            large_bytes: bytes_min.map_or(0, |min| large_bytes(entries, min)),
+        };
+        self.chooser.on_committed(now, commit);
     }
 
     /// Applies entries that are durable, and takes them off the queue's count.

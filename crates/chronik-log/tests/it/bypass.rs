@@ -96,3 +96,33 @@ async fn a_truncation_during_the_sync_follows_the_appends_into_the_journal() {
     drop((manager, large));
     assert!(read_all(&*after_power_cut(&world).await) == written);
 }
+
+/// Each append is below the size for the bypass, but together they keep a slow disk busy.
+#[tokio::test(start_paused = true)]
+async fn a_saturated_disk_tries_the_segments_and_a_power_cut_at_any_change_loses_nothing() {
+    let sync = Duration::from_millis(30);
+    for rounds in (4..60).step_by(3) {
+        let world = SimWorld::new();
+        let (manager, [large, small]) = two_logs(&world).await;
+        let slow = Fault::SlowSync {
+            min: sync,
+            max: sync,
+        };
+        let slow = world.disk.inject("*", slow);
+        for _ in 0..rounds {
+            write(&large, 1, &LARGE[..12_000]);
+            write(&small, 1, &LARGE[..12_000]);
+            manager.flush().await;
+        }
+        let share = manager.stats().bypassed_bytes * 100 / (rounds * 24_000);
+        // Two syncs per commit are slower than one on this disk.
+        assert!(
+            rounds < 40 || (1..40).contains(&share),
+            "{share} % of {rounds} rounds"
+        );
+        let written = read_all(&large);
+        drop((manager, large, small));
+        world.disk.heal(slow);
+        assert!(read_all(&*after_power_cut(&world).await) == written);
+    }
+}

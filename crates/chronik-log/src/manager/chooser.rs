@@ -1,0 +1,450 @@
+//! Chooses how appends become durable: through the journal, or by a sync of their segments. No I/O.
+//!
+//! ```text
+//! journal ─ saturated by large commits ─► segments, on trial ─ a tenth faster ─► segments
+//!    ▲◄─ not faster: pause before the next trial ─┘                                 │
+//!    ▲◄─ no faster than the journal was, no longer saturated, or after ten minutes ─┘
+//! ```
+//!
+//! The journal needs one sync for all logs, but writes each byte twice. Which way is faster depends on the device's
+//! limits and on the clients' bytes in flight, so both are measured. The choice moves the size from which the appends
+//! of a log [bypass](super::bypass) the journal, and lets their sync wait for more of them. No promise depends on it.
+
+use std::time::Duration;
+
+use chronik_types::Instant;
+
+/// A measurement lasts this long and has this many commits, at least.
+const PERIOD: Duration = Duration::from_millis(250);
+const PERIOD_COMMITS_MIN: u64 = 3;
+/// What an earlier period still counts with each further one.
+const DECAY: f64 = 0.875;
+/// With `Way::Segments`, the size from which appends bypass the journal is divided by this. With the default, the last
+/// page and the filesystem's metadata then cost about half as much as a copy in the journal.
+const LOWERING: u64 = 16;
+/// The least rate after each period of a trial, as a multiple of the journal's.
+const TRIAL: [f64; 2] = [0.8, 1.1];
+/// The pause after each failed trial in a row.
+const PAUSES_S: [u64; 4] = [1, 4, 16, 64];
+/// After this long without saturation, the next load is another one. A period of this length is a pause or a stall.
+const FORGET: Duration = Duration::from_secs(3);
+/// The journal is measured again after this long, since other work may have slowed it.
+const STAY_MAX: Duration = Duration::from_secs(600);
+/// With `Way::Segments` a sync waits at most this long for more appends, and this long for the next one. Each sync
+/// costs several writes per file, of which a cloud volume allows a few thousand a second.
+const PATIENCE: Duration = Duration::from_millis(25);
+const QUIET: Duration = Duration::from_millis(6);
+/// It waits this long for another checkpoint. Yielding to the journal at once would prolong that one and cause the next.
+const PATIENCE_WITH_CHECKPOINT: Duration = Duration::from_secs(1);
+
+/// How appends become durable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Way {
+    Journal,
+    Segments,
+}
+
+/// A commit that has ended.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Commit {
+    pub(super) way: Way,
+    pub(super) began: Instant,
+    pub(super) bytes: u64,
+    /// Those of logs with at least [`Chooser::bytes_min`].
+    pub(super) large_bytes: u64,
+    /// The bytes that waited at its end, with its own.
+    pub(super) pending_bytes: u64,
+}
+
+/// The appends that wait for the next sync of segments.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Waiting {
+    pub(super) logs: u64,
+    pub(super) bytes: u64,
+    /// When the sync could have begun.
+    pub(super) since: Instant,
+    /// When the last of them came.
+    pub(super) last: Instant,
+    /// Whether another checkpoint runs.
+    pub(super) is_blocked: bool,
+}
+
+/// The bytes are those of both ways, and the rest is of the chosen one.
+#[derive(Clone, Copy, Debug, Default)]
+struct Period {
+    began: Option<Instant>,
+    bytes: u64,
+    large_bytes: u64,
+    commits: u64,
+    /// Pending bytes times the seconds that they waited.
+    waiting: f64,
+}
+
+/// A moving average of the bytes made durable per second.
+#[derive(Clone, Copy, Debug, Default)]
+struct Rate {
+    bytes: f64,
+    seconds: f64,
+}
+
+impl Rate {
+    fn add(&mut self, bytes: u64, time: Duration) {
+        self.bytes = self.bytes * DECAY + bytes as f64;
+        self.seconds = self.seconds * DECAY + time.as_secs_f64();
+    }
+
+    fn reaches(self, times: f64, other: Self) -> bool {
+        self.bytes * other.seconds >= times * other.bytes * self.seconds
+    }
+}
+
+/// A stay with `Way::Segments`.
+#[derive(Clone, Copy, Debug)]
+struct Stay {
+    since: Instant,
+    periods: usize,
+    rate: Rate,
+}
+
+/// What is known of a load that saturates the device.
+#[derive(Clone, Copy, Debug)]
+struct Load {
+    last_seen: Instant,
+    journal: Rate,
+    failed_trials: usize,
+    next_trial: Instant,
+    stay: Option<Stay>,
+}
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub(super) struct Chooser {
+    /// `chronik.journal.bypass.bytes`.
+    bypass_bytes: Option<u64>,
+    period: Period,
+    load: Option<Load>,
+}
+
+impl Chooser {
+    pub(super) fn new(bypass_bytes: Option<u64>) -> Self {
+        Self {
+            bypass_bytes,
+            period: Period::default(),
+            load: None,
+        }
+    }
+
+    fn way(&self) -> Way {
+        match self.load.and_then(|load| load.stay) {
+            Some(_) => Way::Segments,
+            None => Way::Journal,
+        }
+    }
+
+    /// The bytes of one log from which they bypass the journal now.
+    pub(super) fn bypass_bytes(&self) -> Option<u64> {
+        match self.way() {
+            Way::Journal => self.bypass_bytes,
+            Way::Segments => self.bytes_min(),
+        }
+    }
+
+    /// When to ask again if a sync of segments is not to begin now.
+    pub(super) fn delay_sync(&self, now: Instant, parked: Waiting) -> Option<Instant> {
+        let bytes = self.bypass_bytes.filter(|_| self.way() == Way::Segments)?;
+        let due = match parked.is_blocked {
+            true => (parked.since + PATIENCE_WITH_CHECKPOINT).min(now + QUIET),
+            false if parked.bytes >= parked.logs.saturating_mul(bytes / 2) => now,
+            false => (parked.since + PATIENCE).min(parked.last + QUIET),
+        };
+        (due > now).then_some(due)
+    }
+
+    /// The least that [`Self::bypass_bytes`] can be.
+    pub(super) fn bytes_min(&self) -> Option<u64> {
+        self.bypass_bytes.map(|bytes| bytes.div_ceil(LOWERING))
+    }
+
+    pub(super) fn on_committed(&mut self, now: Instant, commit: Commit) {
+        let is_chosen = commit.way == self.way();
+        let period = &mut self.period;
+        let Some(began) = period.began else {
+            // The first commit of segments also writes what the journal's commits have left in the page cache.
+            let is_overdue = self.load.is_some_and(|it| now >= it.last_seen + FORGET);
+            period.began = (is_chosen || is_overdue).then_some(now);
+            return;
+        };
+        period.bytes += commit.bytes;
+        period.large_bytes += commit.large_bytes;
+        if is_chosen {
+            period.commits += 1;
+            period.waiting +=
+                commit.pending_bytes as f64 * now.since(commit.began.max(began)).as_secs_f64();
+        }
+        let time = now.since(began);
+        let is_measured = period.commits >= PERIOD_COMMITS_MIN || time >= FORGET;
+        if time >= PERIOD && is_measured {
+            let (period, way) = (std::mem::take(period), self.way());
+            self.judge(now, period, time);
+            self.period.began = (way == self.way()).then_some(now);
+        }
+    }
+
+    /// The device is saturated if, on average, the bytes that wait are enough to bypass the journal in one log.
+    fn judge(&mut self, now: Instant, period: Period, time: Duration) {
+        let is_full = |bytes: u64| period.waiting >= bytes as f64 * time.as_secs_f64();
+        let is_saturated = time < FORGET
+            && self.bypass_bytes.is_some_and(is_full)
+            && period.large_bytes >= period.bytes / 2;
+        self.load
+            .take_if(|load| !is_saturated && now >= load.last_seen + FORGET);
+        if !is_saturated && self.way() == Way::Journal {
+            return;
+        }
+        let load = self.load.get_or_insert_with(|| Load {
+            last_seen: now,
+            journal: Rate::default(),
+            failed_trials: 0,
+            next_trial: now,
+            stay: None,
+        });
+        if is_saturated {
+            load.last_seen = now;
+        }
+        let Some(stay) = &mut load.stay else {
+            load.journal.add(period.bytes, time);
+            load.stay = (now >= load.next_trial).then_some(Stay {
+                since: now,
+                periods: 0,
+                rate: Rate::default(),
+            });
+            return;
+        };
+        stay.rate.add(period.bytes, time);
+        let trial = TRIAL.get(stay.periods).copied();
+        stay.periods += 1;
+        let pays = is_saturated && stay.rate.reaches(trial.unwrap_or(1.0), load.journal);
+        if pays && now < stay.since + STAY_MAX {
+            return;
+        }
+        if pays {
+            load.journal = Rate::default();
+        }
+        (load.stay, load.next_trial) = (None, now);
+        if trial.is_some() {
+            let pause = PAUSES_S[load.failed_trials.min(PAUSES_S.len() - 1)];
+            load.next_trial = now + Duration::from_secs(pause);
+            load.failed_trials += 1;
+        } else {
+            load.failed_trials = 0;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BYPASS: u64 = 512 << 10;
+    const COMMIT: Duration = Duration::from_millis(25);
+
+    /// What each way makes durable in MB/s, and what a commit finds.
+    #[derive(Clone, Copy)]
+    struct Device {
+        journal: u64,
+        segments: u64,
+        pending_bytes: u64,
+        has_large_logs: bool,
+    }
+
+    const CAPPED: Device = Device {
+        journal: 60,
+        segments: 115,
+        pending_bytes: 6 << 20,
+        has_large_logs: true,
+    };
+
+    struct Model(Chooser, Instant);
+
+    impl Model {
+        fn new() -> Self {
+            Self(Chooser::new(Some(BYPASS)), Instant::from_nanos(0))
+        }
+
+        fn commit(&mut self, device: Device, time: Duration) -> Way {
+            let (way, began) = (self.0.way(), self.1);
+            let bytes = 25_000
+                * match way {
+                    Way::Journal => device.journal,
+                    Way::Segments => device.segments,
+                };
+            self.1 = began + time;
+            let commit = Commit {
+                way,
+                began,
+                bytes,
+                large_bytes: if device.has_large_logs { bytes } else { 0 },
+                pending_bytes: device.pending_bytes,
+            };
+            self.0.on_committed(self.1, commit);
+            way
+        }
+
+        /// The percentage of the time in which segments were chosen.
+        fn run(&mut self, device: Device, seconds: usize) -> usize {
+            let ways = (0..seconds * 40).map(|_| self.commit(device, COMMIT));
+            ways.filter(|way| *way == Way::Segments).count() * 100 / (seconds * 40)
+        }
+    }
+
+    #[test]
+    fn segments_are_chosen_while_they_are_faster() {
+        let mut model = Model::new();
+        assert!(model.run(CAPPED, 10) >= 95);
+        assert_eq!(model.0.bypass_bytes(), Some(32 << 10));
+        assert!(model.run(CAPPED, 3600) >= 99);
+        assert!(
+            model.run(
+                Device {
+                    segments: 40,
+                    ..CAPPED
+                },
+                60
+            ) <= 8
+        );
+        assert_eq!(model.0.bypass_bytes(), Some(BYPASS));
+    }
+
+    #[test]
+    fn a_slower_way_is_tried_rarely_and_briefly() {
+        for segments in [18, 62] {
+            let (mut model, device) = (Model::new(), Device { segments, ..CAPPED });
+            assert!(model.run(device, 30) <= 8);
+            assert_eq!(model.run(device, 600), 0, "less than 1 % of the time");
+            assert!(model.run(CAPPED, 600) >= 88, "it is still tried");
+        }
+    }
+
+    #[test]
+    fn nothing_is_tried_without_saturation_or_large_logs_or_after_a_stall() {
+        let light = Device {
+            pending_bytes: 320 << 10,
+            ..CAPPED
+        };
+        let mut model = Model::new();
+        assert_eq!(model.run(light, 2), 0);
+        let mut model = Model::new();
+        assert_eq!(
+            model.run(
+                Device {
+                    has_large_logs: false,
+                    ..CAPPED
+                },
+                2
+            ),
+            0
+        );
+        for commits in 0..10 {
+            (0..commits).for_each(|_| _ = model.commit(light, COMMIT));
+            model.commit(CAPPED, Duration::from_secs(10));
+            assert_eq!(model.0.way(), Way::Journal);
+        }
+    }
+
+    #[test]
+    fn a_light_load_returns_to_the_journal_and_ends_the_pause() {
+        let light = Device {
+            pending_bytes: 64 << 10,
+            ..CAPPED
+        };
+        let mut model = Model::new();
+        model.run(CAPPED, 5);
+        assert!(model.run(light, 4) <= 15);
+        model.run(
+            Device {
+                segments: 18,
+                ..CAPPED
+            },
+            30,
+        );
+        model.run(light, 4);
+        assert!(model.run(CAPPED, 10) >= 90);
+    }
+
+    #[test]
+    fn a_journal_that_was_slowed_by_other_work_is_measured_again() {
+        let mut model = Model::new();
+        let few_in_flight = Device {
+            segments: 40,
+            ..CAPPED
+        };
+        model.run(
+            Device {
+                journal: 10,
+                ..few_in_flight
+            },
+            1,
+        );
+        assert_eq!(model.run(few_in_flight, 590), 100);
+        model.run(few_in_flight, 20);
+        assert!(model.run(few_in_flight, 100) <= 2);
+    }
+
+    #[test]
+    fn only_a_chosen_sync_of_segments_waits_and_never_for_long() {
+        let mut model = Model::new();
+        let at = |millis| Instant::from_nanos(0) + Duration::from_millis(millis);
+        let parked = Waiting {
+            logs: 16,
+            bytes: 1 << 20,
+            since: at(0),
+            last: at(0),
+            is_blocked: false,
+        };
+        assert_eq!(model.0.delay_sync(at(0), parked), None);
+        model.run(CAPPED, 1);
+        let delay = |now, parked| model.0.delay_sync(at(now), parked);
+        assert_eq!(delay(0, parked), Some(at(6)));
+        assert_eq!(delay(6, parked), None);
+        assert_eq!(
+            delay(
+                22,
+                Waiting {
+                    last: at(22),
+                    ..parked
+                }
+            ),
+            Some(at(25))
+        );
+        assert_eq!(
+            delay(
+                0,
+                Waiting {
+                    bytes: 4 << 20,
+                    ..parked
+                }
+            ),
+            None
+        );
+        assert_eq!(
+            delay(
+                500,
+                Waiting {
+                    is_blocked: true,
+                    ..parked
+                }
+            ),
+            Some(at(506))
+        );
+        assert_eq!(
+            delay(
+                1000,
+                Waiting {
+                    is_blocked: true,
+                    ..parked
+                }
+            ),
+            None
+        );
+    }
+}
