@@ -565,14 +565,17 @@ fn sync_range(fd: BorrowedFd<'_>, (offset, len): (i64, i64), flags: u32) -> io::
 
     // SAFETY: the descriptor is open while it is borrowed, and the call takes no memory of ours.
     #[allow(unsafe_code)]
-    let call = || match unsafe { libc::sync_file_range(fd.as_raw_fd(), offset, len, flags) } {
+    let call = |flags| match unsafe { libc::sync_file_range(fd.as_raw_fd(), offset, len, flags) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     };
+    // A wait reports a write error only once, so that must not pass for a missing call. One without flags reports none.
+    // gVisor lacks only some flags.
+    let is_missing = |errno| errno == Errno::NOSYS || (is_unsupported(errno) && call(0).is_err());
     loop {
-        match call() {
+        match call(flags) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) if Errno::from_io_error(&error).is_some_and(is_unsupported) => {
+            Err(error) if Errno::from_io_error(&error).is_some_and(is_missing) => {
                 return sync_data(fd);
             }
             done => return done,

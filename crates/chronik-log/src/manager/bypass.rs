@@ -16,7 +16,7 @@ use chronik_io::task::spawn_owner;
 use chronik_types::Instant;
 use tokio::sync::OwnedMutexGuard;
 
-use super::chooser::{Chooser, Waiting};
+use super::chooser::{Chooser, PATIENCE_WITH_CHECKPOINT, Waiting};
 use super::housekeeper::checkpoint_logs;
 use crate::journal::record::{LogId, Record};
 use crate::log::{Entry, PartitionLog, Scope, Shared};
@@ -35,7 +35,7 @@ pub(super) struct Bypass {
     logs: BTreeMap<LogId, Parked>,
     /// Set by the checkpoint under way when it ends.
     checkpoint: Option<Arc<AtomicBool>>,
-    /// When it began to wait for appends, until it is measured.
+    /// When it began, until its appends are durable.
     began: Option<Instant>,
     /// While the next one waits for more appends, and until when.
     waiting: Option<(Waiting, Instant)>,
@@ -69,11 +69,22 @@ impl Bypass {
             return;
         };
         let is_deferring = shared.bursts.is_deferring();
+        let now = shared.env.clock.now();
+        let is_running =
+            (self.checkpoint.as_ref()).is_some_and(|is_over| !is_over.load(Ordering::Acquire));
+        if is_running && self.stalls_at().is_some_and(|at| now >= at) {
+            self.logs.retain(|_, parked| {
+                if parked.tried == 0 {
+                    held.extend(parked.appends.drain(..));
+                }
+                parked.tried > 0
+            });
+            return;
+        }
         if !is_deferring {
             self.park_large(held, bytes_min, is_known);
         }
-        let is_running = |is_over: &Arc<AtomicBool>| !is_over.load(Ordering::Acquire);
-        if self.checkpoint.as_ref().is_some_and(is_running) {
+        if is_running {
             return;
         }
         self.checkpoint = None;
@@ -82,7 +93,7 @@ impl Bypass {
             return;
         }
         let alone = Arc::clone(&shared.housekeeper.checkpointing).try_lock_owned();
-        if self.delay(shared.env.clock.now(), chooser, alone.is_err()) {
+        if self.delay(now, chooser, alone.is_err()) {
             return;
         }
         self.logs.retain(|_, parked| {
@@ -115,7 +126,6 @@ impl Bypass {
                 .map_or(now, |it| it.last),
             is_blocked,
         };
-        self.began = Some(waiting.since);
         self.waiting = chooser.delay_sync(now, waiting).map(|due| (waiting, due));
         self.waiting.is_some()
     }
@@ -159,6 +169,7 @@ impl Bypass {
             logs.push(Arc::clone(&last.log));
         }
         let is_over = Arc::clone(self.checkpoint.insert(Arc::default()));
+        self.began = Some(shared.env.clock.now());
         let own = Arc::clone(shared);
         spawn_owner(&shared.env.exit, "segment commit", async move {
             let waiting = own.env.waiting_for(WaitCause::Checkpoint);
@@ -184,7 +195,17 @@ impl Bypass {
 
     /// When [`Self::plan`] is to be called at the latest.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.waiting.map(|(_, due)| due)
+        let has_others = || self.logs.values().any(|parked| parked.tried == 0);
+        let waited = self.waiting.map(|(_, due)| due);
+        waited.or_else(|| self.stalls_at().filter(|_| has_others()))
+    }
+
+    /// From when the logs that are not in the checkpoint under way use the journal.
+    fn stalls_at(&self) -> Option<Instant> {
+        self.checkpoint
+            .as_ref()
+            .and(self.began)
+            .map(|began| began + PATIENCE_WITH_CHECKPOINT)
     }
 
     /// When the last checkpoint began; once for each.

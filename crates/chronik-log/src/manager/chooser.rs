@@ -17,6 +17,8 @@ use chronik_types::Instant;
 /// A measurement lasts this long and has this many commits, at least.
 const PERIOD: Duration = Duration::from_millis(250);
 const PERIOD_COMMITS_MIN: u64 = 3;
+/// A period with such a gap between commits does not show what the journal can do.
+const GAP: Duration = Duration::from_millis(100);
 /// What an earlier period still counts with each further one.
 const DECAY: f64 = 0.875;
 /// With `Way::Segments`, the size from which appends bypass the journal is divided by this. With the default, the last
@@ -35,7 +37,7 @@ const STAY_MAX: Duration = Duration::from_secs(600);
 const PATIENCE: Duration = Duration::from_millis(25);
 const QUIET: Duration = Duration::from_millis(6);
 /// It waits this long for another checkpoint. Yielding to the journal at once would prolong that one and cause the next.
-const PATIENCE_WITH_CHECKPOINT: Duration = Duration::from_secs(1);
+pub(super) const PATIENCE_WITH_CHECKPOINT: Duration = Duration::from_secs(1);
 
 /// How appends become durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -78,6 +80,7 @@ struct Period {
     commits: u64,
     /// Pending bytes times the seconds that they waited.
     waiting: f64,
+    has_gap: bool,
 }
 
 /// A moving average of the bytes made durable per second.
@@ -121,6 +124,7 @@ struct Load {
 pub(super) struct Chooser {
     /// `chronik.journal.bypass.bytes`.
     bypass_bytes: Option<u64>,
+    last_end: Option<Instant>,
     period: Period,
     load: Option<Load>,
 }
@@ -129,6 +133,7 @@ impl Chooser {
     pub(super) fn new(bypass_bytes: Option<u64>) -> Self {
         Self {
             bypass_bytes,
+            last_end: None,
             period: Period::default(),
             load: None,
         }
@@ -167,6 +172,7 @@ impl Chooser {
 
     pub(super) fn on_committed(&mut self, now: Instant, commit: Commit) {
         let is_chosen = commit.way == self.way();
+        let last_end = self.last_end.replace(now);
         let period = &mut self.period;
         let Some(began) = period.began else {
             // The first commit of segments also writes what the journal's commits have left in the page cache.
@@ -174,6 +180,7 @@ impl Chooser {
             period.began = (is_chosen || is_overdue).then_some(now);
             return;
         };
+        period.has_gap |= last_end.is_some_and(|end| commit.began >= end + GAP);
         period.bytes += commit.bytes;
         period.large_bytes += commit.large_bytes;
         if is_chosen {
@@ -194,6 +201,7 @@ impl Chooser {
     fn judge(&mut self, now: Instant, period: Period, time: Duration) {
         let is_full = |bytes: u64| period.waiting >= bytes as f64 * time.as_secs_f64();
         let is_saturated = time < FORGET
+            && !(period.has_gap && self.way() == Way::Journal)
             && self.bypass_bytes.is_some_and(is_full)
             && period.large_bytes >= period.bytes / 2;
         self.load
@@ -349,6 +357,19 @@ mod tests {
             model.commit(CAPPED, Duration::from_secs(10));
             assert_eq!(model.0.way(), Way::Journal);
         }
+    }
+
+    #[test]
+    fn a_pause_does_not_count_against_the_journal() {
+        let device = Device {
+            segments: 30,
+            pending_bytes: 64 << 20,
+            ..CAPPED
+        };
+        let mut model = Model::new();
+        model.commit(device, COMMIT);
+        model.1 = model.1 + Duration::from_secs(2);
+        assert!(model.run(device, 30) <= 8);
     }
 
     #[test]

@@ -79,6 +79,20 @@ async fn a_slow_segment_delays_only_its_own_log() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn large_appends_of_another_log_wait_a_second_at_most_for_a_hanging_segment() {
+    let world = SimWorld::new();
+    let (_manager, [large, other]) = two_logs(&world).await;
+    world.disk.inject("*large-0*", Fault::HungSync);
+    write(&large, 1, &LARGE);
+    tokio::time::sleep(A_WHILE / 10).await;
+    for (end, wait) in [(1, A_WHILE), (2, A_WHILE / 10)] {
+        write(&other, 1, &LARGE);
+        tokio::time::sleep(wait).await;
+        assert_eq!(other.offsets().durable_end, Offset::new(end));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_truncation_during_the_sync_follows_the_appends_into_the_journal() {
     let world = SimWorld::new();
     let (manager, [large, _]) = two_logs(&world).await;
