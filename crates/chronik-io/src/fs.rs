@@ -22,6 +22,8 @@ mod real;
 pub mod sim;
 
 pub use real::RealDisk;
+#[cfg(target_os = "linux")]
+pub(crate) use real::direct::write_blocks;
 #[cfg(any(feature = "sim", feature = "sim-disk"))]
 pub use sim::SimDisk;
 

@@ -26,7 +26,7 @@ use super::pool::{Pool, Urgency};
 use super::{DirEntry, DirLock, Disk, File, IoFuture, OpenMode, Space};
 
 #[cfg(target_os = "linux")]
-mod direct;
+pub(super) mod direct;
 #[cfg(target_os = "linux")]
 mod page_cache;
 mod relocate;

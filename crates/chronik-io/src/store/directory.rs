@@ -5,7 +5,7 @@
 //! Absent: retries.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -259,12 +259,21 @@ fn create_dirs(dir: &Path, kept: Option<&Path>) -> io::Result<()> {
 
 fn write(path: &Path, parts: &[Bytes]) -> io::Result<()> {
     let mut options = File::options();
-    let mut file = options
+    let file = options
         .write(true)
         .create_new(true)
         .mode(0o600)
         .open(path)?;
-    parts.iter().try_for_each(|part| file.write_all(part))?;
+    #[cfg(target_os = "linux")]
+    let written = crate::fs::write_blocks(&file, parts)?;
+    #[cfg(not(target_os = "linux"))]
+    let written = 0_usize;
+    let mut start = 0;
+    for part in parts {
+        let skipped = written.saturating_sub(start).min(part.len());
+        file.write_all_at(&part[skipped..], (start + skipped) as u64)?;
+        start += part.len();
+    }
     file.sync_data()?;
     // Nothing reads it soon, and the logs need the page cache.
     #[cfg(target_os = "linux")]
@@ -305,6 +314,23 @@ mod tests {
         assert!(tokio::time::timeout(SCAN_MAX, &mut second).await.is_err());
         drop(release);
         assert_eq!(second.await.unwrap_err().kind(), ErrorKind::TimedOut);
+    }
+
+    #[tokio::test]
+    async fn a_large_object_is_whole_wherever_its_parts_end() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Directory::new(dir.path().to_owned());
+        let bytes = Bytes::from_iter((0..3 << 20).map(|at: u32| (at % 251) as u8));
+        for (cut, end) in [
+            (1, 1 << 20),
+            (5000, (2 << 20) + 17),
+            ((1 << 20) + 9, (1 << 20) + 99),
+        ] {
+            let parts = vec![bytes.slice(..cut), Bytes::new(), bytes.slice(cut..end)];
+            store.put("object", parts).await.unwrap();
+            let read = store.get("object", 0..u64::MAX).await.unwrap();
+            assert!(read == bytes[..end], "parts of {cut} and {end} bytes");
+        }
     }
 
     #[tokio::test]

@@ -3,10 +3,9 @@
 use std::fs::OpenOptions;
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::FileExt as _;
 
-/// Devices have blocks of this size or a part of it.
-const BLOCK_BYTES: usize = 4096;
+use super::direct::{BLOCK_BYTES, aligned, reopen};
 
 /// By `mincore`: `cachestat` needs Linux 6.5 and also counts pages that are still on their way from
 /// the disk. The kernel tells the truth to those who own the file or may write it.
@@ -37,15 +36,12 @@ pub(super) fn is_resident(fd: &OwnedFd, offset: u64, len: usize) -> bool {
 /// Reads with `O_DIRECT`. `None` on a filesystem without it, without `/proc`, at an unaligned offset,
 /// or if fewer bytes came than `buf` has.
 pub(super) fn read_direct(fd: &OwnedFd, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
-    let mut options = OpenOptions::new();
-    options.read(true).custom_flags(libc::O_DIRECT);
-    let Ok(file) = options.open(format!("/proc/self/fd/{}", fd.as_raw_fd())) else {
+    let Ok(file) = reopen(fd, OpenOptions::new().read(true)) else {
         return Ok(None);
     };
     let len = buf.len().next_multiple_of(BLOCK_BYTES);
     let mut memory = vec![0; len + BLOCK_BYTES];
-    let start = memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
-    let aligned = &mut memory[start..start + len];
+    let aligned = aligned(&mut memory, len);
     match file.read_at(aligned, offset) {
         Ok(read) if read >= buf.len() => {
             buf.copy_from_slice(&aligned[..buf.len()]);
@@ -65,9 +61,7 @@ pub(super) fn detach(fd: &OwnedFd, offset: u64) -> io::Result<()> {
     struct Block([u8; BLOCK_BYTES]);
 
     // A description of its own: the flag would count for all who read through `fd`.
-    let mut options = OpenOptions::new();
-    options.read(true).write(true).custom_flags(libc::O_DIRECT);
-    let Ok(file) = options.open(format!("/proc/self/fd/{}", fd.as_raw_fd())) else {
+    let Ok(file) = reopen(fd, OpenOptions::new().read(true).write(true)) else {
         return Ok(());
     };
     let (mut block, start) = (
