@@ -5,7 +5,7 @@
 //!
 //! - `recovery`: from a stopped directory to logs and a fresh journal file.
 //! - `journal_writer`: group commits. - `bypass`: large appends, which are synced in their segments.
-//! - `chooser`: from which size they are. - `gather`: when a small commit waits for more appends.
+//! - `chooser`: from which size they are, and when a commit waits for more appends.
 //! - `housekeeper`: checkpoints, journal files. - `flush`: a sync of one log on request.
 //! - `burst_policy`: when writeback is deferred. - `bursts`: its task.
 //! - `cleaner`: compaction of the dirtiest log, and of the next.
@@ -24,7 +24,6 @@ mod chooser;
 mod cleaner;
 mod expiry;
 mod flush;
-mod gather;
 mod housekeeper;
 mod integrity;
 mod journal_writer;

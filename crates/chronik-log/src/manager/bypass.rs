@@ -2,7 +2,7 @@
 //!
 //! They are parked here while a checkpoint of their logs syncs the segments. The checkpoint's state
 //! record is the journal's marker: it raises the recovery point over the appends, and they are durable
-//! once it is. Other logs keep committing through the journal meanwhile. Nothing is parked during a burst.
+//! once it is. Other logs keep committing through the journal meanwhile.
 //!
 //! A log's operations stay in order: while it has parked appends, the writer holds none of its
 //! operations. Whatever a checkpoint does not cover goes back to the journal, so nothing waits for ever.
@@ -65,10 +65,7 @@ impl Bypass {
         chooser: &Chooser,
         is_known: impl Fn(&Arc<PartitionLog>) -> bool,
     ) {
-        let Some(bytes_min) = chooser.bypass_bytes() else {
-            return;
-        };
-        let is_deferring = shared.bursts.is_deferring();
+        let bytes_min = chooser.bypass_bytes().unwrap_or(u64::MAX);
         let now = shared.env.clock.now();
         let is_running =
             (self.checkpoint.as_ref()).is_some_and(|is_over| !is_over.load(Ordering::Acquire));
@@ -81,9 +78,7 @@ impl Bypass {
             });
             return;
         }
-        if !is_deferring {
-            self.park_large(held, bytes_min, is_known);
-        }
+        self.park_large(held, bytes_min, is_known);
         if is_running {
             return;
         }
@@ -98,8 +93,7 @@ impl Bypass {
         }
         self.logs.retain(|_, parked| {
             // Half the size keeps a log on this path, so that a steady load does not alternate.
-            let stays = !is_deferring
-                && parked.appends[0].operation > parked.tried
+            let stays = parked.appends[0].operation > parked.tried
                 && bytes_of(&parked.appends) >= bytes_min / 2;
             if !stays {
                 held.extend(parked.appends.drain(..));

@@ -9,10 +9,16 @@
 //! The journal needs one sync for all logs, but writes each byte twice. Which way is faster depends on the device's
 //! limits and on the clients' bytes in flight, so both are measured. The choice moves the size from which the appends
 //! of a log [bypass](super::bypass) the journal, and lets their sync wait for more of them. No promise depends on it.
+//! In a burst everything goes to the journal. A small commit may first wait for more appends (`gather`).
+
+mod gather;
 
 use std::time::Duration;
 
 use chronik_types::Instant;
+
+pub(super) use self::gather::ENOUGH_BYTES;
+use self::gather::Gather;
 
 /// A measurement lasts this long and has this many commits, at least.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -124,6 +130,9 @@ struct Load {
 pub(super) struct Chooser {
     /// `chronik.journal.bypass.bytes`.
     bypass_bytes: Option<u64>,
+    /// Whether the writeback of segments is deferred.
+    is_burst: bool,
+    pub(super) gather: Gather,
     last_end: Option<Instant>,
     period: Period,
     load: Option<Load>,
@@ -133,10 +142,16 @@ impl Chooser {
     pub(super) fn new(bypass_bytes: Option<u64>) -> Self {
         Self {
             bypass_bytes,
+            is_burst: false,
+            gather: Gather::default(),
             last_end: None,
             period: Period::default(),
             load: None,
         }
+    }
+
+    pub(super) fn set_burst(&mut self, is_burst: bool) {
+        self.is_burst = is_burst;
     }
 
     fn way(&self) -> Way {
@@ -149,6 +164,7 @@ impl Chooser {
     /// The bytes of one log from which they bypass the journal now.
     pub(super) fn bypass_bytes(&self) -> Option<u64> {
         match self.way() {
+            _ if self.is_burst => None,
             Way::Journal => self.bypass_bytes,
             Way::Segments => self.bytes_min(),
         }
@@ -171,6 +187,10 @@ impl Chooser {
     }
 
     pub(super) fn on_committed(&mut self, now: Instant, commit: Commit) {
+        // In a burst the journal's rate is not one that lasts.
+        if self.is_burst {
+            return;
+        }
         let is_chosen = commit.way == self.way();
         let last_end = self.last_end.replace(now);
         let period = &mut self.period;
@@ -357,6 +377,15 @@ mod tests {
             model.commit(CAPPED, Duration::from_secs(10));
             assert_eq!(model.0.way(), Way::Journal);
         }
+    }
+
+    #[test]
+    fn a_burst_uses_the_journal_and_is_not_measured() {
+        let mut model = Model::new();
+        model.0.set_burst(true);
+        assert_eq!((model.run(CAPPED, 5), model.0.bypass_bytes()), (0, None));
+        model.0.set_burst(false);
+        assert!(model.run(CAPPED, 10) >= 90);
     }
 
     #[test]

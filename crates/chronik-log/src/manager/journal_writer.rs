@@ -12,7 +12,7 @@
 //! The last part of the last free file is kept for checkpoint records, because only they can
 //! free another one. An append that fits no file is not journaled: it is durable once a checkpoint
 //! covers it, so a batch of any size needs no space but its own. Large appends take that path on
-//! purpose (`bypass`), from a size that `chooser` sets. A small window may first wait for more appends (`gather`).
+//! purpose (`bypass`), from a size that `chooser` sets, which may also let a small window wait for more appends.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,8 +24,7 @@ use chronik_types::{Instant, Offset, TopicName};
 
 use super::bypass::{Bypass, bytes_of, large_bytes};
 use super::callbacks::Callbacks;
-use super::chooser::{Chooser, Commit, Way};
-use super::gather::{ENOUGH_BYTES, Gather};
+use super::chooser::{Chooser, Commit, ENOUGH_BYTES, Way};
 use crate::error::FileError;
 use crate::journal::file::{FRAMES_AT, FileHeader};
 use crate::journal::frame::{FRAME_ALIGN, frame_bytes};
@@ -59,7 +58,6 @@ pub(super) struct Writer {
     /// One more than the greatest queue index that is done with; older entries may still be held.
     taken: u64,
     bypass: Bypass,
-    gather: Gather,
     chooser: Chooser,
     /// Bytes of the state records of `logs`.
     catalog_bytes: usize,
@@ -97,7 +95,6 @@ impl Writer {
             deleting,
             held: VecDeque::new(),
             bypass: Bypass::default(),
-            gather: Gather::default(),
         }
     }
 
@@ -145,18 +142,20 @@ impl Writer {
         let (clock, queue) = (&self.shared.env.clock, &self.shared.journal.queue);
         let is_append = |entry: &Entry| matches!(entry.record, Record::Append { .. });
         let mut began = clock.now();
-        if let Some((count, patience)) = self.gather.wait(entries.len())
+        if let Some((count, patience)) = self.chooser.gather.wait(entries.len())
             && !entries.is_empty()
             && entries.iter().all(is_append)
             && queue.pending_bytes() < ENOUGH_BYTES
         {
             queue.gather((count, ENOUGH_BYTES), patience).await;
             let (mut added, since) = (queue.take(), std::mem::replace(&mut began, clock.now()));
-            self.gather
+            self.chooser
+                .gather
                 .on_waited(began.since(since), entries.len(), added.len());
             entries.append(&mut added);
         }
         let (count, logs) = (entries.len(), &self.logs);
+        self.chooser.set_burst(self.shared.bursts.is_deferring());
         self.bypass.route(entries, &mut self.held);
         self.bypass
             .plan(&self.shared, &mut self.held, &self.chooser, |log| {
@@ -167,7 +166,7 @@ impl Writer {
         if commits {
             let time = self.shared.env.clock.now().since(began);
             let queued = self.shared.journal.queue.len();
-            self.gather.on_committed(time, count, queued);
+            self.chooser.gather.on_committed(time, count, queued);
         }
         Ok(())
     }
@@ -354,11 +353,8 @@ impl Writer {
         self.complete(bypassed)
     }
 
-    /// Tells the chooser of a commit that has just ended. In a burst the journal's rate is not one that lasts.
+    /// Tells the chooser of a commit that has just ended.
     fn measure(&mut self, way: Way, began: Option<Instant>, entries: &[Entry]) {
-        if self.shared.bursts.is_deferring() {
-            return;
-        }
         let (now, bytes) = (self.shared.env.clock.now(), bytes_of(entries));
         let bytes_min = self.chooser.bytes_min().filter(|min| bytes >= *min);
         let commit = Commit {

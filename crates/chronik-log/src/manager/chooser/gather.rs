@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 /// From this size on a commit begins at once: receiving the next appends during it gains more than sharing it.
-pub(super) const ENOUGH_BYTES: u64 = 56 << 10;
+pub(in crate::manager) const ENOUGH_BYTES: u64 = 56 << 10;
 /// A longer commit counts as this long, so that a slow disk earns no long waits.
 const COMMIT_MAX_US: i64 = 10_000;
 /// The first commit counts as this long at most.
@@ -24,7 +24,7 @@ const CREDIT_MAX: i64 = 16;
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
-pub(super) struct Gather {
+pub(in crate::manager) struct Gather {
     /// The greater of the last two values of `under_way`, because a client may wait for both of its groups.
     expected: usize,
     under_way: usize,
@@ -45,19 +45,19 @@ fn number(count: usize) -> i64 {
 
 impl Gather {
     /// For how many more appends a window of `count` waits, and for how long at most.
-    pub(super) fn wait(&self, count: usize) -> Option<(usize, Duration)> {
+    pub(in crate::manager) fn wait(&self, count: usize) -> Option<(usize, Duration)> {
         let patience = Duration::from_micros(self.commit_us.unsigned_abs());
         (count < self.expected && self.is_on).then(|| (self.expected - count, patience))
     }
 
     /// A window of `count` appends has waited, and `added` have joined it.
-    pub(super) fn on_waited(&mut self, time: Duration, count: usize, added: usize) {
+    pub(in crate::manager) fn on_waited(&mut self, time: Duration, count: usize, added: usize) {
         let waited = micros(time, 2 * COMMIT_MAX_US);
         self.credit_us += number(added) * (self.commit_us - waited) - number(count) * waited;
     }
 
     /// A window of `count` appends is durable, and `queued` have come meanwhile.
-    pub(super) fn on_committed(&mut self, time: Duration, count: usize, queued: usize) {
+    pub(in crate::manager) fn on_committed(&mut self, time: Duration, count: usize, queued: usize) {
         self.expected = std::mem::replace(&mut self.under_way, count + queued).max(count + queued);
         let time = micros(
             time,
