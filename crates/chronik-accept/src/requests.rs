@@ -7,6 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use chronik_client::Connection;
 use chronik_protocol::generated as m;
+use chronik_protocol::generated::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
 use chronik_protocol::{BatchBuilder, Codec, Response};
 use chronik_types::ErrorCode;
 use chronik_verify::content::{content, now};
@@ -37,7 +40,7 @@ pub(crate) async fn connect_early(address: &str, begun: Instant) -> Result<Conne
 /// A request for one topic with defaults; -1 replicas are as many as the node makes by itself.
 fn create_request(name: &str, partitions: i32, replicas: i16) -> m::CreateTopicsRequest {
     m::CreateTopicsRequest {
-        topics: vec![m::create_topics_request::CreatableTopic {
+        topics: vec![CreatableTopic {
             name: name.into(),
             num_partitions: partitions,
             replication_factor: replicas,
@@ -45,6 +48,24 @@ fn create_request(name: &str, partitions: i32, replicas: i16) -> m::CreateTopics
         }],
         timeout_ms: 30_000,
         ..Default::default()
+    }
+}
+
+/// A topic whose partitions are all on these nodes, each of which must have a record.
+pub(crate) fn assigned(name: &str, partitions: i32, replicas: &[i32]) -> CreatableTopic {
+    let assignment = |partition_index| CreatableReplicaAssignment {
+        partition_index,
+        broker_ids: replicas.to_vec(),
+    };
+    CreatableTopic {
+        name: name.into(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: (0..partitions).map(assignment).collect(),
+        configs: vec![CreatableTopicConfig {
+            name: "min.insync.replicas".into(),
+            value: Some(replicas.len().to_string().into()),
+        }],
     }
 }
 

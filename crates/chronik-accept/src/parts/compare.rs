@@ -7,6 +7,7 @@ mod broker;
 mod capped;
 mod compaction;
 mod floor;
+mod follower;
 mod ratios;
 mod stats;
 mod targets;
@@ -36,6 +37,7 @@ Chronik's divided by Kafka's. A throughput target is met by the median, any othe
 
 const THROUGHPUT: &str = "throughput";
 const CAPPED: &str = "capped";
+const FOLLOWER: &str = "follower";
 const LATENCY: &str = "latency";
 const TAIL: &str = "tail";
 const TLS: &str = "tls";
@@ -51,6 +53,11 @@ pub(super) const PARTS: &[Part] = &[
         name: CAPPED,
         about: "sustained writes on a volume with the caps of gp3: 125 MiB/s and 3,000 writes a second",
         run: |setup, size| run(setup, size, CAPPED),
+    },
+    Part {
+        name: FOLLOWER,
+        about: "twenty producers with a follower on that volume, without Kafka",
+        run: |setup, size| run(setup, size, FOLLOWER),
     },
     Part {
         name: LATENCY,
@@ -202,7 +209,8 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
         return Ok(outcome);
     };
     let (mut plan, folder) = (Plan::of(setup, size, part)?, setup.folder(part)?);
-    if part == CAPPED && !CappedVolume::is_possible() {
+    let is_capped = [CAPPED, FOLLOWER].contains(&part);
+    if is_capped && !CappedVolume::is_possible() {
         outcome.skip(
             setup,
             part,
@@ -211,11 +219,15 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
         return Ok(outcome);
     }
     // Declared before the brokers, so that it is unmounted after they have ended.
-    let volume = (part == CAPPED).then(|| CappedVolume::mount(folder.path()));
+    let volume = is_capped.then(|| CappedVolume::mount(folder.path()));
     let volume = volume.transpose()?;
     let dir = volume
         .as_ref()
         .map_or_else(|| folder.path(), CappedVolume::path);
+    if let Some(volume) = volume.as_ref().filter(|_| part == FOLLOWER) {
+        let outcome = follower::run(setup, &mut Session::new(&plan, client, dir), volume)?;
+        return Ok(unjudged_if_short(outcome, size));
+    }
     plan.cache_stays = !plan.fill || PageCache::new(dir).stays_full()?;
     let tls = (part == TLS).then(|| TlsFiles::create(setup.chronik(), dir, plan.records));
     let tls = tls.transpose()?;
@@ -258,20 +270,23 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
         let svg = ratios::plot(&session.runs, &setup.kafka_version);
         std::fs::write(&plot, svg).map_err(Failure::io(plot.display()))?;
     }
-    if size == Size::Short {
-        // A debug build beside a cold JVM says nothing about a target.
-        outcome
-            .rows
-            .iter_mut()
-            .for_each(|row| row.verdict = Verdict::Figure);
-    }
     outcome.figure("Chronik's settings", chronik.flags);
     outcome.figure(format!("Kafka {}", setup.kafka_version), kafka.flags);
     let shortfalls = plan.shortfalls(part, is_kafka_warm);
     if !shortfalls.is_empty() {
         outcome.figure("**no claim**", shortfalls.join("; "));
     }
-    Ok(outcome)
+    Ok(unjudged_if_short(outcome, size))
+}
+
+/// A debug build beside a cold JVM says nothing about a target.
+fn unjudged_if_short(mut outcome: Outcome, size: Size) -> Outcome {
+    if size == Size::Short {
+        for row in &mut outcome.rows {
+            row.verdict = Verdict::Figure;
+        }
+    }
+    outcome
 }
 
 #[cfg(test)]

@@ -6,9 +6,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use chronik_client::Connection;
 use chronik_protocol::generated as m;
-use chronik_protocol::generated::create_topics_request::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
-};
+use chronik_protocol::generated::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use chronik_protocol::{BatchBuilder, Codec, ProducerStamp};
 use chronik_types::{CONSUMER_OFFSETS, ErrorCode, TRANSACTION_STATE};
 use chronik_verify::content::now;
@@ -209,23 +207,12 @@ impl Aged<'_> {
 
 /// A topic with one partition on these nodes, all of which must have a record.
 fn assigned(name: &str, replicas: &[i32], segment_bytes: u64) -> CreatableTopic {
-    let config = |name: &str, value: String| CreatableTopicConfig {
-        name: name.into(),
-        value: Some(value.into()),
-    };
-    CreatableTopic {
-        name: name.into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: vec![CreatableReplicaAssignment {
-            partition_index: 0,
-            broker_ids: replicas.to_vec(),
-        }],
-        configs: vec![
-            config("segment.bytes", segment_bytes.to_string()),
-            config("min.insync.replicas", replicas.len().to_string()),
-        ],
-    }
+    let mut topic = crate::requests::assigned(name, 1, replicas);
+    topic.configs.push(CreatableTopicConfig {
+        name: "segment.bytes".into(),
+        value: Some(segment_bytes.to_string().into()),
+    });
+    topic
 }
 
 fn init_producer_id(number: u64) -> Result<m::InitProducerIdRequest, Failure> {

@@ -17,6 +17,9 @@ use crate::{Outcome, kafka};
 /// A load that lasts gains nothing from absorbing its first seconds.
 pub(super) const SETTINGS: [(&str, &str); 1] = [("chronik.journal.burst.bytes", "0")];
 
+/// The most bytes written per byte with twenty producers.
+pub(super) const WRITTEN_MAX: f64 = 1.25;
+
 /// Records of 1 KiB with `acks=all`.
 #[derive(Clone, Copy)]
 pub(super) struct Row {
@@ -24,19 +27,19 @@ pub(super) struct Row {
     title: &'static str,
     partitions: &'static str,
     /// librdkafka's flags; `None` for Java's producer.
-    client: Option<&'static [&'static str]>,
+    pub(super) client: Option<&'static [&'static str]>,
     has_floor: bool,
     /// The least ratio to Kafka's throughput, and the most bytes written per byte.
     targets: Option<(f64, f64)>,
 }
 
-const TWENTY: Row = Row {
+pub(super) const TWENTY: Row = Row {
     name: "twenty",
     title: "20 idempotent producers, 64 KiB batches",
     partitions: "16",
     client: Some(&["--idempotent", "true", "--producers", "20"]),
     has_floor: true,
-    targets: Some((0.85, 1.25)),
+    targets: Some((0.85, WRITTEN_MAX)),
 };
 
 pub(super) const ROWS: [Row; 4] = [
@@ -120,7 +123,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    fn write_row(
+    pub(super) fn write_row(
         &self,
         to: (&str, &str),
         topic: &str,
@@ -135,7 +138,7 @@ impl Session<'_> {
 }
 
 /// `write` returns the `bytes` of payload and its `seconds`.
-fn measure(
+pub(super) fn measure(
     volume: &CappedVolume,
     pid: u32,
     write: impl FnOnce() -> Result<Value, String>,

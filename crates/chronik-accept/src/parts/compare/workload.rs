@@ -167,12 +167,17 @@ impl<'a> Session<'a> {
         topic: &str,
         records: u64,
     ) -> Result<Value, String> {
-        let said = self.say(
-            broker,
-            "consume",
-            topic,
-            &["--records", &records.to_string()],
-        )?;
+        self.consume_at((broker.system.name(), &broker.bootstrap()), topic, records)
+    }
+
+    /// The same from a system with this name and address.
+    pub(super) fn consume_at(
+        &self,
+        from: (&str, &str),
+        topic: &str,
+        records: u64,
+    ) -> Result<Value, String> {
+        let said = self.say_to(from, "consume", topic, &["--records", &records.to_string()])?;
         match number(&said, "records")? as u64 {
             read if read == records => Ok(said),
             read => Err(format!("{read} of {records} records were read back")),

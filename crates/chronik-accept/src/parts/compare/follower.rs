@@ -1,0 +1,75 @@
+//! Sustained writes whose only follower is on the capped volume. The leader's data is in memory, so it sets no limit.
+
+use chronik_client::Connection;
+use chronik_protocol::generated::CreateTopicsRequest;
+use chronik_types::ErrorCode;
+
+use super::capped::{SETTINGS, TWENTY, WRITTEN_MAX, measure};
+use super::ratios::middle;
+use super::stats::spread;
+use super::workload::Session;
+use crate::capped_volume::CappedVolume;
+use crate::cluster::{Cluster, System, index};
+use crate::load::connect;
+use crate::setup::block_on;
+use crate::{Failure, Outcome, Setup, requests};
+
+const ROW: [&str; 2] = [super::FOLLOWER, "chronik"];
+const LEADER: i32 = 1;
+const FOLLOWER: i32 = 2;
+const PARTITIONS: i32 = 16;
+const MEMORY: &str = "/dev/shm";
+
+pub(super) fn run(
+    setup: &Setup,
+    session: &mut Session<'_>,
+    volume: &CappedVolume,
+) -> Result<Outcome, Failure> {
+    let memory = tempfile::tempdir_in(MEMORY).map_err(Failure::io(MEMORY))?;
+    let mut cluster = Cluster::of(setup, System::Chronik, "follower")?;
+    for (id, dir) in [(LEADER, memory.path()), (FOLLOWER, volume.path())] {
+        let launcher = cluster.nodes.launcher_mut(index(id));
+        launcher.data_dir(dir.join("chronik"));
+        for (setting, value) in SETTINGS {
+            launcher.setting(setting, value);
+        }
+    }
+    cluster.start_all()?;
+    let (plan, at) = (session.plan, cluster.bootstrap());
+    let (to, pid) = ((ROW[1], &*at), cluster.nodes.node(index(FOLLOWER))?.pid());
+    for run in plan.first_pair..=plan.pairs {
+        let topic = format!("follower-{run}");
+        block_on(create(&cluster, &topic))?;
+        let flags = TWENTY.client.unwrap_or_default();
+        let figures = measure(volume, pid, || {
+            session.write_row(to, &topic, &TWENTY, flags)
+        })?;
+        session.consume_at(to, &topic, plan.records)?;
+        block_on(async { Ok::<_, Failure>(connect(&at).await?.delete_topic(&topic).await?) })?;
+        session.runs.add(ROW, run, &figures);
+    }
+    let column = |figure| session.runs.column(ROW[0], ROW[1], figure);
+    let (mut outcome, written) = (Outcome::default(), column("bytes_per_byte"));
+    outcome.figure("MB/s", spread(&column("mb_per_s"), 0));
+    outcome.judge(
+        "bytes written per byte",
+        format!("at most {WRITTEN_MAX}"),
+        spread(&written, 2),
+        middle(&written) <= WRITTEN_MAX,
+    );
+    outcome.figure("the follower's CPU-s/GB", spread(&column("cpu_per_gb"), 2));
+    Ok(outcome)
+}
+
+async fn create(cluster: &Cluster, topic: &str) -> Result<(), Failure> {
+    cluster.whole().await?;
+    let request = CreateTopicsRequest {
+        topics: vec![requests::assigned(topic, PARTITIONS, &[LEADER, FOLLOWER])],
+        timeout_ms: 30_000,
+        ..Default::default()
+    };
+    let connection = Connection::connect(cluster.address(LEADER)).await?;
+    requests::create(&connection, &request, ErrorCode::is_retriable).await?;
+    cluster.known(topic, PARTITIONS).await?;
+    cluster.whole().await.map(drop)
+}
