@@ -13,7 +13,7 @@ mod stats;
 mod targets;
 mod throughput;
 mod tls;
-mod warmup;
+pub(super) mod warmup;
 mod workload;
 
 use self::broker::Broker;

@@ -5,6 +5,7 @@
 //! full before each run: the first touch of free memory costs more than the rest of a produce. What
 //! was written is read back before its figure counts.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use chronik_testkit::stats::median;
@@ -14,6 +15,7 @@ use crate::cluster::{Cluster, System};
 use crate::librdkafka::Librdkafka;
 use crate::load::connect;
 use crate::page_cache::PageCache;
+use crate::parts::compare::warmup::have_settled;
 use crate::parts::interleaved;
 use crate::process::Cpu;
 use crate::setup::{block_on, progress};
@@ -40,20 +42,26 @@ async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         Cluster::of(setup, System::Chronik, "cost")?,
         Cluster::of(setup, System::Kafka, "cost")?,
     ];
-    let (warmups, records, pairs) = size.pick(
-        ([1_000_000, 5_000_000], 500_000, 5),
-        ([20_000; 2], 20_000, 1),
-    );
-    for (cluster, warmup) in clusters.iter_mut().zip(warmups) {
+    let (warmups, records, pairs) =
+        size.pick(([2..=2, 10..=40], 500_000, 5), ([1..=1, 1..=1], 20_000, 1));
+    let pairs = if setup.quick { pairs.min(3) } else { pairs };
+    let mut is_level = false;
+    for (cluster, rounds) in clusters.iter_mut().zip(warmups) {
         cluster.start_all()?;
         cluster.whole().await?;
-        produce(cluster, producers[0], "warm-up", warmup).await?;
+        is_level = warm(cluster, producers[0], rounds, records).await?;
+    }
+    if !is_level {
+        outcome.figure(
+            "**no claim**",
+            "Kafka's CPU per GB was not level after its warm-up",
+        );
     }
     let mut page_cache = PageCache::new(&setup.work);
     for producer in producers {
         let (name, mut costs) = (producer.name(), [Vec::new(), Vec::new()]);
         for (run, kind) in interleaved(2, pairs).enumerate() {
-            if size == Size::Long {
+            if size == Size::Long && !setup.quick {
                 page_cache.fill()?;
             }
             let topic = format!("{name}-{run}");
@@ -80,6 +88,25 @@ async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         );
     }
     Ok(outcome)
+}
+
+/// Writes rounds until the CPU per GB is level; returns whether it is.
+async fn warm(
+    cluster: &Cluster,
+    producer: Producer<'_>,
+    rounds: RangeInclusive<usize>,
+    records: u32,
+) -> Result<bool, Failure> {
+    let mut costs = Vec::new();
+    for round in 1..=*rounds.end() {
+        let cost = produce(cluster, producer, &format!("warm-up-{round}"), records).await?;
+        progress(format_args!("cost: warming {}: {cost:?}", cluster.name()));
+        costs.push(cost.cpu_per_gb);
+        if rounds.contains(&round) && have_settled(&costs) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The median ratio of a figure, and a text with its range and the medians of both systems.

@@ -48,7 +48,8 @@ fn until_journal_has_grown(broker: &Broker) -> Result<(), String> {
     }
 }
 
-fn have_settled(rates: &[f64]) -> bool {
+/// Whether the last three figures agree within 10 %.
+pub(in crate::parts) fn have_settled(rates: &[f64]) -> bool {
     rates.last_chunk::<AGREEING_ROUNDS>().is_some_and(|last| {
         let lowest = last.iter().copied().fold(f64::INFINITY, f64::min);
         last.iter().all(|rate| *rate <= lowest * SPREAD_MAX)
