@@ -116,7 +116,7 @@ def committed(context: Context) -> dict[int, int]:
 
 @test("backup.restores", RECORDS, [], 600, list(STORES), alone=True, registry=True, long=["minio", "azurite"])
 def restores(context: Context, kind: str) -> None:
-    page = GUIDE.read_text()
+    page = GUIDE.read_text().partition("## Turning it on")[2]
     try_store, wait, verify, restore, drill, salvage, _ = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
     name, example = re.search(r'```toml\n"(.*)" = "(.*)"', page).groups()
     settings = {

@@ -59,6 +59,18 @@ fn the_commands_about_scaling_work_as_written() {
 }
 
 #[test]
+fn the_first_steps_of_the_backup_guide_restore_a_deleted_topic() {
+    let page = repository_file("docs/backup.md");
+    let (first_steps, _) = page.split_once("## Turning it on").unwrap();
+    let defaults = "export CHRONIK_LISTENERS=127.0.0.1:9092 CHRONIK_BOOTSTRAP=127.0.0.1:9092 \
+        CHRONIK_HTTP_LISTENER=127.0.0.1:9080\n";
+    let said = run(defaults.to_owned() + &blocks(first_steps, "sh"));
+    for text in ["would be lost now: no records", "\nfirst order\n"] {
+        assert!(said.contains(text), "{text}: {said}");
+    }
+}
+
+#[test]
 fn the_commands_about_a_lost_majority_work_as_written() {
     let (start, _) = PAGE.split_once("### Try a rolling restart").unwrap();
     let recovery = repository_file("docs/recovery.md");
