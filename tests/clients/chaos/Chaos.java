@@ -8,6 +8,7 @@ import java.io.InputStreamReader;
 import java.time.Duration;
 import java.util.Base64;
 import java.util.Collection;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -24,6 +25,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 public class Chaos {
     private static final Set<String> LEAVING = ConcurrentHashMap.newKeySet();
+    private static final Set<TopicPartition> WRITTEN = new HashSet<>();
 
     public static void main(String[] args) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> fail(thread.getName(), error));
@@ -49,20 +51,26 @@ public class Chaos {
                 }
                 case "leave" -> LEAVING.add(words[1]);
                 // The producer follows a new topic id by itself.
-                case "recreated" -> { }
+                case "recreated" -> WRITTEN.removeIf(partition -> partition.topic().equals(words[1]));
                 default -> throw new IllegalArgumentException("unknown command " + line);
             }
         }
         System.exit(0);
     }
 
-    private static void send(KafkaProducer<byte[], byte[]> producer, String id, String topic, int partition, String value) {
-        producer.send(new ProducerRecord<>(topic, partition, null, Base64.getDecoder().decode(value)), (written, error) -> {
+    private static void send(KafkaProducer<byte[], byte[]> producer, String id, String topic, int partition, String value)
+            throws Exception {
+        var sent = producer.send(new ProducerRecord<>(topic, partition, null, Base64.getDecoder().decode(value)), (written, error) -> {
             if (error != null) {
                 fail("a record for " + topic + "-" + partition + " was not delivered", error);
             }
             System.out.println("acked " + id + " " + written.offset());
         });
+        // A first batch goes to the deleted topic. A later one could overtake its retry, which the new partition
+        // would then refuse for good, as in Kafka.
+        if (WRITTEN.add(new TopicPartition(topic, partition))) {
+            sent.get();
+        }
     }
 
     private static void consume(String bootstrap, String member, String protocol, String group, List<String> topics) {
