@@ -8,6 +8,7 @@ import java.io.InputStreamReader;
 import java.time.Duration;
 import java.util.Base64;
 import java.util.Collection;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
@@ -25,7 +26,8 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 public class Chaos {
     private static final Set<String> LEAVING = ConcurrentHashMap.newKeySet();
-    private static final Set<TopicPartition> WRITTEN = new HashSet<>();
+    // For each recreated topic, the partitions that were written to since.
+    private static final Map<String, Set<Integer>> RECREATED = new HashMap<>();
 
     public static void main(String[] args) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> fail(thread.getName(), error));
@@ -51,7 +53,7 @@ public class Chaos {
                 }
                 case "leave" -> LEAVING.add(words[1]);
                 // The producer follows a new topic id by itself.
-                case "recreated" -> WRITTEN.removeIf(partition -> partition.topic().equals(words[1]));
+                case "recreated" -> RECREATED.put(words[1], new HashSet<>());
                 default -> throw new IllegalArgumentException("unknown command " + line);
             }
         }
@@ -68,7 +70,7 @@ public class Chaos {
         });
         // A first batch goes to the deleted topic. A later one could overtake its retry, which the new partition
         // would then refuse for good, as in Kafka.
-        if (WRITTEN.add(new TopicPartition(topic, partition))) {
+        if (RECREATED.containsKey(topic) && RECREATED.get(topic).add(partition)) {
             sent.get();
         }
     }
