@@ -57,6 +57,10 @@ async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
             "Kafka's CPU per GB was not level after its warm-up",
         );
     }
+    if setup.quick {
+        let reason = "too few pairs; free memory, not a full page cache";
+        outcome.figure("**no claim**", reason);
+    }
     let mut page_cache = PageCache::new(&setup.work);
     for producer in producers {
         let (name, mut costs) = (producer.name(), [Vec::new(), Vec::new()]);
