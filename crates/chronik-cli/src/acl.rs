@@ -153,7 +153,7 @@ fn print(args: &ArgMatches, action: Option<&str>, acls: &[Acl]) -> Outcome {
         (Some(action), 1) => format!("{action} 1 ACL\n{table}"),
         (Some(action), count) => format!("{action} {count} ACLs\n{table}"),
     };
-    output::result(args, &acls.iter().map(to_json).collect(), &text)
+    output::result(args, &acls.iter().map(to_json).collect::<Vec<_>>(), &text)
 }
 
 fn to_json(acl: &Acl) -> Value {

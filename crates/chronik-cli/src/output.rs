@@ -108,7 +108,7 @@ pub(crate) fn deletions(
 }
 
 /// Prints the whole result of a command that has `--json`.
-pub(crate) fn result(args: &ArgMatches, json: &serde_json::Value, text: &str) -> Outcome {
+pub(crate) fn result(args: &ArgMatches, json: &impl serde::Serialize, text: &str) -> Outcome {
     let mut out = Output::new();
     match args.get_flag("json") {
         true => out.json(json)?,

@@ -71,7 +71,7 @@ pub(crate) async fn bounds(
 }
 
 /// The offsets that `spec` describes; partitions without such a record are left out.
-pub(crate) async fn offsets(
+async fn offsets(
     client: &Client,
     topic: &str,
     partitions: &[PartitionId],

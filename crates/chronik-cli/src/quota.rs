@@ -180,7 +180,7 @@ async fn list(args: &ArgMatches) -> Outcome {
     let quotas = quotas
         .iter()
         .map(|(entity, limits)| to_json(entity, limits));
-    output::result(args, &quotas.collect(), &text)
+    output::result(args, &quotas.collect::<Vec<_>>(), &text)
 }
 
 fn entity_text(entity: &QuotaEntity) -> String {

@@ -116,7 +116,7 @@ async fn list(args: &ArgMatches) -> Outcome {
         }
         (true, false) => "no transactional id matches".to_owned(),
     };
-    output::result(args, &as_json.collect(), &text)
+    output::result(args, &as_json.collect::<Vec<_>>(), &text)
 }
 
 async fn describe(args: &ArgMatches) -> Outcome {

@@ -288,7 +288,7 @@ async fn list(args: &ArgMatches) -> Outcome {
     let users = users
         .iter()
         .map(|(name, credentials)| to_json(name, credentials));
-    output::result(args, &users.collect(), &text)
+    output::result(args, &users.collect::<Vec<_>>(), &text)
 }
 
 fn to_json(name: &str, credentials: &ScramCredentials) -> Value {

@@ -26,6 +26,7 @@ mod share_delivery;
 mod share_groups;
 mod status;
 mod transactions;
+mod trim;
 mod users;
 
 use std::collections::BTreeMap;
@@ -50,7 +51,7 @@ pub use acls::AclBinding;
 pub(crate) use admin::first;
 pub use admin::{CreatedTopic, Election, NewTopic, ProducerIdentity};
 pub use commits::{Commit, Commits};
-pub use configs::{ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
+pub use configs::{ConfigChange, ConfigEntry, ConfigSource, ConfigTarget, DocumentedConfig};
 pub(crate) use coordinator::CoordinatorKey;
 pub use group_states::GroupStates;
 pub use groups::{DescribedGroup, GroupEvent, GroupMember, GroupOffsets, ListedGroup};
@@ -73,6 +74,7 @@ pub use status::{
     ReplicatedTopic,
 };
 pub use transactions::{DescribedTransaction, ListedTransaction, TransactionFilter};
+pub use trim::{PlannedTrim, TrimFailure, TrimTarget};
 pub use users::{DelegationToken, ScramCredentials, StoredCredential};
 
 /// How a client behaves.

@@ -10,6 +10,7 @@
 //! nothing by time, a node that has no store for the backup yet.
 
 mod backup;
+mod backup_status;
 mod budgets;
 mod dead_letters;
 mod levels;
@@ -23,10 +24,11 @@ use std::time::Duration;
 
 use chronik_types::{NodeId, PartitionId};
 
+use self::backup::{backup_problems, backup_warnings};
 use self::voters::single_point_of_failure;
 use crate::{QuorumReplica, ReplicatedPartition};
 
-pub use self::backup::{backup_problems, backup_warnings};
+pub use self::backup_status::{BackupReport, BackupStatus, ShorterWindow};
 pub use self::levels::Levels;
 pub use self::overview::{Node, Overview};
 pub use self::status::{CONTROLLER, Status, drain, moved_bytes};

@@ -34,12 +34,12 @@ pub use client::{
 };
 pub use client::{
     Client, ClientOptions, CompactionProgress, CompactionState, ConfigChange, ConfigEntry,
-    ConfigSource, ConfigTarget, CreatedTopic, DescribedGroup, Election, GroupEvent, GroupMember,
-    GroupOffsets, IfMissing, ListedGroup, ListedOffset, NewTopic, NextDeletion, NodeBudget,
-    NodeDisk, NodeImage, OffsetSpec, PartitionStorage, ProducerIdentity, Quorum, QuorumReplica,
-    RegisteredNode, ReplicatedPartition, ReplicatedTopic,
+    ConfigSource, ConfigTarget, CreatedTopic, DescribedGroup, DocumentedConfig, Election,
+    GroupEvent, GroupMember, GroupOffsets, IfMissing, ListedGroup, ListedOffset, NewTopic,
+    NextDeletion, NodeBudget, NodeDisk, NodeImage, OffsetSpec, PartitionStorage, ProducerIdentity,
+    Quorum, QuorumReplica, RegisteredNode, ReplicatedPartition, ReplicatedTopic,
 };
-pub use client::{Commit, Commits, Leader, Rights};
+pub use client::{Commit, Commits, Leader, PlannedTrim, Rights, TrimFailure, TrimTarget};
 pub use client::{
     DrainState, Move, MoveProgress, NodeBackup, NodeLoad, NodeState, Operation, Operations, Plan,
     PlannedNode, Unplaced,

@@ -3,6 +3,7 @@
 //! `web/src/openapi.ts` describes each route, and a test compares the two.
 //! Keeps I14: request bodies, concurrent requests and their time are limited.
 
+mod backup;
 mod client_metrics;
 mod groups;
 mod history;
@@ -12,6 +13,7 @@ mod rebalances;
 mod records;
 mod rights;
 mod security;
+mod settings;
 mod subjects;
 mod topics;
 mod why;
@@ -31,6 +33,7 @@ use chronik_io::task::BoxFuture;
 use chronik_registry_client::Registry;
 use chronik_types::NodeId;
 use percent_encoding::percent_decode_str;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -48,7 +51,8 @@ const BODY_BYTES_MAX: usize = 64 << 10;
 /// Enough for a record of Kafka's default maximum size, in Base64.
 const LARGE_BODY_BYTES_MAX: usize = 2 << 20;
 /// The routes whose body holds a record, a schema or a list of partitions.
-const LARGE_BODY_ROUTES: [&str; 8] = [
+const LARGE_BODY_ROUTES: [&str; 9] = [
+    "/topics/{topic}/trim",
     "/topics/{topic}/records",
     "/topics/{topic}/scan",
     "/topics/{topic}/export",
@@ -96,12 +100,22 @@ const ROUTES: &[(&str, &str, Action)] = &[
     route!("POST" "/operations" Change operations::submit),
     route!("GET" "/traffic" Read overview::traffic),
     route!("GET" "/traffic/history" Read history::traffic),
+    route!("GET" "/traffic/topics" Read overview::topic_traffic),
+    route!("GET" "/backup" Read backup::status),
+    route!("GET" "/backup/deleted-topics" Read backup::deleted_topics),
+    route!("GET" "/settings" Read settings::of_nodes),
+    route!("POST" "/settings/preview" Read settings::preview_for_nodes),
+    route!("PATCH" "/settings" Change settings::alter_for_nodes),
     route!("GET" "/topics" Read topics::list),
     route!("POST" "/topics" Change topics::create),
     route!("GET" "/topics/{topic}" Read topics::describe),
     route!("PATCH" "/topics/{topic}" Change topics::alter),
     route!("DELETE" "/topics/{topic}" Change topics::delete),
-    route!("GET" "/topics/{topic}/configs" Read topics::configs),
+    route!("GET" "/topics/{topic}/configs" Read settings::of_topic),
+    route!("POST" "/topics/{topic}/configs/preview" Read settings::preview_for_topic),
+    route!("GET" "/topics/{topic}/import" Read topics::import),
+    route!("POST" "/topics/{topic}/trim-preview" Read topics::preview_trim),
+    route!("POST" "/topics/{topic}/trim" Change topics::trim),
     route!("POST" "/topics/{topic}/scan" Read records::scan),
     route!("POST" "/topics/{topic}/export" Read records::export),
     route!("POST" "/topics/{topic}/copy" Change records::copy),
@@ -311,6 +325,16 @@ fn decode(text: &str) -> Result<String, ApiError> {
     let decoded = percent_decode_str(text).decode_utf8();
     let decoded = decoded.map_err(|_| ApiError::invalid("a name in the URL is not UTF-8"))?;
     Ok(decoded.into_owned())
+}
+
+/// A response that is a list.
+#[derive(Serialize)]
+struct Items<T> {
+    items: Vec<T>,
+}
+
+fn respond(response: impl Serialize) -> Outcome {
+    Ok(json!(response))
 }
 
 fn node_ids(nodes: &[NodeId]) -> Vec<i32> {

@@ -18,6 +18,8 @@ use chronik_protocol::generated as m;
 use chronik_protocol::{BatchError, Request};
 use chronik_types::{CollectBTree, ErrorCode, NodeId, PartitionId};
 use m::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use m::list_offsets_response::ListOffsetsPartitionResponse;
+use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -37,7 +39,7 @@ pub(crate) const HEADERS_MAX: u32 = 10_000;
 pub(crate) type Place = (String, PartitionId);
 pub(crate) type Topics = BTreeMap<String, Topic>;
 
-/// See the module's documentation.
+/// A Kafka client that acts as one user.
 pub(crate) struct Cluster {
     user: Arc<dyn User>,
     pub(crate) client: Client,
@@ -47,11 +49,15 @@ pub(crate) struct Cluster {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Position {
     Start,
+    /// The first record on the leader's disk; earlier ones are evicted.
+    LocalStart,
     /// The high watermark.
     End,
     LastStable,
     /// The first record at or after this time in milliseconds; -1 if there is none.
     Time(i64),
+    /// The record with the greatest timestamp; -1 if there is none.
+    Newest,
 }
 
 /// The nodes that did not contribute to a list, each with the reason.
@@ -180,15 +186,26 @@ impl Cluster {
         position: Position,
         unavailable: &mut Unavailable,
     ) -> BTreeMap<Place, i64> {
+        let found = self.find(topics, position, unavailable).await.into_iter();
+        found.map(|(key, found)| (key, found.offset)).collect()
+    }
+
+    /// As [`Self::offsets`], with the records' timestamps.
+    pub(crate) async fn find(
+        &self,
+        topics: &Topics,
+        position: Position,
+        unavailable: &mut Unavailable,
+    ) -> BTreeMap<Place, ListOffsetsPartitionResponse> {
         let mut requests = list_offsets_requests(topics, position);
         // A node that has just timed out would only delay the page again.
         requests.retain(|(node, _)| !unavailable.contains(*node));
         let mut offsets = BTreeMap::new();
         for (_, response) in self.ask_each(requests, 8, unavailable).await {
             for topic in response.topics {
-                for found in topic.partitions.iter().filter(|p| p.error_code == 0) {
+                for found in topic.partitions.into_iter().filter(|p| p.error_code == 0) {
                     let partition = PartitionId::new(found.partition_index);
-                    offsets.insert((topic.name.to_string(), partition), found.offset);
+                    offsets.insert((topic.name.to_string(), partition), found);
                 }
             }
         }
@@ -231,9 +248,21 @@ impl Unavailable {
     }
 
     pub(crate) fn json(&self) -> Value {
-        let nodes = self.0.iter();
-        let nodes = nodes.map(|(node, reason)| json!({ "node": node.get(), "reason": reason }));
-        nodes.collect()
+        json!(self)
+    }
+}
+
+impl Serialize for Unavailable {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct Item<'a> {
+            node: i32,
+            reason: &'a str,
+        }
+        serializer.collect_seq(self.0.iter().map(|(node, reason)| Item {
+            node: node.get(),
+            reason,
+        }))
     }
 }
 
@@ -255,7 +284,7 @@ impl Transport for AsUser {
     }
 }
 
-fn address_of(node: NodeId) -> String {
+pub(crate) fn address_of(node: NodeId) -> String {
     format!("node-{node}:0")
 }
 
@@ -307,6 +336,8 @@ fn list_offsets_requests(
 ) -> Vec<(NodeId, m::ListOffsetsRequest)> {
     let (timestamp, isolation_level) = match position {
         Position::Start => (-2, 0),
+        Position::LocalStart => (-4, 0),
+        Position::Newest => (-3, 0),
         Position::End => (-1, 0),
         Position::LastStable => (-1, 1),
         Position::Time(ms) => (ms.max(0), 0),

@@ -32,6 +32,7 @@ pub use axum::http::request::Parts;
 pub use chronik_controller::acl::{AclOperation, Resource};
 pub use chronik_http::guard::Guard;
 pub use chronik_registry_client::{Request as RegistryRequest, Response as RegistryResponse};
+pub use chronik_remote::CatalogTopic;
 
 /// The console, which serves every path that it is given.
 pub fn router(node: Arc<dyn Node>, options: Options) -> Router {

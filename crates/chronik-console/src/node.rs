@@ -9,6 +9,7 @@ use bytes::Bytes;
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_io::task::BoxFuture;
 use chronik_registry_client::{Request, Response};
+use chronik_remote::CatalogTopic;
 use chronik_types::{NodeId, Principal, Uuid};
 
 /// The node whose HTTP listener serves the console.
@@ -72,6 +73,12 @@ pub trait User: Send + Sync {
     /// Whether a migration or a restore is filling this topic, which refuses other writes.
     fn is_importing(&self, topic: &str) -> bool;
 
+    /// Whether a topic has `remote.storage.enable=true`.
+    fn is_tiered(&self, topic: &str) -> bool;
+
+    /// The topics in the backup that the user may describe, also deleted ones; or the reason why there is no list.
+    fn restorable_topics(&self) -> BoxFuture<'_, Result<Vec<CatalogTopic>, String>>;
+
     /// Whether the built-in schema registry is in use.
     fn has_registry(&self) -> bool;
 
@@ -111,4 +118,6 @@ pub enum Report {
     ClientInstances,
     /// The latest metrics of one client instance.
     ClientMetrics(Uuid),
+    /// The counters of one topic, or of each.
+    TopicTraffic(Option<String>),
 }

@@ -34,7 +34,7 @@ use std::sync::{Arc, OnceLock};
 
 use chronik_io::store::Store;
 use chronik_io::sync::Mutex;
-use chronik_remote::{Archive, Counters, Place};
+use chronik_remote::{Archive, CatalogTopic, Counters, Place};
 use tokio::sync::Notify;
 
 pub(crate) use self::flush::Unflushed;
@@ -84,6 +84,13 @@ impl Remote {
             let open = || Archive::new(store, cluster, Arc::clone(&self.requests));
             Some(self.archive.get_or_init(open))
         })
+    }
+
+    /// The topics in the store's newest catalog. The error is the reason why they cannot be read.
+    pub(crate) async fn restorable_topics(&self) -> Result<Vec<CatalogTopic>, String> {
+        let archive = self.archive().ok_or("the node has no chronik.remote.url")?;
+        let topics = catalog::restorable_topics(archive).await;
+        topics.map_err(|error| error.to_string())
     }
 
     fn all_led(&self) -> Vec<Arc<Led>> {

@@ -43,7 +43,7 @@ pub enum ChronikVersion {
     /// only copy of records.
     Tiering = 13,
     /// `chronik.import.leader.epoch`, `.settings` and `.groups`, and imported transactional ids. Nodes that support
-    /// it serve FlushBackup and ImportTransactions.
+    /// it serve FlushBackup, ImportTransactions, and the console's request for the traffic of each topic.
     CutOver = 14,
 }
 

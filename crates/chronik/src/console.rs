@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_console::{
-    AclOperation, Guard, LoginError, Mode, NodeRequest, Options, Parts, RegistryRequest,
-    RegistryResponse, Report, Resource,
+    AclOperation, CatalogTopic, Guard, LoginError, Mode, NodeRequest, Options, Parts,
+    RegistryRequest, RegistryResponse, Report, Resource,
 };
 use chronik_io::task::BoxFuture;
 use chronik_server::{Console, ConsoleRequest, ConsoleUser, Gateway};
@@ -121,6 +121,14 @@ impl chronik_console::User for User {
         self.0.is_importing(topic)
     }
 
+    fn is_tiered(&self, topic: &str) -> bool {
+        self.0.is_tiered(topic)
+    }
+
+    fn restorable_topics(&self) -> BoxFuture<'_, Result<Vec<CatalogTopic>, String>> {
+        self.0.restorable_topics()
+    }
+
     fn has_registry(&self) -> bool {
         self.0.has_registry()
     }
@@ -153,6 +161,7 @@ impl chronik_console::User for User {
             NodeRequest::Report(Report::GroupHistory(group)) => ConsoleRequest::GroupHistory(group),
             NodeRequest::Report(Report::ClientInstances) => ConsoleRequest::ClientInstances,
             NodeRequest::Report(Report::ClientMetrics(id)) => ConsoleRequest::ClientMetrics(id),
+            NodeRequest::Report(Report::TopicTraffic(topic)) => ConsoleRequest::TopicTraffic(topic),
         };
         self.0.send(to, request)
     }

@@ -99,6 +99,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-console",
         &[
+            "chronik-remote",
             "chronik-types",
             "chronik-protocol",
             "chronik-io",

@@ -88,7 +88,7 @@ pub(super) async fn list(args: &ArgMatches) -> Outcome {
         true => "no subjects; add one with `chronik schema register SUBJECT FILE`".to_owned(),
         false => table(&["SUBJECT", "VERSION", "ID", "TYPE"], &[1, 2], cells),
     };
-    output::result(args, &json.collect(), &text)
+    output::result(args, &json.collect::<Vec<_>>(), &text)
 }
 
 async fn subjects(

@@ -2,9 +2,9 @@
 //!
 //! The new start of every partition is validated before the first one is trimmed.
 
-use chronik_client::{Client, OffsetSpec};
+use chronik_client::{Client, PlannedTrim, TrimTarget};
 use chronik_io::Clock;
-use chronik_types::{IsolationLevel, Offset, PartitionId, Timestamp};
+use chronik_types::{Offset, Timestamp};
 use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
@@ -46,14 +46,6 @@ pub(super) fn command() -> Command {
     cluster::with_json_and_bootstrap(command)
 }
 
-/// The change of one partition's log start offset.
-struct Trim {
-    partition: PartitionId,
-    from: Offset,
-    to: Offset,
-    end: Offset,
-}
-
 pub(super) fn run(args: &ArgMatches) -> Outcome {
     let now = Clock::real().wall().as_millis();
     let before = args.get_one::<String>("before");
@@ -67,31 +59,17 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
     let client = cluster::connect(args).await?;
     let mut trims = plan(&client, &topic, args, before).await?;
     let is_dry_run = args.get_flag("dry-run");
-    let mut due: Vec<_> = (trims.iter_mut().filter(|t| !is_dry_run && t.to > t.from)).collect();
+    let due = trims.iter().filter(|t| !is_dry_run && t.to > t.from);
+    let due: Vec<_> = due.map(|trim| (trim.partition, trim.to)).collect();
     if !due.is_empty() {
         super::backup::await_upload(args, &client, std::slice::from_ref(&topic)).await;
     }
-    // Together, because a tiered partition takes some seconds. Those that fail are repeated one by one.
-    let wanted: Vec<_> = due.iter().map(|trim| (trim.partition, trim.to)).collect();
-    let starts = client.try_delete_records(&topic, &wanted).await;
-    let mut trimmed: Vec<String> = starts.keys().map(ToString::to_string).collect();
-    for trim in &mut due {
-        if let Some(start) = starts.get(&trim.partition) {
-            trim.to = *start;
-            continue;
-        }
-        let deleted = client.delete_records(&topic, trim.partition, Some(trim.to));
-        trim.to = deleted.await.map_err(|error| {
-            let done = match trimmed.is_empty() {
-                true => String::new(),
-                false => format!("; already trimmed: partitions {}", trimmed.join(",")),
-            };
-            let (partition, why) = (trim.partition, cluster::words(&error));
-            failure(format!("cannot trim {topic}-{partition}: {why}{done}"))
-        })?;
-        trimmed.push(trim.partition.to_string());
+    let starts = (client.trim(&topic, &due).await)
+        .map_err(|failed| failure(failed.describe(&topic, &cluster::words(&failed.error))))?;
+    for trim in &mut trims {
+        trim.to = starts.get(&trim.partition).copied().unwrap_or(trim.to);
     }
-    let cells = |t: &Trim| {
+    let cells = |t: &PlannedTrim| {
         [
             t.partition.get().into(),
             t.from.get(),
@@ -120,33 +98,18 @@ async fn plan(
     topic: &str,
     args: &ArgMatches,
     before: Option<Timestamp>,
-) -> Result<Vec<Trim>, Failure> {
-    let isolation = IsolationLevel::ReadUncommitted;
+) -> Result<Vec<PlannedTrim>, Failure> {
     let ids = partitions::select(client, topic, &partitions::chosen(args)).await?;
-    // The ends come first: a record that arrives after the lookup by time must not be deleted.
-    let bounds = partitions::bounds(client, topic, &ids, isolation).await;
-    let bounds = bounds.map_err(explain)?;
-    let by_time = match before.map(OffsetSpec::At) {
-        Some(spec) => partitions::offsets(client, topic, &ids, spec, isolation).await,
-        None => Ok(Default::default()),
-    };
-    let by_time = by_time.map_err(explain)?;
     let offset = args.get_one::<i64>("offset").copied().map(Offset::new);
-    let mut trims = Vec::new();
-    for (partition, range) in bounds {
-        if let Some(offset) = offset.filter(|offset| *offset > range.end) {
-            return Err(failure(format!(
-                "offset {offset} is beyond the end of {topic}-{partition}, which is {}; nothing was deleted. Choose partitions with --partition, or pass --all",
-                range.end
-            )));
-        }
-        let to = offset.or_else(|| by_time.get(&partition).copied());
-        trims.push(Trim {
-            partition,
-            from: range.start,
-            to: to.unwrap_or(range.end).clamp(range.start, range.end),
-            end: range.end,
-        });
+    let target = (offset.map(TrimTarget::Offset)).or_else(|| before.map(TrimTarget::Time));
+    let trims = client.plan_trim(topic, &ids, target.unwrap_or(TrimTarget::End));
+    let trims = trims.await.map_err(explain)?;
+    if let Some(offset) = offset
+        && let Some(PlannedTrim { partition, end, .. }) = trims.iter().find(|t| offset > t.end)
+    {
+        return Err(failure(format!(
+            "offset {offset} is beyond the end of {topic}-{partition}, which is {end}; nothing was deleted. Choose partitions with --partition, or pass --all"
+        )));
     }
     Ok(trims)
 }

@@ -121,7 +121,7 @@ async fn list(args: &ArgMatches, client: &Client) -> Outcome {
             rows,
         ),
     };
-    output::result(args, &tokens.iter().map(to_json).collect(), &text)
+    output::result(args, &tokens.iter().map(to_json).collect::<Vec<_>>(), &text)
 }
 
 async fn find(args: &ArgMatches, client: &Client) -> Result<DelegationToken, Failure> {

@@ -89,6 +89,17 @@ pub struct ConfigEntry {
     pub sensitive: bool,
 }
 
+/// A setting with its documentation.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DocumentedConfig {
+    /// The setting.
+    pub entry: ConfigEntry,
+    /// What it does.
+    pub documentation: Option<String>,
+    /// Every value that it could take, the one that applies first.
+    pub synonyms: Vec<ConfigEntry>,
+}
+
 /// Where a value comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConfigSource {
@@ -165,20 +176,47 @@ impl Client {
         target: &'a ConfigTarget,
     ) -> BoxFuture<'a, Result<Vec<ConfigEntry>, ClientError>> {
         Box::pin(async move {
-            let name = target.name();
-            let request = DescribeConfigsRequest {
-                resources: vec![DescribeConfigsResource {
-                    resource_type: target.kind(),
-                    resource_name: name.as_str().into(),
-                    configuration_keys: None,
-                }],
-                ..DescribeConfigsRequest::default()
-            };
-            self.ask_target(target, &request, |response| {
-                entries(first(ApiKey::DescribeConfigs, &name, response.results)?)
-            })
-            .await
+            let configs = self.described(target, false).await?.into_iter();
+            Ok(configs.map(|config| config.entry).collect())
         })
+    }
+
+    /// As [`Self::describe_configs`], with documentation and synonyms.
+    pub fn document_configs<'a>(
+        &'a self,
+        target: &'a ConfigTarget,
+    ) -> BoxFuture<'a, Result<Vec<DocumentedConfig>, ClientError>> {
+        Box::pin(self.described(target, true))
+    }
+
+    async fn described(
+        &self,
+        target: &ConfigTarget,
+        with_details: bool,
+    ) -> Result<Vec<DocumentedConfig>, ClientError> {
+        let name = target.name();
+        let request = DescribeConfigsRequest {
+            resources: vec![DescribeConfigsResource {
+                resource_type: target.kind(),
+                resource_name: name.as_str().into(),
+                configuration_keys: None,
+            }],
+            include_synonyms: with_details,
+            include_documentation: with_details,
+        };
+        self.ask_target(target, &request, |response| {
+            documented(first(ApiKey::DescribeConfigs, &name, response.results)?)
+        })
+        .await
+    }
+
+    /// Fails as [`Self::alter_configs`] would, and changes nothing.
+    pub fn validate_configs<'a>(
+        &'a self,
+        target: &'a ConfigTarget,
+        changes: &'a [ConfigChange],
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
+        self.submit_configs(target, changes, true)
     }
 
     /// Changes settings of a target, all or none.
@@ -187,11 +225,20 @@ impl Client {
         target: &'a ConfigTarget,
         changes: &'a [ConfigChange],
     ) -> BoxFuture<'a, Result<(), ClientError>> {
+        self.submit_configs(target, changes, false)
+    }
+
+    fn submit_configs<'a>(
+        &'a self,
+        target: &'a ConfigTarget,
+        changes: &'a [ConfigChange],
+        validate_only: bool,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
             let name = target.name();
             let request = IncrementalAlterConfigsRequest {
                 resources: vec![alterations(target, changes)],
-                validate_only: false,
+                validate_only,
             };
             let check = |response: IncrementalAlterConfigsResponse| {
                 let api = ApiKey::IncrementalAlterConfigs;
@@ -247,16 +294,30 @@ impl Client {
 }
 
 pub(super) fn entries(result: DescribeConfigsResult) -> Result<Vec<ConfigEntry>, ClientError> {
+    let configs = documented(result)?.into_iter();
+    Ok(configs.map(|config| config.entry).collect())
+}
+
+fn documented(result: DescribeConfigsResult) -> Result<Vec<DocumentedConfig>, ClientError> {
     let (name, message) = (&result.resource_name, result.error_message.as_deref());
     ClientError::check(ApiKey::DescribeConfigs, name, result.error_code, message)?;
-    let entries = result.configs.into_iter().map(|config| ConfigEntry {
-        name: config.name.to_string(),
-        value: config.value.map(|value| value.to_string()),
-        source: ConfigSource::new(config.config_source),
-        read_only: config.read_only,
-        sensitive: config.is_sensitive,
+    let configs = result.configs.into_iter().map(|config| {
+        let entry = |name: &str, value: Option<&str>, source| ConfigEntry {
+            name: name.to_owned(),
+            value: value.map(str::to_owned),
+            source: ConfigSource::new(source),
+            read_only: config.read_only,
+            sensitive: config.is_sensitive,
+        };
+        let synonyms = (config.synonyms.iter())
+            .map(|synonym| entry(&synonym.name, synonym.value.as_deref(), synonym.source));
+        DocumentedConfig {
+            entry: entry(&config.name, config.value.as_deref(), config.config_source),
+            documentation: config.documentation.as_deref().map(str::to_owned),
+            synonyms: synonyms.collect(),
+        }
     });
-    Ok(entries.collect())
+    Ok(configs.collect())
 }
 
 pub(super) fn alterations(target: &ConfigTarget, changes: &[ConfigChange]) -> AlterConfigsResource {

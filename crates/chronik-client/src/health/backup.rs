@@ -19,13 +19,13 @@ fn nodes_without_store(operations: &Operations) -> impl Iterator<Item = String> 
 }
 
 /// Nodes that have no store yet, as while the backup is turned on node by node.
-pub fn backup_warnings(operations: &Operations) -> Vec<String> {
+pub(super) fn backup_warnings(operations: &Operations) -> Vec<String> {
     let warnings = nodes_without_store(operations).filter(|_| operations.tiered_topics.is_empty());
     warnings.collect()
 }
 
 /// Nodes that are behind, fail, write to different stores, or lack the store of tiered topics.
-pub fn backup_problems(operations: &Operations) -> Vec<String> {
+pub(super) fn backup_problems(operations: &Operations) -> Vec<String> {
     let tiered = &operations.tiered_topics;
     let without = nodes_without_store(operations).filter(|_| !tiered.is_empty());
     let without = without.map(|text| {

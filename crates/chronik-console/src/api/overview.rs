@@ -6,7 +6,7 @@ use chronik_client::MoveProgress;
 use chronik_client::health::{Health, Overview, Status};
 use serde_json::{Value, json};
 
-use super::{Call, Outcome};
+use super::{Call, Outcome, node_ids};
 use crate::cluster::{Unavailable, describe_error};
 use crate::error::ApiError;
 use crate::node::Report;
@@ -24,6 +24,7 @@ pub(super) async fn session(call: &Call) -> Outcome {
         "cluster_id": call.cluster.client.cluster().id,
         "node": call.user.node_id().get(),
         "registry": call.registry_access.as_ref().map(|access| access.kind),
+        "nodes": node_ids(&call.cluster.nodes()),
         "version": env!("CARGO_PKG_VERSION"),
     }))
 }
@@ -69,11 +70,17 @@ fn move_json(progress: &MoveProgress) -> Value {
 }
 
 pub(super) async fn traffic(call: &Call) -> Outcome {
+    counters(call, Report::Traffic).await
+}
+
+pub(super) async fn topic_traffic(call: &Call) -> Outcome {
+    counters(call, Report::TopicTraffic(call.parameter("topic")?)).await
+}
+
+/// Each node's counters. They are not added up, because a node counts from zero again after a restart.
+async fn counters(call: &Call, report: Report) -> Outcome {
     let mut unavailable = Unavailable::default();
-    let reports = call
-        .cluster
-        .reports(Report::Traffic, &mut unavailable)
-        .await?;
+    let reports = call.cluster.reports(report, &mut unavailable).await?;
     let nodes = reports.into_iter().filter_map(|(node, mut report)| {
         let fields = report.as_object_mut()?;
         fields.insert("node".to_owned(), node.get().into());

@@ -28,6 +28,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
         ("change_users", Alter, "Alter"),
         ("change_acls", Alter, "Alter"),
         ("change_quotas", AlterConfigs, "AlterConfigs"),
+        ("configure_nodes", AlterConfigs, "AlterConfigs"),
     ] {
         let needs = format!("{needs} permission on the cluster");
         set(action, may(operation, Resource::CLUSTER), &needs);
@@ -38,6 +39,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
             ("produce", may(Write, topic), "Write"),
             ("add_partitions", may(Alter, topic), "Alter"),
             ("configure_topic", may(AlterConfigs, topic), "AlterConfigs"),
+            ("delete_records", may(Delete, topic), "Delete"),
             ("delete_topic", may_delete, "Delete"),
         ] {
             let needs = format!("{needs} permission on this topic");

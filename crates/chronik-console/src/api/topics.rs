@@ -1,11 +1,12 @@
-//! Topics: the list, one topic's partitions and configuration, and changes.
+//! Topics: the list, one topic's partitions, and changes.
 
 mod health;
+mod import;
+mod trim;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use chronik_client::{ConfigChange, IfMissing, NewTopic, Partition};
+use chronik_client::{IfMissing, NewTopic, Partition};
 use chronik_protocol::generated as m;
 use chronik_settings::plain_value;
 use chronik_types::{NodeId, PartitionId};
@@ -14,12 +15,22 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::health::{TopicHealth, replica_details};
-use super::{Call, Outcome, node_ids};
+pub(super) use self::import::import;
+pub(super) use self::trim::{preview_trim, trim};
+use super::settings::{Changes, config_changes};
+use super::{Call, Outcome, backup, node_ids};
 use crate::cluster::{Place, Position, Topics, Unavailable};
 use crate::error::ApiError;
 
-/// The bytes of each replica on its disk and, for a tiered one, in the store.
-type Sizes = BTreeMap<Place, BTreeMap<NodeId, (i64, Option<i64>)>>;
+/// The bytes of a replica.
+#[derive(Clone, Copy)]
+pub(super) struct Size {
+    pub(super) local: i64,
+    /// In the store; only the leader of a tiered partition knows it.
+    pub(super) remote: Option<i64>,
+}
+
+pub(super) type Sizes = BTreeMap<Place, BTreeMap<NodeId, Size>>;
 
 pub(super) async fn list(call: &Call) -> Outcome {
     let topics = call.cluster.client.all_topics().await?;
@@ -35,7 +46,9 @@ pub(super) async fn list(call: &Call) -> Outcome {
         .await;
     let details = replica_details(call, &topics).await;
     let items = topics.iter().map(|(name, topic)| {
+        let is_tiered = call.user.is_tiered(name);
         let (mut records, mut bytes) = (Some(0), Some(0));
+        let mut remote_bytes = is_tiered.then_some(0);
         let mut place = (name.clone(), PartitionId::new(0));
         for (id, partition) in &topic.partitions {
             place.1 = *id;
@@ -43,14 +56,16 @@ pub(super) async fn list(call: &Call) -> Outcome {
             records = records
                 .zip(bounds)
                 .map(|(sum, (start, end))| sum + (end - start).max(0));
-            let size = leader_bytes(&sizes, &place, partition).map(|it| it.0);
-            bytes = bytes.zip(size).map(|(sum, size)| sum + size);
+            let size = leader_bytes(&sizes, &place, partition);
+            bytes = bytes.zip(size).map(|(sum, size)| sum + size.local);
+            remote_bytes = remote_bytes.and_then(|sum| Some(sum + size?.remote?));
         }
         let health = TopicHealth::of(topic, details.get(name), &unavailable);
         json!({
             "name": name,
             "internal": topic.internal,
             "importing": call.user.is_importing(name),
+            "tiered": is_tiered,
             "partitions": topic.partitions.len(),
             "replication_factor": health.replication_factor.unwrap_or(0),
             "offline": health.offline,
@@ -58,6 +73,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
             "under_min_isr": health.under_min_isr,
             "records": records,
             "bytes": bytes,
+            "remote_bytes": remote_bytes,
         })
     });
     Ok(json!({ "items": items.collect::<Value>(), "unavailable": unavailable.json() }))
@@ -103,8 +119,8 @@ pub(super) async fn describe(call: &Call) -> Outcome {
             "log_start_offset": starts.get(&place),
             "last_stable_offset": stable.get(&place),
             "high_watermark": ends.get(&place),
-            "bytes": leader_bytes(&sizes, &place, partition).map(|it| it.0),
-            "remote_bytes": leader_bytes(&sizes, &place, partition).and_then(|it| it.1),
+            "bytes": leader_bytes(&sizes, &place, partition).map(|size| size.local),
+            "remote_bytes": leader_bytes(&sizes, &place, partition).and_then(|size| size.remote),
         })
     });
     Ok(json!({
@@ -112,33 +128,12 @@ pub(super) async fn describe(call: &Call) -> Outcome {
         "id": topic.id.map(|id| id.to_string()),
         "internal": topic.internal,
         "importing": call.user.is_importing(name),
+        "tiered": call.user.is_tiered(name),
         "replication_factor": TopicHealth::of(&topic, details, &unavailable).replication_factor.unwrap_or(0),
         "operations": operations.get(name).cloned().unwrap_or_default(),
         "partitions": partitions.collect::<Value>(),
         "unavailable": unavailable.json(),
     }))
-}
-
-/// The configuration, with the topic's own values first.
-pub(super) async fn configs(call: &Call) -> Outcome {
-    let mut entries = call
-        .cluster
-        .client
-        .describe_topic_configs(&call.topic)
-        .await?;
-    entries.sort_by_cached_key(|entry| {
-        let source = entry.source.name();
-        (source != "topic", source == "default", entry.name.clone())
-    });
-    let items = entries.iter().map(|entry| {
-        json!({
-            "name": entry.name,
-            "value": entry.value,
-            "source": entry.source.name(),
-            "read_only": entry.read_only,
-        })
-    });
-    Ok(json!({ "items": items.collect::<Value>() }))
 }
 
 #[derive(Deserialize)]
@@ -169,20 +164,13 @@ pub(super) async fn create(call: &Call) -> Outcome {
 #[serde(deny_unknown_fields)]
 struct Alteration {
     partitions: Option<i32>,
-    /// `None` resets a setting to its default.
     #[serde(default)]
-    configs: BTreeMap<String, Option<String>>,
+    configs: Changes,
 }
 
 pub(super) async fn alter(call: &Call) -> Outcome {
     let (alteration, client): (Alteration, _) = (call.body()?, &call.cluster.client);
-    let mut changes = Vec::new();
-    for (name, value) in alteration.configs {
-        changes.push(match value {
-            Some(value) => ConfigChange::Set(name.clone(), plain_value(&name, &value)),
-            None => ConfigChange::Delete(name),
-        });
-    }
+    let changes = config_changes(&alteration.configs);
     match (alteration.partitions, changes.is_empty()) {
         (Some(count), true) => client.create_partitions(&call.topic, count).await?,
         (None, false) => client.alter_topic_configs(&call.topic, &changes).await?,
@@ -193,23 +181,16 @@ pub(super) async fn alter(call: &Call) -> Outcome {
 }
 
 pub(super) async fn delete(call: &Call) -> Outcome {
-    /// Leaves the deletion its part of the request's time.
-    const BACKUP_WAIT: Duration = Duration::from_secs(6);
-    let (client, names) = (&call.cluster.client, std::slice::from_ref(&call.topic));
-    let uploaded = async {
-        match client.begin_backup_of(names).await {
-            true => client.await_backup_of(names, BACKUP_WAIT).await.err(),
-            false => None,
-        }
-    };
-    let problem = tokio::time::timeout(BACKUP_WAIT + Duration::from_secs(1), uploaded).await;
-    let problem = problem.unwrap_or_else(|_| Some("a node does not respond".to_owned()));
-    client.delete_topic(&call.topic).await?;
-    Ok(json!({ "backup_warning": problem }))
+    let upload = backup::upload_before_deletion(call).await;
+    call.cluster.client.delete_topic(&call.topic).await?;
+    if upload.is_some() {
+        backup::record_deletion(call).await;
+    }
+    Ok(json!({ "backup_warning": upload.and_then(Result::err) }))
 }
 
 /// The sizes of the replicas of some topics or of all; none without Describe on the cluster.
-async fn sizes(
+pub(super) async fn sizes(
     call: &Call,
     topics: Option<Vec<DescribableLogDirTopic>>,
     unavailable: &mut Unavailable,
@@ -219,7 +200,7 @@ async fn sizes(
         return Ok(sizes);
     }
     let request = m::DescribeLogDirsRequest {
-        include_upkeep: topics.is_some(),
+        include_upkeep: true,
         topics,
     };
     let mut requests = Vec::new();
@@ -233,17 +214,18 @@ async fn sizes(
                     topic.name.to_string(),
                     PartitionId::new(replica.partition_index),
                 );
-                let remote = replica.upkeep.as_ref().map(|it| it.remote_bytes);
-                sizes
-                    .entry(place)
-                    .or_default()
-                    .insert(node, (replica.partition_size, remote.filter(|it| *it >= 0)));
+                let remote = replica.upkeep.as_ref().map(|upkeep| upkeep.remote_bytes);
+                let size = Size {
+                    local: replica.partition_size,
+                    remote: remote.filter(|bytes| *bytes >= 0),
+                };
+                sizes.entry(place).or_default().insert(node, size);
             }
         }
     }
     Ok(sizes)
 }
 
-fn leader_bytes(sizes: &Sizes, place: &Place, partition: &Partition) -> Option<(i64, Option<i64>)> {
+pub(super) fn leader_bytes(sizes: &Sizes, place: &Place, partition: &Partition) -> Option<Size> {
     sizes.get(place)?.get(&partition.leader?).copied()
 }

@@ -4,11 +4,13 @@ import { type JSX, render } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import "uplot/dist/uPlot.min.css";
 import { asError, LOGGED_OUT, logOut, useQuery } from "./api";
+import { BackupPage } from "./pages/backup";
 import { GroupPage } from "./pages/group";
 import { GroupsPage } from "./pages/groups";
 import { LoginPage } from "./pages/login";
 import { OverviewPage } from "./pages/overview";
 import { SecurityPage } from "./pages/security";
+import { SettingsPage } from "./pages/settings";
 import { SubjectPage } from "./pages/subject";
 import { SubjectsPage } from "./pages/subjects";
 import { TopicPage } from "./pages/topic";
@@ -32,7 +34,9 @@ const SECTIONS: [IconName, string, string][] = [
   ["schemas", "Schemas", "r"],
   ["groups", "Groups", "g"],
   ["why", "Why", "w"],
+  ["backup", "Backup", "b"],
   ["security", "Security", "s"],
+  ["settings", "Settings", "c"],
 ];
 
 function App(): JSX.Element | null {
@@ -80,6 +84,10 @@ function Page(): JSX.Element {
       return name === undefined ? <GroupsPage /> : <GroupPage key={name} name={name} />;
     case "why":
       return <WhyPage tab={name || "replicas"} />;
+    case "backup":
+      return <BackupPage />;
+    case "settings":
+      return <SettingsPage tab={name || "cluster"} />;
     case "security":
       return <SecurityPage tab={name || "users"} />;
     default:

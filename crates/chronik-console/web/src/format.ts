@@ -41,6 +41,25 @@ export function dateTime(ms: number): string {
   return Number.isNaN(local.getTime()) ? String(ms) : local.toISOString().replace("T", " ").slice(0, -1);
 }
 
+/** The browser's time zone, such as `Europe/Berlin`. */
+export const ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
+
+/** The offset of local time at that moment, as `+01:00`. */
+export function zoneOffset(ms: number): string {
+  const minutes = -new Date(ms).getTimezoneOffset();
+  if (Number.isNaN(minutes)) return "";
+  const digits = (value: number): string => String(Math.floor(value)).padStart(2, "0");
+  return `${minutes < 0 ? "-" : "+"}${digits(Math.abs(minutes) / 60)}:${digits(Math.abs(minutes) % 60)}`;
+}
+
+/** Local time as the commands take it: `2026-01-31T23:59:59.999+01:00`. */
+export const rfc3339 = (ms: number): string => dateTime(ms).replace(" ", "T") + zoneOffset(ms);
+
+export const perSecond =
+  (format: (value: number) => string) =>
+  (value: Maybe): string =>
+    value == null ? MISSING : `${format(value)}/s`;
+
 /** A message of the server as a sentence. */
 export const sentence = (text: string): string =>
   text.charAt(0).toUpperCase() + text.slice(1) + (/[.!?]$/.test(text) ? "" : ".");

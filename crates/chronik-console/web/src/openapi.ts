@@ -1,5 +1,9 @@
 // The routes of /api/v1. The build writes them to openapi.json, and the pages take their types from here.
 
+import { backup, deletedTopic } from "./openapi/backup";
+import { items, maybeInteger, maybeString, nodes, unavailable } from "./openapi/common";
+import { ofNode, setting, settingChanges, settingsPreview } from "./openapi/settings";
+import { listedTopic, newStarts, topic, topicImport, topicTraffic, trimPreview } from "./openapi/topics";
 import {
   about,
   array,
@@ -15,15 +19,7 @@ import {
   type Type,
 } from "./schema";
 
-const maybeInteger = nullable(integer);
-const maybeString = nullable(string);
-const nodes = array(integer);
 const nothing = object({});
-const items = <T>(item: Schema<T>) => object({ items: array(item) });
-const unavailable = about(
-  "The nodes that did not contribute to this response.",
-  array(object({ node: integer, reason: string })),
-);
 const partial = <T>(item: Schema<T>) => object({ items: array(item), unavailable });
 const report = <T>(item: Schema<T>) => object({ items: array(item), left_out: integer, unavailable });
 
@@ -34,6 +30,7 @@ const session = object({
   cluster_operations: about("Empty without Describe on the cluster.", array(string)),
   cluster_id: maybeString,
   node: about("The node that serves the console.", integer),
+  nodes: about("The nodes that are not fenced.", nodes),
   version: string,
   registry: about("The schema registry that the console uses; null if none.", nullable(choice("built-in", "external"))),
 });
@@ -48,11 +45,13 @@ const rights = about(
       change_users: right("Changing users"),
       change_acls: right("Changing ACLs"),
       change_quotas: right("Changing quotas"),
+      configure_nodes: right("Changing the settings of nodes and the cluster"),
     },
     {
       produce: right("Producing to the topic"),
       add_partitions: right("Adding partitions"),
       configure_topic: right("Changing the topic's configuration"),
+      delete_records: right("Deleting the topic's oldest records"),
       delete_topic: right("Deleting the topic"),
       reset_offsets: right("Resetting the group's offsets"),
       delete_group: right("Deleting the group"),
@@ -205,47 +204,6 @@ const trafficHistory = object({
     ),
   ),
   nodes: about("How many of the intervals each node has.", array(object({ node: integer, intervals: integer }))),
-  unavailable,
-});
-
-const importing = about("A migration or a restore is filling the topic, which refuses other writes.", boolean);
-
-const listedTopic = object({
-  name: string,
-  internal: boolean,
-  importing,
-  partitions: integer,
-  replication_factor: integer,
-  offline: integer,
-  under_replicated: integer,
-  under_min_isr: about("Of the under-replicated partitions; 0 without Describe on the cluster.", integer),
-  records: about("End offsets minus start offsets; null if a leader did not respond.", maybeInteger),
-  bytes: about("The leaders' replicas; null without Describe on the cluster.", maybeInteger),
-});
-
-const topic = object({
-  name: string,
-  id: maybeString,
-  internal: boolean,
-  importing,
-  replication_factor: integer,
-  operations: array(string),
-  partitions: array(
-    object({
-      partition: integer,
-      leader: maybeInteger,
-      leader_epoch: maybeInteger,
-      replicas: nodes,
-      isr: nodes,
-      adding_replicas: about("Those that a move adds; empty without Describe on the cluster.", nodes),
-      fenced_replicas: nodes,
-      log_start_offset: maybeInteger,
-      last_stable_offset: maybeInteger,
-      high_watermark: maybeInteger,
-      bytes: maybeInteger,
-      remote_bytes: about("For a tiered topic: in the store, with the records that the disks have too.", maybeInteger),
-    }),
-  ),
   unavailable,
 });
 
@@ -652,6 +610,30 @@ export const routes = {
     response: object({ nodes: array(counters), unavailable }),
   },
   "GET /traffic/history": { summary: "The traffic of the last hour", response: trafficHistory },
+  "GET /traffic/topics": {
+    summary: "Each node's counters since its start, of the topics that have had traffic",
+    query: "topic",
+    response: topicTraffic,
+  },
+  "GET /backup": { summary: "The backup's status, as chronik remote status --json", response: backup },
+  "GET /backup/deleted-topics": {
+    summary: "The deleted topics that can be restored, the newest first; reads the store",
+    response: items(deletedTopic),
+  },
+  "GET /settings": { summary: "The settings of the cluster or of a node", options: ofNode, response: items(setting) },
+  "POST /settings/preview": {
+    summary: "Validate a change of settings, and count the records that it would delete",
+    options: ofNode,
+    body: settingChanges,
+    response: settingsPreview,
+  },
+  "PATCH /settings": {
+    summary: "Change settings of the cluster or of a node",
+    change: true,
+    options: ofNode,
+    body: settingChanges,
+    response: nothing,
+  },
   "GET /topics": { summary: "List topics", response: partial(listedTopic) },
   "POST /topics": {
     summary: "Create a topic",
@@ -673,7 +655,30 @@ export const routes = {
   },
   "GET /topics/{topic}/configs": {
     summary: "A topic's configuration, its own values first",
-    response: items(object({ name: string, value: maybeString, source: string, read_only: boolean })),
+    response: items(setting),
+  },
+  "POST /topics/{topic}/configs/preview": {
+    summary: "Validate a change of a topic's configuration, and count the records that it would delete",
+    body: settingChanges,
+    response: settingsPreview,
+  },
+  "GET /topics/{topic}/import": {
+    summary: "The source of an importing topic, and its progress",
+    response: topicImport,
+  },
+  "POST /topics/{topic}/trim-preview": {
+    summary: "The new start offsets for deleting the records before an offset, a time or the end",
+    body: object(
+      { before: choice("offset", "time", "end") },
+      { value: about("The offset, or milliseconds since 1970.", integer), partition: integer },
+    ),
+    response: trimPreview,
+  },
+  "POST /topics/{topic}/trim": {
+    summary: "Delete the records before these offsets, after they are uploaded to the backup",
+    change: true,
+    body: object({ items: newStarts }, { topic_id: about("Refuses a topic with another id.", maybeString) }),
+    response: object({ items: newStarts, backup_warning: maybeString }),
   },
   "POST /topics/{topic}/scan": { summary: "Read or search records", body: scanRequest, response: scan },
   "POST /topics/{topic}/export": {

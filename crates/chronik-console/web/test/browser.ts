@@ -41,7 +41,11 @@ export class Tab {
   ) {}
 
   static async open(browser: Browser, url: string): Promise<Tab> {
-    const page = await browser.newPage({ viewport: { width: 1360, height: 820 } });
+    const page = await browser.newPage({
+      viewport: { width: 1360, height: 820 },
+      timezoneId: "Asia/Kolkata",
+      permissions: ["clipboard-read", "clipboard-write"],
+    });
     page.setDefaultTimeout(60_000);
     const tab = new Tab(page, url);
     page.on("pageerror", (error) => tab.problems.push(String(error)));
@@ -87,6 +91,10 @@ export class Tab {
 
   async click(name: string): Promise<void> {
     await this.page.getByRole("button", { name, exact: true }).first().click();
+  }
+
+  clipboard(): Promise<string> {
+    return this.page.evaluate(() => navigator.clipboard.readText());
   }
 
   /** Fills fields of the open dialog by name. */

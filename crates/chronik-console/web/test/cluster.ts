@@ -13,6 +13,7 @@ import type { Body, Response, RouteName } from "../src/openapi";
 
 export const PASSWORD = "correct horse";
 const BINARY = process.env.CONSOLE_BINARY ?? "chronik";
+const SOURCE = 4;
 const SETTINGS = [
   "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
   "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -45,12 +46,13 @@ export class Cluster {
   private constructor(
     private readonly ports: number[],
     private readonly folder: string,
+    private readonly hasBackup: boolean,
   ) {}
 
-  static async start(): Promise<Cluster> {
+  static async start({ hasBackup = false } = {}): Promise<Cluster> {
     const parent = process.env.CONSOLE_WORK ?? tmpdir();
     mkdirSync(parent, { recursive: true });
-    const cluster = new Cluster(await freePorts(9), mkdtempSync(join(parent, "console-")));
+    const cluster = new Cluster(await freePorts(10), mkdtempSync(join(parent, "console-")), hasBackup);
     process.on("exit", () => {
       for (const node of cluster.nodes.values()) node.kill("SIGKILL");
     });
@@ -82,13 +84,28 @@ export class Cluster {
       "data-dir": join(this.folder, `node-${id}`),
     };
     const args = Object.entries(flags).flatMap(([name, value]) => [`--${name}`, String(value)]);
+    const backup = [
+      `chronik.remote.url=file://${join(this.folder, "backup")}`,
+      "chronik.remote.upload.interval.ms=1000",
+    ];
+    const settings = [...SETTINGS, ...(this.hasBackup ? backup : [])];
+    this.run(id, [...args, ...settings.flatMap((setting) => ["--set", setting])]);
+  }
+
+  private run(id: number, args: string[]): void {
     const log = openSync(join(this.folder, `node-${id}.log`), "a");
-    this.nodes.set(
-      id,
-      spawn(BINARY, ["start", ...args, ...SETTINGS.flatMap((setting) => ["--set", setting])], {
-        stdio: ["ignore", log, log],
-      }),
+    this.nodes.set(id, spawn(BINARY, ["start", ...args], { stdio: ["ignore", log, log] }));
+  }
+
+  /** Starts a node that is a cluster of its own, without a login, and returns its address. */
+  async startSource(): Promise<string> {
+    const address = this.address(SOURCE, 0);
+    this.run(SOURCE, ["--listen", address, "--http", "", "--data-dir", join(this.folder, "source")]);
+    await until(
+      "the source is ready",
+      async () => !!(await promisify(execFile)(BINARY, ["topic", "list", "-b", address])),
     );
+    return address;
   }
 
   async kill(id: number): Promise<void> {
@@ -98,7 +115,7 @@ export class Cluster {
   }
 
   async stop(): Promise<void> {
-    await Promise.all([1, 2, 3].map((id) => this.kill(id)));
+    await Promise.all([1, 2, 3, SOURCE].map((id) => this.kill(id)));
     rmSync(this.folder, { recursive: true });
   }
 

@@ -128,9 +128,9 @@ test("a topic is created, written, tailed, configured, and deleted only by its n
 
   await tab.go("topics/trial/configuration");
   await tab.sees("this topic");
-  assert.match(await page.locator("tbody tr").first().innerText(), /^retention.ms\s+3600000 1 h/);
+  assert.match(await page.locator("tbody tr").first().innerText(), /^retention.ms\s.*\s3600000 1 h\s+604800000 7 d/s);
   await tab.click("Edit");
-  await tab.submit({ value: "2h", confirm: "trial" });
+  await tab.submit({ value: "2h" });
   await tab.sees(/^2 h$/);
   await tab.shoot("configuration");
   await tab.click("Delete topic");

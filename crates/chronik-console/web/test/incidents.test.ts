@@ -26,6 +26,8 @@ const PAGES = [
   "why/transactions",
   "why/denials",
   "why/clients",
+  "backup",
+  "settings",
   "security/users",
   "security/acls",
   "security/quotas",

@@ -138,6 +138,9 @@ async fn begin(
         }
         other => other.into(),
     })?;
+    if append.appended.bytes > 0 {
+        partition.traffic.imported(clock.now());
+    }
     let end = append.appended.last_offset.next();
     Ok(Some(Begun {
         partition,

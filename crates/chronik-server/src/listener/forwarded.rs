@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! request:  version u8, principal string, address string, kind u8, then for kind 0 a Kafka request,
-//!           for kind 6 a group id as a string, and for kind 8 a client instance id of 16 bytes
+//!           for kind 6 a group id as a string, for kind 8 a client instance id of 16 bytes, and for
+//!           kind 9 an optional topic name
 //! response: a Kafka response, or the JSON of a report
 //! ```
 //! Kafka messages have no size prefix. The serving node admits each one as it would on a client listener,
 //! with the user's principal and address, so its ACLs, quotas and audit log apply.
 //! Only nodes that have registered with support for level 4 of `chronik.version` are sent requests;
-//! kinds 5 and 6 need level 6, and kinds 7 and 8 level 7.
+//! kinds 5 and 6 need level 6, kinds 7 and 8 level 7, and kind 9 level 14.
 
 mod reports;
 
@@ -54,6 +55,26 @@ pub enum ConsoleRequest {
     ClientInstances,
     /// The latest metrics of one client instance.
     ClientMetrics(Uuid),
+    /// The counters of one topic, or of each.
+    TopicTraffic(Option<String>),
+}
+
+impl ConsoleRequest {
+    /// The level that the serving node must support, and the feature that an older one lacks.
+    const fn requirement(&self) -> (ChronikVersion, &'static str) {
+        match self {
+            Self::Kafka(_) | Self::Traffic | Self::Clients | Self::Denials | Self::Followers => {
+                (ChronikVersion::Transactions, "the console")
+            }
+            Self::TrafficHistory | Self::GroupHistory(_) => {
+                (ChronikVersion::Maintenance, "a history")
+            }
+            Self::ClientInstances | Self::ClientMetrics(_) => {
+                (ChronikVersion::Groups, "client metrics")
+            }
+            Self::TopicTraffic(_) => (ChronikVersion::CutOver, "the traffic of each topic"),
+        }
+    }
 }
 
 /// A request with the user that it is made for.
@@ -75,22 +96,9 @@ impl Forwarded {
         if broker.fenced {
             return Err("the node is fenced".to_owned());
         }
-        if level_max(broker) < ChronikVersion::Transactions as i16 {
-            return Err("the node runs a version without the console".to_owned());
-        }
-        let is_history = matches!(
-            self.request,
-            ConsoleRequest::TrafficHistory | ConsoleRequest::GroupHistory(_)
-        );
-        if is_history && level_max(broker) < ChronikVersion::Maintenance as i16 {
-            return Err("the node runs a version without a history".to_owned());
-        }
-        let is_client_metrics = matches!(
-            self.request,
-            ConsoleRequest::ClientInstances | ConsoleRequest::ClientMetrics(_)
-        );
-        if is_client_metrics && level_max(broker) < ChronikVersion::Groups as i16 {
-            return Err("the node runs a version without client metrics".to_owned());
+        let (level, feature) = self.request.requirement();
+        if level_max(broker) < level as i16 {
+            return Err(format!("the node runs a version without {feature}"));
         }
         let address = node.peers.address(to);
         let address = address.ok_or("the node has no internal listener")?;
@@ -124,6 +132,9 @@ impl Forwarded {
             ConsoleRequest::ClientMetrics(id) => {
                 reports::of_cluster(node, caller, |node| reports::client_metrics(node, *id))
             }
+            ConsoleRequest::TopicTraffic(topic) => {
+                reports::topic_traffic(node, caller, topic.as_deref())
+            }
         };
         Ok(report.to_string().into())
     }
@@ -152,6 +163,10 @@ impl Forwarded {
                 w.u8(8);
                 w.uuid(*id);
             }
+            ConsoleRequest::TopicTraffic(topic) => {
+                w.u8(9);
+                w.option(topic.as_deref(), Writer::str);
+            }
         }
         w.bytes.into()
     }
@@ -179,6 +194,7 @@ impl Forwarded {
             6 => ConsoleRequest::GroupHistory(r.str()?),
             7 => ConsoleRequest::ClientInstances,
             8 => ConsoleRequest::ClientMetrics(r.uuid()?),
+            9 => ConsoleRequest::TopicTraffic(r.option(Reader::str)?),
             _ => return Err(DecodeError::Invalid { what }),
         };
         Ok(Self {
@@ -258,12 +274,17 @@ mod tests {
     }
 
     #[test]
-    fn stored_requests_for_client_metrics_are_read() {
+    fn stored_requests_for_client_metrics_and_topic_traffic_are_read() {
         let head = b"\0\0\0\0\x06User:a\0\0\0\x0a10.0.0.1:7";
         let id = Uuid::from_bytes(*b"0123456789abcdef");
         for (tail, request) in [
             (&b"\x07"[..], ConsoleRequest::ClientInstances),
             (b"\x080123456789abcdef", ConsoleRequest::ClientMetrics(id)),
+            (b"\x09\0", ConsoleRequest::TopicTraffic(None)),
+            (
+                b"\x09\x01\0\0\0\x01t",
+                ConsoleRequest::TopicTraffic(Some("t".to_owned())),
+            ),
         ] {
             let stored = Bytes::from([head, tail].concat());
             let decoded = Forwarded::decode(&stored).unwrap();

@@ -7,7 +7,7 @@ use chronik_controller::topic_config::TOPIC_CONFIGS;
 use chronik_controller::{MetadataImage, TopicImage, tiering, topic_import};
 use chronik_io::task;
 use chronik_remote::{
-    ArchiveError, Backoff, Catalog, CatalogTopic, Cause, Folder, Setting, Version,
+    Archive, ArchiveError, Backoff, Catalog, CatalogTopic, Cause, Folder, Setting, Version,
 };
 use chronik_settings::NodeConfig;
 use chronik_settings::broker::Origin;
@@ -125,16 +125,7 @@ impl CatalogWriter {
     async fn write(&mut self, context: &Context) -> Result<bool, ArchiveError> {
         let (archive, node) = (&context.archive, context.node.clone());
         let versions = hedged(|| archive.versions(Folder::Catalog)).await?;
-        let mut before = Catalog::default();
-        for version in versions.iter().rev() {
-            match hedged(|| archive.get(Folder::Catalog, *version)).await {
-                Err(error) if matches!(error.cause, Cause::Corrupt(_)) => {}
-                read => {
-                    before = read?;
-                    break;
-                }
-            }
-        }
+        let mut before = newest(archive, &versions).await?;
         let stored = hedged(|| archive.topics()).await?;
         // After the reads, so that the image has every topic that they have shown, unless it is gone.
         if !node.confirm_metadata().await || !context.is_controller() {
@@ -179,6 +170,31 @@ impl CatalogWriter {
         });
         Ok(true)
     }
+}
+
+/// The greatest of these catalogs that is not corrupt; an empty one if there is none.
+async fn newest(archive: &Archive, versions: &BTreeSet<Version>) -> Result<Catalog, ArchiveError> {
+    for version in versions.iter().rev() {
+        match hedged(|| archive.get(Folder::Catalog, *version)).await {
+            Err(error) if matches!(error.cause, Cause::Corrupt(_)) => {}
+            read => return read,
+        }
+    }
+    Ok(Catalog::default())
+}
+
+/// The topics that can be restored, deleted or not.
+pub(super) async fn restorable_topics(
+    archive: &Archive,
+) -> Result<Vec<CatalogTopic>, ArchiveError> {
+    let (versions, horizon) = (
+        hedged(|| archive.versions(Folder::Catalog)),
+        hedged(|| archive.horizon()),
+    );
+    let (versions, horizon) = tokio::try_join!(biased; versions, horizon)?;
+    let mut topics = newest(archive, &versions).await?.topics;
+    topics.retain(|topic| !topic.is_expired(horizon));
+    Ok(topics)
 }
 
 /// Whether a late write has left a greater catalog, or objects of a topic that this one lacks.

@@ -10,8 +10,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_log::Appended;
-use chronik_types::{TopicId, TopicName};
+use chronik_types::{Instant, TopicId, TopicName};
 use prometheus_client::metrics::MetricType;
+use serde_json::{Value, json};
 
 use super::scrape::Scrape;
 
@@ -71,6 +72,25 @@ impl Traffic {
         self.lock().values().map(records).sum()
     }
 
+    /// The counts of the topics that have had traffic and that `is_wanted`, for the console.
+    pub(crate) fn report(&self, now: Instant, is_wanted: impl Fn(&TopicName) -> bool) -> Value {
+        let topics: Vec<_> = self.lock().values().cloned().collect();
+        let items = topics.iter().filter_map(|(name, traffic)| {
+            let [records, produced, fetched, ..] = traffic.values([0, 0]);
+            let imported = *traffic.imported_at.lock();
+            (produced + fetched > 0 && is_wanted(name)).then(|| {
+                json!({
+                    "topic": name.as_str(),
+                    "produced_records": records,
+                    "produced_bytes": produced,
+                    "fetched_bytes": fetched,
+                    "imported_ms_ago": imported.map(|at| now.since(at).as_millis() as u64),
+                })
+            })
+        });
+        items.collect()
+    }
+
     /// The topic was deleted.
     pub(crate) fn forget(&self, topic: TopicId) {
         self.lock().remove(&topic);
@@ -111,6 +131,8 @@ pub(crate) struct TopicTraffic {
     produced_records: AtomicU64,
     produced_bytes: AtomicU64,
     fetched_bytes: AtomicU64,
+    /// When the last batch of a migration or a restore was appended.
+    imported_at: Mutex<Option<Instant>>,
 }
 
 impl TopicTraffic {
@@ -121,6 +143,11 @@ impl TopicTraffic {
             .fetch_add(records.unsigned_abs(), Ordering::Relaxed);
         self.produced_bytes
             .fetch_add(batch.bytes as u64, Ordering::Relaxed);
+    }
+
+    /// A batch of another cluster was appended.
+    pub(crate) fn imported(&self, now: Instant) {
+        *self.imported_at.lock() = Some(now);
     }
 
     /// So much is sent to a consumer.

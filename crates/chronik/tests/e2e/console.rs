@@ -5,6 +5,7 @@ mod incidents;
 mod records;
 mod schemas;
 mod sessions;
+mod storage;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -270,6 +271,10 @@ fn a_user_has_exactly_its_own_rights_on_every_node_until_it_is_deleted() {
         "GET /cluster",
         "GET /traffic",
         "GET /traffic/history",
+        "GET /backup",
+        "GET /backup/deleted-topics",
+        "GET /settings",
+        "GET /topics/theirs/import",
         "GET /clients",
         "GET /acls",
         "GET /users",
@@ -281,6 +286,18 @@ fn a_user_has_exactly_its_own_rights_on_every_node_until_it_is_deleted() {
             "{route}: {error}"
         );
     }
+    admin.ok(
+        "POST /topics/theirs/records",
+        json!({ "value": { "text": "v" } }),
+    );
+    let counted = |browser: &Browser| browser.get("/traffic/topics").to_string();
+    assert!(counted(&admin).contains("theirs"));
+    assert!(counted(&alice).contains("mine") && !counted(&alice).contains("theirs"));
+    let trim = json!({ "items": [{ "partition": 0, "offset": 1 }] });
+    assert_eq!(
+        alice.error("POST /topics/mine/trim", trim),
+        "403 TOPIC_AUTHORIZATION_FAILED"
+    );
     // Polling for open transactions causes no denial for a topic that the user may only describe.
     let mut describe = acl("DESCRIBE", "*");
     describe["resource"] = json!("theirs");

@@ -8,6 +8,7 @@ import { href, useLocation } from "../route";
 import { Badge, Empty, Loaded, Message, Notice, Section } from "../ui/basics";
 import { PRINCIPAL } from "../ui/names";
 import { type Column, Table } from "../ui/table";
+import { Ago } from "../ui/time";
 
 type Instance = Item<"GET /client-metrics">;
 type Point = Item<"GET /client-metrics/instance">;
@@ -35,7 +36,7 @@ const INSTANCE_COLUMNS: Column<Instance>[] = [
   { label: "Node", value: (row) => row.node },
   { label: "Interval", kind: "number", value: (row) => row.interval_ms, cell: (row) => duration(row.interval_ms) },
   { label: "Size", kind: "number", value: (row) => row.bytes, cell: (row) => size(row.bytes) },
-  { label: "Pushed", kind: "number", value: (row) => row.pushed_ms_ago, cell: (row) => ago(row.pushed_ms_ago) },
+  { label: "Pushed", kind: "number", value: (row) => row.pushed_ms_ago, cell: (row) => <Ago ms={row.pushed_ms_ago} /> },
 ];
 
 const labels = (row: Point): string =>

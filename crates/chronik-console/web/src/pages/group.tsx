@@ -3,7 +3,7 @@
 import type { JSX } from "preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { call, useQuery } from "../api";
-import { atLeast, compact, count, counted, dateTime, duration, MISSING, sum } from "../format";
+import { atLeast, compact, count, counted, duration, MISSING, sum } from "../format";
 import type { Response } from "../openapi";
 import { href, topicHref } from "../route";
 import { Badge, Empty, Header, Loaded, Meter, Section, Stat } from "../ui/basics";
@@ -11,6 +11,7 @@ import { Chart, type Point } from "../ui/chart";
 import { Action } from "../ui/dialog";
 import { PARTITION } from "../ui/names";
 import { type Column, Table } from "../ui/table";
+import { Time } from "../ui/time";
 import { Causes, type Sample, sampled, withHistory } from "./group/causes";
 import { RebalanceWarning } from "./group/rebalances";
 import { ResetOffsets } from "./group/reset";
@@ -223,7 +224,7 @@ function memberColumns(group: Group): Column<Group["members"][number]>[] {
 }
 
 const EVENTS: Column<Group["events"][number]>[] = [
-  { label: "Time", cell: (event) => dateTime(event.at_ms).slice(0, 19) },
+  { label: "Time", cell: (event) => <Time ms={event.at_ms} /> },
   { label: "Generation", kind: "number", cell: (event) => event.generation },
   { label: "Event", kind: "wide", cell: (event) => event.what },
 ];

@@ -3,20 +3,23 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { call, useQuery } from "../api";
-import { atLeast, count, counted, duration, size } from "../format";
-import type { Item, Response } from "../openapi";
+import { atLeast, compact, count, counted, perSecond, size } from "../format";
+import type { Response } from "../openapi";
 import { href, topicHref } from "../route";
-import { Badge, Filter, Header, Loaded, Nodes, Notice, Tabs } from "../ui/basics";
+import { Badge, Header, Loaded, Nodes, Tabs } from "../ui/basics";
 import { Action, Field, type Fields } from "../ui/dialog";
 import { type Column, Table } from "../ui/table";
 import { GroupTable } from "./groups";
 import { Records } from "./records";
 import { Produce } from "./records/produce";
+import { type Owner, Settings } from "./settings/table";
 import { TopicSubjects } from "./subjects";
+import { Import } from "./topic/import";
+import { useRates } from "./topic/rates";
+import { Trim } from "./topic/trim";
 
 export type Topic = Response<"GET /topics/{topic}">;
 type Partition = Topic["partitions"][number];
-type Config = Item<"GET /topics/{topic}/configs">;
 
 const TABS = {
   records: "Records",
@@ -34,6 +37,7 @@ const records = (partition: Partition): number | null =>
 export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Element {
   const query = useQuery("GET /topics/{topic}", 3000, { topic: name });
   const [produced, setProduced] = useState(0);
+  const [trims, setTrims] = useState(0);
   const topic = query.data;
   const remove = async (): Promise<string> => {
     const { backup_warning: warning } = await call("DELETE /topics/{topic}", { topic: name });
@@ -44,9 +48,24 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
     setProduced(produced + 1);
     query.reload();
   };
+  const afterTrim = (): void => {
+    setTrims(trims + 1);
+    query.reload();
+  };
   return (
     <>
-      <Header title={name} parent={["Topics", "topics"]} about={topic && summary(topic)}>
+      <Header
+        title={name}
+        parent={["Topics", "topics"]}
+        about={
+          topic && (
+            <>
+              {summary(topic)}
+              <Traffic name={name} />
+            </>
+          )
+        }
+      >
         {topic && (
           <>
             <Action
@@ -57,18 +76,17 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
               confirm={name}
               submit={remove}
             >
-              <p>All its records are deleted from every node. This cannot be undone.</p>
+              <p>
+                This deletes {recordCount(topic)} from every node. Only a <a href={href(["backup"])}>backup</a> can
+                restore the topic.
+              </p>
             </Action>
+            <Trim topic={topic} onDone={afterTrim} />
             <Produce topic={topic} onProduced={afterProduce} />
           </>
         )}
       </Header>
-      {topic?.importing && (
-        <Notice tone="warn">
-          This topic is being imported. It refuses writes until <code>chronik migrate promote</code> or its restore has
-          finished.
-        </Notice>
-      )}
+      {topic?.importing && <Import topic={name} />}
       <Tabs base={["topics", name]} tabs={TABS} current={tab} />
       <Loaded query={query}>
         {(topic) => {
@@ -76,29 +94,43 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
           if (tab === "consumers") return <Consumers name={name} />;
           if (tab === "schemas") return <TopicSubjects topic={name} />;
           if (tab === "configuration") return <Configuration topic={topic} />;
-          return <Records topic={topic} produced={produced} />;
+          return <Records key={trims} topic={topic} produced={produced} />;
         }}
       </Loaded>
     </>
   );
 }
 
-function isTiered(partitions: Partition[]): boolean {
-  return partitions.some((partition) => partition.remote_bytes !== null);
+const recordCount = ({ partitions }: Topic): string =>
+  atLeast(partitions.map(records), (total) => counted(total, "record"));
+
+function Traffic({ name }: { name: string }): JSX.Element | null {
+  const rates = useRates(name);
+  const rate = rates.of(name);
+  if (!rate) return null;
+  const bound = rates.missing.length > 0 ? "≥ " : "";
+  return (
+    <>
+      {` · in ${bound}${compact(rate.records)} records/s, ${perSecond(size)(rate.produced)}`}
+      {` · out ${bound}${perSecond(size)(rate.fetched)}`}
+    </>
+  );
 }
 
-function summary({ partitions, replication_factor }: Topic): string {
+function summary(topic: Topic): string {
+  const { partitions, replication_factor, tiered } = topic;
   const hasSizes = partitions.some((partition) => partition.bytes !== null);
   const parts = [
     counted(partitions.length, "partition"),
     counted(replication_factor, "replica"),
-    atLeast(partitions.map(records), (total) => counted(total, "record")),
+    recordCount(topic),
     hasSizes &&
       atLeast(
         partitions.map((partition) => partition.bytes),
-        size,
+        (total) => `${size(total)}${tiered ? " local" : ""}`,
       ),
-    isTiered(partitions) &&
+    hasSizes &&
+      tiered &&
       atLeast(
         partitions.map((partition) => partition.remote_bytes),
         (total) => `${size(total)} remote`,
@@ -146,9 +178,14 @@ function Partitions({ topic, reload }: { topic: Topic; reload: () => void }): JS
     { label: "Last stable offset", kind: "number", value: (row) => row.last_stable_offset },
     { label: "High watermark", kind: "number", value: (row) => row.high_watermark },
     { label: "Records", kind: "number", value: records },
-    { label: "Size", kind: "number", value: (row) => row.bytes, cell: (row) => size(row.bytes) },
+    {
+      label: topic.tiered ? "Local size" : "Size",
+      kind: "number",
+      value: (row) => row.bytes,
+      cell: (row) => size(row.bytes),
+    },
   ];
-  if (isTiered(topic.partitions)) {
+  if (topic.tiered) {
     columns.push({
       label: "Remote size",
       kind: "number",
@@ -186,85 +223,14 @@ function Consumers({ name }: { name: string }): JSX.Element {
   return <GroupTable query={useQuery("GET /groups", 5000, { topic: name })} />;
 }
 
-/** What a number of milliseconds or bytes amounts to. */
-function meaning({ name, value }: Config): string | undefined {
-  const amount = Number(value);
-  if (value === "9223372036854775807" || (value === "-1" && name.startsWith("retention."))) return "unlimited";
-  if (amount >= 1000 && name.endsWith(".ms")) return duration(amount);
-  return amount >= 1024 && name.endsWith(".bytes") ? size(amount) : undefined;
-}
-
-function Configuration({ topic }: { topic: Topic }): JSX.Element {
-  const query = useQuery("GET /topics/{topic}/configs", 10_000, { topic: topic.name });
-  const set = async (name: string, value: string | null): Promise<string> => {
-    await call("PATCH /topics/{topic}", { topic: topic.name, body: { configs: { [name]: value } } });
-    query.reload();
-    return `${value === null ? "Reset" : "Changed"} ${name}`;
+function Configuration({ topic: { name: topic } }: { topic: Topic }): JSX.Element {
+  const owner: Owner = {
+    source: "topic",
+    label: "this topic",
+    needs: "configure_topic",
+    topic,
+    preview: (body) => call("POST /topics/{topic}/configs/preview", { topic, body }),
+    alter: (body) => call("PATCH /topics/{topic}", { topic, body }),
   };
-  const actions = (config: Config): JSX.Element => {
-    const common = {
-      kind: "link" as const,
-      needs: "configure_topic" as const,
-      refusal: config.read_only && "It cannot be changed",
-    };
-    // These can make the node delete records.
-    const confirm = /^(retention\.|cleanup\.policy)/.test(config.name) ? topic.name : undefined;
-    return (
-      <>
-        {config.source === "topic" && (
-          <Action
-            {...common}
-            label="Reset"
-            title={`Reset ${config.name}`}
-            confirm={confirm}
-            submit={() => set(config.name, null)}
-          >
-            <p>The topic takes the cluster's value again.</p>
-          </Action>
-        )}
-        <Action
-          {...common}
-          label="Edit"
-          verb="Save"
-          title={`Change ${config.name}`}
-          confirm={confirm}
-          submit={(fields) => set(config.name, fields.text("value"))}
-        >
-          <Field label="Value" hint={confirm && "A new value can delete existing records."}>
-            <input name="value" defaultValue={config.value ?? ""} />
-          </Field>
-        </Action>
-      </>
-    );
-  };
-  const columns: Column<Config>[] = [
-    {
-      label: "Name",
-      value: (config) => config.name,
-      cell: (config) => (config.source === "topic" ? <strong>{config.name}</strong> : config.name),
-    },
-    {
-      label: "Value",
-      kind: "wide",
-      cell: (config) => (
-        <>
-          <code>{config.value}</code> <span class="muted">{meaning(config)}</span>
-        </>
-      ),
-    },
-    {
-      label: "Source",
-      cell: (config) =>
-        config.source === "topic" ? <Badge tone="good">this topic</Badge> : <span class="muted">{config.source}</span>,
-    },
-    { label: "", kind: "number", cell: actions },
-  ];
-  return (
-    <>
-      <Filter label="Filter settings" />
-      <Loaded query={query}>
-        {({ items }) => <Table rows={items} columns={columns} text={(config) => config.name} empty={null} />}
-      </Loaded>
-    </>
-  );
+  return <Settings owner={owner} query={useQuery("GET /topics/{topic}/configs", 10_000, { topic })} />;
 }

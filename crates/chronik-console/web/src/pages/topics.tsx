@@ -2,14 +2,15 @@
 
 import type { JSX } from "preact";
 import { call, useQuery } from "../api";
-import { counted, size, sum } from "../format";
+import { compact, counted, perSecond, size, sum } from "../format";
 import type { Item } from "../openapi";
 import { topicHref, useParameter } from "../route";
 import { Badge, Empty, Filter, Header, Loaded } from "../ui/basics";
 import { Action, Field, type Fields } from "../ui/dialog";
 import { type Column, Table } from "../ui/table";
+import { type Rate, useRates } from "./topic/rates";
 
-type Topic = Item<"GET /topics">;
+type Topic = Item<"GET /topics"> & { rate?: Rate };
 
 const severity = (topic: Topic): number => topic.offline * 1e10 + topic.under_min_isr * 1e5 + topic.under_replicated;
 
@@ -22,6 +23,7 @@ const COLUMNS: Column<Topic>[] = [
       <>
         <a href={topicHref(topic.name, topic.offline > 0 ? "partitions" : "records")}>{topic.name}</a>{" "}
         {topic.internal && <Badge>internal</Badge>}
+        {topic.tiered && <Badge>tiered</Badge>}
         {topic.importing && <Badge tone="warn">importing</Badge>}
       </>
     ),
@@ -44,8 +46,35 @@ const COLUMNS: Column<Topic>[] = [
   { label: "Partitions", kind: "number", value: (topic) => topic.partitions },
   { label: "Replicas", kind: "number", value: (topic) => topic.replication_factor },
   { label: "Records", kind: "number", value: (topic) => topic.records },
-  { label: "Size", kind: "number", value: (topic) => topic.bytes, cell: (topic) => size(topic.bytes) },
 ];
+
+const rateColumn = (label: string, key: keyof Rate, format: (value: number) => string): Column<Topic> => ({
+  label,
+  kind: "number",
+  value: (topic) => topic.rate?.[key] ?? null,
+  cell: ({ rate }) => <span class={rate?.[key] ? "" : "muted"}>{perSecond(format)(rate?.[key])}</span>,
+});
+
+const RATES = [
+  rateColumn("Records in", "records", compact),
+  rateColumn("In", "produced", size),
+  rateColumn("Out", "fetched", size),
+];
+
+const SIZE: Column<Topic> = {
+  label: "Size",
+  kind: "number",
+  value: (topic) => (topic.bytes === null ? null : Math.max(topic.bytes, topic.remote_bytes ?? 0)),
+  cell: ({ bytes, remote_bytes: remote, tiered }) =>
+    tiered && bytes !== null ? (
+      <>
+        {size(bytes)} local
+        <small>{remote === null ? "remote size unknown" : `${size(remote)} remote`}</small>
+      </>
+    ) : (
+      size(bytes)
+    ),
+};
 
 function summary(all: Topic[]): string {
   const own = all.filter((topic) => !topic.internal);
@@ -57,10 +86,12 @@ function summary(all: Topic[]): string {
 export function TopicsPage(): JSX.Element {
   const query = useQuery("GET /topics", 5000);
   const [internal, setInternal] = useParameter("internal");
+  const rates = useRates();
   const all = query.data?.items;
   // An unhealthy internal topic is part of an incident, so it is always listed.
   const topics = all
     ?.filter((topic) => internal || !topic.internal || severity(topic) > 0)
+    .map((topic): Topic => ({ ...topic, rate: rates.of(topic.name) }))
     .sort((a, b) => severity(b) - severity(a));
   const about = all && summary(all);
   return (
@@ -78,7 +109,7 @@ export function TopicsPage(): JSX.Element {
         {() => (
           <Table
             rows={topics ?? []}
-            columns={COLUMNS}
+            columns={[...COLUMNS, SIZE, ...RATES]}
             text={(topic) => topic.name}
             empty={
               <Empty title="No topics yet">
@@ -89,6 +120,9 @@ export function TopicsPage(): JSX.Element {
           />
         )}
       </Loaded>
+      {rates.missing.length > 0 && (
+        <small class="footnote">The rates lack the traffic of node {rates.missing.join(", ")}.</small>
+      )}
     </>
   );
 }

@@ -3,7 +3,7 @@
 import type { JSX } from "preact";
 import { useMemo } from "preact/hooks";
 import { useQuery } from "../api";
-import { compact, duration, MISSING, size, sum } from "../format";
+import { compact, duration, perSecond, size, sum } from "../format";
 import type { Response } from "../openapi";
 import { Chart, SPAN_MS_MAX } from "../ui/chart";
 
@@ -31,7 +31,7 @@ let previous: Counters[] = [];
 let past: Sample[] = [];
 let live: Sample[] = [];
 
-function perSecond(time: number, amounts: Amounts, ms: number): Sample {
+function sample(time: number, amounts: Amounts, ms: number): Sample {
   return {
     time,
     produced: (amounts.produced_bytes * 1000) / ms,
@@ -44,7 +44,7 @@ function perSecond(time: number, amounts: Amounts, ms: number): Sample {
 /** Samples that the page already has are kept, because a node that stops takes its history with it. */
 function addHistory({ items, interval_ms: step }: History): void {
   const now = Date.now();
-  const loaded = items.map((item, age) => perSecond(now - (age + 1) * step, item, step)).reverse();
+  const loaded = items.map((item, age) => sample(now - (age + 1) * step, item, step)).reverse();
   const newest = past.at(-1)?.time ?? 0;
   past = [...past, ...loaded.filter(({ time }) => time > newest + step / 2)];
 }
@@ -61,7 +61,7 @@ function addLive(nodes: Counters[]): void {
       produced_records: Math.max(0, now.produced_records - before.produced_records),
       produce_latency: now.produce_latency.map(([, n], index) => (n ?? 0) - (before.produce_latency[index]?.[1] ?? 0)),
     };
-    return [perSecond(0, increase, ms)];
+    return [sample(0, increase, ms)];
   });
   previous = nodes;
   if (rates.length === 0) return;
@@ -112,8 +112,6 @@ export function Traffic({ nodes }: { nodes: number[] }): JSX.Element {
   const samples = useMemo(currentSamples, [history, counters]);
   const buckets = counters?.nodes.find((node) => node.produce_latency.length > 0)?.produce_latency ?? [];
   const bounds = buckets.map(([bound]) => bound ?? null);
-  const rate = (format: (value: number) => string) => (value: number | null) =>
-    value === null ? MISSING : `${format(value)}/s`;
   const omitted = history ? omissions(history, nodes) : [];
   return (
     <>
@@ -122,14 +120,14 @@ export function Traffic({ nodes }: { nodes: number[] }): JSX.Element {
           title="Throughput"
           series={["in", "out"]}
           points={samples.map(({ time, produced, fetched }) => [time, produced, fetched])}
-          format={rate(size)}
+          format={perSecond(size)}
           isBytes
         />
         <Chart
           title="Records"
           series={["in"]}
           points={samples.map(({ time, records }) => [time, records])}
-          format={rate(compact)}
+          format={perSecond(compact)}
         />
         <Chart
           title="Produce latency"

@@ -9,6 +9,7 @@ import { Badge, Empty, Filter, Header, Loaded, Message, Notice, Tabs, type Tone 
 import { Cause } from "../ui/cause";
 import { PARTITION, PRINCIPAL } from "../ui/names";
 import { type Column, Table } from "../ui/table";
+import { Ago, Time } from "../ui/time";
 import { ClientMetrics } from "./client-metrics";
 import { rebalanceCount, rebalancesOften } from "./group/rebalances";
 import { GroupState } from "./groups";
@@ -76,7 +77,7 @@ const FOLLOWERS: Column<Follower>[] = [
     label: "Last caught up",
     kind: "number",
     value: (row) => row.caught_up_ms_ago,
-    cell: (row) => ago(row.caught_up_ms_ago),
+    cell: (row) => <Ago ms={row.caught_up_ms_ago} />,
   },
 ];
 
@@ -140,7 +141,10 @@ function Rebalances(): JSX.Element {
       value: (row) => row.recent_rebalances,
       cell: (row) => (rebalancesOften(row) ? <Badge tone="warn">{rebalanceCount(row)}</Badge> : rebalanceCount(row)),
     },
-    { label: "Time", cell: (row) => ago(row.last_rebalance && Date.now() - row.last_rebalance.at_ms) },
+    {
+      label: "Time",
+      cell: (row) => <Time ms={row.last_rebalance?.at_ms}>{ago(Date.now() - (row.last_rebalance?.at_ms ?? 0))}</Time>,
+    },
     { label: "Latest rebalance", kind: "wide", cell: (row) => row.last_rebalance?.what },
   ];
   const empty = (
@@ -183,7 +187,7 @@ function Transactions(): JSX.Element {
       label: "Open for",
       kind: "number",
       value: (row) => row.started_ms && -row.started_ms,
-      cell: (row) => duration(row.started_ms && Math.max(0, Date.now() - row.started_ms)),
+      cell: (row) => <Time ms={row.started_ms}>{duration(Math.max(0, Date.now() - (row.started_ms ?? 0)))}</Time>,
     },
     {
       label: "Effect",
@@ -229,7 +233,11 @@ function Transactions(): JSX.Element {
 
 function Denials(): JSX.Element {
   const columns: Column<Item<"GET /denials">>[] = [
-    { label: "Latest", value: (row) => -row.at_ms, cell: (row) => ago(Date.now() - row.at_ms) },
+    {
+      label: "Latest",
+      value: (row) => -row.at_ms,
+      cell: (row) => <Time ms={row.at_ms}>{ago(Date.now() - row.at_ms)}</Time>,
+    },
     PRINCIPAL,
     {
       label: "Request",
@@ -331,7 +339,7 @@ function Clients(): JSX.Element {
       label: "Latest",
       kind: "number",
       value: (row) => -row.last_request_ms_ago,
-      cell: (row) => ago(row.last_request_ms_ago),
+      cell: (row) => <Ago ms={row.last_request_ms_ago} />,
     },
   ];
   const text = (row: Client): string =>

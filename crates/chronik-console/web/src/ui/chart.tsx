@@ -3,7 +3,8 @@
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
-import { dateTime, duration } from "../format";
+import { dateTime, duration, rfc3339, zoneOffset } from "../format";
+import { copy } from "./clipboard";
 
 const HEIGHT = 150;
 const SPAN_MS_MIN = 30_000;
@@ -82,6 +83,13 @@ export function Chart({ title, series, points, format, isBytes }: Props): JSX.El
     };
     const chart = new uPlot(options, [[], ...series.map(() => [])], element);
     plot.current = chart;
+    chart.over.title = "Click to copy the time";
+    chart.over.addEventListener("click", () => {
+      const time = chart.data[0][chart.cursor.idx ?? -1];
+      if (time === undefined) return;
+      const text = rfc3339(Math.round(time));
+      copy(() => text, `Copied ${text}`);
+    });
     const resized = new ResizeObserver(() => chart.setSize({ width: element.clientWidth, height: HEIGHT }));
     resized.observe(element);
     const themed = new MutationObserver(() => chart.redraw());
@@ -108,8 +116,8 @@ export function Chart({ title, series, points, format, isBytes }: Props): JSX.El
           {title}
           <small>
             {cursor !== null && shown
-              ? dateTime(shown[0]).slice(11, 19)
-              : span >= 10_000 && `last ${duration(span < 60_000 ? span : Math.round(span / 60_000) * 60_000)}`}
+              ? dateTime(shown[0]).slice(11, 19) + zoneOffset(shown[0])
+              : `${span >= 10_000 ? `last ${duration(span < 60_000 ? span : Math.round(span / 60_000) * 60_000)} · ` : ""}UTC${zoneOffset(Date.now())}`}
           </small>
         </span>
         <div>

@@ -49,6 +49,8 @@ interface Props extends Children {
   /** The label of the submit button, if it differs. */
   verb?: string;
   kind?: "primary" | "danger" | "link";
+  /** For a link in a table with `rowKey`: its dialog follows the props, as it does outside tables. */
+  isLive?: boolean;
   needs?: Right;
   /** Why this cannot be done now, apart from rights. */
   refusal?: string | false;
@@ -74,7 +76,7 @@ export function Action(props: Props): JSX.Element {
       <button type="button" class={props.kind} disabled={!!refusal} title={refusal} onClick={() => setOpened(props)}>
         {props.label}
       </button>
-      {opened && <Dialog {...(props.kind === "link" ? opened : props)} onClose={close} />}
+      {opened && <Dialog {...(props.kind === "link" && !props.isLive ? opened : props)} onClose={close} />}
     </>
   );
 }
@@ -104,6 +106,8 @@ function Dialog(props: Props): JSX.Element {
     setBusy(false);
   };
   const isDestructive = props.confirm !== undefined;
+  // A new preview needs a new confirmation.
+  useEffect(() => setTyped(""), [isDestructive]);
   return (
     <dialog ref={dialog} class={props.dryRun && "broad"} onClose={props.onClose} aria-label={props.title}>
       <form

@@ -14,14 +14,16 @@ export interface Column<T> {
   /** What the column is sorted by, and shows unless it has a `cell`. */
   value?: (row: T) => string | number | null;
   cell?: (row: T) => ComponentChildren;
-  /** `number` aligns right and sorts the largest first; `wide` takes the spare width and wraps. */
-  kind?: "number" | "wide";
+  /** `number` aligns right and sorts the largest first; `wide` takes the spare width and wraps; `text` only wraps. */
+  kind?: "number" | "wide" | "text";
 }
 
 interface Props<T> {
   rows: T[];
   columns: Column<T>[];
   empty: ComponentChildren;
+  /** Identifies a row whose cells have state. */
+  rowKey?: (row: T) => string;
   /** The text that the page's filter searches. */
   text?: (row: T) => string;
   /** The URL parameter of the order, where a page has several tables. */
@@ -30,7 +32,7 @@ interface Props<T> {
   page?: number;
 }
 
-export function Table<T>({ rows, columns, empty, text, id = "sort", page = PAGE }: Props<T>): JSX.Element {
+export function Table<T>({ rows, columns, empty, rowKey, text, id = "sort", page = PAGE }: Props<T>): JSX.Element {
   const [order, setOrder] = useParameter(id);
   const [filter] = useParameter("q");
   const [shown, setShown] = useState(page);
@@ -80,7 +82,7 @@ export function Table<T>({ rows, columns, empty, text, id = "sort", page = PAGE 
         </thead>
         <tbody>
           {arranged.slice(0, shown).map((row, index) => (
-            <tr key={index}>
+            <tr key={rowKey?.(row) ?? index}>
               {columns.map((column) => (
                 <td key={column.label} class={column.kind} data-label={column.label}>
                   {cell(column, row)}

@@ -31,6 +31,20 @@ pub(super) fn traffic(node: &Broker) -> Value {
     report
 }
 
+/// The counters of one topic or of all, as far as the user may describe them.
+pub(super) fn topic_traffic(node: &Broker, caller: Caller<'_>, only: Option<&str>) -> Value {
+    let clock = &node.env.clock;
+    let items = node.replicas.traffic().report(clock.now(), |name| {
+        only.is_none_or(|only| only == name.as_str())
+            && node.may(
+                caller,
+                AclOperation::Describe,
+                Resource::topic(name.as_str()),
+            )
+    });
+    json!({ "at_ms": clock.wall().as_millis(), "items": items })
+}
+
 pub(super) fn traffic_history(node: &Broker) -> Value {
     node.history.traffic.lock().report()
 }

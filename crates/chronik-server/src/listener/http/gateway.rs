@@ -13,6 +13,7 @@ use axum::http::request::Parts;
 use bytes::Bytes;
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_io::task::BoxFuture;
+use chronik_remote::CatalogTopic;
 use chronik_types::{CollectBTree, NodeId, Principal};
 
 use super::super::sessions::{self, Refusal, Token};
@@ -239,6 +240,27 @@ impl ConsoleUser {
     pub fn is_importing(&self, topic: &str) -> bool {
         let image = self.node.image();
         (image.topic(topic)).is_some_and(|topic| image.is_importing(&topic.name))
+    }
+
+    /// Whether a topic has `remote.storage.enable=true`.
+    #[must_use]
+    pub fn is_tiered(&self, topic: &str) -> bool {
+        let image = self.node.image();
+        (image.topic(topic)).is_some_and(|topic| image.has_tiering(&topic.name))
+    }
+
+    /// The topics in this node's store that the user may describe, also deleted ones. They are read with the
+    /// node's credentials, so this needs Describe on the cluster. The error is the reason why there is no list.
+    #[must_use]
+    pub fn restorable_topics(&self) -> BoxFuture<'_, Result<Vec<CatalogTopic>, String>> {
+        Box::pin(async move {
+            if !self.may(AclOperation::Describe, Resource::CLUSTER) {
+                return Err("this needs the Describe permission on the cluster".to_owned());
+            }
+            let mut topics = self.node.remote.restorable_topics().await?;
+            topics.retain(|topic| self.may(AclOperation::Describe, Resource::topic(&topic.name)));
+            Ok(topics)
+        })
     }
 
     /// Whether the built-in schema registry is in use: it owns `_schemas`, or this node has its

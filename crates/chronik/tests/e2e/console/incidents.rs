@@ -113,7 +113,7 @@ fn the_rights_follow_the_acls_and_cause_no_denials() {
         allowed.sort();
         allowed
     };
-    assert_eq!((allowed(&admin).len(), allowed(&alice).len()), (11, 0));
+    assert_eq!((allowed(&admin).len(), allowed(&alice).len()), (13, 0));
     assert_eq!(
         alice.get("/rights")["operate"],
         "User:alice lacks the Alter permission on the cluster"
@@ -135,7 +135,13 @@ fn the_rights_follow_the_acls_and_cause_no_denials() {
     admin.ok("POST /acls", json!({ "items": acls }));
     assert_eq!(
         allowed(&alice),
-        ["change_quotas", "create_topic", "produce", "reset_offsets"]
+        [
+            "change_quotas",
+            "configure_nodes",
+            "create_topic",
+            "produce",
+            "reset_offsets"
+        ]
     );
     assert_eq!(admin.get("/denials")["items"], json!([]));
     for route in ["POST /operations/preview", "POST /operations"] {

@@ -3,7 +3,7 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { call } from "../../api";
-import { count } from "../../format";
+import { count, ZONE } from "../../format";
 import type { Body, Item } from "../../openapi";
 import { Action, Field, type Fields, Options } from "../../ui/dialog";
 import { type Column, Table } from "../../ui/table";
@@ -95,7 +95,7 @@ export function ResetOffsets({
             </select>
           </Field>
           {to === "time" && (
-            <Field label="Local time">
+            <Field label={`Time in ${ZONE}`}>
               <input name="value" type="datetime-local" step={1} required />
             </Field>
           )}

@@ -5,7 +5,7 @@ import { useState } from "preact/hooks";
 import { schemaType, size } from "../../format";
 import { subjectHref } from "../../route";
 import { Message, Notice } from "../../ui/basics";
-import { Copy } from "./clipboard";
+import { Copy } from "../../ui/clipboard";
 import type { KafkaRecord } from "./scan";
 
 export type Bytes = KafkaRecord["value"];

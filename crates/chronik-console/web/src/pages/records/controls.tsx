@@ -2,7 +2,7 @@
 
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { dateTime } from "../../format";
+import { dateTime, ZONE } from "../../format";
 import { setParameters } from "../../route";
 import { type Children, Icon, type IconName } from "../../ui/basics";
 import { Options } from "../../ui/dialog";
@@ -87,6 +87,7 @@ export function Controls({
             onChange={(event) => setParameters({ time: Date.parse(event.currentTarget.value) || undefined })}
           />
         )}
+        {from === "time" && <span class="muted">{ZONE}</span>}
         <select aria-label="Partition" {...bind("partition")}>
           <option value="">All partitions</option>
           {topic.partitions.map(({ partition }) => (

@@ -3,10 +3,11 @@
 import type { JSX } from "preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { asError } from "../../api";
-import { count, dateTime, MISSING, sentence, sum } from "../../format";
+import { count, MISSING, rfc3339, sentence, sum } from "../../format";
 import { topicHref } from "../../route";
 import { Badge, Icon, Message, Notice } from "../../ui/basics";
-import { Copy } from "./clipboard";
+import { Copy } from "../../ui/clipboard";
+import { Time, TimeText } from "../../ui/time";
 import { Content, Preview, previewText } from "./content";
 import { lineOf } from "./export";
 import { type KafkaRecord, type Request, readWhole, type Scan } from "./scan";
@@ -14,7 +15,7 @@ import { SendButton } from "./send";
 
 /** The width of the cells' font and padding, and the least that the value gets, in pixels. */
 const [CHARACTER, PADDING, VALUE_MIN] = [7.6, 16, 300];
-const TIME = 176;
+const TIME = 220;
 const TRANSACTIONS = {
   committed: "Its transaction was committed.",
   aborted: "Its transaction was aborted: read_committed consumers skip it.",
@@ -87,8 +88,8 @@ function Row(props: Props & { record: KafkaRecord }): JSX.Element {
     () => (
       <>
         <td>
-          <button type="button" aria-expanded={isOpen} title={dateTime(record.timestamp_ms)}>
-            <Icon name="chevron" /> {dateTime(record.timestamp_ms).replace(/\.\d+$/, "")}
+          <button type="button" aria-expanded={isOpen} title={rfc3339(record.timestamp_ms)}>
+            <Icon name="chevron" /> <TimeText ms={record.timestamp_ms} />
           </button>
         </td>
         <td class="number" data-label="Partition">
@@ -182,7 +183,7 @@ function Detail({ topic, request, record: preview, onSend }: Props & { record: K
             </div>
           )}
           <p class="muted">
-            {dateTime(record.timestamp_ms)}
+            <Time ms={record.timestamp_ms} precise />
             {preview.transaction && `. ${TRANSACTIONS[preview.transaction]}`}
           </p>
           <div class="toolbar">

@@ -7,8 +7,8 @@ import { schemaType } from "../../format";
 import type { Response } from "../../openapi";
 import { setParameters, subjectHref, useParameter } from "../../route";
 import { Badge, Loaded, Section } from "../../ui/basics";
+import { Copy } from "../../ui/clipboard";
 import { Action } from "../../ui/dialog";
-import { Copy } from "../records/clipboard";
 import type { Subject } from "../subject";
 
 type Version = Response<"GET /subject/schema">;

@@ -1,8 +1,8 @@
 // A button that copies text to the clipboard.
 
 import type { JSX } from "preact";
-import { asError } from "../../api";
-import { DONE } from "../../ui/dialog";
+import { asError } from "../api";
+import { DONE } from "./dialog";
 
 async function write(text: string): Promise<void> {
   // Browsers offer this only on HTTPS and on localhost.
@@ -24,18 +24,19 @@ interface Props {
   text: () => string | Promise<string>;
 }
 
+export async function copy(text: Props["text"], done = "Copied to the clipboard"): Promise<void> {
+  let detail = done;
+  try {
+    await write(await text());
+  } catch (thrown) {
+    detail = `Nothing was copied: ${asError(thrown).message}`;
+  }
+  dispatchEvent(new CustomEvent(DONE, { detail }));
+}
+
 export function Copy({ label, title, kind, text }: Props): JSX.Element {
-  const copy = async (): Promise<void> => {
-    let detail = "Copied to the clipboard";
-    try {
-      await write(await text());
-    } catch (thrown) {
-      detail = `Nothing was copied: ${asError(thrown).message}`;
-    }
-    dispatchEvent(new CustomEvent(DONE, { detail }));
-  };
   return (
-    <button type="button" class={kind} title={title} onClick={copy}>
+    <button type="button" class={kind} title={title} onClick={() => copy(text)}>
       {label}
     </button>
   );

@@ -1,0 +1,144 @@
+//! The backup: its status, the deleted topics that it can restore, and the upload before a deletion.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chronik_client::health::BackupStatus;
+use chronik_controller::acl::{AclOperation, Resource};
+use chronik_controller::backup::ENABLED;
+use chronik_controller::registry_topic::is_true;
+use chronik_remote::CatalogTopic;
+use serde::Serialize;
+use tokio::time::timeout;
+
+use super::{Call, Items, Outcome, respond};
+use crate::cluster::address_of;
+use crate::error::ApiError;
+
+const STORE_TIMEOUT: Duration = Duration::from_secs(8);
+/// Leaves the deletion its part of the request's time.
+const UPLOAD_WAIT: Duration = Duration::from_secs(6);
+const NODE_WAIT: Duration = Duration::from_secs(1);
+/// A topic's name has at most 249 characters.
+const RENAMED_STEM_MAX: usize = 240;
+
+pub(super) async fn status(call: &Call) -> Outcome {
+    let client = &call.cluster.client;
+    // Not `describe_operations`, which fails without a controller: that is when the page is needed.
+    let operations = client
+        .operations_at(&address_of(call.user.node_id()))
+        .await?;
+    let topics = client.all_topics().await?;
+    respond(BackupStatus::of(&operations, &topics).report())
+}
+
+#[derive(Serialize)]
+struct DeletedTopic<'a> {
+    name: &'a str,
+    id: String,
+    partitions: i32,
+    /// `None` for a topic that the metadata has lost.
+    deleted_ms: Option<i64>,
+    opted_out: bool,
+    command: String,
+}
+
+/// The newest first.
+pub(super) async fn deleted_topics(call: &Call) -> Outcome {
+    if !call.user.may(AclOperation::Describe, Resource::CLUSTER) {
+        return Err(ApiError::cluster_denied());
+    }
+    let topics = restorable_topics(call).await?;
+    let existing = call.cluster.client.all_topics().await?;
+    let address = (call.user.advertised_addresses()).remove(&call.user.node_id());
+    let bootstrap = address.map_or_else(String::new, |address| format!(" --bootstrap {address}"));
+    let mut namesakes = BTreeMap::<&str, usize>::new();
+    for topic in &topics {
+        *namesakes.entry(&topic.name).or_default() += 1;
+    }
+    let deleted = topics.iter().filter_map(|topic| {
+        let deleted = topic.deleted?;
+        let is_unique = namesakes[topic.name.as_str()] == 1;
+        let command = restore_command(topic, is_unique, existing.contains_key(&topic.name));
+        Some(DeletedTopic {
+            name: &topic.name,
+            id: topic.id.to_string(),
+            partitions: topic.partitions,
+            deleted_ms: (deleted != CatalogTopic::LOST).then(|| deleted.as_millis()),
+            opted_out: topic.setting(ENABLED).is_some_and(|value| !is_true(value)),
+            command: command + &bootstrap,
+        })
+    });
+    let mut items: Vec<_> = deleted.collect();
+    items.sort_by_key(|topic| std::cmp::Reverse(topic.deleted_ms));
+    respond(Items { items })
+}
+
+pub(super) async fn restorable_topics(call: &Call) -> Result<Vec<CatalogTopic>, ApiError> {
+    let topics = timeout(STORE_TIMEOUT, call.user.restorable_topics()).await;
+    let topics = topics.unwrap_or_else(|_| Err("the store did not respond in time".to_owned()));
+    topics.map_err(|reason| {
+        let node = call.user.node_id();
+        ApiError::unavailable(format!("node {node} cannot read the backup: {reason}"))
+    })
+}
+
+/// A restore never overwrites a topic, so one whose name `is_taken` comes back beside it.
+fn restore_command(topic: &CatalogTopic, is_unique: bool, is_taken: bool) -> String {
+    // The name is from the store and goes to a shell, where a leading hyphen would begin an option.
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    let stem = topic.name.trim_start_matches('-').chars();
+    let stem: String = stem
+        .filter(|c| is_plain(*c))
+        .take(RENAMED_STEM_MAX)
+        .collect();
+    let selector = match is_unique && !is_taken && stem == topic.name {
+        true => topic.name.clone(),
+        false => topic.id.to_string(),
+    };
+    match is_taken {
+        true => format!("chronik remote restore {selector} --as {stem}-restored"),
+        false => format!("chronik remote restore {selector}"),
+    }
+}
+
+/// Uploads the last records of the call's topic. `None` without a backup; the error says why it may lack some.
+pub(super) async fn upload_before_deletion(call: &Call) -> Option<Result<(), String>> {
+    let (client, names) = (&call.cluster.client, std::slice::from_ref(&call.topic));
+    let uploaded = async {
+        match client.begin_backup_of(names).await {
+            true => Some(client.await_backup_of(names, UPLOAD_WAIT).await),
+            false => None,
+        }
+    };
+    let uploaded = timeout(UPLOAD_WAIT + NODE_WAIT, uploaded).await;
+    uploaded.unwrap_or_else(|_| Some(Err("a node does not respond".to_owned())))
+}
+
+/// So that the topic is soon listed as deleted. Otherwise the next round records that.
+pub(super) async fn record_deletion(call: &Call) {
+    let _ = timeout(NODE_WAIT, call.cluster.client.begin_backup_round()).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::{TopicId, Uuid};
+
+    use super::*;
+
+    #[test]
+    fn a_command_names_a_topic_by_its_id_unless_its_name_is_unique_free_and_plain() {
+        let id = TopicId::new(Uuid::from_bytes([1; 16]));
+        let command = |name: &str, is_unique, is_taken| {
+            let mut topic = CatalogTopic::unnamed(id, 1);
+            topic.name = name.to_owned();
+            let command = restore_command(&topic, is_unique, is_taken);
+            command["chronik remote restore ".len()..].replace(&id.to_string(), "ID")
+        };
+        assert_eq!(command("orders", true, false), "orders");
+        assert_eq!(command("orders", false, false), "ID");
+        assert_eq!(command("orders", true, true), "ID --as orders-restored");
+        assert_eq!(command("-x", true, false), "ID");
+        assert_eq!(command("-a; b", true, true), "ID --as ab-restored");
+    }
+}

@@ -1,0 +1,118 @@
+//! Settings as DescribeConfigs has them with their documentation and synonyms.
+
+use std::collections::BTreeMap;
+
+use chronik_client::{ConfigEntry, ConfigSource, ConfigTarget, DocumentedConfig};
+use chronik_controller::topic_config::{TOPIC_CONFIGS, topic_config};
+
+use crate::api::Call;
+use crate::error::ApiError;
+
+/// Keeps a response far below a node's memory budget.
+const TOPICS_PER_REQUEST: usize = 500;
+
+/// One setting of a topic, a node or the cluster.
+pub(super) struct Described {
+    pub(super) name: String,
+    pub(super) value: Option<String>,
+    pub(super) source: ConfigSource,
+    pub(super) is_read_only: bool,
+    pub(super) is_sensitive: bool,
+    pub(super) description: Option<String>,
+    /// The value if it is set nowhere.
+    pub(super) default: Option<String>,
+    /// The value if the target itself does not set it; `None` if there is none, or if it is unknown.
+    pub(super) inherited: Option<String>,
+}
+
+/// The cluster's settings are those of the console's node without its own dynamic values, because
+/// DescribeConfigs lists only what is set for the cluster.
+pub(super) async fn describe(
+    call: &Call,
+    target: &ConfigTarget,
+) -> Result<Vec<Described>, ApiError> {
+    let asked = match target {
+        ConfigTarget::Cluster => &ConfigTarget::Broker(call.user.node_id()),
+        other => other,
+    };
+    let configs = call.cluster.client.document_configs(asked).await?;
+    let configs = configs.into_iter();
+    Ok(configs.map(|config| read(config, target)).collect())
+}
+
+/// Some settings of each topic, without `default` and `inherited`.
+pub(super) async fn describe_topics(
+    call: &Call,
+    topics: impl Iterator<Item = &String>,
+    names: &[&str],
+) -> Result<BTreeMap<String, Vec<Described>>, ApiError> {
+    let mut described = BTreeMap::new();
+    for topics in topics
+        .cloned()
+        .collect::<Vec<_>>()
+        .chunks(TOPICS_PER_REQUEST)
+    {
+        let configs = call.cluster.client.configs_of_topics(topics, Some(names));
+        for (topic, entries) in topics.iter().zip(configs.await?) {
+            described.insert(topic.clone(), entries.into_iter().map(plain).collect());
+        }
+    }
+    Ok(described)
+}
+
+fn plain(entry: ConfigEntry) -> Described {
+    Described {
+        name: entry.name,
+        value: entry.value,
+        source: entry.source,
+        is_read_only: entry.read_only,
+        is_sensitive: entry.sensitive,
+        description: None,
+        default: None,
+        inherited: None,
+    }
+}
+
+fn read(config: DocumentedConfig, target: &ConfigTarget) -> Described {
+    let mut setting = plain(config.entry);
+    setting.description = config.documentation;
+    let name = setting.name.clone();
+    let (own, broker_name, built_in) = match target {
+        ConfigTarget::Topic(_) | ConfigTarget::Group(_) => {
+            let row = topic_config(&name);
+            let synonym = row.and_then(|row| row.broker_synonym);
+            (ConfigSource::Topic, synonym, row.map(|row| row.default))
+        }
+        ConfigTarget::Broker(_) => (ConfigSource::Broker, Some(&*name), topic_default(&name)),
+        ConfigTarget::Cluster => (ConfigSource::Cluster, Some(&*name), topic_default(&name)),
+    };
+    // Synonyms of other names, such as `log.retention.hours`, have other units.
+    let mut chain = config.synonyms;
+    chain.retain(|synonym| Some(synonym.name.as_str()) == broker_name);
+    if *target == ConfigTarget::Cluster && setting.source == ConfigSource::Broker {
+        chain.retain(|synonym| synonym.source != ConfigSource::Broker);
+        setting.value = chain.first().and_then(|synonym| synonym.value.clone());
+        setting.source = (chain.first()).map_or(ConfigSource::Default, |synonym| synonym.source);
+    }
+    let first = |is_wanted: &dyn Fn(ConfigSource) -> bool| match chain
+        .iter()
+        .find(|synonym| is_wanted(synonym.source))
+    {
+        Some(synonym) => synonym.value.clone(),
+        None => built_in.map(str::to_owned),
+    };
+    setting.default = first(&|source| source == ConfigSource::Default);
+    setting.inherited = match setting.source == own {
+        // The topic's own value hides the cluster's, which no broker setting has.
+        true if name == "chronik.durability" => None,
+        true => first(&|source| source != own),
+        false => setting.value.clone(),
+    };
+    setting
+}
+
+/// The default of a broker setting such as `log.retention.ms`, which has none of its own in Kafka.
+fn topic_default(name: &str) -> Option<&'static str> {
+    let mut rows = TOPIC_CONFIGS.iter();
+    Some(rows.find(|row| row.broker_synonym == Some(name))?.default)
+}

@@ -1,0 +1,161 @@
+//! Deleting a topic's oldest records: a preview, and then exactly the offsets that it has shown.
+
+use chronik_client::{ClientError, IfMissing, TrimTarget};
+use chronik_controller::acl::{AclOperation, Resource};
+use chronik_controller::topic_config::list;
+use chronik_types::{Offset, PartitionId, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::api::{Call, Outcome, backup, respond};
+use crate::cluster::describe_error;
+use crate::error::ApiError;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Limit {
+    Offset,
+    Time,
+    End,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PreviewRequest {
+    before: Limit,
+    value: Option<i64>,
+    partition: Option<i32>,
+}
+
+#[derive(Serialize)]
+struct Preview {
+    topic_id: Option<String>,
+    items: Vec<PreviewItem>,
+}
+
+#[derive(Serialize)]
+struct PreviewItem {
+    partition: i32,
+    start_offset: i64,
+    offset: i64,
+    end_offset: i64,
+}
+
+pub(in crate::api) async fn preview_trim(call: &Call) -> Outcome {
+    let request: PreviewRequest = call.body()?;
+    let (name, client) = (&call.topic, &call.cluster.client);
+    let target = match (request.before, request.value) {
+        (Limit::Offset, Some(offset @ 0..)) => TrimTarget::Offset(Offset::new(offset)),
+        (Limit::Time, Some(millis @ 0..)) => TrimTarget::Time(Timestamp::from_millis(millis)),
+        (Limit::End, None) => TrimTarget::End,
+        _ => {
+            let text = "`value` must be at least 0 for an offset or a time, and absent for the end";
+            return Err(ApiError::invalid(text));
+        }
+    };
+    let topic = client.topic(name, IfMissing::Fail).await?;
+    let ids: Vec<_> = match request.partition.map(PartitionId::new) {
+        Some(partition) if topic.partitions.contains_key(&partition) => vec![partition],
+        Some(partition) => {
+            let (topic, count) = (name.clone(), topic.partitions.len());
+            return Err(ClientError::UnknownPartition {
+                topic,
+                partition,
+                count,
+            }
+            .into());
+        }
+        None => topic.partitions.keys().copied().collect(),
+    };
+    check_cleanup_policy(call).await?;
+    let plan = client.plan_trim(name, &ids, target).await?;
+    if let TrimTarget::Offset(offset) = target
+        && let Some(short) = plan.iter().find(|trim| offset > trim.end)
+    {
+        return Err(ApiError::invalid(format!(
+            "offset {offset} is beyond the end of partition {}, which is {}",
+            short.partition, short.end
+        )));
+    }
+    let items = plan.iter().map(|trim| PreviewItem {
+        partition: trim.partition.get(),
+        start_offset: trim.from.get(),
+        offset: trim.to.get(),
+        end_offset: trim.end.get(),
+    });
+    respond(Preview {
+        topic_id: topic.id.map(|id| id.to_string()),
+        items: items.collect(),
+    })
+}
+
+/// DeleteRecords would refuse the topic without a reason.
+async fn check_cleanup_policy(call: &Call) -> Result<(), ApiError> {
+    let name = &call.topic;
+    if !(call.user).may(AclOperation::DescribeConfigs, Resource::topic(name)) {
+        return Ok(());
+    }
+    let configs = call.cluster.client.describe_topic_configs(name).await?;
+    let policy = configs.iter().find(|entry| entry.name == "cleanup.policy");
+    let policy = policy.and_then(|entry| entry.value.as_deref());
+    let has = |wanted| list(policy.unwrap_or_default()).any(|item| item == wanted);
+    match has("compact") && !has("delete") {
+        true => Err(ApiError::invalid(
+            "only compaction removes records from a topic with cleanup.policy=compact; set it to compact,delete first",
+        )),
+        false => Ok(()),
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TrimRequest {
+    /// From the preview, so that a topic that was created again meanwhile loses nothing.
+    topic_id: Option<String>,
+    items: Vec<NewStart>,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+struct NewStart {
+    partition: i32,
+    offset: i64,
+}
+
+#[derive(Serialize)]
+struct Trimmed {
+    items: Vec<NewStart>,
+    backup_warning: Option<String>,
+}
+
+pub(in crate::api) async fn trim(call: &Call) -> Outcome {
+    let request: TrimRequest = call.body()?;
+    let (name, client) = (&call.topic, &call.cluster.client);
+    // DeleteRecords takes -1 for all records.
+    if request.items.iter().any(|item| item.offset < 0) {
+        return Err(ApiError::invalid("an offset must be at least 0"));
+    }
+    let id = client.topic(name, IfMissing::Fail).await?.id;
+    if request.topic_id.is_some() && request.topic_id != id.map(|id| id.to_string()) {
+        let text = "the topic was deleted and created again since the preview; nothing was deleted";
+        return Err(ApiError::invalid(text));
+    }
+    let upload = backup::upload_before_deletion(call).await;
+    let offsets = (request.items.iter())
+        .map(|item| (PartitionId::new(item.partition), Offset::new(item.offset)));
+    let offsets: Vec<_> = offsets.collect();
+    let starts = client.trim(name, &offsets).await.map_err(|failed| {
+        let message = failed.describe(name, &describe_error(&failed.error));
+        ApiError {
+            message,
+            ..failed.error.into()
+        }
+    })?;
+    let items = starts.iter().map(|(partition, start)| NewStart {
+        partition: partition.get(),
+        offset: start.get(),
+    });
+    respond(Trimmed {
+        items: items.collect(),
+        backup_warning: upload.and_then(Result::err),
+    })
+}

@@ -1,0 +1,37 @@
+// The schemas of the settings of topics, nodes and the cluster.
+
+import { about, array, boolean, choice, integer, map, object, string } from "../schema";
+import { maybeString, unavailable } from "./common";
+
+export const ofNode = { node: "A node's id. Without it, the route is about the cluster-wide settings." };
+
+export const setting = object({
+  name: string,
+  value: maybeString,
+  source: string,
+  read_only: boolean,
+  sensitive: boolean,
+  description: maybeString,
+  default: about("The value if it is set nowhere.", maybeString),
+  inherited: about("The value after a reset; null if there is none, or if it is unknown.", maybeString),
+  no_effect: about("Why the setting does nothing in Chronik.", maybeString),
+});
+
+export const settingChanges = object({ configs: about("Null resets a setting.", map(maybeString)) });
+
+export const settingsPreview = object({
+  deletions: about(
+    "One for each topic and cause that deletes records now, the largest first.",
+    array(
+      object({
+        topic: string,
+        cause: choice("untiered", "age", "size", "compaction"),
+        records: about("Offsets: an estimate for size, and an upper bound for age and compaction.", integer),
+        of_records: integer,
+        uncounted_partitions: about("Their leaders gave no offsets, or no size.", integer),
+      }),
+    ),
+  ),
+  warnings: array(string),
+  unavailable,
+});
