@@ -247,6 +247,10 @@ impl Unavailable {
         self.0.contains_key(&node)
     }
 
+    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+        self.0.keys().copied().collect()
+    }
+
     pub(crate) fn json(&self) -> Value {
         json!(self)
     }

@@ -64,6 +64,9 @@ pub trait User: Send + Sync {
     /// Whether they allow creating a topic of at least one name.
     fn may_create_some_topic(&self) -> bool;
 
+    /// Whether they allow an operation on every existing topic.
+    fn may_on_all_topics(&self, operation: AclOperation) -> bool;
+
     /// The node that serves the console.
     fn node_id(&self) -> NodeId;
 

@@ -109,6 +109,10 @@ impl chronik_console::User for User {
         self.0.may_create_some_topic()
     }
 
+    fn may_on_all_topics(&self, operation: AclOperation) -> bool {
+        self.0.may_on_all_topics(operation)
+    }
+
     fn node_id(&self) -> NodeId {
         self.0.node_id()
     }

@@ -2,6 +2,7 @@
 
 mod deletions;
 mod described;
+mod effects;
 mod retention;
 
 use std::collections::BTreeMap;
@@ -11,16 +12,14 @@ use chronik_client::health::ShorterWindow;
 use chronik_client::{ConfigChange, ConfigSource, ConfigTarget, IfMissing};
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::broker_config::{UpdateMode, broker_config};
-use chronik_controller::topic_config::topic_config;
 use chronik_records::time::rfc3339;
 use chronik_settings::{Scope, plain_value, without_effect};
 use chronik_types::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use self::deletions::{Deletion, RetentionChange};
-use self::described::{Described, describe, describe_topics};
-use self::retention::Retention;
+use self::deletions::Deletion;
+use self::described::{Described, describe};
 use super::{Call, Items, Outcome, backup, respond};
 use crate::cluster::{Topics, Unavailable};
 use crate::error::ApiError;
@@ -117,85 +116,92 @@ pub(super) async fn alter_for_nodes(call: &Call) -> Outcome {
     Ok(json!({}))
 }
 
-/// Has the cluster validate the request's changes, and returns the target's settings before and after them.
-async fn before_and_after(
-    call: &Call,
-    target: &ConfigTarget,
-) -> Result<(Vec<Described>, BTreeMap<String, String>), ApiError> {
-    let changes = config_changes(&call.body::<Alteration>()?.configs);
-    let client = &call.cluster.client;
-    client.validate_configs(target, &changes).await?;
-    let before = describe(call, target).await?;
-    let after = changes.into_iter().filter_map(|change| match change {
-        ConfigChange::Set(name, value) => Some((name, value)),
-        ConfigChange::Delete(name) => {
-            let setting = before.iter().find(|setting| setting.name == name)?;
-            Some((name, setting.inherited.clone()?))
-        }
-    });
-    let after = after.collect();
-    Ok((before, after))
-}
-
 pub(super) async fn preview_for_topic(call: &Call) -> Outcome {
     let name = &call.topic;
     let topic = call.cluster.client.topic(name, IfMissing::Fail).await?;
-    let (settings, changed) = before_and_after(call, &ConfigTarget::Topic(name.clone())).await?;
-    let change = retention_change(name, &settings, |setting| changed.get(&setting.name));
+    let target = ConfigTarget::Topic(name.clone());
+    let changes = validated_changes(call, &target).await?;
     let mut preview = Preview::default();
-    let topics = Topics::from([(name.clone(), topic)]);
-    preview.deletions =
-        deletions::count(call, &topics, &[change], &mut preview.unavailable).await?;
+    if effects::affects_retention(&target, &changes) {
+        let topics = Topics::from([(name.clone(), topic)]);
+        preview
+            .add_deletions(call, &topics, &target, &changes)
+            .await?;
+    }
     respond(preview)
 }
 
-/// A node's setting is counted as if it applied to every partition, because any replica can become the leader.
 pub(super) async fn preview_for_nodes(call: &Call) -> Outcome {
-    let (_, changed) = before_and_after(call, &node_target(call)?).await?;
+    let target = node_target(call)?;
+    let changes = validated_changes(call, &target).await?;
     let mut preview = Preview::default();
-    if let Some(millis) = changed.get(ShorterWindow::SETTING) {
-        preview.warnings.extend(window_warning(call, millis).await?);
+    if let Some(millis) = new_window(call, &target, &changes).await? {
+        preview
+            .warnings
+            .extend(window_warning(call, &millis).await?);
     }
-    let inherited = |name: &str| changed.get(topic_config(name)?.broker_synonym?);
-    if !Retention::NAMES
-        .iter()
-        .any(|name| inherited(name).is_some())
-    {
-        return respond(preview);
+    if effects::affects_retention(&target, &changes) {
+        let mut topics = call.cluster.client.all_topics().await?;
+        topics.retain(|name, _| {
+            (call.user).may(AclOperation::DescribeConfigs, Resource::topic(name))
+        });
+        if !call.user.may_on_all_topics(AclOperation::DescribeConfigs) {
+            let text = "the change also applies to topics whose settings you may not see; their records are not counted";
+            preview.warnings.push(text.to_owned());
+        }
+        preview
+            .add_deletions(call, &topics, &target, &changes)
+            .await?;
     }
-    let mut topics = call.cluster.client.all_topics().await?;
-    let may_describe =
-        |name: &str| (call.user).may(AclOperation::DescribeConfigs, Resource::topic(name));
-    topics.retain(|name, _| may_describe(name));
-    if !may_describe("*") {
-        let text = "the change also applies to topics whose settings you may not see; their records are not counted";
-        preview.warnings.push(text.to_owned());
-    }
-    let described = describe_topics(call, topics.keys(), &Retention::NAMES).await?;
-    let changes = described.iter().map(|(name, settings)| {
-        retention_change(name, settings, |setting| {
-            inherited(&setting.name).filter(|_| setting.source != ConfigSource::Topic)
-        })
-    });
-    let changes: Vec<_> = changes.collect();
-    preview.deletions = deletions::count(call, &topics, &changes, &mut preview.unavailable).await?;
     respond(preview)
 }
 
-fn retention_change<'a>(
-    topic: &str,
-    settings: &'a [Described],
-    new_value: impl Fn(&'a Described) -> Option<&'a String>,
-) -> RetentionChange {
-    let find = |name: &str| settings.iter().find(|setting| setting.name == name);
-    let before = Retention::read(|name| find(name)?.value.as_deref());
-    let after = Retention::read(|name| {
-        let setting = find(name)?;
-        Some(new_value(setting).or(setting.value.as_ref())?.as_str())
+/// The request's changes, with plain values, once the cluster has validated them.
+async fn validated_changes(call: &Call, target: &ConfigTarget) -> Result<Changes, ApiError> {
+    let changes = config_changes(&call.body::<Alteration>()?.configs);
+    call.cluster
+        .client
+        .validate_configs(target, &changes)
+        .await?;
+    let changes = changes.into_iter().map(|change| match change {
+        ConfigChange::Set(name, value) => (name, Some(value)),
+        ConfigChange::Delete(name) => (name, None),
     });
-    RetentionChange {
-        topic: topic.to_owned(),
-        causes: before.causes_of_deletion(&after),
+    Ok(changes.collect())
+}
+
+impl Preview {
+    async fn add_deletions(
+        &mut self,
+        call: &Call,
+        topics: &Topics,
+        target: &ConfigTarget,
+        changes: &Changes,
+    ) -> Result<(), ApiError> {
+        let causes = effects::causes(call, topics, target, changes, &mut self.unavailable).await?;
+        for node in self.unavailable.nodes() {
+            self.warnings.push(format!(
+                "node {node} did not respond, so what its own defaults make it delete is not counted"
+            ));
+        }
+        self.deletions = deletions::count(call, topics, &causes, &mut self.unavailable).await?;
+        Ok(())
+    }
+}
+
+/// The value that the changes give the restore window.
+async fn new_window(
+    call: &Call,
+    target: &ConfigTarget,
+    changes: &Changes,
+) -> Result<Option<String>, ApiError> {
+    match changes.get(ShorterWindow::SETTING) {
+        Some(None) => {
+            let mut settings = describe(call, target).await?.into_iter();
+            let window = settings.find(|setting| setting.name == ShorterWindow::SETTING);
+            Ok(window.and_then(|setting| setting.inherited))
+        }
+        given => Ok(given.cloned().flatten()),
     }
 }
 

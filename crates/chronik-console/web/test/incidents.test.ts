@@ -164,7 +164,7 @@ test("a page that was just opened has the history of its charts", async () => {
     await show(tab, fragment);
     // The page's own samples cannot cover this span before the timeout.
     await page
-      .getByText(/^last ([3-5]\d s|\d+ min)$/)
+      .getByText(/^last ([3-5]\d s|\d+ min) · UTC\+05:30$/)
       .first()
       .waitFor({ timeout: 20_000 });
     await tab.shoot(`history-${fragment.replace("/", "-")}`);

@@ -13,12 +13,6 @@ use crate::api::topics::{Sizes, leader_bytes, sizes};
 use crate::cluster::{Place, Position, Topics, Unavailable};
 use crate::error::ApiError;
 
-/// Why one topic would keep less.
-pub(super) struct RetentionChange {
-    pub(super) topic: String,
-    pub(super) causes: Vec<Cause>,
-}
-
 /// The records that one topic loses for one cause.
 #[derive(Serialize)]
 pub(super) struct Deletion {
@@ -36,20 +30,14 @@ type Offsets = BTreeMap<Place, i64>;
 pub(super) async fn count(
     call: &Call,
     topics: &Topics,
-    changes: &[RetentionChange],
+    causes: &BTreeMap<String, Vec<Cause>>,
     unavailable: &mut Unavailable,
 ) -> Result<Vec<Deletion>, ApiError> {
     // A change has few different causes, however many topics it affects.
-    let mut by_cause: Vec<(Cause, Topics)> = Vec::new();
-    for change in changes {
-        for cause in &change.causes {
-            let known = by_cause.iter().position(|(other, _)| other == cause);
-            let index = known.unwrap_or_else(|| {
-                by_cause.push((*cause, Topics::new()));
-                by_cause.len() - 1
-            });
-            let topic = topics.get(&change.topic).cloned();
-            (by_cause[index].1).extend(topic.map(|topic| (change.topic.clone(), topic)));
+    let mut by_cause = BTreeMap::<Cause, Topics>::new();
+    for (name, topic) in topics {
+        for cause in causes.get(name).into_iter().flatten() {
+            (by_cause.entry(*cause).or_default()).insert(name.clone(), topic.clone());
         }
     }
     let mut deletions = Vec::new();

@@ -1,15 +1,10 @@
 //! Settings as DescribeConfigs has them with their documentation and synonyms.
 
-use std::collections::BTreeMap;
-
-use chronik_client::{ConfigEntry, ConfigSource, ConfigTarget, DocumentedConfig};
+use chronik_client::{ConfigSource, ConfigTarget, DocumentedConfig};
 use chronik_controller::topic_config::{TOPIC_CONFIGS, topic_config};
 
 use crate::api::Call;
 use crate::error::ApiError;
-
-/// Keeps a response far below a node's memory budget.
-const TOPICS_PER_REQUEST: usize = 500;
 
 /// One setting of a topic, a node or the cluster.
 pub(super) struct Described {
@@ -40,42 +35,18 @@ pub(super) async fn describe(
     Ok(configs.map(|config| read(config, target)).collect())
 }
 
-/// Some settings of each topic, without `default` and `inherited`.
-pub(super) async fn describe_topics(
-    call: &Call,
-    topics: impl Iterator<Item = &String>,
-    names: &[&str],
-) -> Result<BTreeMap<String, Vec<Described>>, ApiError> {
-    let mut described = BTreeMap::new();
-    for topics in topics
-        .cloned()
-        .collect::<Vec<_>>()
-        .chunks(TOPICS_PER_REQUEST)
-    {
-        let configs = call.cluster.client.configs_of_topics(topics, Some(names));
-        for (topic, entries) in topics.iter().zip(configs.await?) {
-            described.insert(topic.clone(), entries.into_iter().map(plain).collect());
-        }
-    }
-    Ok(described)
-}
-
-fn plain(entry: ConfigEntry) -> Described {
-    Described {
+fn read(config: DocumentedConfig, target: &ConfigTarget) -> Described {
+    let entry = config.entry;
+    let mut setting = Described {
         name: entry.name,
         value: entry.value,
         source: entry.source,
         is_read_only: entry.read_only,
         is_sensitive: entry.sensitive,
-        description: None,
+        description: config.documentation,
         default: None,
         inherited: None,
-    }
-}
-
-fn read(config: DocumentedConfig, target: &ConfigTarget) -> Described {
-    let mut setting = plain(config.entry);
-    setting.description = config.documentation;
+    };
     let name = setting.name.clone();
     let (own, broker_name, built_in) = match target {
         ConfigTarget::Topic(_) | ConfigTarget::Group(_) => {
@@ -102,6 +73,9 @@ fn read(config: DocumentedConfig, target: &ConfigTarget) -> Described {
         None => built_in.map(str::to_owned),
     };
     setting.default = first(&|source| source == ConfigSource::Default);
+    if setting.source == ConfigSource::Default && setting.value.is_none() {
+        setting.value.clone_from(&setting.default);
+    }
     setting.inherited = match setting.source == own {
         // The topic's own value hides the cluster's, which no broker setting has.
         true if name == "chronik.durability" => None,

@@ -16,8 +16,8 @@ pub(super) struct Retention {
     compaction_lag_ms: Option<u64>,
 }
 
-/// Why a change deletes records.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// Why a change deletes records. Of two causes of one kind, the lesser deletes more.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Cause {
     /// Tiered storage is turned off, which deletes the evicted records.
     Untiered,
@@ -39,11 +39,11 @@ impl Retention {
         "retention.ms",
     ];
 
-    pub(super) fn read<'a>(value: impl Fn(&str) -> Option<&'a str>) -> Self {
+    pub(super) fn read(value: impl Fn(&'static str) -> Option<String>) -> Self {
         let policy = value("cleanup.policy").unwrap_or_default();
-        let has_policy = |wanted| list(policy).any(|item| item == wanted);
+        let has_policy = |wanted| list(&policy).any(|item| item == wanted);
         let limit = |name| value(name)?.trim().parse().ok();
-        let is_tiered = value(tiering::ENABLED).is_some_and(is_true);
+        let is_tiered = value(tiering::ENABLED).is_some_and(|value| is_true(&value));
         Self {
             ms: limit("retention.ms").filter(|_| has_policy("delete")),
             bytes: limit("retention.bytes").filter(|_| has_policy("delete")),
@@ -83,7 +83,7 @@ mod tests {
             Retention::read(|name| {
                 let mut given = settings.split(' ').filter_map(|pair| pair.split_once('='));
                 let own = given.find(|(key, _)| *key == name).map(|(_, value)| value);
-                own.or(Some(topic_config(name)?.default))
+                Some(own.unwrap_or(topic_config(name)?.default).to_owned())
             })
         };
         let week = Cause::Age(Duration::from_secs(7 * 86_400));

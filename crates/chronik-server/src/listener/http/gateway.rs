@@ -205,6 +205,14 @@ impl ConsoleUser {
         self.node.may_create_some_topic(self.caller())
     }
 
+    /// Whether this node's ACLs allow an operation on every existing topic.
+    #[must_use]
+    pub fn may_on_all_topics(&self, operation: AclOperation) -> bool {
+        let image = self.node.image();
+        let mut topics = image.topics();
+        topics.all(|topic| self.may(operation, Resource::topic(topic.name.as_str())))
+    }
+
     const fn caller(&self) -> Caller<'_> {
         Caller {
             principal: &self.identity.principal,

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use chronik_testkit::{Launcher, Node};
+use chronik_testkit::{Addresses, Cluster, Launcher, Node};
 use serde_json::{Value, json};
 
 use super::{Browser, column};
@@ -160,4 +160,60 @@ fn a_trim_refuses_a_topic_that_was_created_again_and_the_backup_lists_the_delete
         "{deleted}"
     );
     assert_eq!(browser.get("/backup")["restore_window_ms"], 86_400_000);
+}
+
+#[test]
+fn a_preview_uses_the_defaults_of_every_node_and_names_what_it_cannot_see() {
+    let dir = data_dir();
+    let mut cluster =
+        Cluster::of_voters(Addresses::loopback(1).unwrap(), BINARY.as_ref(), dir.path());
+    for id in 1..=3 {
+        let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        (cluster.launcher_mut(id))
+            .setting("authorizer.class.name", authorizer)
+            .setting("allow.everyone.if.no.acl.found", "true");
+    }
+    (cluster.launcher_mut(1))
+        .setting("log.retention.ms", "0")
+        .setting("log.retention.check.interval.ms", "3600000");
+    cluster.start_all().unwrap();
+    let browser = Browser::new(cluster.node(1).unwrap(), &[]);
+    create(&browser, "orders", &json!({}), 2);
+    let preview = |path: &str, name: &str| {
+        browser.ok(&format!("POST {path}"), json!({ "configs": { name: "0" } }))
+    };
+    let records = |path, name| column(&preview(path, name)["deletions"], "records");
+    // A node that is behind does not know the topic yet.
+    for (_, node) in cluster.running() {
+        first_item(&Browser::new(node, &[]), "/topics", Value::is_object);
+    }
+    assert_eq!(
+        records("/topics/orders/configs/preview", "retention.ms"),
+        json!([2])
+    );
+    assert_eq!(records("/settings/preview", "log.retention.ms"), json!([2]));
+    assert_eq!(
+        records("/settings/preview?node=2", "log.retention.ms"),
+        json!([2])
+    );
+    assert_eq!(
+        records("/settings/preview?node=1", "log.retention.ms"),
+        json!([])
+    );
+
+    let denial = json!({
+        "principal": "User:ANONYMOUS", "host": "*", "permission": "DENY", "operation": "ALL",
+        "resource_type": "TOPIC", "pattern_type": "PREFIXED", "resource": "ord",
+    });
+    assert_eq!(
+        preview("/settings/preview", "log.retention.ms")["warnings"],
+        json!([])
+    );
+    browser.ok("POST /acls", json!({ "items": [denial] }));
+    let hidden = preview("/settings/preview", "log.retention.ms");
+    assert!(!hidden.to_string().contains("orders"), "{hidden}");
+    assert!(
+        hidden["warnings"].to_string().contains("not counted"),
+        "{hidden}"
+    );
 }
