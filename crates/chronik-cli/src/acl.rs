@@ -168,7 +168,7 @@ fn to_json(acl: &Acl) -> Value {
     })
 }
 
-fn from_binding(binding: AclBinding) -> Option<Acl> {
+pub(crate) fn from_binding(binding: AclBinding) -> Option<Acl> {
     Some(Acl {
         resource_type: ResourceType::from_code(binding.resource_type)?,
         pattern_type: PatternType::from_code(binding.pattern_type)?,

@@ -11,6 +11,7 @@ use chronik_types::{ErrorCode, NodeId};
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
+use super::acl::from_binding;
 use super::cluster::{self, explain};
 use super::load_test::{failure, option, value};
 use super::output::{self, node_ids, printable, table};
@@ -92,7 +93,32 @@ async fn collect(client: &Client, warning: Duration) -> Result<(Vec<Report>, Fin
             Err(error) => add("not_checked", cluster::words(&error)),
         }
     }
+    let all_nodes: Vec<_> = nodes.into_keys().collect();
+    findings.extend(
+        acl_findings(client)
+            .await
+            .into_iter()
+            .map(|finding| (finding, all_nodes.clone())),
+    );
     Ok((reports, findings))
+}
+
+/// The code and message for each stored ACL that can match no request.
+async fn acl_findings(client: &Client) -> Vec<(String, String)> {
+    let acls = match client.acls().await {
+        Ok(acls) => acls.into_iter().filter_map(from_binding),
+        // The nodes report that as `no_authorizer`.
+        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => return Vec::new(),
+        Err(error) => {
+            let message = format!("cannot list the ACLs: {}", cluster::words(&error));
+            return vec![("not_checked".to_owned(), message)];
+        }
+    };
+    let findings = acls.filter_map(|acl| {
+        let message = format!("{acl} matches no request: {}", acl.why_unmatchable()?);
+        Some(("unmatchable_acl".to_owned(), message))
+    });
+    findings.collect()
 }
 
 fn to_text(reports: &[Report], findings: &Findings) -> String {

@@ -17,6 +17,7 @@ use std::fmt;
 use chronik_types::ErrorCode;
 
 pub use self::filter::{AclFilter, PatternFilter};
+use self::host::Network;
 pub use self::ruling::{Action, AuthorizerConfig, Ruling, authorize, authorize_any_topic_write};
 pub use self::set::Acls;
 
@@ -231,6 +232,30 @@ impl Acl {
     #[must_use]
     pub fn text_bytes(&self) -> usize {
         self.name.len() + self.principal.len() + self.host.len()
+    }
+
+    /// Whether its host is empty, or has a slash and is no network. A cluster does not store such an ACL any more.
+    #[must_use]
+    pub fn has_invalid_host(&self) -> bool {
+        self.host.is_empty() || (self.host.contains('/') && Network::parse(&self.host).is_none())
+    }
+
+    /// Why it can apply to no request; `None` if it can.
+    #[must_use]
+    pub fn why_unmatchable(&self) -> Option<&'static str> {
+        let is_wildcard = self.pattern_type == PatternType::Literal && self.name == WILDCARD;
+        if Network::parse(&self.host).is_none() {
+            Some("its host is not an IP address, a network or *")
+        } else if !self.principal.starts_with("User:") {
+            Some("every client's principal begins with User:")
+        } else if self.resource_type == ResourceType::Topic
+            && self.name.contains('*')
+            && !is_wildcard
+        {
+            Some("no topic has * in its name; use a prefix without it, or the literal name *")
+        } else {
+            None
+        }
     }
 
     /// Whether its pattern covers the resource of its type that has this name.

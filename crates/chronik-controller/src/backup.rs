@@ -1,13 +1,10 @@
 //! What the backup asks of the metadata: which topics it takes, and which were deleted.
 
-use std::collections::BTreeMap;
-
 use chronik_types::{LogIndex, TopicName};
 
-use crate::image::{BrokerRegistration, Capability, MetadataImage};
+use crate::image::{BrokerRegistration, MetadataImage};
 use crate::record::ConfigResource;
 use crate::registry_topic::is_true;
-use crate::response::ItemResult;
 
 /// The topic configuration with which a topic opts out.
 pub const ENABLED: &str = "chronik.remote.backup";
@@ -34,13 +31,5 @@ impl MetadataImage {
         self.applied() >= earlier.applied()
             && self.recoveries == earlier.recoveries
             && self.brokers().all(is_known)
-    }
-}
-
-/// An older controller would refuse every later change of a topic that has the configuration.
-pub(crate) fn check(image: &MetadataImage, configs: &BTreeMap<String, String>) -> ItemResult<()> {
-    match configs.contains_key(ENABLED) {
-        true => image.check_level(Capability::Backup),
-        false => Ok(()),
     }
 }

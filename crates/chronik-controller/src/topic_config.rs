@@ -17,6 +17,8 @@ use crate::{tiering, topic_import};
 /// The name of Kafka's metadata log, which no client can create or configure as a topic.
 pub(crate) const CLUSTER_METADATA: &str = "__cluster_metadata";
 pub(crate) const MIN_ISR: &str = "min.insync.replicas";
+/// Overrides `segment.bytes`, and has a far lower minimum.
+pub const INTERNAL_SEGMENT_BYTES: &str = "internal.segment.bytes";
 
 /// One configuration of a topic.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -126,6 +128,8 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
         "Replicas whose replication is throttled on the follower: partition:broker pairs, or *."),
     row("index.interval.bytes", Int, "4096", at_least(0.0), "log.index.interval.bytes",
         "Bytes of log between two offset index entries."),
+    row(INTERNAL_SEGMENT_BYTES, Int, "1073741824", at_least(14.0), "",
+        "For tests: replaces segment.bytes, also with less than 1 MiB. Listed only where it is set."),
     row("leader.replication.throttled.replicas", List, "", ThrottledReplicas, "",
         "Replicas whose replication is throttled on the leader: partition:broker pairs, or *."),
     row("local.retention.bytes", Long, "-2", at_least(-2.0), "log.local.retention.bytes",
@@ -211,6 +215,7 @@ impl TopicConfig {
             crate::backup::ENABLED,
             crate::registry_topic::OWNED,
             tiering::STORE,
+            INTERNAL_SEGMENT_BYTES,
         ];
         !own.contains(&self.name)
             && !topic_import::NAMES.contains(&self.name)

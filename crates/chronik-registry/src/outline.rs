@@ -7,9 +7,9 @@ use md5::{Digest, Md5};
 /// The names from which the record name strategies derive a subject: one for Avro, the `title` of a
 /// JSON Schema, and that of every Protobuf message.
 pub(crate) fn record_names(schema: &Schema) -> Vec<String> {
-    match schema.format() {
-        Format::Protobuf => Declarations::of(schema.canonical()).messages,
-        format => Vec::from_iter(json_name(format, schema.canonical())),
+    match schema.record_text() {
+        Some(protobuf) => Declarations::of(&protobuf).messages,
+        None => Vec::from_iter(json_name(schema.format(), schema.canonical())),
     }
 }
 

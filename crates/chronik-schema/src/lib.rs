@@ -121,6 +121,14 @@ impl Schema {
         }
     }
 
+    /// The text that declares the messages of a Protobuf schema's records: its own, or that of its public import.
+    pub fn record_text(&self) -> Option<String> {
+        match &self.0 {
+            Parsed::Protobuf(schema) => Some(schema.record_text()),
+            Parsed::Avro(_) | Parsed::Json(_) => None,
+        }
+    }
+
     /// The `FileDescriptorProto` of a Protobuf schema, in base64.
     pub fn serialized(&self) -> Option<String> {
         match &self.0 {

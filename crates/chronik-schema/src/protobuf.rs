@@ -24,7 +24,7 @@ mod tokens;
 
 use std::sync::OnceLock;
 
-use self::model::File;
+use self::model::{File, ImportKind};
 use self::normalize::{CustomOptions, Entries};
 use self::payload::{Codec, Layout};
 use crate::json::Json;
@@ -140,8 +140,33 @@ impl Parsed {
         Ok(std::cmp::min_by_key(findings, as_maps, Vec::len))
     }
 
+    /// The file whose messages the records are. A file without messages stands for its public import, as in
+    /// Confluent's serializers.
+    fn record_file(&self) -> &File {
+        let mut file = &self.file;
+        // References can form a cycle.
+        for _ in 0..self.imports.len() {
+            let mut public = file
+                .imports
+                .iter()
+                .filter(|(kind, _)| *kind == ImportKind::Public);
+            let imported = public.next().filter(|_| file.types.messages.is_empty());
+            match imported
+                .and_then(|(_, name)| self.imports.iter().find(|(other, _)| other == name))
+            {
+                Some((_, imported)) => file = imported,
+                None => break,
+            }
+        }
+        file
+    }
+
+    pub(crate) fn record_text(&self) -> String {
+        print::print(self.record_file())
+    }
+
     fn codec(&self) -> Result<Codec<'_>, Invalid> {
-        let file = &self.file;
+        let file = self.record_file();
         let layout = self.layout.get_or_init(|| Layout::new(file, &self.imports));
         let layout = layout.as_ref().map_err(Invalid::clone)?;
         Ok(Codec { file, layout })

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use chronik_controller::registry_topic::is_true;
 use chronik_controller::schema_validation::{self as schemas, SubjectStrategy};
-use chronik_controller::topic_config::{list, topic_config};
+use chronik_controller::topic_config::{INTERNAL_SEGMENT_BYTES, list, topic_config};
 use chronik_controller::{ConfigResource, MetadataImage, TopicImage, tiering};
 use chronik_log::{LocalRetention, LogConfig, TimestampType};
 use chronik_protocol::{Codec, Compression};
@@ -131,6 +131,15 @@ impl Reader<'_> {
         u64::try_from(self.number(name, -1)).unwrap_or(otherwise)
     }
 
+    fn segment_bytes(&self) -> u64 {
+        let own = ConfigResource::Topic(self.topic.clone());
+        let name = match self.image.config(&own, INTERNAL_SEGMENT_BYTES) {
+            Some(_) => INTERNAL_SEGMENT_BYTES,
+            None => "segment.bytes",
+        };
+        self.size(name, LogConfig::default().segment_bytes)
+    }
+
     /// A limit that -1 switches off.
     fn limit(&self, name: &str) -> Option<u64> {
         u64::try_from(self.number(name, -1)).ok()
@@ -199,7 +208,7 @@ pub fn log_config(image: &MetadataImage, config: &NodeConfig, topic: &TopicName)
     // An importing topic follows its source's log start instead.
     let retention = |name| read.limit(name).filter(|_| !image.is_importing(topic));
     LogConfig {
-        segment_bytes: read.size("segment.bytes", default.segment_bytes),
+        segment_bytes: read.segment_bytes(),
         segment_ms: read.size("segment.ms", default.segment_ms),
         segment_jitter_ms: read.size("segment.jitter.ms", default.segment_jitter_ms),
         segment_index_bytes: read.size("segment.index.bytes", default.segment_index_bytes),
@@ -278,7 +287,7 @@ pub fn produce_rules(
             before_ms: read.number("message.timestamp.before.max.ms", i64::MAX),
             after_ms: read.number("message.timestamp.after.max.ms", 3_600_000),
         },
-        segment_bytes: usize::try_from(read.number("segment.bytes", 1 << 30)).unwrap_or(usize::MAX),
+        segment_bytes: usize::try_from(read.segment_bytes()).unwrap_or(usize::MAX),
         compression: read.compression(),
         schemas: read.schemas(),
         schema_context: Some(read.text(schemas::CONTEXT))

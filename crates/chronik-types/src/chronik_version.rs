@@ -42,8 +42,8 @@ pub enum ChronikVersion {
     /// Tiered storage: `remote.storage.enable=true`, `chronik.remote.store.id`, and manifests that may have the
     /// only copy of records.
     Tiering = 13,
-    /// `chronik.import.leader.epoch`, `.settings` and `.groups`, and imported transactional ids. Nodes that support
-    /// it serve FlushBackup, ImportTransactions, and the console's request for the traffic of each topic.
+    /// `chronik.import.leader.epoch`, `.settings` and `.groups`, imported transactional ids, and `internal.segment.bytes`.
+    /// Nodes that support it serve FlushBackup, ImportTransactions, and the console's request for the traffic of each topic.
     CutOver = 14,
 }
 

@@ -14,7 +14,7 @@ import pytest
 import raw_batches
 import serializers
 from confluent_kafka.schema_registry import Schema as RegisteredSchema
-from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry import SchemaReference, SchemaRegistryClient
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
@@ -239,3 +239,35 @@ def nested_message(context: Context, syntax: str) -> None:
 def avro_oracle(context: Context) -> None:
     """On generated pairs of schemas, the registry's verdicts are those of Avro's Java library."""
     context.run([*context.java_machine(libs=AVRO_LIBS), AVRO_ORACLE, context.registry, "1000"], seconds_max=290)
+
+
+@test("registry.confluent.public_import", RECORDS, each=["TopicNameStrategy", "RecordNameStrategy"], registry=True)
+def public_import(context: Context, strategy: str) -> None:
+    """A schema that is only an `import public` stands for the file that it imports."""
+    named = {"confluent.value.subject.name.strategy": f"io.confluent.kafka.serializers.subject.{strategy}"}
+    topic = confluent.create_topic(context, "wrapped", config={**CHECK_PAYLOADS, **named})
+    client, package = SchemaRegistryClient({"url": context.registry}), topic.replace("-", "_").replace(".", "_")
+    inner = f'syntax = "proto3"; package p{package}; message Paid {{ int64 cents = 1; }}'
+    client.register_schema(f"{topic}.proto", RegisteredSchema(inner, "PROTOBUF"))
+    references = [SchemaReference("paid.proto", f"{topic}.proto", 1)]
+    wrapper = RegisteredSchema('syntax = "proto3"; import public "paid.proto";', "PROTOBUF", references)
+    subject = f"{topic}-value" if strategy == "TopicNameStrategy" else f"p{package}.Paid"
+    framing = struct.pack(">bib", 0, client.register_schema(subject, wrapper), 0)
+    with pytest.raises(AssertionError, match="INVALID_RECORD"):
+        confluent.produce(context, topic, [Record(None, framing + b"\x08", [], None)])
+    confluent.produce(context, topic, [Record(None, framing + b"\x08\x07", [], None)])
+    assert chronik_consume(context, topic) == [{"cents": 7}]
+
+
+@test("registry.confluent.long_text", RECORDS, registry=True)
+def long_text(context: Context) -> None:
+    topic = confluent.create_topic(context, "text", config=CHECK_PAYLOADS)
+    schema = RegisteredSchema(json.dumps({"type": "string", "pattern": r"^(.|\n){1,5000}$"}), "JSON")
+    schema_id = SchemaRegistryClient({"url": context.registry}).register_schema(f"{topic}-value", schema)
+
+    def record(text: str) -> Record:
+        return Record(None, struct.pack(">bi", 0, schema_id) + json.dumps(text, ensure_ascii=False).encode(), [], None)
+
+    confluent.produce(context, topic, [record("ab\n" * 1000), record("é" * 5000)])
+    with pytest.raises(AssertionError, match="INVALID_RECORD"):
+        confluent.produce(context, topic, [record("a" * 5001)])

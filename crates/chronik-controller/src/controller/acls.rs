@@ -99,6 +99,15 @@ fn validate(acl: &Acl) -> ItemResult<()> {
             "The principal must have the form TYPE:NAME, such as User:alice.",
         ));
     }
+    if acl.has_invalid_host() {
+        return Err(invalid(match acl.host.is_empty() {
+            true => "The host must not be empty; * stands for all.".to_owned(),
+            false => format!(
+                "Invalid CIDR notation '{:.100}': expected a network such as 10.0.0.0/8 or 2001:db8::/32.",
+                acl.host
+            ),
+        }));
+    }
     Ok(())
 }
 

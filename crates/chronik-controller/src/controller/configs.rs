@@ -12,7 +12,7 @@ use crate::broker_config::{broker_config, validate_broker};
 use crate::group_config::{
     client_metrics_config, group_config, validate_client_metrics, validate_group,
 };
-use crate::image::MetadataImage;
+use crate::image::{Capability, MetadataImage};
 use crate::record::{ConfigResource, MetadataRecord};
 use crate::registry_topic;
 use crate::request::{AlterConfigOp, ConfigAlteration, IncrementalAlterConfigs};
@@ -103,7 +103,7 @@ fn alter_one(
         let partitions = topic.map_or(0, crate::TopicImage::partition_count);
         registry_topic::complete(image, name.as_str(), partitions, &mut after)?;
         crate::schema_validation::check(image, &after)?;
-        crate::backup::check(image, &after)?;
+        check_levels(image, &after)?;
     }
     check_sizes(&after)?;
     check_kept(resource, &before, &after)?;
@@ -328,4 +328,22 @@ fn differences(
             value: after.get(name).cloned(),
         })
         .collect()
+}
+
+/// An older controller would refuse every later change of a topic that has one of these configurations.
+pub(super) fn check_levels(
+    image: &MetadataImage,
+    configs: &BTreeMap<String, String>,
+) -> ItemResult<()> {
+    let gated = [
+        (crate::backup::ENABLED, Capability::Backup),
+        (
+            crate::topic_config::INTERNAL_SEGMENT_BYTES,
+            Capability::SmallSegments,
+        ),
+    ];
+    let mut used = gated
+        .into_iter()
+        .filter(|(name, _)| configs.contains_key(*name));
+    used.try_for_each(|(_, capability)| image.check_level(capability))
 }

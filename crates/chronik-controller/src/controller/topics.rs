@@ -121,7 +121,7 @@ fn create_one(
     };
     registry_topic::complete(image, name.as_str(), replicas.len(), &mut configs)?;
     crate::schema_validation::check(image, &configs)?;
-    crate::backup::check(image, &configs)?;
+    super::configs::check_levels(image, &configs)?;
     crate::topic_import::check_creation(image, &name, &configs)?;
     let change = (&BTreeMap::new(), &mut configs);
     crate::tiering::complete(&controller.settings, image, &name, change)?;

@@ -31,6 +31,8 @@ pub enum Capability {
     Tiering,
     /// What an import keeps of its source beside the records, which an older node would refuse or lose.
     CutOver,
+    /// `internal.segment.bytes`. An older controller would refuse every later change of its topic.
+    SmallSegments,
 }
 
 impl MetadataImage {
@@ -51,6 +53,7 @@ impl MetadataImage {
                 "Importing leader epochs and transactional ids needs",
                 ChronikVersion::CutOver,
             ),
+            Capability::SmallSegments => ("internal.segment.bytes needs", ChronikVersion::CutOver),
             Capability::Backup => ("The backup needs", ChronikVersion::Backup),
             Capability::Tiering => ("Tiered storage needs", ChronikVersion::Tiering),
             Capability::AdvertisedListeners => (

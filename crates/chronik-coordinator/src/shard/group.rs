@@ -219,7 +219,6 @@ impl Group {
                 group.check_fetch(member, *epoch)
             }
             (GroupKind::Streams(group), Some((member, epoch))) => group.check_fetch(member, *epoch),
-            (GroupKind::Share(_), _) => Err(ErrorCode::GroupIdNotFound),
             _ => Ok(()),
         }
     }

@@ -49,8 +49,17 @@ impl Restore<'_> {
             Error::Failed(format!("cannot read the backup's users and ACLs: {error}. --no-security restores without them"))
         })?;
         let (client, mut plan) = (&self.target.client, SecurityPlan::default());
-        plan.acls = image.acls().iter().map(acl_binding).collect();
-        if !plan.acls.is_empty() {
+        // Earlier releases stored these, and the target refuses them.
+        let (invalid, valid): (Vec<_>, Vec<_>) =
+            image.acls().iter().partition(|acl| acl.has_invalid_host());
+        if !invalid.is_empty() {
+            (self.observer).warning(&format!(
+                "not restored, because their hosts are invalid and match no client: {}",
+                some_of(invalid)
+            ));
+        }
+        plan.acls = valid.into_iter().map(acl_binding).collect();
+        if !image.acls().is_empty() {
             let existing = client.acls().await.map_err(|error| match error.code() {
                 Some(ErrorCode::SecurityDisabled) => Error::Failed(
                     "the backup has ACLs, but the target has no authorizer, so every client could read the records. Secure it first, or pass --no-security".to_owned(),

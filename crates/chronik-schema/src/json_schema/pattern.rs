@@ -4,6 +4,7 @@
 //! generators write for e-mail addresses and passwords, become patterns of their own.
 
 mod alphabet;
+mod live_states;
 
 use chronik_regex::{Dialect, translate};
 use jsonschema::{Draft, PatternCache, PatternOptions, ValidationOptions};
@@ -13,6 +14,7 @@ use regex_syntax::hir::Hir;
 use serde_json::json;
 
 use self::alphabet::Alphabet;
+use self::live_states::live_states;
 
 /// The states that one thread keeps of a pattern between two matches.
 const CACHE_BYTES: usize = 32 << 10;
@@ -197,13 +199,13 @@ impl Engine {
         let (mut parts, mut states) = (Vec::new(), 0_usize);
         for (text, must_match) in texts {
             let hir = self.parse(&text)?;
+            states = states.saturating_add(live_states(&hir).min(states_of(&text)));
             let alphabet = Alphabet::of(&hir);
             let hir = alphabet
                 .as_ref()
                 .map_or_else(|| hir.clone(), |it| it.rewrite(&hir));
             self.bytes += alphabet.as_ref().map_or(0, Alphabet::bytes);
             parts.push((self.build(&hir, bytes_max)?, alphabet, must_match));
-            states = states.saturating_add(states_of(&text));
         }
         Some(Pattern { parts, states })
     }

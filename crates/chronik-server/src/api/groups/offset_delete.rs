@@ -1,15 +1,15 @@
 //! OffsetDelete: v0. Forgets committed offsets of a group.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::AclOperation;
 use chronik_coordinator::{OffsetDelete as Delete, Request};
-use chronik_protocol::generated::offset_delete_request::OffsetDeleteRequestTopic;
 use chronik_protocol::generated::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 use chronik_protocol::generated::{OffsetDeleteRequest, OffsetDeleteResponse};
-use chronik_types::ErrorCode;
+use chronik_types::{CollectBTree, ErrorCode, PartitionId};
 
 use super::super::access::TopicKey;
 use super::super::{Access, Context, Handled, Handler};
@@ -29,10 +29,27 @@ impl Handler for OffsetDelete {
     ) -> Handled<OffsetDeleteResponse> {
         let image = context.node.image();
         let mut refused = Vec::new();
-        request.topics.retain(|topic| {
+        request.topics.retain_mut(|topic| {
             let found = context.resolve_topic(&image, TopicKey::Name(&topic.name));
-            refused.extend(found.err().map(|code| failed(topic, code)));
-            found.is_ok()
+            let refusal = |index| match found {
+                Ok(found) if found.partition(PartitionId::new(index)).is_some() => None,
+                Ok(_) => Some(ErrorCode::UnknownTopicOrPartition),
+                Err(code) => Some(code),
+            };
+            let mut partitions = Vec::new();
+            topic.partitions.retain(|asked| {
+                let code = refusal(asked.partition_index);
+                partitions.extend(code.map(|code| OffsetDeleteResponsePartition {
+                    partition_index: asked.partition_index,
+                    error_code: code.code(),
+                }));
+                code.is_none()
+            });
+            if found.is_err() || !partitions.is_empty() {
+                let name = topic.name.clone();
+                refused.push(OffsetDeleteResponseTopic { name, partitions });
+            }
+            found.is_ok() && !topic.partitions.is_empty()
         });
         let group = request.group_id.clone();
         let delete = Request::OffsetDelete(Delete::from_wire(request));
@@ -54,21 +71,22 @@ impl Handler for OffsetDelete {
                     context.audit_change(&change, Ok(()));
                 }
             }
-            response.topics.extend(refused);
+            merge(&mut response.topics, refused);
         }
         response.into()
     }
 }
 
-fn failed(asked: &OffsetDeleteRequestTopic, code: ErrorCode) -> OffsetDeleteResponseTopic {
-    let partitions = asked.partitions.iter();
-    OffsetDeleteResponseTopic {
-        name: asked.name.clone(),
-        partitions: partitions
-            .map(|part| OffsetDeleteResponsePartition {
-                partition_index: part.partition_index,
-                error_code: code.code(),
-            })
-            .collect(),
+/// The Java client keeps only one entry for each topic.
+fn merge(topics: &mut Vec<OffsetDeleteResponseTopic>, refused: Vec<OffsetDeleteResponseTopic>) {
+    let served = topics.iter().enumerate();
+    let served: BTreeMap<_, _> = served
+        .map(|(index, topic)| (topic.name.clone(), index))
+        .collect_btree();
+    for topic in refused {
+        match served.get(&topic.name) {
+            Some(index) => topics[*index].partitions.extend(topic.partitions),
+            None => topics.push(topic),
+        }
     }
 }
