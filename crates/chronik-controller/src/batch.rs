@@ -12,10 +12,11 @@
 
 use chronik_types::LogIndex;
 
-use crate::controller::{Controller, Random, assumed_index};
-use crate::delta::MetadataDelta;
+use crate::controller::{Controller, assumed_index};
 use crate::entry::MetadataEntry;
 use crate::image::MetadataImage;
+use crate::image::delta::MetadataDelta;
+use crate::random::Random;
 use crate::record::MetadataRecord;
 use crate::request::ControllerRequest;
 use crate::response::ControllerResponse;

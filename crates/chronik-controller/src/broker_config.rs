@@ -17,8 +17,8 @@ use std::sync::LazyLock;
 use chronik_types::ErrorCode;
 
 use crate::config_def::{Bounds, ConfigType, Effect, check_value};
+use crate::error::ApiError;
 use crate::quota::parse_address;
-use crate::response::ApiError;
 
 /// When a configuration of a running broker can be changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

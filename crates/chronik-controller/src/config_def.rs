@@ -3,6 +3,10 @@
 //! Absent: which configurations there are (`topic_config`, `broker_config`, `group_config`), and
 //! the code of the refusal, which depends on whose configuration it is.
 
+/// The name of Kafka's metadata log, which no client can create or configure as a topic.
+pub(crate) const CLUSTER_METADATA: &str = "__cluster_metadata";
+pub(crate) const MIN_ISR: &str = "min.insync.replicas";
+
 /// Kafka's types of a configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConfigType {

@@ -24,6 +24,7 @@ pub(crate) mod recovery;
 mod recreation;
 #[cfg(test)]
 pub(crate) mod tests;
+mod tiering;
 mod topics;
 mod voters;
 
@@ -31,48 +32,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::{
     BrokerEpoch, ChronikVersion, ClusterId, CollectBTree, ErrorCode, LogIndex, NodeId, ProducerId,
-    TopicName, Uuid, debug_check,
+    TopicName, debug_check,
 };
 use chronik_variants::BrokenVariant;
 
 use self::capacity::Capacity;
 pub use self::moves::KAFKA_REASSIGNMENT;
 use crate::election::{Election, Loss, Unclean};
+use crate::error::{ApiError, ItemResult};
 use crate::image::MetadataImage;
+use crate::random::Random;
 use crate::record::{MetadataRecord, SupportedFeature};
 use crate::request::{ControllerRequest, CreateCluster};
-use crate::response::{ApiError, ControllerResponse, ItemResult, ProducerIdBlock};
-
-/// The most records a user's request may make, as in Kafka.
-pub const MAX_RECORDS_PER_USER_REQUEST: usize = 10_000;
+use crate::response::{ControllerResponse, ProducerIdBlock};
 
 /// How many producer ids a broker gets at a time, as in Kafka.
 const PRODUCER_ID_BLOCK: i32 = 1000;
-
-/// Where random numbers come from: the system's entropy, or a simulation's seed.
-pub trait Random {
-    /// 64 random bits.
-    fn next_u64(&mut self) -> u64;
-
-    /// A number of `0..bound`; `bound` is at least 1.
-    fn below(&mut self, bound: usize) -> usize {
-        let bound = u64::try_from(bound.max(1)).unwrap_or(u64::MAX);
-        usize::try_from(self.next_u64() % bound).unwrap_or(0)
-    }
-
-    /// A random uuid whose text does not start with a dash.
-    fn uuid(&mut self) -> Uuid {
-        loop {
-            let mut bytes = [0; 16];
-            bytes[..8].copy_from_slice(&self.next_u64().to_le_bytes());
-            bytes[8..].copy_from_slice(&self.next_u64().to_le_bytes());
-            let uuid = Uuid::from_random(bytes);
-            if !uuid.starts_with_dash() {
-                return uuid;
-            }
-        }
-    }
-}
 
 /// What the operator set that decisions depend on.
 #[derive(Clone, PartialEq, Eq, Debug)]

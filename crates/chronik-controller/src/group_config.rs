@@ -9,7 +9,7 @@ use chronik_types::ErrorCode;
 
 use crate::broker_config::broker_config;
 use crate::config_def::{Bounds, ConfigType, Effect, check_value};
-use crate::response::ApiError;
+use crate::error::ApiError;
 
 /// One configuration of a group or of a client metrics subscription.
 #[derive(Clone, Copy, PartialEq, Debug)]

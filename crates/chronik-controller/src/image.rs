@@ -5,6 +5,7 @@
 //! Absent: who leads the metadata log, which is Raft's to say, and anything not in the log.
 
 mod apply;
+pub(crate) mod delta;
 mod intents;
 mod levels;
 

@@ -15,10 +15,10 @@ pub mod broker_config;
 mod config_def;
 mod controller;
 mod credentials;
-mod delta;
 mod durability;
 mod election;
 mod entry;
+mod error;
 pub mod group_config;
 mod image;
 mod intent;
@@ -28,6 +28,7 @@ mod placement;
 mod planner;
 mod quorum_recovery;
 mod quota;
+mod random;
 mod readiness;
 mod reassignment;
 mod record;
@@ -43,17 +44,15 @@ mod typed_request;
 
 pub use batch::{BatchFull, DecisionBatch};
 pub use controller::recovery::{PartitionRisk, RecoveryPlan};
-pub use controller::{
-    Controller, ControllerSettings, Decision, KAFKA_REASSIGNMENT, MAX_RECORDS_PER_USER_REQUEST,
-    Random,
-};
+pub use controller::{Controller, ControllerSettings, Decision, KAFKA_REASSIGNMENT};
 pub use credentials::{
     AlterScramCredentials, AlterToken, CreateAdmin, CredentialRecord, Credentials, DelegationToken,
     ScramAlteration, ScramCredential, ScramCredentials, ScramMechanism, SecretBytes, TokenChange,
 };
-pub use delta::{MetadataDelta, TopicDelta};
 pub use durability::effective_min_isr;
 pub use entry::{EntryTooLarge, MetadataEntry};
+pub use error::{ApiError, ItemResult};
+pub use image::delta::{MetadataDelta, TopicDelta};
 pub use image::{ApplyOutcome, BrokerRegistration, Capability, MetadataImage, TopicImage};
 pub use intent::{Drain, MoveCause, NodeIntent, PlannedMove};
 pub use log_ends::{LogEnd, LogEnds};
@@ -65,9 +64,10 @@ pub use quota::{
     AlterClientQuotas, ClientQuotas, QuotaAlteration, QuotaEntity, QuotaFilter, QuotaKey,
     QuotaName, QuotaValue, QuotaValues, ResolvedQuota,
 };
+pub use random::Random;
 pub use record::{
-    BrokerRegistered, ConfigResource, Listener, MetadataRecord, PartitionRegistration,
-    Reassignment, SupportedFeature,
+    BrokerRegistered, ConfigResource, Listener, MAX_RECORDS_PER_USER_REQUEST, MetadataRecord,
+    PartitionRegistration, Reassignment, SupportedFeature,
 };
 pub use request::requester::Requester;
 pub use request::{
@@ -78,7 +78,7 @@ pub use request::{
     UpdateBrokerStatus, UpdateFeatures, UpgradeType, WantedReplicas, WantedStatus,
 };
 pub use response::{
-    AlterPartitionResults, ApiError, BalancedLeaders, ControllerResponse, CreatedTopic,
-    DeletedTopic, ItemResult, PartitionResults, ProducerIdBlock,
+    AlterPartitionResults, BalancedLeaders, ControllerResponse, CreatedTopic, DeletedTopic,
+    PartitionResults, ProducerIdBlock,
 };
 pub use typed_request::{AllocateProducerIds, CreateAcls, DeleteAcls, RemoveBroker, TypedRequest};

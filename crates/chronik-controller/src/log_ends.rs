@@ -12,9 +12,8 @@ use std::collections::BTreeMap;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{CollectBTree, LeaderEpoch, NodeId, Offset, PartitionId, TopicId};
 
-use crate::controller::MAX_RECORDS_PER_USER_REQUEST;
 use crate::image::{MetadataImage, TopicImage};
-use crate::record::PartitionRegistration;
+use crate::record::{MAX_RECORDS_PER_USER_REQUEST, PartitionRegistration};
 
 /// The end of one replica's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use chronik_types::{ChronikVersion, NodeId, PartitionId, TopicId};
 
-use crate::response::ApiError;
+use crate::error::ApiError;
 
 /// An operation, with the disk usage that its plan is based on.
 #[derive(Clone, PartialEq, Eq, Debug)]

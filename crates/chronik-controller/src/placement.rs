@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::NodeId;
 
-use crate::controller::Random;
 use crate::image::{BrokerRegistration, MetadataImage};
+use crate::random::Random;
 
 /// A broker that replicas may be placed on.
 pub(crate) struct Candidate<'a> {

@@ -21,7 +21,6 @@ use imbl::OrdMap;
 pub(crate) use self::alteration::parse_address;
 pub use self::alteration::{AlterClientQuotas, QuotaAlteration};
 pub use self::filter::QuotaFilter;
-use crate::record::MetadataRecord;
 
 const USER: &str = "user";
 const CLIENT_ID: &str = "client-id";
@@ -110,15 +109,6 @@ impl ClientQuotas {
             true => self.0.remove(entity),
             false => self.0.insert(entity.clone(), values),
         };
-    }
-
-    /// The records that restore these quotas from a snapshot.
-    pub(crate) fn records(&self) -> impl Iterator<Item = MetadataRecord> {
-        self.iter()
-            .map(|(entity, values)| MetadataRecord::ClientQuotaChanged {
-                entity: entity.clone(),
-                values: *values,
-            })
     }
 }
 

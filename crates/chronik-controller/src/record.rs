@@ -25,6 +25,9 @@ use crate::intent::{NodeIntent, PlannedMove};
 use crate::quorum_recovery::QuorumRecovery;
 use crate::quota::{QuotaEntity, QuotaValues};
 
+/// The most records a user's request may make, as in Kafka.
+pub const MAX_RECORDS_PER_USER_REQUEST: usize = 10_000;
+
 /// One fact.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MetadataRecord {

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 
 use chronik_types::{ErrorCode, TopicName};
 
+use crate::config_def::{CLUSTER_METADATA, MIN_ISR};
+use crate::error::{ApiError, ItemResult};
 use crate::image::{Capability, MetadataImage, TopicImage};
 use crate::record::{ConfigResource, MetadataRecord};
-use crate::response::{ApiError, ItemResult};
-use crate::topic_config::{CLUSTER_METADATA, MIN_ISR};
 
 /// The topic that holds the registry's records.
 pub const TOPIC: &str = "_schemas";

@@ -373,7 +373,7 @@ pub struct ElectLeaders {
     pub kind: ElectionType,
     /// Where, in the order of the answer; `None` for every partition there is.
     pub topics: Option<Vec<(String, Vec<PartitionId>)>>,
-    /// For an unclean election, the ends of [`crate::MetadataImage::logs_to_compare`]. Only a controller
+    /// For an unclean election, the ends of [`crate::image::MetadataImage::logs_to_compare`]. Only a controller
     /// that supports level 6 reads them; without them the order of the replicas decides.
     pub log_ends: Option<LogEnds>,
 }

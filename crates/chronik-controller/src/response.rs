@@ -3,58 +3,16 @@
 mod wire;
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use chronik_types::{
-    BrokerEpoch, ErrorCode, LogIndex, PartitionId, ProducerId, Timestamp, TopicId, TopicName,
+    BrokerEpoch, LogIndex, PartitionId, ProducerId, Timestamp, TopicId, TopicName,
 };
 
 use crate::acl::Acl;
+use crate::error::ItemResult;
 use crate::operation::{Advanced, Plan};
 use crate::record::{ConfigResource, PartitionRegistration};
 use crate::request::TopicRef;
-
-/// A refusal in Kafka's terms.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ApiError {
-    /// The code of the wire.
-    pub code: ErrorCode,
-    /// For people; `None` where Kafka sends its standard text.
-    pub message: Option<String>,
-}
-
-impl ApiError {
-    /// A code with a message.
-    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self {
-            code,
-            message: Some(message.into()),
-        }
-    }
-
-    /// A code alone.
-    #[must_use]
-    pub const fn bare(code: ErrorCode) -> Self {
-        Self {
-            code,
-            message: None,
-        }
-    }
-}
-
-impl fmt::Display for ApiError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.message {
-            Some(message) => write!(f, "{}: {message}", self.code),
-            None => write!(f, "{}", self.code),
-        }
-    }
-}
-
-impl std::error::Error for ApiError {}
-
-/// An answer, or why not.
-pub type ItemResult<T> = Result<T, ApiError>;
 
 /// A topic that was created, or would be.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -103,7 +61,7 @@ pub struct BalancedLeaders {
     pub are_more: bool,
 }
 
-/// The answer to a [`crate::ControllerRequest`], item by item in the request's order.
+/// The answer to a [`crate::request::ControllerRequest`], item by item in the request's order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ControllerResponse {
     /// The cluster is there.

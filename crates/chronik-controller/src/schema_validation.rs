@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use chronik_types::ErrorCode;
 
+use crate::error::{ApiError, ItemResult};
 use crate::image::{Capability, MetadataImage};
 use crate::registry_topic::is_true;
-use crate::response::{ApiError, ItemResult};
 
 /// Whether the schema ids of keys are checked.
 pub const KEY_VALIDATION: &str = "confluent.key.schema.validation";

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{BrokerEpoch, ClusterId, LogIndex, ProducerId, TopicId};
 
-use crate::delta::MetadataDelta;
+use crate::image::delta::MetadataDelta;
 use crate::image::{BrokerRegistration, MetadataImage, TopicImage, has_collision_characters};
 use crate::record::{
     BrokerRegistered, ConfigResource, MetadataRecord, PartitionRegistration,
@@ -34,7 +34,10 @@ impl MetadataImage {
         let partitions = self.topics.values().flat_map(|topic| &topic.partitions);
         let mut records = self.intent_records();
         records.extend(self.credentials.records().map(MetadataRecord::Credential));
-        records.extend(self.client_quotas.records());
+        records.extend(self.client_quotas.iter().map(|(entity, values)| {
+            let (entity, values) = (entity.clone(), *values);
+            MetadataRecord::ClientQuotaChanged { entity, values }
+        }));
         let recoveries = self.recoveries().cloned();
         records.extend(recoveries.map(MetadataRecord::QuorumRecovered));
         let acls = self.acls.iter().cloned();

@@ -1,22 +1,18 @@
-//! Which topics use tiered storage, and the changes of their configurations that are allowed.
+//! Which topics use tiered storage.
 //!
 //! ```text
 //! off ─ remote.storage.enable=true ─► enabled ─ the controller's node sets STORE ─► tiered
 //!  ▲──────────── remote.storage.enable=false with remote.log.delete.on.disable=true ───┘
 //! ```
-//! Only a topic with [`STORE`] may lack records on its disks. Absent: eviction, which its leaders do.
-
-use std::collections::BTreeMap;
+//! Only a topic with [`STORE`] may lack records on its disks. Absent: eviction, which its leaders do, and the
+//! checks of a change (`controller/tiering.rs`).
 
 use chronik_types::{ErrorCode, TopicName, Uuid};
 
-use crate::ControllerSettings;
-use crate::config_def::invalid_value;
-use crate::image::{Capability, MetadataImage};
+use crate::error::ApiError;
+use crate::image::MetadataImage;
 use crate::record::ConfigResource;
 use crate::registry_topic::is_true;
-use crate::response::{ApiError, ItemResult};
-use crate::topic_config::{list, topic_config};
 
 /// The topic configuration that turns it on.
 pub const ENABLED: &str = "remote.storage.enable";
@@ -25,7 +21,6 @@ pub const ENABLED: &str = "remote.storage.enable";
 pub const STORE: &str = "chronik.remote.store.id";
 /// The topic configuration that ends eviction.
 pub const COPY_DISABLED: &str = "remote.log.copy.disable";
-const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
 /// The broker configurations that give a tiered topic its defaults.
 pub const DEFAULTS: [&str; 5] = [
@@ -35,18 +30,6 @@ pub const DEFAULTS: [&str; 5] = [
     "log.retention.bytes",
     "log.retention.ms",
 ];
-
-const NO_STORE: &str = "Tiered Storage functionality is disabled in the broker. \
-                        Topic cannot be configured with remote log storage. \
-                        Set chronik.remote.url on every node.";
-const NOT_DELETED: &str = "It is invalid to disable remote storage without deleting remote data. \
-    If you want to keep the remote data and turn to read only, please set \
-    `remote.storage.enable=true,remote.log.copy.disable=true`. If you want to disable remote storage and \
-    delete all remote data, please set `remote.storage.enable=false,remote.log.delete.on.disable=true`.";
-const COMPACTED: &str = "Remote log storage only supports topics with cleanup.policy=delete or \
-                         cleanup.policy being an empty list.";
-
-type Configs = BTreeMap<String, String>;
 
 impl MetadataImage {
     /// Whether the topic has `remote.storage.enable=true`.
@@ -63,100 +46,9 @@ impl MetadataImage {
     }
 }
 
-fn invalid(text: impl Into<String>) -> ItemResult<()> {
-    Err(ApiError::new(ErrorCode::InvalidConfig, text.into()))
-}
-
 /// The response to a client that sets or deletes [`STORE`].
 #[must_use]
 pub fn store_refusal() -> ApiError {
     let text = format!("Only the cluster sets {STORE}.");
     ApiError::new(ErrorCode::InvalidConfig, text)
-}
-
-fn is_on(configs: &Configs, name: &str) -> bool {
-    configs.get(name).is_some_and(|value| is_true(value))
-}
-
-/// Checks the valid configurations of a new or changed topic, and keeps or removes [`STORE`] in them.
-pub(crate) fn complete(
-    settings: &ControllerSettings,
-    image: &MetadataImage,
-    topic: &TopicName,
-    (before, after): (&Configs, &mut Configs),
-) -> ItemResult<()> {
-    let (was_enabled, marked) = (is_on(before, ENABLED), after.remove(STORE));
-    if marked.is_some() && !was_enabled {
-        return Err(store_refusal());
-    }
-    if !is_on(after, ENABLED) {
-        return match was_enabled && !is_on(after, DELETE_ON_DISABLE) {
-            true => invalid(NOT_DELETED),
-            false => Ok(()),
-        };
-    }
-    if !was_enabled {
-        if !settings.has_store {
-            return invalid(NO_STORE);
-        }
-        image.check_level(Capability::Tiering)?;
-    }
-    // The brokers' defaults may have changed since, which must not keep the topic from getting its store.
-    if !(before.iter().filter(|(name, _)| *name != STORE)).eq(after.iter()) {
-        check_enabled(settings, image, topic, after)?;
-    }
-    let store = before.get(STORE).cloned().or(marked);
-    after.extend(store.map(|id| (STORE.to_owned(), id)));
-    Ok(())
-}
-
-fn check_enabled(
-    settings: &ControllerSettings,
-    image: &MetadataImage,
-    topic: &TopicName,
-    configs: &Configs,
-) -> ItemResult<()> {
-    let value = |name: &str| {
-        let row = topic_config(name)?;
-        let inherited = row.broker_synonym.and_then(|synonym| {
-            let of_node = || settings.topic_defaults.get(synonym).map(String::as_str);
-            (image.config(&ConfigResource::ClusterDefault, synonym)).or_else(of_node)
-        });
-        let own = configs.get(name).map(String::as_str);
-        Some(own.or(inherited).unwrap_or(row.default).trim())
-    };
-    if topic.is_internal() {
-        return invalid(format!(
-            "The cluster writes {topic}, so it cannot be tiered."
-        ));
-    }
-    if list(value("cleanup.policy").unwrap_or_default()).any(|it| it == "compact") {
-        return invalid(COMPACTED);
-    }
-    let backup = crate::backup::ENABLED;
-    if !value(backup).is_some_and(is_true) {
-        return invalid(format!(
-            "Tiered storage reads from the backup, so it needs {backup}=true."
-        ));
-    }
-    for total in ["retention.bytes", "retention.ms"] {
-        let local = format!("local.{total}");
-        let number = |name: &str| value(name).and_then(|it| it.parse().ok()).unwrap_or(-2_i64);
-        let (kept, all) = (number(&local), number(total));
-        let why = match kept {
-            -2 => continue,
-            _ if is_on(configs, COPY_DISABLED) && kept != all => {
-                return invalid(format!(
-                    "When `{COPY_DISABLED}` is set to true, the `{local}` and `{total}` must be set to the identical value because there will be no more logs copied to the remote storage."
-                ));
-            }
-            -1 if all >= 0 => format!("Value must not be -1 as {total} value is set as {all}."),
-            _ if all >= 0 && kept > all => {
-                format!("Value must not be more than {total} property value: {all}")
-            }
-            _ => continue,
-        };
-        return invalid(invalid_value(&local, &kept.to_string(), &why));
-    }
-    Ok(())
 }

@@ -3,20 +3,17 @@
 //! One table, used to judge values here and to answer DescribeConfigs in the server. Documented
 //! exceptions from Kafka are `chronik.durability`, the registry's, an import's, the backup's, tiering's and,
 //! where it is not set, `min.insync.replicas`
-//! ([`crate::effective_min_isr`]).
+//! ([`crate::durability::effective_min_isr`]).
 //! Absent: what the values do, which is the log's business.
 
 use chronik_types::ErrorCode;
 
 use crate::config_def::{Bounds, check_value};
 pub use crate::config_def::{ConfigType, Effect, list};
-use crate::response::ApiError;
+use crate::error::ApiError;
 use crate::schema_validation::{self as schemas, DEFAULT_STRATEGY, STRATEGIES};
 use crate::{tiering, topic_import};
 
-/// The name of Kafka's metadata log, which no client can create or configure as a topic.
-pub(crate) const CLUSTER_METADATA: &str = "__cluster_metadata";
-pub(crate) const MIN_ISR: &str = "min.insync.replicas";
 /// Overrides `segment.bytes`, and has a far lower minimum.
 pub const INTERNAL_SEGMENT_BYTES: &str = "internal.segment.bytes";
 

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 
 use chronik_types::{ErrorCode, LeaderEpoch, TopicName};
 
+use crate::error::{ApiError, ItemResult};
 use crate::image::{Capability, MetadataImage};
 use crate::record::ConfigResource;
 use crate::registry_topic;
-use crate::response::{ApiError, ItemResult};
 
 /// The topic configuration that names the origin of an importing topic.
 pub const SOURCE: &str = "chronik.import.source";

@@ -3,12 +3,19 @@
 use chronik_types::{BrokerEpoch, NodeId, Timestamp};
 
 use crate::acl::{Acl, AclFilter};
-use crate::{
-    AlterClientQuotas, AlterPartition, AlterPartitionReassignments, AlterPartitionResults,
-    AlterScramCredentials, AlterToken, ConfigResource, ControllerRequest, ControllerResponse,
-    CreateCluster, CreatePartitions, CreateTopics, CreatedTopic, DeleteTopics, DeletedTopic,
-    ElectLeaders, IncrementalAlterConfigs, ItemResult, Operate, PartitionResults, Plan,
-    ProducerIdBlock, RegisterBroker, TopicRef, UpdateBrokerStatus, UpdateFeatures,
+use crate::credentials::{AlterScramCredentials, AlterToken};
+use crate::error::ItemResult;
+use crate::operation::{Operate, Plan};
+use crate::quota::AlterClientQuotas;
+use crate::record::ConfigResource;
+use crate::request::{
+    AlterPartition, AlterPartitionReassignments, ControllerRequest, CreateCluster,
+    CreatePartitions, CreateTopics, DeleteTopics, ElectLeaders, IncrementalAlterConfigs,
+    RegisterBroker, TopicRef, UpdateBrokerStatus, UpdateFeatures,
+};
+use crate::response::{
+    AlterPartitionResults, ControllerResponse, CreatedTopic, DeletedTopic, PartitionResults,
+    ProducerIdBlock,
 };
 
 /// The content of a [`ControllerRequest`].

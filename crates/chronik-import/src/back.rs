@@ -20,11 +20,13 @@ use chronik_client::lag::Place;
 use chronik_types::{CollectBTree, Offset};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use crate::endpoint::{Bounds, Partition};
+use crate::error::Error;
 use crate::groups::Groups;
+use crate::migration::Migration;
 use crate::quiet::{Pending, QuietOptions, Wait};
-use crate::topics::TOPICS_PER_REQUEST;
-use crate::{Error, Migration, Selection, TopicCopy};
+use crate::route::{Bounds, Partition};
+use crate::selection::Selection;
+use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy};
 use partition::Return;
 use writer::Writer;
 

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use chronik_client::{ClientError, ConfigEntry, ConfigSource, ConfigTarget};
 
 use crate::endpoint::Endpoint;
-use crate::{Finding, settings};
+use crate::finding::Finding;
+use crate::settings;
 
 /// The names, or their beginnings.
 const NOTICED: [&str; 33] = [

@@ -16,10 +16,16 @@ use chronik_types::CollectBTree;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::copy::can_continue;
-use crate::endpoint::{Endpoint, Fault, Partition};
+use crate::endpoint::Endpoint;
+use crate::error::Error;
+use crate::finding::Finding;
 use crate::groups::has_members;
-use crate::topics::{TOPICS_PER_REQUEST, count, replication_factor};
-use crate::{Error, Finding, Migration, Selection, TopicCopy, brokers, settings};
+use crate::migration::Migration;
+use crate::route::{Fault, Partition};
+use crate::selection::Selection;
+use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy, count};
+use crate::topics::replication_factor;
+use crate::{brokers, settings};
 
 /// For each part that a broker which is down would hold up.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -25,15 +25,16 @@ use chronik_protocol::generated::fetch_response::PartitionData;
 use chronik_types::{Instant, IsolationLevel, TopicId};
 use tokio::task::JoinSet;
 
-use crate::endpoint::{Fault, Partition, Results, Route, Side};
+use crate::migration::Migration;
 use crate::requests::{self, FetchLimits, Import, Imported};
+use crate::route::{Fault, Partition, Results, Route, Side};
 use crate::throttle::Throttle;
-use crate::{Migration, TopicCopy};
+use crate::topic_copy::TopicCopy;
 pub(crate) use check::can_continue;
 use cursor::{Cursor, Fetched, Step};
 use locate::{Located, locate};
+pub use progress::CopyReport;
 use progress::Meter;
-pub use progress::{CopyProgress, CopyReport};
 
 /// The Fetch responses that a lane holds or waits for.
 const RESPONSES_PER_LANE: usize = 3;

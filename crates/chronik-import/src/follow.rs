@@ -15,10 +15,13 @@ use std::time::Duration;
 use chronik_client::ClientError;
 use chronik_types::Timestamp;
 
-use crate::topics::refuse_unusable;
-use crate::{
-    Copier, CopyReport, Error, IfAbsent, Migration, Observer, Selection, TopicCopy, Until,
-};
+use crate::copy::{Copier, CopyReport, Until};
+use crate::error::Error;
+use crate::migration::Migration;
+use crate::observer::{Followed, Observer};
+use crate::selection::Selection;
+use crate::topic_copy::TopicCopy;
+use crate::topics::{IfAbsent, refuse_unusable};
 use offsets::{Offsets, Outcome};
 use security::Security;
 use topics::Topics;
@@ -51,15 +54,6 @@ pub struct CopyOptions {
     pub brings_acls: bool,
     /// Whether all quotas are.
     pub brings_quotas: bool,
-}
-
-/// The state of what a copy follows beside the records.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Followed {
-    /// New topics that cannot be copied, and topics whose new partitions cannot.
-    pub skipped_topics: usize,
-    /// The start of the last round that copied the offsets of all groups.
-    pub groups_copied_at: Option<Timestamp>,
 }
 
 /// Gives a warning once for as long as its cause lasts.

@@ -11,7 +11,8 @@ use chronik_types::{CONSUMER_OFFSETS, CollectBTree};
 use tokio::task::JoinSet;
 
 use crate::endpoint::Endpoint;
-use crate::{Error, Observer};
+use crate::error::Error;
+use crate::observer::Observer;
 
 pub(crate) const GROUPS_AT_ONCE: usize = 16;
 

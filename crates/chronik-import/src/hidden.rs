@@ -6,7 +6,10 @@ use chronik_client::Topic;
 use chronik_types::ErrorCode;
 
 use crate::endpoint::Endpoint;
-use crate::{Error, Finding, Migration, Selection};
+use crate::error::Error;
+use crate::finding::Finding;
+use crate::migration::Migration;
+use crate::selection::Selection;
 
 const NO_SUCH_TOPIC: &str = "__no_such_topic";
 

@@ -10,19 +10,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::{Client, ClientError, Connection, OffsetSpec, Topic};
-use chronik_controller::registry_topic;
 use chronik_controller::registry_topic::is_true;
-use chronik_controller::tiering;
+use chronik_controller::{registry_topic, tiering};
 use chronik_protocol::{BatchError, BatchIter};
 use chronik_types::CollectBTree;
 use chronik_types::IsolationLevel::ReadUncommitted;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::endpoint::{Endpoint, Fault, Partition, Results, Route, Side};
+use crate::brokers;
+use crate::endpoint::Endpoint;
+use crate::error::Error;
+use crate::finding::Finding;
 use crate::requests::{self, FetchLimits};
+use crate::route::{Fault, Partition, Results, Route, Side};
+use crate::selection::Selection;
 use crate::target::{in_requests, new_topics};
-use crate::topics::{Defaults, Survey, count, replication_factor};
-use crate::{Error, Finding, Selection, TopicCopy, brokers};
+use crate::topic_copy::{TopicCopy, count};
+use crate::topics::{Defaults, Survey, replication_factor};
 
 /// The copies should leave this share of the target's free space, in percent.
 const SPARE_PERCENT: u64 = 20;

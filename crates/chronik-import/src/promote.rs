@@ -15,10 +15,16 @@ use chronik_types::CollectBTree;
 use chronik_variants::BrokenVariant;
 
 use crate::comparison::{Scope, compare};
-use crate::endpoint::{Bounds, Partition};
+use crate::copy::{Copier, Until};
+use crate::error::Error;
+use crate::finding::Finding;
 use crate::groups::Groups;
+use crate::migration::Migration;
 use crate::quiet::{Pending, QuietOptions, Wait};
-use crate::{Copier, Error, Finding, IfAbsent, Migration, Selection, TopicCopy, Until};
+use crate::route::{Bounds, Partition};
+use crate::selection::Selection;
+use crate::topic_copy::TopicCopy;
+use crate::topics::IfAbsent;
 
 /// How a promotion behaves.
 #[derive(Clone, Copy, Debug)]

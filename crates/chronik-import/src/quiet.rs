@@ -8,9 +8,12 @@ use chronik_client::ClientError;
 use chronik_client::health::some_of;
 use chronik_types::{CollectBTree, Instant};
 
-use crate::endpoint::{Bounds, Endpoint, Partition};
+use crate::endpoint::Endpoint;
+use crate::error::Error;
 use crate::groups::Groups;
-use crate::{Error, Observer, TopicCopy};
+use crate::observer::Observer;
+use crate::route::{Bounds, Partition};
+use crate::topic_copy::TopicCopy;
 
 /// The shortest time between two observations of a busy cluster.
 const BUSY_WAIT: Duration = Duration::from_millis(250);

@@ -9,8 +9,9 @@ use chronik_protocol::generated::fetch_response::PartitionData;
 use chronik_protocol::{BatchError, BatchHeader, BatchIter, Codec, Record, RecordIter};
 use chronik_types::IsolationLevel;
 
-use crate::endpoint::{Endpoint, Fault, Partition};
+use crate::endpoint::Endpoint;
 use crate::requests::{self, FetchLimits};
+use crate::route::{Fault, Partition};
 
 const FETCH_BYTES: i32 = 1 << 20;
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
@@ -208,7 +209,7 @@ impl<'a> Reader<'a> {
 
     async fn fetch_once(
         &self,
-        route: crate::endpoint::Route,
+        route: crate::route::Route,
     ) -> Result<Option<PartitionData>, ClientError> {
         let limits = FetchLimits {
             bytes: FETCH_BYTES,

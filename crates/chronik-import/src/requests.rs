@@ -16,7 +16,7 @@ use chronik_protocol::generated::{FetchRequest, ImportBatchesRequest, ListOffset
 use chronik_protocol::{ApiKey, Str};
 use chronik_types::{ErrorCode, IsolationLevel, LeaderEpoch, TopicId, Uuid};
 
-use crate::endpoint::{Fault, Partition, Results, Route, Side};
+use crate::route::{Fault, Partition, Results, Route, Side};
 
 /// The last version of Fetch with topic names, and the first with topic ids.
 const FETCH_BY_NAME: i16 = 12;

@@ -34,15 +34,18 @@ use chronik_remote::{ArchiveError, Backup};
 use chronik_types::CollectBTree;
 
 pub use self::damage::DamagedObject;
-pub use self::list::{ListedCluster, ListedTopic, deleted_topics, list_backups};
+pub use self::list::{ListedCluster, deleted_topics, list_backups};
 pub use self::plan::{PlannedTopic, RestoreOptions, TargetState};
 pub use self::security::{SecurityPlan, acl_binding};
 pub use self::source::{Moment, Source};
 pub use self::verify::{Verified, VerifiedTopic, VerifyOptions, verify_backups};
-use crate::endpoint::{Endpoint, Partition, Side};
+use crate::endpoint::Endpoint;
+use crate::error::Error;
+use crate::observer::Observer;
+use crate::route::{Partition, Side};
+use crate::settings;
 use crate::target::NewCopy;
-use crate::topics::TOPICS_PER_REQUEST;
-use crate::{Error, Observer, TopicCopy, settings};
+use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy};
 
 /// Adds the remedy for an object that is missing or corrupt.
 fn explained(error: &ArchiveError) -> String {

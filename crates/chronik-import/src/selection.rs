@@ -6,7 +6,8 @@ use chronik_client::Topic;
 use chronik_types::CollectBTree;
 use regex::Regex;
 
-use crate::{Error, Finding};
+use crate::error::Error;
+use crate::finding::Finding;
 
 /// Topics that belong to a cluster's own coordinators and storage.
 const NEVER_COPIED: [&str; 4] = [

@@ -13,9 +13,13 @@ use chronik_types::IsolationLevel::ReadUncommitted;
 use chronik_types::{CollectBTree, Offset, Timestamp};
 
 use crate::comparison::{Scope, compare};
-use crate::endpoint::{Bounds, Endpoint, Partition, Side};
+use crate::endpoint::Endpoint;
+use crate::error::Error;
+use crate::finding::Finding;
 use crate::groups::{self, Groups};
-use crate::{Error, Finding, Selection, TopicCopy};
+use crate::route::{Bounds, Partition, Side};
+use crate::selection::Selection;
+use crate::topic_copy::TopicCopy;
 
 /// Where a topic is in its move.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,10 +9,12 @@ use chronik_controller::topic_import::{self, Promotion};
 use chronik_types::{CollectBTree, ErrorCode};
 use chronik_variants::BrokenVariant;
 
-use crate::endpoint::{Bounds, Endpoint, Fault, Partition, with_nothing};
+use crate::endpoint::Endpoint;
+use crate::error::Error;
+use crate::requests;
+use crate::route::{Bounds, Fault, Partition, with_nothing};
 use crate::settings::Translated;
-use crate::topics::TOPICS_PER_REQUEST;
-use crate::{Error, TopicCopy, requests};
+use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy};
 
 /// A controller takes 10,000 records in a request: one for each topic, partition and setting.
 const PARTITIONS_PER_REQUEST: i32 = 4_000;

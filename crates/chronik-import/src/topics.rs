@@ -8,23 +8,26 @@ use std::sync::Arc;
 
 use chronik_client::health::some_of;
 use chronik_client::{ClientError, ConfigEntry, NewTopic, Topic};
-use chronik_controller::topic_import::{self, Promotion};
+use chronik_controller::topic_import;
 use chronik_controller::{registry_topic, tiering};
 use chronik_protocol::ApiKey;
-use chronik_types::{ChronikVersion, LeaderEpoch, TopicId, Uuid};
+use chronik_types::{ChronikVersion, LeaderEpoch};
 
 use crate::endpoint::Endpoint;
+use crate::error::Error;
+use crate::migration::Migration;
+use crate::observer::Observer;
+use crate::selection::Selection;
+use crate::settings;
 use crate::settings::Overrides;
 use crate::target::NewCopy;
-use crate::{Error, Migration, Observer, Selection, settings};
+use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy, count, identity};
 
 /// Kafka 1.0 added this version of Metadata, and has all other requests that a copy needs.
 const METADATA_MIN: i16 = 5;
 /// The first leader epoch of a copy lies this far above the source's, which may hold elections for months.
 const EPOCH_MARGIN: i32 = 1_000_000;
 const EPOCH_MAX: i32 = 2_000_000_000;
-/// Topics in one request for settings.
-pub(crate) const TOPICS_PER_REQUEST: usize = 100;
 
 /// What to do about a topic that has no copy yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,124 +36,6 @@ pub enum IfAbsent {
     Refuse,
     /// Create it with this many replicas. `None` is the target's default, or the source's if that is higher.
     Create(Option<i16>),
-}
-
-/// A topic of the source and its copy.
-#[derive(Clone, Debug)]
-pub struct TopicCopy {
-    /// Its name on both sides.
-    pub name: String,
-    /// How many partitions the source has.
-    pub partitions: i32,
-    pub(crate) target_partitions: i32,
-    /// The id of the topic that was copied, if the source has topic ids.
-    pub(crate) source_id: Option<TopicId>,
-    pub(crate) target_id: TopicId,
-    /// The value of `chronik.import.source`.
-    pub(crate) identity: String,
-    /// False if the source has deleted the topic, and perhaps created another with its name.
-    pub(crate) is_at_source: bool,
-    /// `delete.retention.ms`, if either side compacts the topic.
-    pub(crate) tombstone_retention: Option<i64>,
-    pub(crate) promotion: Option<Promotion>,
-    /// Those of [`settings::RETENTION`] at the target.
-    pub(crate) retention: Vec<ConfigEntry>,
-    /// Set if the settings have come apart since the creation, so that the copy would lose records.
-    pub(crate) keeps_less: Option<String>,
-    /// The source's settings when they were last copied, if the target has recorded them.
-    pub(crate) followed: Option<Overrides>,
-    /// The value of `chronik.import.groups`.
-    pub(crate) copied_groups: String,
-}
-
-impl TopicCopy {
-    /// What the target alone says of a topic; `None` if it was not imported.
-    pub(crate) fn of_target(name: &str, topic: &Topic, configs: &[ConfigEntry]) -> Option<Self> {
-        let value = |name| configs.iter().find(|it| it.name == name)?.value.as_deref();
-        let promotion = value(topic_import::PROMOTED).and_then(Promotion::parse);
-        let promoted_from = promotion.as_ref().map(|promotion| &*promotion.source);
-        let retention =
-            (configs.iter()).filter(|it| settings::RETENTION.contains(&it.name.as_str()));
-        Some(Self {
-            name: name.to_owned(),
-            partitions: count(topic),
-            target_partitions: count(topic),
-            source_id: None,
-            target_id: topic.id?,
-            is_at_source: false,
-            tombstone_retention: settings::tombstone_retention(configs),
-            retention: retention.cloned().collect(),
-            keeps_less: None,
-            followed: value(topic_import::SETTINGS).and_then(Overrides::parse),
-            copied_groups: value(topic_import::GROUPS).unwrap_or_default().to_owned(),
-            identity: value(topic_import::SOURCE).or(promoted_from)?.to_owned(),
-            promotion,
-        })
-    }
-
-    /// A topic that has no copy, for requests to the source alone.
-    pub(crate) fn of_source(name: &str, topic: &Topic) -> Self {
-        Self {
-            name: name.to_owned(),
-            partitions: count(topic),
-            target_partitions: 0,
-            source_id: topic.id,
-            target_id: TopicId::new(Uuid::default()),
-            identity: String::new(),
-            is_at_source: true,
-            tombstone_retention: None,
-            promotion: None,
-            retention: Vec::new(),
-            keeps_less: None,
-            followed: None,
-            copied_groups: String::new(),
-        }
-    }
-
-    /// Whether the copy takes writes instead of imports.
-    pub fn is_promoted(&self) -> bool {
-        self.promotion.is_some()
-    }
-
-    /// Where a partition ended at the promotion, if that was recorded.
-    pub(crate) fn promoted_end(&self, partition: i32) -> Option<i64> {
-        let ends = self.promotion.as_ref()?.ends.as_ref()?;
-        let end = usize::try_from(partition).ok().and_then(|at| ends.get(at));
-        Some(end.copied().unwrap_or(0))
-    }
-}
-
-fn identity(cluster: &str, topic: &Topic) -> String {
-    let id = topic.id.map(|id| id.to_string());
-    format!("{cluster}/{}", id.unwrap_or_default())
-}
-
-pub(crate) fn count(topic: &Topic) -> i32 {
-    i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
-}
-
-impl TopicCopy {
-    /// The id of the cluster that it was copied from; `None` for a restored topic.
-    pub(crate) fn source_cluster(&self) -> Option<&str> {
-        let (cluster, id) = self.identity.split_once('/')?;
-        (!id.contains('/')).then_some(cluster)
-    }
-
-    /// Whether the source's topic of this name is the one that was copied. A source that was upgraded meanwhile
-    /// may have given its topics ids.
-    pub(crate) fn is_copy_of(&self, original: &Topic) -> bool {
-        self.source_id.is_none() || original.id == self.source_id
-    }
-
-    /// Adds what the source says, if the copy came from this cluster.
-    fn paired(mut self, cluster: &str, original: Option<&Topic>) -> Option<Self> {
-        let id = self.identity.strip_prefix(cluster)?.strip_prefix('/')?;
-        self.source_id = id.parse::<Uuid>().ok().map(TopicId::new);
-        let original = original.filter(|it| self.is_copy_of(it));
-        self.partitions = original.map_or(self.partitions, count);
-        self.is_at_source = original.is_some();
-        Some(self)
-    }
 }
 
 /// The selected topics, by what the target has of them.

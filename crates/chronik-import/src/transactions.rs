@@ -8,7 +8,9 @@ use chronik_controller::acl::ResourceType;
 use chronik_types::ProducerId;
 
 use crate::endpoint::Endpoint;
-use crate::{Error, Finding, Migration};
+use crate::error::Error;
+use crate::finding::Finding;
+use crate::migration::Migration;
 
 /// Flink leaves an id for each checkpoint and task, and needs only the last ones.
 const IDS_MAX: usize = 100_000;

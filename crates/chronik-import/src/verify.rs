@@ -11,9 +11,12 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 
-use crate::endpoint::{Bounds, Endpoint, Partition};
+use crate::endpoint::Endpoint;
+use crate::error::Error;
+use crate::migration::Migration;
 use crate::reader::ReadError;
-use crate::{Error, Migration, TopicCopy};
+use crate::route::{Bounds, Partition};
+use crate::topic_copy::TopicCopy;
 use compare::{Comparison, Found};
 
 const PARTITIONS_AT_ONCE: usize = 8;

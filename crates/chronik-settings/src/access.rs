@@ -4,7 +4,9 @@
 
 use chronik_tls::ClientAuth;
 
-use super::{Endpoint, HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, NodeConfig};
+use crate::endpoint::Endpoint;
+use crate::node_config::NodeConfig;
+use crate::tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls};
 
 pub(crate) const CLIENT_AUTH: &str = "ssl.client.auth";
 const TRUST_STORES: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certificates"];

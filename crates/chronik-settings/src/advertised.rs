@@ -6,7 +6,7 @@
 use chronik_controller::{AlterConfigOp, ConfigResource, MetadataImage};
 use chronik_types::NodeId;
 
-use super::{Endpoint, parse_endpoints};
+use crate::endpoint::{Endpoint, parse_endpoints};
 
 /// The setting's name.
 pub const NAME: &str = "advertised.listeners";

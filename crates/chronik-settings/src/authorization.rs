@@ -2,8 +2,8 @@
 
 use chronik_controller::acl::AuthorizerConfig;
 
-use super::node_config::Reader;
-use super::{InvalidSetting, Kind, Setting, plain};
+use crate::reader::Reader;
+use crate::setting::{InvalidSetting, Kind, Setting, Source, plain};
 
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
@@ -48,6 +48,23 @@ pub(crate) fn read(read: &Reader<'_>) -> Result<Option<AuthorizerConfig>, Invali
             Err(read.invalid(CLASS_NAME.name, &problem))
         }
     }
+}
+
+/// An empty variable is usually an unset shell variable, which must not turn the file's authorizer off.
+/// `given` is sorted by source.
+pub(crate) fn erased_authorizer(given: &[(String, String, Source)]) -> Option<InvalidSetting> {
+    let mut values = given.iter().filter(|(name, ..)| name == CLASS_NAME.name);
+    let (name, value, source) = values.next_back()?;
+    let is_erased = *source == Source::Environment
+        && value.trim().is_empty()
+        && values.any(|(_, value, _)| !value.trim().is_empty());
+    is_erased.then(|| InvalidSetting {
+        name: name.clone(),
+        source: *source,
+        problem: format!(
+            "the empty variable would turn off the authorizer that is configured; unset it, or pass --set {name}= if that is intended"
+        ),
+    })
 }
 
 #[cfg(test)]

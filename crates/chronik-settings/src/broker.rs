@@ -11,9 +11,12 @@ use chronik_controller::{ConfigResource, MetadataImage};
 use chronik_log::MaintenanceOptions;
 use chronik_types::{ChronikVersion, NodeId};
 
-use crate::in_force::MIN_ISR;
-use crate::sasl::ADMIN_USER;
-use crate::{NodeConfig, Setting};
+use crate::node_config::NodeConfig;
+use crate::node_config::sasl::ADMIN_USER;
+use crate::setting::Setting;
+
+/// The name is the same for topics and brokers.
+pub const MIN_ISR: &str = "min.insync.replicas";
 
 /// A value's text, and where it came from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,46 +6,9 @@ use std::path::{Path, PathBuf};
 
 use chronik_tls::{Store, TlsSettings};
 
-use super::{InvalidSetting, Kind, NodeConfig, Setting, plain};
-
-const URL: &str = "chronik.console.registry.url";
-const USER: &str = "chronik.console.registry.user";
-const PASSWORD: &str = "chronik.console.registry.password";
-const PASSWORD_FILE: &str = "chronik.console.registry.password.file";
-const TRUSTSTORE: &str = "chronik.console.registry.truststore.location";
-
-pub(crate) const SETTINGS: &[Setting] = &[
-    plain(
-        URL,
-        "",
-        Kind::Text,
-        "http or https URL of an external schema registry, which the console then uses instead of the built-in one.",
-    ),
-    plain(
-        USER,
-        "",
-        Kind::Text,
-        "User name or API key with which the console logs in to the external schema registry.",
-    ),
-    plain(
-        PASSWORD,
-        "",
-        Kind::Password,
-        "Password of chronik.console.registry.user.",
-    ),
-    plain(
-        PASSWORD_FILE,
-        "",
-        Kind::Path,
-        "File that contains chronik.console.registry.password; a change applies without a restart.",
-    ),
-    plain(
-        TRUSTSTORE,
-        "",
-        Kind::Path,
-        "PEM file with the CA certificates that verify the external schema registry. Default: the system's.",
-    ),
-];
+use crate::node_config::NodeConfig;
+use crate::setting::InvalidSetting;
+use crate::table::console::{PASSWORD, PASSWORD_FILE, SETTINGS, TRUSTSTORE, URL, USER};
 
 /// An external schema registry. It has no `Debug`, because it holds a password.
 #[derive(Clone)]

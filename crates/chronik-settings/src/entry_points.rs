@@ -2,7 +2,10 @@
 
 use chronik_tls::ClientAuth;
 
-use super::{Endpoint, HTTP_LISTENER, HttpClient, INTERNAL_LISTENER, InternalTls, NodeConfig};
+use crate::access::HttpClient;
+use crate::endpoint::Endpoint;
+use crate::node_config::NodeConfig;
+use crate::tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls};
 
 const CERTIFICATE: &str = "a client certificate";
 const NOTHING: &str = "nothing";

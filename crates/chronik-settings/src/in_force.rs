@@ -10,11 +10,8 @@ use std::collections::BTreeMap;
 use chronik_controller::effective_min_isr;
 use chronik_types::{CONSUMER_OFFSETS, TRANSACTION_STATE, TopicName};
 
-use crate::broker::{BrokerSettings, Effective, Origin};
+use crate::broker::{BrokerSettings, Effective, MIN_ISR, Origin};
 use crate::topic::effective;
-
-/// The name is the same for topics and brokers.
-pub const MIN_ISR: &str = "min.insync.replicas";
 
 /// What a node has derived from its settings and its machine at the start.
 #[derive(Clone, Debug, Default)]

@@ -7,7 +7,7 @@
 use chronik_controller::CreatableTopic;
 pub use chronik_types::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
-use crate::NodeConfig;
+use crate::node_config::NodeConfig;
 
 /// What a topic of this name is created with.
 pub fn creatable(name: &str, config: &NodeConfig) -> CreatableTopic {

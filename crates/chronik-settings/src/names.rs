@@ -1,13 +1,14 @@
 //! What becomes of a name that somebody gave a value: why it does nothing here, what it is called
 //! instead, or which one was meant.
 //!
-//! Absent: the names themselves, which are in [`super::SETTINGS`] and in Kafka's tables.
+//! Absent: the names themselves, which are in [`crate::table::SETTINGS`] and in Kafka's tables.
 
 use chronik_controller::broker_config::{BROKER_CONFIGS, broker_effect};
 use chronik_controller::group_config::group_effect;
 use chronik_controller::topic_config::{Effect, topic_config};
 
-use super::{SETTINGS, Setting, broker_setting_effect, is_kept_by_cluster};
+use crate::setting::Setting;
+use crate::table::{SETTINGS, broker_setting_effect, is_kept_by_cluster};
 
 /// Settings that have another name here than in a broker's file: Kafka's name, ours, and by what a
 /// value is multiplied. Of several that mean the same, the earlier one wins.

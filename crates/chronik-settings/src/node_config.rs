@@ -1,9 +1,12 @@
 //! A node's settings after flags, environment, file and defaults were laid over each other.
 
+pub(crate) mod cluster;
+pub(crate) mod listeners;
+pub mod sasl;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::time::Duration;
 
 use chronik_controller::CreatableTopic;
@@ -12,16 +15,21 @@ use chronik_io::store::StoreUrl;
 use chronik_raft::SnapshotLimits;
 use chronik_types::{ChronikVersion, CollectBTree, Durability, NodeId, SecurityProtocol};
 
-use super::{InternalTls, SessionTiming, TransactionConfig, Voter};
+use super::startup_topics;
+use crate::endpoint::Endpoint;
+use crate::session_timing::SessionTiming;
+use crate::setting::{InvalidSetting, Kind, Setting, Source, check_secret};
+use crate::table::SETTINGS;
+use crate::tls::InternalTls;
+use crate::transactions::TransactionConfig;
+use crate::voters::Voter;
 
-use super::cluster::check_secret;
+use self::sasl::SaslConfig;
 use super::groups::GroupProtocolConfig;
-use super::listeners::prefixed;
 use super::names::unknown_to_nodes;
 use super::quotas::QuotaWindows;
-use super::sasl::SaslConfig;
-use super::startup_topics;
-use super::{Endpoint, InvalidSetting, Kind, SETTINGS, Setting, Source, parse_endpoints};
+use crate::node_config::listeners::prefixed;
+use crate::reader::Reader;
 
 /// Typed settings, all checked.
 #[derive(Clone)]
@@ -205,7 +213,7 @@ impl NodeConfig {
         let mut passwords = BTreeMap::new();
         let mut given: Vec<_> = given.into_iter().collect();
         given.sort_by_key(|(_, _, source)| *source);
-        problems.extend(super::unenforced::erased_authorizer(&given));
+        problems.extend(super::authorization::erased_authorizer(&given));
         for (name, value, source) in given {
             let problem = |problem: String| InvalidSetting {
                 name: name.clone(),
@@ -431,36 +439,7 @@ impl fmt::Debug for NodeConfig {
     }
 }
 
-pub(crate) struct Reader<'a>(&'a BTreeMap<String, (String, Source)>);
-
 impl Reader<'_> {
-    pub(crate) fn text(&self, name: &str) -> &str {
-        self.0.get(name).map_or("", |(text, _)| text)
-    }
-
-    pub(crate) fn invalid(&self, name: &str, problem: &str) -> InvalidSetting {
-        InvalidSetting {
-            name: name.to_owned(),
-            source: self.0.get(name).map_or(Source::Default, |(_, s)| *s),
-            problem: problem.to_owned(),
-        }
-    }
-
-    pub(crate) fn parsed<T: FromStr>(&self, name: &str) -> Result<T, InvalidSetting> {
-        let text = self.text(name);
-        text.parse()
-            .map_err(|_| self.invalid(name, &format!("cannot parse {text:?}")))
-    }
-
-    pub(crate) fn millis(&self, name: &str) -> Result<Duration, InvalidSetting> {
-        self.parsed(name).map(Duration::from_millis)
-    }
-
-    pub(crate) fn is_given(&self, name: &str) -> bool {
-        let value = self.0.get(name);
-        value.is_some_and(|(_, source)| *source != Source::Default)
-    }
-
     fn remote_url(&self) -> Result<Option<StoreUrl>, InvalidSetting> {
         const NAME: &str = "chronik.remote.url";
         if self.text(NAME).trim().is_empty() {
@@ -502,18 +481,6 @@ impl Reader<'_> {
             session_timeout_max: self.millis("group.max.session.timeout.ms")?,
             size_max: self.parsed("group.max.size")?,
         })
-    }
-
-    /// Nothing where the text is empty.
-    pub(crate) fn optional<T: FromStr>(&self, name: &str) -> Result<Option<T>, InvalidSetting> {
-        match self.text(name) {
-            "" => Ok(None),
-            _ => self.parsed(name).map(Some),
-        }
-    }
-
-    pub(crate) fn endpoints(&self, name: &str) -> Result<Vec<Endpoint>, InvalidSetting> {
-        parse_endpoints(self.text(name)).map_err(|e| self.invalid(name, &e.to_string()))
     }
 }
 

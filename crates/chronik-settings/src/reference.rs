@@ -7,7 +7,8 @@ use chronik_controller::broker_config::{BROKER_CONFIGS, broker_config, is_listed
 use chronik_controller::group_config::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS};
 use chronik_controller::topic_config::{Effect, TOPIC_CONFIGS};
 
-use super::{Kind, SETTINGS, Setting, is_kept_by_cluster};
+use crate::setting::{Kind, Setting};
+use crate::table::{SETTINGS, is_kept_by_cluster};
 
 const INTRODUCTION: &str = r#"# Configuration reference
 

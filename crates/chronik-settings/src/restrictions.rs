@@ -7,8 +7,9 @@ use chronik_controller::broker_config::broker_effect;
 use chronik_controller::topic_config::Effect;
 
 use super::access::CLIENT_AUTH;
-use super::listeners::PROTOCOLS;
-use super::{SETTINGS, Setting};
+use crate::node_config::listeners::PROTOCOLS;
+use crate::setting::Setting;
+use crate::table::SETTINGS;
 
 /// Kafka's plug-ins that refuse requests.
 const POLICIES: [&str; 2] = [

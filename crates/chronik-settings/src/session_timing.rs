@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use super::InvalidSetting;
-use super::node_config::Reader;
+use crate::reader::Reader;
+use crate::setting::InvalidSetting;
 
 const TIMEOUT: &str = "broker.session.timeout.ms";
 /// Kafka's default session, which was also that of `chronik.version` 1.

@@ -3,7 +3,7 @@
 //! A node stores and reports only the plain form, which Kafka's tools can parse.
 //! Absent: `K`, `M` and `G` alone, which are powers of 1024 to Java and of 1000 to Kubernetes.
 
-use super::{Kind, Setting};
+use crate::setting::{Kind, Setting};
 
 /// The units of one quantity.
 struct Units {

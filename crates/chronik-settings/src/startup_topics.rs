@@ -8,7 +8,8 @@ use chronik_controller::CreatableTopic;
 use chronik_controller::topic_config::validate_topic;
 use chronik_types::TopicName;
 
-use super::{Kind, Setting, flag, without_unit};
+use crate::setting::{Kind, Setting, flag};
+use crate::spelling::without_unit;
 
 pub(crate) const SETTING: Setting = flag(
     "chronik.create.topics",

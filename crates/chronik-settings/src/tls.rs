@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use super::{Kind, Setting, plain};
+use crate::setting::{Kind, Setting, plain};
 
 /// The name of the internal listener in a prefix: `listener.name.chronik.internal.`.
 pub const INTERNAL_LISTENER: &str = "chronik.internal";

@@ -15,8 +15,8 @@ use chronik_protocol::{Codec, Compression};
 use chronik_replication::MinIsr;
 use chronik_types::{PartitionId, TopicName, Uuid};
 
-use crate::NodeConfig;
 use crate::broker::{BrokerSettings, Effective, Origin};
+use crate::node_config::NodeConfig;
 
 /// What a topic asks of the batches written to it.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use chronik_types::ProducerEpoch;
 
-use super::node_config::Reader;
-use super::{InvalidSetting, Kind, MIB, Setting, plain};
+use crate::reader::Reader;
+use crate::setting::{InvalidSetting, Kind, MIB, Setting, plain};
 
 const INT_MAX: i64 = i32::MAX as i64;
 const POSITIVE: Kind = Kind::Int(1, INT_MAX);

@@ -11,13 +11,12 @@ use chronik_types::SecurityProtocol;
 
 use super::access::CLIENT_AUTH;
 use super::authorization::CLASS_NAME;
-use super::listeners::{PROTOCOLS, prefixed};
 use super::restrictions::restricts;
-use super::sasl::Mechanism;
-use super::{
-    HTTP_LISTENER, INTERNAL_LISTENER, InvalidSetting, NodeConfig, Setting, Source,
-    parse_protocol_map,
-};
+use crate::node_config::NodeConfig;
+use crate::node_config::listeners::{PROTOCOLS, parse_protocol_map, prefixed};
+use crate::node_config::sasl::Mechanism;
+use crate::setting::{InvalidSetting, Setting};
+use crate::tls::{HTTP_LISTENER, INTERNAL_LISTENER};
 
 /// The settings that show that a listener was meant to have TLS.
 pub(crate) const KEY_STORES: [&str; 2] = ["ssl.keystore.location", "ssl.keystore.key"];
@@ -259,21 +258,4 @@ impl NodeConfig {
             Some(_) => Use::Dormant,
         }
     }
-}
-
-/// An empty variable is usually an unset shell variable, which must not turn the file's authorizer off.
-/// `given` is sorted by source.
-pub(crate) fn erased_authorizer(given: &[(String, String, Source)]) -> Option<InvalidSetting> {
-    let mut values = given.iter().filter(|(name, ..)| name == CLASS_NAME.name);
-    let (name, value, source) = values.next_back()?;
-    let is_erased = *source == Source::Environment
-        && value.trim().is_empty()
-        && values.any(|(_, value, _)| !value.trim().is_empty());
-    is_erased.then(|| InvalidSetting {
-        name: name.clone(),
-        source: *source,
-        problem: format!(
-            "the empty variable would turn off the authorizer that is configured; unset it, or pass --set {name}= if that is intended"
-        ),
-    })
 }

@@ -10,9 +10,11 @@ use chronik_tls::ClientAuth;
 use chronik_types::Principal;
 
 use super::authorization::{ALLOW_EVERYONE, SUPER_USERS};
-use super::sasl::Mechanism;
 use super::unenforced::{KEY_STORES, USERS};
-use super::{Endpoint, HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, NodeConfig};
+use crate::endpoint::Endpoint;
+use crate::node_config::NodeConfig;
+use crate::node_config::sasl::Mechanism;
+use crate::tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls};
 
 /// One finding.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,78 +1,137 @@
-//! The layers of `chronik-server`, `chronik-log` and `chronik-coordinator`: which of their modules may import
-//! which. Tests are exempt.
+//! The layers within the larger crates: which of their modules may import which. Tests are exempt.
 
 use super::code::product_code;
 use super::{Finding, SourceFile};
 
-/// (module, level, lower modules that it still must not import). A module imports only from lower
-/// levels, never from its own. ARCHITECTURE.md has the same tables.
-type Module = (&'static str, u8, &'static [&'static str]);
+/// The modules of a crate. ARCHITECTURE.md has the same tables.
+struct Layers {
+    sources: &'static str,
+    /// From the lowest level up. A module imports only from lower levels, never from its own.
+    levels: &'static [&'static str],
+    /// Modules, each with the lower ones that it still must not import.
+    excluded: &'static [(&'static str, &'static str)],
+}
 
-/// The layered crates by their source directories.
-const CRATES: &[(&str, &[Module])] = &[
-    ("crates/chronik-server/src/", SERVER),
-    ("crates/chronik-log/src/", LOG),
-    ("crates/chronik-coordinator/src/", COORDINATOR),
+const CRATES: &[Layers] = &[
+    Layers {
+        sources: "crates/chronik-server/src/",
+        levels: &[
+            "resources telemetry",
+            "net peer security",
+            "metadata replica",
+            "coordinator",
+            "broker",
+            "registry remote",
+            "append",
+            "share",
+            "services",
+            "api tasks",
+            "listener",
+            "node",
+        ],
+        excluded: &[
+            ("metadata", "net"),
+            ("replica", "net"),
+            ("coordinator", "net peer metadata"),
+            ("registry", "net"),
+            ("remote", "net peer"),
+            ("append", "net peer"),
+            ("share", "net"),
+            ("api", "peer"),
+            ("tasks", "net"),
+            ("listener", "tasks"),
+        ],
+    },
+    Layers {
+        sources: "crates/chronik-log/src/",
+        levels: &[
+            "batch codec_pool config error read_ahead stats",
+            "epochs index journal",
+            "shared transactions",
+            "producers",
+            "log",
+            "inspect manager",
+        ],
+        excluded: &[("producers", "journal shared"), ("inspect", "shared")],
+    },
+    Layers {
+        sources: "crates/chronik-coordinator/src/",
+        levels: &[
+            "assignor clock cluster deadlines encoding memory placement",
+            "decision",
+            "coordinator_shard group",
+            "classic membership transaction",
+            "consumer streams",
+            "share",
+            "shard",
+        ],
+        excluded: &[("transaction", "group"), ("streams", "classic")],
+    },
+    Layers {
+        sources: "crates/chronik-controller/src/",
+        levels: &[
+            "acl config_def credentials durability error intent quorum_recovery random",
+            "operation quota",
+            "record broker_config",
+            "election entry group_config reassignment",
+            "image",
+            "advice log_ends placement planner readiness registry_topic snapshot",
+            "backup request schema_validation tiering topic_import",
+            "response topic_config",
+            "controller typed_request",
+            "batch",
+        ],
+        excluded: &[],
+    },
+    Layers {
+        sources: "crates/chronik-settings/src/",
+        levels: &[
+            "endpoint features loggers",
+            "advertised voters",
+            "setting",
+            "reader spelling tls",
+            "authorization groups quotas session_timing startup_topics transactions",
+            "table",
+            "names reference",
+            "node_config",
+            "access broker console internal_topics",
+            "connection_limits entry_points group_settings restrictions topic",
+            "in_force unenforced",
+            "weaknesses",
+        ],
+        excluded: &[],
+    },
+    Layers {
+        sources: "crates/chronik-import/src/",
+        levels: &[
+            "finding listed_topic observer settings throttle",
+            "error topic_copy",
+            "route selection",
+            "requests",
+            "endpoint",
+            "brokers groups migration reader target",
+            "copy hidden quiet restore topics transactions verify",
+            "back comparison follow plan",
+            "promote standby",
+        ],
+        excluded: &[],
+    },
 ];
 
-const SERVER: &[Module] = &[
-    ("resources", 1, &[]),
-    ("telemetry", 1, &[]),
-    ("net", 2, &[]),
-    ("peer", 2, &[]),
-    ("security", 2, &[]),
-    ("metadata", 3, &["net"]),
-    ("replica", 3, &["net"]),
-    ("coordinator", 4, &["net", "peer", "metadata"]),
-    ("broker", 5, &[]),
-    ("registry", 6, &["net"]),
-    ("remote", 6, &["net", "peer"]),
-    ("append", 7, &["net", "peer"]),
-    ("share", 8, &["net"]),
-    ("services", 9, &[]),
-    ("api", 10, &["peer"]),
-    ("tasks", 10, &["net"]),
-    ("listener", 11, &["tasks"]),
-    ("node", 12, &[]),
-];
+impl Layers {
+    fn level(&self, module: &str) -> Option<usize> {
+        self.levels.iter().position(|level| is_among(module, level))
+    }
 
-const LOG: &[Module] = &[
-    ("batch", 1, &[]),
-    ("codec_pool", 1, &[]),
-    ("config", 1, &[]),
-    ("error", 1, &[]),
-    ("read_ahead", 1, &[]),
-    ("stats", 1, &[]),
-    ("epochs", 2, &[]),
-    ("index", 2, &[]),
-    ("journal", 2, &[]),
-    ("shared", 3, &[]),
-    ("transactions", 3, &[]),
-    ("producers", 4, &["journal", "shared"]),
-    ("log", 5, &[]),
-    ("inspect", 6, &["shared"]),
-    ("manager", 6, &[]),
-];
+    fn excludes(&self, module: &str, imported: &str) -> bool {
+        let mut excluded = self.excluded.iter();
+        excluded.any(|(name, lower)| *name == module && is_among(imported, lower))
+    }
+}
 
-const COORDINATOR: &[Module] = &[
-    ("assignor", 1, &[]),
-    ("clock", 1, &[]),
-    ("cluster", 1, &[]),
-    ("deadlines", 1, &[]),
-    ("encoding", 1, &[]),
-    ("memory", 1, &[]),
-    ("placement", 1, &[]),
-    ("decision", 2, &[]),
-    ("coordinator_shard", 3, &[]),
-    ("group", 3, &[]),
-    ("classic", 4, &[]),
-    ("membership", 4, &[]),
-    ("transaction", 4, &["group"]),
-    ("consumer", 5, &[]),
-    ("streams", 5, &["classic"]),
-    ("share", 6, &[]),
-    ("shard", 7, &[]),
-];
+fn is_among(name: &str, names: &str) -> bool {
+    names.split(' ').any(|other| other == name)
+}
 
 pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
     let sources = files
@@ -84,11 +143,10 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
 fn check_file(file: &SourceFile) -> Vec<Finding> {
     let layered = CRATES
         .iter()
-        .find_map(|(sources, modules)| Some((file.path.strip_prefix(sources)?, *modules)));
-    let Some((path, modules)) = layered else {
+        .find_map(|layers| Some((file.path.strip_prefix(layers.sources)?, layers)));
+    let Some((path, layers)) = layered else {
         return Vec::new();
     };
-    let module = |name: &str| modules.iter().find(|(known, ..)| *known == name);
     let name = path.split(['/', '.']).next().unwrap_or_default();
     let finding = |line, what| Finding {
         path: file.path.clone(),
@@ -98,7 +156,7 @@ fn check_file(file: &SourceFile) -> Vec<Finding> {
     if ["lib", "testing"].contains(&name) {
         return Vec::new();
     }
-    let Some((_, level, excluded)) = module(name) else {
+    let Some(level) = layers.level(name) else {
         let what = format!(
             "{name} is in no layer: add it to xtask/src/tidy/modules.rs and ARCHITECTURE.md"
         );
@@ -108,9 +166,9 @@ fn check_file(file: &SourceFile) -> Vec<Finding> {
     let depth = path.split('/').count();
     let mut findings = Vec::new();
     for (at, imported) in imports(&code, depth) {
-        let what = match module(imported) {
+        let what = match layers.level(imported) {
             _ if imported == name => continue,
-            Some((_, lower, _)) if lower < level && !excluded.contains(&imported) => continue,
+            Some(lower) if lower < level && !layers.excludes(name, imported) => continue,
             Some(_) => format!("{name} must not import {imported}: imports point down the layers"),
             None => format!("name the module that defines `{imported}`, not the crate's root"),
         };

@@ -300,15 +300,19 @@ fn a_module_of_the_server_imports_only_from_lower_layers() {
 }
 
 #[test]
-fn a_cycle_in_the_coordinator_is_a_finding() {
-    let path = |file: &str| format!("crates/chronik-coordinator/src/{file}");
+fn a_cycle_in_a_layered_crate_is_a_finding() {
     let import = |module: &str| format!("//! A.\nuse crate::{module};\n");
-    for (lower, higher) in [
-        ("group", "classic"),
-        ("membership", "streams"),
-        ("consumer", "share"),
-        ("decision", "shard"),
+    for (name, lower, higher) in [
+        ("coordinator", "group", "classic"),
+        ("coordinator", "membership", "streams"),
+        ("coordinator", "consumer", "share"),
+        ("coordinator", "decision", "shard"),
+        ("controller", "image", "controller"),
+        ("controller", "tiering", "topic_config"),
+        ("settings", "reader", "node_config"),
+        ("import", "requests", "endpoint"),
     ] {
+        let path = |file: &str| format!("crates/chronik-{name}/src/{file}");
         silent(&path(&format!("{higher}/a.rs")), &import(lower));
         let finding = format!("2: {lower} must not import {higher}");
         says(&path(&format!("{lower}.rs")), &import(higher), &finding);

@@ -4,11 +4,10 @@
 
 use chronik_types::{ErrorCode, Principal};
 
-use super::MAX_RECORDS_PER_USER_REQUEST;
 use crate::acl::{Acl, AclFilter, Acls, CLUSTER_NAME, ResourceType};
+use crate::error::{ApiError, ItemResult};
 use crate::image::{Capability, MetadataImage};
-use crate::record::MetadataRecord;
-use crate::response::{ApiError, ItemResult};
+use crate::record::{MAX_RECORDS_PER_USER_REQUEST, MetadataRecord};
 
 /// How many ACLs the filters of one request may be compared with: 100 scans of a full set.
 const COMPARISONS_MAX: usize = 100 * Acls::COUNT_MAX;

@@ -12,11 +12,11 @@ use chronik_types::{
 use super::operations::set_intent;
 use super::{assumed_index, check_broker_epoch, check_cluster, election, moves};
 use crate::election::Loss;
+use crate::error::{ApiError, ItemResult};
 use crate::image::{BrokerRegistration, MetadataImage, TopicImage};
 use crate::intent::{Drain, NodeIntent};
 use crate::record::{BrokerRegistered, MetadataRecord, PartitionRegistration};
 use crate::request::{DirectoryState, RegisterBroker, UpdateBrokerStatus, WantedStatus};
-use crate::response::{ApiError, ItemResult};
 
 pub(super) fn register(
     image: &MetadataImage,

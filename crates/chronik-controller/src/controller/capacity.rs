@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use chronik_types::{ErrorCode, NodeId};
 
+use crate::error::{ApiError, ItemResult};
 use crate::image::MetadataImage;
-use crate::response::{ApiError, ItemResult};
 
 /// The replicas that one request adds to each broker.
 pub(super) struct Capacity<'a> {

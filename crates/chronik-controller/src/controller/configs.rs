@@ -6,18 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_types::{CollectBTree, ErrorCode, TopicName};
 
 use super::ControllerSettings;
-use super::MAX_RECORDS_PER_USER_REQUEST;
 use super::elections::reconsider;
 use crate::broker_config::{broker_config, validate_broker};
+use crate::config_def::MIN_ISR;
+use crate::error::{ApiError, ItemResult};
 use crate::group_config::{
     client_metrics_config, group_config, validate_client_metrics, validate_group,
 };
 use crate::image::{Capability, MetadataImage};
-use crate::record::{ConfigResource, MetadataRecord};
+use crate::record::{ConfigResource, MAX_RECORDS_PER_USER_REQUEST, MetadataRecord};
 use crate::registry_topic;
 use crate::request::{AlterConfigOp, ConfigAlteration, IncrementalAlterConfigs};
-use crate::response::{ApiError, ItemResult};
-use crate::topic_config::{ConfigType, MIN_ISR, list, topic_config, validate_topic};
+use crate::topic_config::{ConfigType, list, topic_config, validate_topic};
 
 /// The longest name or value of a configuration, in bytes: what Kafka's own records can hold.
 const TEXT_BYTES_MAX: usize = 32_767;
@@ -100,7 +100,7 @@ fn alter_one(
         }
         crate::topic_import::check_change(image, &before, &mut after, alteration.replace)?;
         let topic = image.topic(name.as_str());
-        let partitions = topic.map_or(0, crate::TopicImage::partition_count);
+        let partitions = topic.map_or(0, crate::image::TopicImage::partition_count);
         registry_topic::complete(image, name.as_str(), partitions, &mut after)?;
         crate::schema_validation::check(image, &after)?;
         check_levels(image, &after)?;
@@ -109,7 +109,7 @@ fn alter_one(
     check_kept(resource, &before, &after)?;
     validate(settings, image, resource, &after)?;
     if let ConfigResource::Topic(name) = resource {
-        crate::tiering::complete(settings, image, name, (&before, &mut after))?;
+        super::tiering::complete(settings, image, name, &before, &mut after)?;
     }
     let mut records = differences(resource, &before, &after);
     if let ConfigResource::Topic(_) = resource {

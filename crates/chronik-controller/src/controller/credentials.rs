@@ -11,9 +11,9 @@ use crate::credentials::{
     AlterScramCredentials, AlterToken, CreateAdmin, CredentialRecord, Credentials, DelegationToken,
     ScramAlteration, ScramCredential, ScramMechanism, SecretBytes, TokenChange,
 };
+use crate::error::{ApiError, ItemResult};
 use crate::image::{Capability, MetadataImage};
 use crate::record::MetadataRecord;
-use crate::response::{ApiError, ItemResult};
 
 /// Any user may create tokens, so their number and size are limited.
 pub(super) const TOKENS_MAX: usize = 50_000;

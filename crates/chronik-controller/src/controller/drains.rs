@@ -5,12 +5,12 @@ use chronik_types::{ErrorCode, NodeId};
 use super::operations::{check_idle, check_known, names, queue_whole, refuse, set_intent};
 use super::{Controller, moves, voters};
 use crate::advice::ids;
+use crate::error::{ApiError, ItemResult};
 use crate::image::MetadataImage;
 use crate::intent::{Drain, MoveCause, NodeIntent};
 use crate::operation::Plan;
 use crate::planner::{OFFLINE, Planner, Shrink};
 use crate::record::MetadataRecord;
-use crate::response::{ApiError, ItemResult};
 
 /// How far a node is to leave.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -7,15 +7,18 @@ use std::collections::BTreeSet;
 use chronik_types::{CollectBTree, ErrorCode, NodeId, PartitionId};
 
 use super::topics::excessive;
-use super::{MAX_RECORDS_PER_USER_REQUEST, assumed_index, election};
-use crate::delta::MetadataDelta;
+use super::{assumed_index, election};
 use crate::durability::effective_min_isr;
 use crate::election::{Election, Unclean};
+use crate::error::{ApiError, ItemResult};
+use crate::image::delta::MetadataDelta;
 use crate::image::{MetadataImage, TopicImage};
 use crate::log_ends::{self, LogEnds};
-use crate::record::{ConfigResource, MetadataRecord, PartitionRegistration};
+use crate::record::{
+    ConfigResource, MAX_RECORDS_PER_USER_REQUEST, MetadataRecord, PartitionRegistration,
+};
 use crate::request::{ElectLeaders, ElectionType};
-use crate::response::{ApiError, BalancedLeaders, ItemResult, PartitionResults};
+use crate::response::{BalancedLeaders, PartitionResults};
 
 /// The most leaderships one decision moves, as in Kafka.
 pub(super) const MOVED_AT_ONCE: usize = 1000;

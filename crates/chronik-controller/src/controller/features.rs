@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use chronik_types::{ChronikVersion, CollectBTree, ErrorCode, GroupProtocol, TransactionVersion};
 
 use super::ControllerSettings;
+use crate::error::{ApiError, ItemResult};
 use crate::image::MetadataImage;
 use crate::record::{MetadataRecord, SupportedFeature};
 use crate::request::{FeatureUpdate, UpdateFeatures, UpgradeType};
-use crate::response::{ApiError, ItemResult};
 
 /// What the format of metadata depends on.
 const OF_METADATA: &[&str] = &["metadata.version", "chronik.version"];

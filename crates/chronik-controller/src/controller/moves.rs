@@ -12,11 +12,11 @@ use chronik_types::{CollectBTree, NodeId, PartitionId, TopicId};
 
 use super::operations::{partition_in, refuse, set_intent, topic_named};
 use super::{Controller, election, elections, reassignments, voters};
+use crate::error::ItemResult;
 use crate::image::{MetadataImage, TopicImage};
 use crate::intent::{Drain, MoveCause, NodeIntent, PlannedMove};
 use crate::operation::{Advanced, Move, Plan, Unplaced};
 use crate::record::{MetadataRecord, PartitionRegistration};
-use crate::response::ItemResult;
 
 /// The cause of a move that AlterPartitionReassignments started.
 pub const KAFKA_REASSIGNMENT: &str = "kafka-api";

@@ -10,12 +10,12 @@ use chronik_types::{CollectBTree, ErrorCode, NodeId, PartitionId};
 use super::drains::{Departure, drain};
 use super::topics::check_replicas;
 use super::{Controller, election, moves, recreation, voters};
+use crate::error::{ApiError, ItemResult};
 use crate::image::{Capability, MetadataImage, TopicImage};
 use crate::intent::{MoveCause, NodeIntent};
 use crate::operation::{Operate, Operation, Plan, Unplaced};
 use crate::planner::{OFFLINE, Planner, Shrink};
 use crate::record::{MetadataRecord, PartitionRegistration};
-use crate::response::{ApiError, ItemResult};
 
 /// The most topics that one error message names.
 const NAMED_MAX: usize = 10;

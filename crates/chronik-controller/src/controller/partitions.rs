@@ -6,13 +6,15 @@ use chronik_types::{CollectBTree, ErrorCode, NodeId, PartitionId, TopicId};
 
 use super::capacity::Capacity;
 use super::topics::{check_assignment, excessive, new_partitions, place_checked, with_draining};
-use super::{Controller, MAX_RECORDS_PER_USER_REQUEST, Random, check_broker_epoch, election};
+use super::{Controller, check_broker_epoch, election};
 use crate::election::Loss;
+use crate::error::{ApiError, ItemResult};
 use crate::image::{MetadataImage, TopicImage};
 use crate::placement::candidates;
-use crate::record::{MetadataRecord, PartitionRegistration};
+use crate::random::Random;
+use crate::record::{MAX_RECORDS_PER_USER_REQUEST, MetadataRecord, PartitionRegistration};
 use crate::request::{AlterPartition, AlterPartitionItem, CreatePartitions, CreatePartitionsTopic};
-use crate::response::{AlterPartitionResults, ApiError, ItemResult};
+use crate::response::AlterPartitionResults;
 
 pub(super) fn create(
     controller: &Controller,

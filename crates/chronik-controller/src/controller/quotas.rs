@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use chronik_types::ErrorCode;
 
+use crate::error::{ApiError, ItemResult};
 use crate::image::{Capability, MetadataImage};
 use crate::quota::{AlterClientQuotas, QuotaEntity};
 use crate::record::MetadataRecord;
-use crate::response::{ApiError, ItemResult};
 
 /// The most entities that have quotas.
 pub(super) const ENTITIES_MAX: usize = 10_000;

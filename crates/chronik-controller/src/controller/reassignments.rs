@@ -6,12 +6,13 @@ use chronik_types::{ErrorCode, NodeId, PartitionId};
 
 use super::capacity::Capacity;
 use super::topics::{check_not_draining, check_replicas, excessive};
-use super::{Controller, MAX_RECORDS_PER_USER_REQUEST, election, moves};
+use super::{Controller, election, moves};
 use crate::election::Election;
+use crate::error::{ApiError, ItemResult};
 use crate::image::{MetadataImage, TopicImage};
-use crate::record::{MetadataRecord, PartitionRegistration};
+use crate::record::{MAX_RECORDS_PER_USER_REQUEST, MetadataRecord, PartitionRegistration};
 use crate::request::{AlterPartitionReassignments, PartitionReassignment};
-use crate::response::{ApiError, ItemResult, PartitionResults};
+use crate::response::PartitionResults;
 
 pub(super) fn alter(
     controller: &Controller,

@@ -6,11 +6,11 @@ use chronik_types::NodeId;
 
 use super::Controller;
 use super::operations::{check_known, refuse, refuse_unplaced, topic_named};
+use crate::error::ItemResult;
 use crate::image::MetadataImage;
 use crate::operation::Plan;
 use crate::planner::Planner;
 use crate::record::MetadataRecord;
-use crate::response::ItemResult;
 
 /// Recreates the partitions of `topics`, or of all topics, whose replicas are all on `lost` nodes.
 pub(super) fn recreate(

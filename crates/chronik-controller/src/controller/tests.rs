@@ -27,8 +27,10 @@ use expect_test::{Expect, expect};
 use proptest::prelude::*;
 
 use super::partitions::may_follow;
-use super::{Controller, ControllerSettings, Random};
+use super::{Controller, ControllerSettings};
+use crate::error::ApiError;
 use crate::image::{ApplyOutcome, MetadataImage};
+use crate::random::Random;
 use crate::record::{ConfigResource, Listener, MetadataRecord, SupportedFeature};
 use crate::request::{
     AlterConfigOp, AlterPartition, AlterPartitionItem, ConfigAlteration, ControllerRequest,
@@ -36,7 +38,7 @@ use crate::request::{
     DeleteTopics, DirectoryState, IncrementalAlterConfigs, RegisterBroker, TopicRef,
     UpdateBrokerStatus, WantedStatus,
 };
-use crate::response::{ApiError, ControllerResponse};
+use crate::response::ControllerResponse;
 use crate::{DecisionBatch, MetadataDelta, MetadataEntry};
 
 /// A small generator for tests (splitmix64).

@@ -9,15 +9,20 @@ use chronik_types::{
     CONSUMER_OFFSETS, ErrorCode, NodeId, PartitionId, TRANSACTION_STATE, TopicId, TopicName,
 };
 
+use super::Controller;
 use super::configs::check_sizes;
-use super::{Controller, MAX_RECORDS_PER_USER_REQUEST, Random};
+use crate::config_def::CLUSTER_METADATA;
+use crate::error::{ApiError, ItemResult};
 use crate::image::{MetadataImage, TopicImage};
 use crate::placement::{candidates, place};
-use crate::record::{ConfigResource, MetadataRecord, PartitionRegistration};
+use crate::random::Random;
+use crate::record::{
+    ConfigResource, MAX_RECORDS_PER_USER_REQUEST, MetadataRecord, PartitionRegistration,
+};
 use crate::registry_topic;
 use crate::request::{CreatableTopic, CreateTopics, DeleteTopics, TopicRef};
-use crate::response::{ApiError, CreatedTopic, DeletedTopic, ItemResult};
-use crate::topic_config::{CLUSTER_METADATA, validate_topic};
+use crate::response::{CreatedTopic, DeletedTopic};
+use crate::topic_config::validate_topic;
 
 pub(super) fn create(
     controller: &Controller,
@@ -60,7 +65,7 @@ pub(super) fn create(
                 if records.len() + made.len() > MAX_RECORDS_PER_USER_REQUEST {
                     return Err(excessive());
                 }
-                let mut delta = crate::MetadataDelta::default();
+                let mut delta = crate::image::delta::MetadataDelta::default();
                 for record in &made {
                     scratch.replay(super::assumed_index(image), record, &mut delta);
                 }
@@ -123,8 +128,13 @@ fn create_one(
     crate::schema_validation::check(image, &configs)?;
     super::configs::check_levels(image, &configs)?;
     crate::topic_import::check_creation(image, &name, &configs)?;
-    let change = (&BTreeMap::new(), &mut configs);
-    crate::tiering::complete(&controller.settings, image, &name, change)?;
+    super::tiering::complete(
+        &controller.settings,
+        image,
+        &name,
+        &BTreeMap::new(),
+        &mut configs,
+    )?;
     if !name.is_internal() {
         controller.capacity(image).take(replicas.iter().flatten())?;
     }

@@ -7,10 +7,10 @@ use chronik_types::{CollectBTree, ErrorCode, NodeId};
 
 use super::Controller;
 use super::operations::{check_known, refuse, set_intent};
+use crate::error::{ApiError, ItemResult};
 use crate::image::MetadataImage;
 use crate::intent::{Drain, NodeIntent};
 use crate::record::MetadataRecord;
-use crate::response::{ApiError, ItemResult};
 
 pub(super) fn add(
     controller: &Controller,

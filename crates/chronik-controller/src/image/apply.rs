@@ -10,8 +10,8 @@ use std::sync::Arc;
 use chronik_types::{BrokerEpoch, LogIndex, PartitionId, TopicId};
 
 use super::{BrokerRegistration, MetadataImage, TopicImage, has_collision_characters};
-use crate::delta::{MetadataDelta, TopicDelta};
 use crate::entry::MetadataEntry;
+use crate::image::delta::{MetadataDelta, TopicDelta};
 use crate::intent::NodeIntent;
 use crate::record::{BrokerRegistered, ConfigResource, MetadataRecord, PartitionRegistration};
 

@@ -3,7 +3,7 @@
 use chronik_types::{ChronikVersion, ErrorCode, NodeId, TransactionVersion};
 
 use super::MetadataImage;
-use crate::response::{ApiError, ItemResult};
+use crate::error::{ApiError, ItemResult};
 
 /// Something that clients can request only from a level of `chronik.version` on, because older nodes
 /// cannot read its records or messages.

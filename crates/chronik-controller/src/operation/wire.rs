@@ -5,7 +5,7 @@ use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{CollectBTree, NodeId, PartitionId, TopicId};
 
 use super::{Advanced, Disk, Load, Move, NodeChange, Operate, Operation, Plan, Unplaced, Usage};
-use crate::response::ApiError;
+use crate::error::ApiError;
 
 fn write_nodes(w: &mut Writer, nodes: &[NodeId]) {
     w.list(nodes.iter().copied(), Writer::node);

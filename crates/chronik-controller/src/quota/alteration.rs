@@ -12,7 +12,7 @@ use chronik_types::ErrorCode;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 
 use super::{CLIENT_ID, IP, QuotaEntity, QuotaKey, QuotaName, QuotaValue, USER};
-use crate::response::{ApiError, ItemResult};
+use crate::error::{ApiError, ItemResult};
 
 /// The longest user or client id in an entity.
 const NAME_BYTES_MAX: usize = 512;

@@ -6,7 +6,7 @@ use chronik_types::ErrorCode;
 
 use super::alteration::{invalid, parse_address};
 use super::{CLIENT_ID, IP, QuotaEntity, USER};
-use crate::response::{ApiError, ItemResult};
+use crate::error::{ApiError, ItemResult};
 
 const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;

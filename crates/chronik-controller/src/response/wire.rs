@@ -17,10 +17,11 @@ use chronik_types::{
 };
 
 use super::{
-    AlterPartitionResults, ApiError, BalancedLeaders, ControllerResponse, CreatedTopic,
-    DeletedTopic, ItemResult, PartitionResults, ProducerIdBlock,
+    AlterPartitionResults, BalancedLeaders, ControllerResponse, CreatedTopic, DeletedTopic,
+    PartitionResults, ProducerIdBlock,
 };
 use crate::acl::Acl;
+use crate::error::{ApiError, ItemResult};
 use crate::operation::{Advanced, Plan};
 use crate::record::{ConfigResource, PartitionRegistration, read_topic_name};
 use crate::request::{RequestKind, TopicRef};

@@ -10,8 +10,9 @@ use bytes::Bytes;
 use chronik_protocol::Record;
 use chronik_types::IsolationLevel::ReadCommitted;
 
-use crate::endpoint::{Bounds, Endpoint, Partition};
+use crate::endpoint::Endpoint;
 use crate::reader::{ReadError, Reader};
+use crate::route::{Bounds, Partition};
 
 /// The hashes of the keys that the target has a record of.
 pub(super) struct Keys(BTreeSet<u64>);

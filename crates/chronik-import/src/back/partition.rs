@@ -12,9 +12,11 @@ use chronik_types::IsolationLevel::{ReadCommitted, ReadUncommitted};
 
 use super::deleted::Keys;
 use super::writer::Writer;
-use crate::endpoint::{Bounds, Endpoint, Partition};
+use crate::endpoint::Endpoint;
+use crate::error::Error;
+use crate::migration::Migration;
 use crate::reader::{ReadError, Reader};
-use crate::{Error, Migration};
+use crate::route::{Bounds, Partition};
 
 /// In the key of a control record, after its version.
 const COMMIT_MARKER: [u8; 2] = [0, 1];

@@ -9,9 +9,10 @@ use chronik_protocol::generated::ProduceRequest;
 use chronik_protocol::generated::produce_request::{PartitionProduceData, TopicProduceData};
 use chronik_protocol::{ApiKey, BatchBuilder, BatchError, Codec, ProducerStamp, Record};
 
-use crate::Error;
-use crate::endpoint::{Endpoint, Fault, Partition, Route};
+use crate::endpoint::Endpoint;
+use crate::error::Error;
 use crate::requests::SERVER_TIMEOUT_MS;
+use crate::route::{Fault, Partition, Route};
 
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// More than the lengths and deltas of a record or of a header take.

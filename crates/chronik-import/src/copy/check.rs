@@ -4,7 +4,8 @@ use chronik_client::OffsetSpec::{Earliest, Latest};
 use chronik_types::IsolationLevel::ReadUncommitted;
 
 use super::locate::{Tail, tails};
-use crate::endpoint::{Endpoint, Fault, Partition, Results};
+use crate::endpoint::Endpoint;
+use crate::route::{Fault, Partition, Results};
 
 /// One attempt. A partition fails as its copy would: for good if the source no longer has its last batch.
 pub(crate) async fn can_continue(

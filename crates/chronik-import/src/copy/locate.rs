@@ -11,8 +11,9 @@ use chronik_protocol::BatchIter;
 use chronik_types::IsolationLevel::ReadUncommitted;
 
 use super::cursor::{Fingerprint, Position};
-use crate::endpoint::{Endpoint, Fault, Partition, Results, Route, Side, with_nothing};
+use crate::endpoint::Endpoint;
 use crate::requests::{self, FetchLimits};
+use crate::route::{Fault, Partition, Results, Route, Side, with_nothing};
 
 /// Partitions in one request for last batches.
 const TAILS_PER_REQUEST: usize = 256;

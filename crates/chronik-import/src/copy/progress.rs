@@ -6,35 +6,13 @@ use std::time::Duration;
 use chronik_types::Instant;
 
 use super::{Slot, State};
+use crate::observer::CopyProgress;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The rate is that of this many intervals.
 const SAMPLES: usize = 10;
 /// A fault that passes sooner, such as a change of leader, is not shown.
 const SHOWN_AFTER: Duration = Duration::from_secs(3);
-
-/// The state of a running copy.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct CopyProgress {
-    /// Committed by the target in this run.
-    pub bytes: u64,
-    /// Over the last ten seconds.
-    pub bytes_per_second: u64,
-    /// The offsets that the source has and the target lacks.
-    pub lag: u64,
-    /// The target has all that the source had this long ago. It grows from the start until the first catch-up.
-    pub lag_time: Duration,
-    /// At that rate; `None` while nothing is being copied.
-    pub time_left: Option<Duration>,
-    /// How many partitions are held up, and the cause for the first.
-    pub waiting: Option<(usize, String)>,
-    /// How many partitions have stopped for good.
-    pub stopped: usize,
-    /// How many are being copied, including those that are held up.
-    pub running: usize,
-    /// How many belong to promoted topics.
-    pub promoted: usize,
-}
 
 /// What a copy has done.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

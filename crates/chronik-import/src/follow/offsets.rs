@@ -23,8 +23,10 @@ use futures_util::StreamExt as _;
 
 use super::{Warnings, may_pass};
 use crate::endpoint::Endpoint;
+use crate::error::Error;
 use crate::groups::{GROUPS_AT_ONCE, has_members, set_start_offsets};
-use crate::{Error, Migration, TopicCopy};
+use crate::migration::Migration;
+use crate::topic_copy::TopicCopy;
 
 /// Half of a promotion's default idle time.
 const FRESH: Duration = Duration::from_secs(1);

@@ -11,7 +11,8 @@ use chronik_controller::acl::Permission;
 use chronik_types::{CollectBTree, ErrorCode};
 
 use super::Warnings;
-use crate::{Error, Migration};
+use crate::error::Error;
+use crate::migration::Migration;
 
 const ACLS_PER_REQUEST: usize = 500;
 

@@ -9,9 +9,11 @@ use std::collections::BTreeMap;
 use chronik_client::{ConfigChange, ConfigEntry, ConfigSource};
 use chronik_controller::{tiering, topic_import};
 
+use crate::error::Error;
+use crate::migration::Migration;
 use crate::settings::{self, Overrides};
-use crate::topics::{TOPICS_PER_REQUEST, replication_factor};
-use crate::{Error, Migration, TopicCopy};
+use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy};
+use crate::topics::replication_factor;
 
 impl Migration<'_> {
     /// Returns whether the source's settings have changed, or were not recorded.

@@ -9,10 +9,13 @@ use chronik_types::{CollectBTree, Instant};
 
 use super::{Warnings, may_pass};
 use crate::copy::{Change, Changes};
-use crate::endpoint::Partition;
+use crate::error::Error;
+use crate::migration::Migration;
+use crate::route::Partition;
+use crate::selection::Selection;
 use crate::settings::Overrides;
-use crate::topics::{TOPICS_PER_REQUEST, count};
-use crate::{Error, IfAbsent, Migration, Selection, TopicCopy};
+use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy, count};
+use crate::topics::IfAbsent;
 
 /// How long a topic that was refused is left alone.
 const REFUSAL_WAIT: Duration = Duration::from_secs(30);

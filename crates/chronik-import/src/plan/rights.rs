@@ -6,8 +6,8 @@ use chronik_client::Client;
 use chronik_controller::acl::AclOperation::{self, Alter, AlterConfigs, DescribeConfigs, Read};
 
 use super::Planner;
-use crate::Error;
 use crate::endpoint::Endpoint;
+use crate::error::Error;
 use crate::groups::for_each;
 
 /// Create is checked by validating the new topics, because it may be granted on the cluster instead.

@@ -8,7 +8,7 @@ use chronik_remote::{CatalogTopic, OnDamage, PartitionPoint};
 use chronik_types::Timestamp;
 
 use super::{PlannedTopic, Restore, RestoreOptions, TargetState};
-use crate::Error;
+use crate::error::Error;
 
 impl Restore<'_> {
     /// A dry run fails for the same options as the restore would.

@@ -13,8 +13,9 @@ use chronik_remote::GroupOffsets;
 use chronik_types::{CollectBTree, GroupProtocol, Timestamp};
 
 use super::{PlannedTopic, Restore, RestoreOptions, damage, explained};
+use crate::error::Error;
 use crate::groups::{self, Groups};
-use crate::{Error, TopicCopy};
+use crate::topic_copy::TopicCopy;
 
 /// Offsets that one topic makes older by more than this are worth a warning.
 const HELD_BACK_MS: i64 = 600_000;

@@ -18,7 +18,9 @@ use super::select::{self, Unclear};
 use super::source::{Moment, places, read_all};
 use super::window::check_time;
 use super::{Restore, damage, explained};
-use crate::{Error, Selection, TopicCopy};
+use crate::error::Error;
+use crate::selection::Selection;
+use crate::topic_copy::TopicCopy;
 
 /// What to restore, and how.
 #[derive(Clone, Debug, Default)]

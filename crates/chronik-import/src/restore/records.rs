@@ -16,9 +16,11 @@ use chronik_types::Offset;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{PlannedTopic, Restore, damage, explained};
-use crate::endpoint::{Fault, Partition, Results, with_nothing};
+use crate::error::Error;
+use crate::observer::CopyProgress;
 use crate::requests::{self, Import, Imported};
-use crate::{CopyProgress, Error, TopicCopy};
+use crate::route::{Fault, Partition, Results, with_nothing};
+use crate::topic_copy::TopicCopy;
 
 /// Partitions that are read at a time.
 const PARTITIONS_AT_ONCE: usize = 16;

@@ -14,9 +14,9 @@ use futures_util::TryStreamExt;
 
 use super::Restore;
 use super::records::Topics;
-use crate::Error;
-use crate::endpoint::Partition;
+use crate::error::Error;
 use crate::requests::Import;
+use crate::route::Partition;
 
 /// Far more than a registry assigns in a day.
 const SKIPPED_IDS: i32 = 10_000;

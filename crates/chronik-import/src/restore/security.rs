@@ -11,7 +11,7 @@ use chronik_controller::{MetadataImage, ScramMechanism};
 use chronik_types::{ChronikVersion, CollectBTree, ErrorCode};
 
 use super::Restore;
-use crate::Error;
+use crate::error::Error;
 
 const ITEMS_PER_REQUEST: usize = 500;
 

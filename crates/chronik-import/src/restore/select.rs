@@ -9,7 +9,8 @@ use chronik_remote::{Backup, CatalogTopic};
 use chronik_types::CollectBTree;
 
 use super::TargetState;
-use crate::{Observer, Selection};
+use crate::observer::Observer;
+use crate::selection::Selection;
 
 /// Why there is no choice.
 pub(super) enum Unclear {

@@ -12,7 +12,8 @@ use chronik_types::{ClusterId, PartitionId, Timestamp, Uuid};
 use futures_util::{StreamExt, stream};
 
 use super::window::check_time;
-use crate::{Error, Observer};
+use crate::error::Error;
+use crate::observer::Observer;
 
 /// The requests for small objects, such as manifests, that are under way at a time.
 pub(super) const SMALL_READS_AT_ONCE: usize = 128;

@@ -18,9 +18,9 @@ use chronik_types::{
 
 use super::Restore;
 use super::records::{Job, Topics, jobs};
-use crate::Error;
-use crate::endpoint::{Fault, Side};
+use crate::error::Error;
 use crate::requests::Import;
+use crate::route::{Fault, Side};
 
 /// A transaction that is open at the target.
 struct Open {

@@ -23,8 +23,9 @@ use super::records::reads_ahead;
 use super::select::{has_opted_out, is_named};
 use super::source::{Moment, Source, covered, newest_points, places};
 use super::store::careful;
+use crate::error::Error;
+use crate::observer::Observer;
 use crate::throttle::Throttle;
-use crate::{Error, Observer};
 
 const PARTITIONS_AT_ONCE: usize = 32;
 /// With a rate, a read of about this size is under way for each second of it.

@@ -7,7 +7,7 @@ use chronik_remote::{CatalogTopic, Cause};
 use chronik_types::{CollectBTree, Timestamp};
 
 use super::{PlannedTopic, Restore};
-use crate::Error;
+use crate::error::Error;
 
 const SETTING: &str = "chronik.remote.restore.window.ms";
 

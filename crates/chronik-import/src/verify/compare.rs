@@ -12,8 +12,9 @@ use std::ops::Range;
 use chronik_protocol::{BatchHeader, Record};
 use chronik_types::IsolationLevel::{ReadCommitted, ReadUncommitted};
 
-use crate::endpoint::{Bounds, Endpoint, Partition};
+use crate::endpoint::Endpoint;
 use crate::reader::{Batch, ReadError, Reader};
+use crate::route::{Bounds, Partition};
 
 /// Bytes of a key in a message.
 const KEY_SHOWN_MAX: usize = 80;

@@ -1,6 +1,6 @@
 //! The node settings of the group protocols and of client telemetry.
 
-use crate::{Kind, Setting, plain};
+use crate::setting::{Kind, Setting, plain};
 
 pub(super) const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 pub(super) const ASSIGNORS: &str = "group.consumer.assignors";

@@ -1,6 +1,7 @@
 //! Which ignored security settings refuse a start, and which configurations must still start.
 
 use super::*;
+use crate::Source;
 use crate::testing::resolve;
 
 const OUT: &str = "listeners=OUT://:1";

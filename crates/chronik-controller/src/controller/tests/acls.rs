@@ -8,7 +8,7 @@ use super::*;
 use crate::Requester;
 use crate::acl::tests::on_topic;
 use crate::acl::{Acl, AclFilter, AclOperation, Acls, Permission, ResourceType};
-use crate::response::ItemResult;
+use crate::error::ItemResult;
 
 fn read(topic: &str) -> Acl {
     on_topic(Permission::Allow, AclOperation::Read, topic)

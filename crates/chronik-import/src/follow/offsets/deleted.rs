@@ -10,8 +10,10 @@ use chronik_client::{Client, ClientError, Commits, ListedGroup};
 use chronik_types::CollectBTree;
 
 use super::{Failures, Offsets, counts};
+use crate::error::Error;
 use crate::groups::{for_each, has_members};
-use crate::{Error, Migration, TopicCopy};
+use crate::migration::Migration;
+use crate::topic_copy::TopicCopy;
 
 /// So that the deletion of many groups does not hold up the offsets of the others.
 const GROUPS_PER_ROUND: usize = 256;

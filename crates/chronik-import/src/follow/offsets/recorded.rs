@@ -12,8 +12,8 @@ use chronik_types::CollectBTree;
 
 use super::Offsets;
 use crate::endpoint::Endpoint;
-use crate::topics::TOPICS_PER_REQUEST;
-use crate::{Error, TopicCopy};
+use crate::error::Error;
+use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy};
 
 /// What fits into one value.
 const GROUPS_MAX: usize = 3_000;

@@ -2,19 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use chronik_controller::ConfigResource;
 use chronik_controller::broker_config::{
     BROKER_CONFIGS, UpdateMode, broker_config, is_listed_only_when_set,
 };
 use chronik_controller::group_config::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS, GroupConfig};
 use chronik_controller::topic_config::{ConfigType, TOPIC_CONFIGS};
-use chronik_controller::topic_import;
+use chronik_controller::{ConfigResource, topic_import};
 use chronik_protocol::Str;
 use chronik_protocol::generated::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsSynonym,
 };
-use chronik_settings::broker::{BrokerSettings, Effective, Origin};
-use chronik_settings::in_force::{InForce, MIN_ISR, Value, default_min_isr};
+use chronik_settings::broker::{BrokerSettings, Effective, MIN_ISR, Origin};
+use chronik_settings::in_force::{InForce, Value, default_min_isr};
 use chronik_settings::{Endpoint, Kind, SETTINGS, Setting, parse_endpoints};
 use chronik_types::{CollectBTree, TopicName};
 

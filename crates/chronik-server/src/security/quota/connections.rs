@@ -16,9 +16,8 @@ use std::time::Duration;
 
 use chronik_controller::{MetadataImage, QuotaKey};
 use chronik_io::sync::Mutex;
-use chronik_settings::NodeConfig;
 use chronik_settings::broker::BrokerSettings;
-use chronik_settings::quotas::ConnectionLimits;
+use chronik_settings::{ConnectionLimits, NodeConfig};
 use chronik_types::Instant;
 use prometheus_client::metrics::MetricType;
 use tokio::sync::{Notify, Semaphore, watch};

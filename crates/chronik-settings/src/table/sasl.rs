@@ -1,6 +1,6 @@
 //! The rows of the settings table for SASL, the first admin, delegation tokens and the HTTP login.
 
-use super::super::{Kind, Setting, plain};
+use crate::setting::{Kind, Setting, plain};
 
 const INT_MAX: i64 = i32::MAX as i64;
 const POSITIVE: Kind = Kind::Int(1, i64::MAX);

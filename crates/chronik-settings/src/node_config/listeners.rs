@@ -11,8 +11,11 @@ use std::collections::BTreeMap;
 
 use chronik_types::SecurityProtocol;
 
-use super::node_config::Reader;
-use super::{Endpoint, InvalidSetting, NodeConfig, SETTINGS, Setting};
+use crate::endpoint::Endpoint;
+use crate::node_config::NodeConfig;
+use crate::reader::Reader;
+use crate::setting::{InvalidSetting, Setting};
+use crate::table::SETTINGS;
 
 const PREFIX: &str = "listener.name.";
 pub(crate) const PROTOCOLS: &str = "listener.security.protocol.map";

@@ -3,7 +3,6 @@
 //! A setting that names a Java class is accepted only if Chronik does what that class does.
 
 mod jaas;
-mod table;
 #[cfg(test)]
 mod tests;
 
@@ -15,9 +14,9 @@ use chronik_controller::{Credentials, ScramMechanism, SecretBytes};
 use chronik_tls::{ClientAuth, TlsSettings};
 use chronik_types::{CollectBTree, Principal};
 
-pub(crate) use self::table::SETTINGS;
-use super::listeners::prefixed;
-use super::{InvalidSetting, NodeConfig, Source};
+use crate::node_config::NodeConfig;
+use crate::node_config::listeners::prefixed;
+use crate::setting::{InvalidSetting, Source};
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const JAAS: &str = "sasl.jaas.config";

@@ -7,59 +7,28 @@
 //! Absent: reading the secret's file, which the binary does; and who is a member once there is a
 //! cluster, which its metadata log knows.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 
 use chronik_types::NodeId;
 
-use super::node_config::Reader;
-use super::{Endpoint, InvalidSetting, NodeConfig};
+use crate::endpoint::Endpoint;
+use crate::node_config::NodeConfig;
+use crate::reader::Reader;
+use crate::setting::{InvalidSetting, check_secret};
+use crate::table::general::{PREVIOUS_SECRET, PREVIOUS_SECRET_FILE};
+use crate::voters::{Listed, Voter, parse_voters};
 
 const VOTERS: &str = "chronik.voters";
 const JOIN: &str = "chronik.join";
 const LISTENER: &str = "chronik.internal.listener";
 const ADVERTISED: &str = "chronik.internal.advertised.listener";
-pub(crate) const PREVIOUS_SECRET: &str = "chronik.cluster.previous.secret";
-pub(crate) const PREVIOUS_SECRET_FILE: &str = "chronik.cluster.previous.secret.file";
 /// The previous secret of a cluster that had none. It is too short to be a secret.
 const NO_SECRET: &[u8] = b"none";
 /// Where a node that is in no list would listen for others.
 const INTERNAL_DEFAULT: &str = "127.0.0.1:9192";
-/// Whoever connects is answered with a proof that he can try guesses on.
-const SECRET_BYTES_MIN: usize = 16;
-
-/// Stands for the id of a node that is known only by its address.
-pub const ANY_NODE: NodeId = NodeId::new(-1);
-
-/// A listed voter.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Voter {
-    /// Its id.
-    pub node_id: NodeId,
-    /// `HOST:PORT` where it listens for other nodes.
-    pub address: String,
-}
-
-impl fmt::Display for Voter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.node_id, self.address.as_str()) {
-            (ANY_NODE, address) => f.write_str(address),
-            // A single node has no address.
-            (node, "") => write!(f, "{node}"),
-            (node, address) => write!(f, "{node}@{address}"),
-        }
-    }
-}
-
-/// A listed voter whose address was read.
-#[derive(Clone, PartialEq, Eq, Debug)]
-struct Listed {
-    node_id: NodeId,
-    endpoint: Endpoint,
-}
 
 /// Where a node is for the others.
-struct Place {
+struct InternalAddresses {
     /// What it listens on.
     internal: Endpoint,
     /// Where they connect, if that was said.
@@ -73,21 +42,6 @@ pub(crate) struct ClusterSettings {
     pub(crate) join: Vec<String>,
     pub(crate) internal: Endpoint,
     pub(crate) secret_file: Option<PathBuf>,
-}
-
-/// Whether a list of voters can be read, and if not, why.
-pub(crate) fn check_voters(text: &str) -> Result<(), String> {
-    parse_voters(text).map(drop)
-}
-
-/// Whether a text can be a cluster's secret; the answer never repeats it.
-pub(crate) fn check_secret(text: &[u8]) -> Result<(), String> {
-    match text.len() {
-        0 | SECRET_BYTES_MIN.. => Ok(()),
-        length => Err(format!(
-            "is too short ({length} bytes, the minimum is {SECRET_BYTES_MIN}); generate one with `head -c 32 /dev/urandom | base64`"
-        )),
-    }
 }
 
 impl NodeConfig {
@@ -145,54 +99,6 @@ impl NodeConfig {
         }
         Ok(self)
     }
-}
-
-fn parse_voters(text: &str) -> Result<Vec<Listed>, String> {
-    let mut listed: Vec<Listed> = Vec::new();
-    for part in text.split(',').map(str::trim).filter(|p| !p.is_empty()) {
-        let voter = parse_voter(part)?;
-        for other in &listed {
-            if other.node_id == voter.node_id {
-                return Err(format!("node {} is listed twice", voter.node_id));
-            }
-            if other.endpoint == voter.endpoint {
-                return Err(format!(
-                    "nodes {} and {} have the same address, {}",
-                    other.node_id, voter.node_id, voter.endpoint
-                ));
-            }
-        }
-        listed.push(voter);
-    }
-    let is_local = |voter: &&Listed| voter.endpoint.is_loopback();
-    let local = listed.iter().find(is_local);
-    let remote = listed.iter().find(|voter| !is_local(voter));
-    if let (Some(local), Some(remote)) = (local, remote) {
-        return Err(format!(
-            "node {} at {} cannot reach node {} at {}, which is a loopback address",
-            remote.node_id, remote.endpoint, local.node_id, local.endpoint
-        ));
-    }
-    Ok(listed)
-}
-
-fn parse_voter(text: &str) -> Result<Listed, String> {
-    let invalid =
-        || format!("{text:?} is not a valid voter; expected ID@HOST:PORT, separated by commas");
-    let (id, address) = text.split_once('@').ok_or_else(invalid)?;
-    let id = id.parse::<i32>().ok().filter(|id| *id >= 0);
-    let mut endpoint = Endpoint::parse(address).map_err(|_| invalid())?;
-    // The voters compare their lists word for word.
-    endpoint.host.make_ascii_lowercase();
-    if endpoint.is_wildcard() || endpoint.port == 0 {
-        return Err(format!(
-            "{text:?} has a wildcard host or port 0, which other nodes cannot connect to"
-        ));
-    }
-    Ok(Listed {
-        node_id: NodeId::new(id.ok_or_else(invalid)?),
-        endpoint,
-    })
 }
 
 impl Reader<'_> {
@@ -281,20 +187,20 @@ impl Reader<'_> {
     }
 
     /// Where a node listens that is in no list.
-    fn own_place(&self) -> Result<Place, InvalidSetting> {
+    fn own_place(&self) -> Result<InternalAddresses, InvalidSetting> {
         let given = self.endpoints(LISTENER)?.pop();
         let internal = given.map_or_else(|| Endpoint::parse(INTERNAL_DEFAULT), Ok);
         let internal = internal.map_err(|error| self.invalid(LISTENER, &error.to_string()))?;
         let told = self.endpoints(ADVERTISED)?.pop();
         let reached_at = told.or_else(|| Some(internal.clone()).filter(|i| !i.is_wildcard()));
-        Ok(Place {
+        Ok(InternalAddresses {
             internal,
             reached_at,
         })
     }
 
     /// Where a node listens that is in the list as `own`.
-    fn listed_place(&self, own: &Endpoint) -> Result<Place, InvalidSetting> {
+    fn listed_place(&self, own: &Endpoint) -> Result<InternalAddresses, InvalidSetting> {
         let given = self.endpoints(LISTENER)?.pop();
         let told = self.endpoints(ADVERTISED)?.pop();
         if let Some(told) = told.as_ref().filter(|told| told.address() != own.address()) {
@@ -310,7 +216,7 @@ impl Reader<'_> {
             );
             return Err(self.invalid(LISTENER, &text));
         }
-        Ok(Place {
+        Ok(InternalAddresses {
             internal,
             reached_at: Some(own.clone()),
         })

@@ -1,0 +1,40 @@
+//! Why a step of a migration or a restore failed.
+
+use std::fmt;
+
+use chronik_client::ClientError;
+
+use crate::listed_topic::ListedTopic;
+
+/// Why a step failed.
+#[derive(Debug)]
+pub enum Error {
+    /// A request to the source failed.
+    Source(ClientError),
+    /// A request to the target failed.
+    Target(ClientError),
+    /// A name means several topics of a backup.
+    Ambiguous(Vec<ListedTopic>),
+    /// The cause and, where there is one, the remedy.
+    Failed(String),
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Source(error) => write!(f, "source: {error}"),
+            Self::Target(error) => write!(f, "target: {error}"),
+            Self::Ambiguous(topics) => {
+                let name = topics.first().map_or("", |it| &it.topic.name);
+                write!(
+                    f,
+                    "the backup has {} topics named {name}; restore one by its id",
+                    topics.len()
+                )
+            }
+            Self::Failed(text) => f.write_str(text),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
