@@ -3,17 +3,17 @@
 mod check;
 mod selection;
 
-use chronik_client::{AclBinding, Client};
-use chronik_controller::acl::{Acl, AclOperation, PatternType, Permission, ResourceType};
-use chronik_import::acl_binding;
+use chronik_client::Client;
+use chronik_controller::acl::Acl;
 use chronik_types::Principal;
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::cluster::{self, explain};
-use super::load_test::{failure, flag};
 use super::output::{self, table};
 use super::{Failure, Outcome};
+use crate::args::flag;
+use crate::failure;
 use selection::Selection;
 
 const EXAMPLES: &str = "\
@@ -77,7 +77,7 @@ pub(crate) fn parse_principal(text: &str) -> Result<Principal, String> {
 async fn add(args: &ArgMatches, selection: &Selection) -> Outcome {
     let acls = selection.acls();
     let client = cluster::connect(args).await?;
-    let bindings: Vec<_> = acls.iter().map(acl_binding).collect();
+    let bindings: Vec<_> = acls.iter().map(Acl::binding).collect();
     client.create_acls(&bindings).await.map_err(explain)?;
     print(args, Some("added"), &acls)
 }
@@ -96,7 +96,7 @@ async fn remove(args: &ArgMatches, selection: &Selection) -> Outcome {
         return print(args, Some("dry run: would remove"), &acls);
     }
     if !acls.is_empty() {
-        let bindings: Vec<_> = acls.iter().map(acl_binding).collect();
+        let bindings: Vec<_> = acls.iter().map(Acl::binding).collect();
         client.delete_acls(&bindings).await.map_err(explain)?;
     }
     print(args, Some("removed"), &acls)
@@ -113,7 +113,7 @@ async fn list(args: &ArgMatches, selection: &Selection) -> Outcome {
 async fn fetch(client: &Client) -> Result<Vec<Acl>, Failure> {
     let bindings = client.acls().await.map_err(explain)?;
     let count = bindings.len();
-    let mut acls: Vec<_> = bindings.into_iter().filter_map(from_binding).collect();
+    let mut acls: Vec<_> = bindings.into_iter().filter_map(Acl::from_binding).collect();
     if acls.len() < count {
         let unknown = count - acls.len();
         output::note(&format!(
@@ -165,17 +165,5 @@ fn to_json(acl: &Acl) -> Value {
         "host": acl.host,
         "operation": acl.operation.name(),
         "permission": acl.permission.name(),
-    })
-}
-
-pub(crate) fn from_binding(binding: AclBinding) -> Option<Acl> {
-    Some(Acl {
-        resource_type: ResourceType::from_code(binding.resource_type)?,
-        pattern_type: PatternType::from_code(binding.pattern_type)?,
-        name: binding.name,
-        principal: binding.principal,
-        host: binding.host,
-        operation: AclOperation::from_code(binding.operation)?,
-        permission: Permission::from_code(binding.permission)?,
     })
 }

@@ -13,10 +13,13 @@ use chronik_verify::TemporaryTopic;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 
-use super::load_test::{self, ProgressLine, ResultFile, Signals, failure, usage, value};
+use super::load_test::{self, ResultFile};
 use super::output::{self, Output, printable};
 use super::{Failure, Outcome, cluster};
-use crate::os;
+use crate::args::value;
+use crate::progress::ProgressLine;
+use crate::signals::Signals;
+use crate::{failure, os, usage};
 
 /// The workload of `chronik bench` without a subcommand.
 const DEFAULT: Workload = Workload::Mixed;

@@ -5,9 +5,9 @@ use std::io::{self, IsTerminal as _};
 use chronik_io::ExitCode;
 use clap::Arg;
 
-use super::load_test::flag;
 use super::output::note;
 use super::{Failure, Outcome};
+use crate::args::flag;
 
 pub(crate) fn yes_flag() -> Arg {
     flag("yes", "Do not ask for confirmation")

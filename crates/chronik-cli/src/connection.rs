@@ -22,8 +22,8 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 
 use super::Failure;
-use super::load_test::usage;
 use super::output::note;
+use crate::usage;
 use profiles::Profiles;
 use registry::RegistrySettings;
 pub(crate) use settings::has_variable;

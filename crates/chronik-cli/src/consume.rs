@@ -21,7 +21,7 @@ use chronik_io::sync::Mutex;
 use chronik_io::{Clock, ExitCode};
 use chronik_types::{ErrorCode, IsolationLevel, Offset, PartitionId, Timestamp};
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
-use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
 
 use self::member::Member;
 use self::printer::Printer;
@@ -29,21 +29,16 @@ use self::share::ShareMember;
 use super::connection::with_registry_options;
 use super::epoch::parse_time_option;
 use super::format::Format;
-use super::load_test::Signals;
 use super::time::parse_duration;
 use super::{Failure, Outcome, cluster, output, partitions};
+use crate::args::flag;
+use crate::signals::Signals;
 use cluster::explain;
 
 const INTERRUPTED: &str = "before the interruption";
 const FLUSH_AFTER_SIGNAL_MAX: Duration = Duration::from_secs(20);
 
 pub(crate) fn command() -> Command {
-    let flag = |name: &'static str, help: &'static str| {
-        Arg::new(name)
-            .long(name)
-            .action(ArgAction::SetTrue)
-            .help(help)
-    };
     let command = Command::new("consume")
         .about("Print the records of topics, alone or as a member of a consumer group or share group")
         .after_help(

@@ -13,8 +13,8 @@ use chronik_client::ResetScope;
 use chronik_types::{ErrorCode, PartitionId};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-use super::load_test::usage;
 use super::{Failure, Outcome, cluster, output};
+use crate::usage;
 
 /// How long a lag waits for a coordinator, and for the leaders of the partitions.
 const ANSWER_MAX: Duration = Duration::from_secs(5);

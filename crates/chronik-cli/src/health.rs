@@ -14,8 +14,9 @@ use chronik_tls::{Store, TlsSettings};
 use clap::{ArgGroup, ArgMatches, Command};
 use serde_json::json;
 
-use super::load_test::{duration, failure, flag, option, positive_duration, usage, value};
 use super::{Failure, Outcome, cluster, given, output};
+use crate::args::{duration, flag, option, positive_duration, value};
+use crate::{failure, usage};
 
 const LISTENER: &str = "chronik.http.listener";
 const POLL: Duration = Duration::from_millis(200);

@@ -3,6 +3,7 @@
 //! Absent: the node. The binary passes it in as a [`Server`], so an edit to it does not compile this crate.
 
 mod acl;
+mod args;
 mod bench;
 mod cluster;
 mod completions;
@@ -28,12 +29,14 @@ mod output;
 mod partitions;
 mod produce;
 mod profile;
+mod progress;
 mod quota;
 #[cfg(test)]
 mod reference;
 mod remote;
 mod schema;
 mod security;
+mod signals;
 mod spellings;
 mod start;
 mod text_file;
@@ -83,6 +86,14 @@ impl Failure {
             message: message.into(),
         }
     }
+}
+
+fn usage(message: impl Into<String>) -> Failure {
+    Failure::new(Code::Usage, message)
+}
+
+fn failure(message: impl Into<String>) -> Failure {
+    Failure::new(Code::Failure, message)
 }
 
 const ABOUT: &str =

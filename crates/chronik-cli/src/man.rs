@@ -3,7 +3,8 @@
 use clap::{Arg, ArgMatches, Command, ValueHint};
 
 use super::Outcome;
-use super::load_test::{failure, value};
+use crate::args::value;
+use crate::failure;
 
 pub(crate) fn command() -> Command {
     Command::new("man")

@@ -22,9 +22,9 @@ use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, ValueHint, value_parse
 use serde_json::{Value, json};
 
 pub(crate) use self::console::Console;
+use crate::args::{duration, flag, option, value};
 use crate::connection::Target;
-use crate::load_test::{duration, failure, flag, option, value};
-use crate::{Failure, Outcome, cluster};
+use crate::{Failure, Outcome, cluster, failure};
 
 pub(crate) fn command() -> Command {
     let from = |command: Command| command.mut_arg("from", |from| from.required(true));

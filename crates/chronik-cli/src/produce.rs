@@ -26,10 +26,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connection::with_registry_options;
 use super::format::unescape;
-use super::load_test::{usage, value};
 use super::record_json::Given;
 use super::time::parse_duration;
 use super::{Failure, Outcome, cluster, epoch};
+use crate::args::value;
+use crate::usage;
 use encoding::Encoding;
 use input::{Input, LineFormat, Place};
 

@@ -8,9 +8,10 @@ use serde_json::json;
 use super::connection::profiles::Profiles;
 use super::connection::settings::{self, PASSWORD, Settings, USERNAME};
 use super::connection::{sasl, secret};
-use super::load_test::{flag, usage, value};
 use super::output::{self, Output, json_flag, table};
 use super::{Outcome, cluster};
+use crate::args::{flag, value};
+use crate::usage;
 
 const NOTES: &str = "\
 Profiles are saved in $XDG_CONFIG_HOME/chronik/profiles.toml (~/.config by default), which only you can read.

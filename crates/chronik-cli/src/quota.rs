@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 
 use super::Outcome;
 use super::cluster::{self, explain};
-use super::load_test::{failure, flag, option};
 use super::output::{self, table};
+use crate::args::{flag, option};
+use crate::failure;
 
 /// Kafka's entity type, which is also its flag; the flag of its default; the name of its value; and the
 /// help of the two flags.

@@ -9,16 +9,16 @@ mod read;
 mod register;
 mod setting;
 
-use chronik_client::health::counted;
 use chronik_registry_client::Registry;
+use chronik_types::words::counted;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Arg, ArgMatches, Command};
 
 use super::connection::registry::RegistrySettings;
 use super::connection::with_registry_options;
-use super::load_test::option;
 use super::output::note;
 use super::{Failure, Outcome, cluster};
+use crate::args::option;
 
 pub(crate) fn command() -> Command {
     let commands = [

@@ -6,17 +6,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_client::{Client, ClientError};
+use chronik_controller::acl::Acl;
 use chronik_protocol::generated::DescribeSecurityResponse as Report;
 use chronik_types::{ErrorCode, NodeId};
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
-use super::acl::from_binding;
 use super::cluster::{self, explain};
-use super::load_test::{failure, option, value};
 use super::output::{self, node_ids, printable, table};
 use super::time::{parse_duration, rfc3339};
 use super::{Failure, Outcome};
+use crate::args::{option, value};
+use crate::failure;
 
 /// The nodes that have a finding, by its code and message.
 type Findings = BTreeMap<(String, String), Vec<NodeId>>;
@@ -106,7 +107,7 @@ async fn collect(client: &Client, warning: Duration) -> Result<(Vec<Report>, Fin
 /// The code and message for each stored ACL that can match no request.
 async fn acl_findings(client: &Client) -> Vec<(String, String)> {
     let acls = match client.acls().await {
-        Ok(acls) => acls.into_iter().filter_map(from_binding),
+        Ok(acls) => acls.into_iter().filter_map(Acl::from_binding),
         // The nodes report that as `no_authorizer`.
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => return Vec::new(),
         Err(error) => {

@@ -9,8 +9,8 @@ use tempfile::TempDir;
 
 pub use self::summary::Summary;
 use super::given::{self, Configured, Given, with_settings};
-use super::load_test::flag;
 use super::{Failure, Outcome, Server};
+use crate::args::flag;
 
 /// A node to run.
 pub struct Start {

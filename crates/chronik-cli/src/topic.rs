@@ -15,6 +15,7 @@ use serde_json::json;
 use super::config::remarks;
 use super::output::{self, Output, table};
 use super::{Outcome, cluster};
+use crate::args::flag;
 use cluster::explain;
 use cluster::operate::{self, Mode};
 
@@ -129,13 +130,6 @@ fn alter_command() -> Command {
                 .required(true),
         )
         .arg(cluster::bootstrap())
-}
-
-fn flag(name: &'static str, help: &'static str) -> Arg {
-    Arg::new(name)
-        .long(name)
-        .action(ArgAction::SetTrue)
-        .help(help)
 }
 
 fn json_flag() -> Arg {

@@ -14,10 +14,11 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
 use super::cluster::{self, explain, with_json_and_bootstrap};
-use super::load_test::{failure, option, value};
 use super::output::{self, printable, table};
 use super::time::parse_duration;
 use super::{Failure, Outcome};
+use crate::args::{option, value};
+use crate::failure;
 use crate::time::rfc3339;
 
 /// The states of a transactional id, by Kafka's names.

@@ -13,9 +13,10 @@ use serde_json::{Value, json};
 
 use super::cluster::{self, explain};
 use super::connection::secret;
-use super::load_test::{failure, flag, option, usage, value};
 use super::output::{self, printable, table};
 use super::{Failure, Outcome};
+use crate::args::{flag, option, value};
+use crate::{failure, usage};
 
 const PASSWORD_VARIABLE: &str = "CHRONIK_NEW_PASSWORD";
 const ITERATIONS: i32 = 4096;

@@ -12,12 +12,13 @@ use chronik_verify::{History, TemporaryTopic};
 use clap::{ArgMatches, Command, value_parser};
 
 use super::connection::Target;
-use super::load_test::{
-    self, ProgressLine, ResultFile, Signals, failure, flag, option, positive_duration, usage, value,
-};
+use super::load_test::{self, ResultFile};
 use super::output::{Output, note};
 use super::{Failure, Outcome, cluster};
-use crate::os;
+use crate::args::{flag, option, positive_duration, value};
+use crate::progress::ProgressLine;
+use crate::signals::Signals;
+use crate::{failure, os, usage};
 
 /// The history is kept in memory, and checking it takes several hundred bytes per operation.
 const OPERATIONS_MAX: f64 = 10e6;

@@ -47,7 +47,6 @@ use crate::backoff::{Backoff, Retry};
 use crate::pool::Pool;
 use crate::{ClientError, Cluster, Connection, ConnectionOptions, Topic};
 
-pub use acls::AclBinding;
 pub(crate) use admin::first;
 pub use admin::{CreatedTopic, Election, NewTopic, ProducerIdentity};
 pub use commits::{Commit, Commits};

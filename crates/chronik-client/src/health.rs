@@ -22,6 +22,7 @@ mod voters;
 use std::fmt;
 use std::time::Duration;
 
+use chronik_types::words::{some_of, span};
 use chronik_types::{NodeId, PartitionId};
 
 use self::backup::{backup_problems, backup_warnings};
@@ -40,8 +41,6 @@ const SILENT: Duration = Duration::from_secs(5);
 const BEHIND: Duration = Duration::from_secs(10);
 /// Clocks that differ by more than this are worth a remark.
 const CLOCK_MS: i64 = 500;
-/// Names in a sentence.
-const NAMED: usize = 5;
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
@@ -586,38 +585,6 @@ impl Overview {
             None => node.replica.as_ref()?.end?,
         };
         Some((high_watermark - end.get()).max(0))
-    }
-}
-
-/// The first of some names, and how many more there are.
-pub fn some_of(names: impl IntoIterator<Item = impl fmt::Display>) -> String {
-    let mut names = names.into_iter();
-    let first: Vec<_> = names
-        .by_ref()
-        .take(NAMED)
-        .map(|it| it.to_string())
-        .collect();
-    match names.count() {
-        0 => first.join(", "),
-        more => format!("{} and {more} more", first.join(", ")),
-    }
-}
-
-/// `1 move`, `2 moves`.
-pub fn counted(count: usize, noun: &str) -> String {
-    match count {
-        1 => format!("1 {noun}"),
-        _ => format!("{count} {noun}s"),
-    }
-}
-
-/// A span of time for people.
-pub fn span(duration: Duration) -> String {
-    match duration.as_secs() {
-        0 => format!("{} ms", duration.as_millis()),
-        seconds @ 1..120 => format!("{seconds} s"),
-        seconds @ 120..7200 => format!("{} min", seconds / 60),
-        seconds => format!("{} h", seconds / 3600),
     }
 }
 

@@ -26,9 +26,6 @@ mod transactional;
 
 pub use backoff::Retry;
 pub use client::{
-    AclBinding, DelegationToken, QuotaEntity, QuotaLimits, ScramCredentials, StoredCredential,
-};
-pub use client::{
     ActiveProducer, DescribedTransaction, EndedTransaction, HangingReason, ListedTransaction,
     OpenTransaction, OpenTransactions, TransactionFilter,
 };
@@ -40,6 +37,7 @@ pub use client::{
     Quorum, QuorumReplica, RegisteredNode, ReplicatedPartition, ReplicatedTopic,
 };
 pub use client::{Commit, Commits, Leader, PlannedTrim, Rights, TrimFailure, TrimTarget};
+pub use client::{DelegationToken, QuotaEntity, QuotaLimits, ScramCredentials, StoredCredential};
 pub use client::{
     DrainState, Move, MoveProgress, NodeBackup, NodeLoad, NodeState, Operation, Operations, Plan,
     PlannedNode, Unplaced,

@@ -14,7 +14,7 @@ mod wire;
 
 use std::fmt;
 
-use chronik_types::ErrorCode;
+use chronik_types::{AclBinding, ErrorCode};
 
 pub use self::filter::{AclFilter, PatternFilter};
 use self::host::Network;
@@ -228,6 +228,34 @@ pub struct Acl {
 }
 
 impl Acl {
+    /// `None` if a code is unknown.
+    #[must_use]
+    pub fn from_binding(binding: AclBinding) -> Option<Self> {
+        Some(Self {
+            resource_type: ResourceType::from_code(binding.resource_type)?,
+            pattern_type: PatternType::from_code(binding.pattern_type)?,
+            name: binding.name,
+            principal: binding.principal,
+            host: binding.host,
+            operation: AclOperation::from_code(binding.operation)?,
+            permission: Permission::from_code(binding.permission)?,
+        })
+    }
+
+    /// With the codes of the protocol.
+    #[must_use]
+    pub fn binding(&self) -> AclBinding {
+        AclBinding {
+            resource_type: self.resource_type.code(),
+            pattern_type: self.pattern_type.code(),
+            name: self.name.clone(),
+            principal: self.principal.clone(),
+            host: self.host.clone(),
+            operation: self.operation.code(),
+            permission: self.permission.code(),
+        }
+    }
+
     /// The size of its texts, which counts towards [`Acls::TEXT_BYTES_MAX`].
     #[must_use]
     pub fn text_bytes(&self) -> usize {

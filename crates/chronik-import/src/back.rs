@@ -15,8 +15,8 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_client::health::some_of;
 use chronik_client::lag::Place;
+use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, Offset};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_client::health::some_of;
 use chronik_client::{ClientError, Commits, ListedGroup, Topic};
 use chronik_controller::acl::AclOperation;
 use chronik_protocol::ApiKey;
 use chronik_types::CollectBTree;
+use chronik_types::words::some_of;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::copy::can_continue;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use chronik_client::health::some_of;
+use chronik_types::words::some_of;
 
 /// A fact about some topics, users, groups or settings.
 #[derive(Clone, PartialEq, Eq, Debug)]

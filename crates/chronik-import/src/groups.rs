@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_client::health::some_of;
 use chronik_client::{Client, ClientError, Commits, ListedGroup};
+use chronik_types::words::some_of;
 use chronik_types::{CONSUMER_OFFSETS, CollectBTree};
 use tokio::task::JoinSet;
 

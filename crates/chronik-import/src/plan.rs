@@ -208,7 +208,14 @@ impl Planner {
             &defaults,
             options.replication_factor,
         );
-        let (topics, remarks) = new_topics(copies.await?);
+        let copies = copies.await?;
+        let untiered = copies.iter().filter(|copy| copy.settings.drops_tiering);
+        let untiered: Vec<_> = untiered.map(|copy| copy.name.clone()).collect();
+        if !untiered.is_empty() {
+            let text = "tiered at the source: the copy keeps all records on its disks, but the sizes count only the source's local ones";
+            self.note("disk", text, untiered);
+        }
+        let (topics, remarks) = new_topics(copies);
         let is_tiered =
             |(name, value): &(String, String)| name == tiering::ENABLED && is_true(value);
         let tiered = topics.iter().filter(|it| it.configs.iter().any(is_tiered));
@@ -218,10 +225,6 @@ impl Planner {
             self.note("disk", text, tiered);
         }
         for (remark, names) in remarks {
-            if remark.starts_with("remote.storage.enable=true") {
-                let text = "tiered at the source: the copy keeps all records on its disks, but the sizes count only the source's local ones";
-                self.note("disk", text, names.clone());
-            }
             self.note("settings", &remark, names);
         }
         let mut refusals = BTreeMap::<String, Vec<String>>::new();

@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_client::health::some_of;
 use chronik_types::CollectBTree;
+use chronik_types::words::some_of;
 use chronik_variants::BrokenVariant;
 
 use crate::comparison::{Scope, compare};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::ClientError;
-use chronik_client::health::some_of;
+use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, Instant};
 
 use crate::endpoint::Endpoint;

@@ -36,7 +36,7 @@ use chronik_types::CollectBTree;
 pub use self::damage::DamagedObject;
 pub use self::list::{ListedCluster, deleted_topics, list_backups};
 pub use self::plan::{PlannedTopic, RestoreOptions, TargetState};
-pub use self::security::{SecurityPlan, acl_binding};
+pub use self::security::SecurityPlan;
 pub use self::source::{Moment, Source};
 pub use self::verify::{Verified, VerifiedTopic, VerifyOptions, verify_backups};
 use crate::endpoint::Endpoint;

@@ -25,6 +25,8 @@ pub(crate) struct Translated {
     pub(crate) configs: BTreeMap<String, String>,
     /// What differs from the source, as sentences without the topic's name.
     pub(crate) remarks: Vec<String>,
+    /// Whether the original is tiered, and the copy cannot be.
+    pub(crate) drops_tiering: bool,
 }
 
 fn value_of<'a>(entries: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
@@ -160,6 +162,7 @@ pub(crate) fn differences(
     let Translated {
         configs,
         mut remarks,
+        ..
     } = translate(original, &BTreeMap::new(), (replicas, is_tiered));
     for (name, theirs) in &configs {
         let ours = copy.iter().find(|it| it.name == *name);
@@ -226,6 +229,7 @@ impl Translated {
         };
         let is_valid = topic_config(name).is_some_and(|row| row.validate(&fitted).is_ok());
         if !is_valid || stays_behind(name, can_tier) {
+            self.drops_tiering |= name == tiering::ENABLED && registry_topic::is_true(value);
             if source != ConfigSource::Default && !value.is_empty() {
                 self.remarks.push(format!("{name}={value} is left out"));
             }

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_client::health::some_of;
 use chronik_client::{Client, ClientError, OffsetSpec};
 use chronik_controller::acl::AclOperation::{self, Alter, AlterConfigs, Read};
 use chronik_types::IsolationLevel::ReadUncommitted;
+use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, Offset, Timestamp};
 
 use crate::comparison::{Scope, compare};

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_client::health::some_of;
 use chronik_client::{ConfigChange, NewTopic};
 use chronik_controller::topic_import::{self, Promotion};
+use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, ErrorCode};
 use chronik_variants::BrokenVariant;
 

@@ -6,11 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_client::health::some_of;
 use chronik_client::{ClientError, ConfigEntry, NewTopic, Topic};
-use chronik_controller::topic_import;
-use chronik_controller::{registry_topic, tiering};
+use chronik_controller::{registry_topic, tiering, topic_import};
 use chronik_protocol::ApiKey;
+use chronik_types::words::some_of;
 use chronik_types::{ChronikVersion, LeaderEpoch};
 
 use crate::endpoint::Endpoint;

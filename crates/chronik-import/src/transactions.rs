@@ -2,10 +2,10 @@
 //!
 //! Absent: which topics a transaction had, which the source does not say once it has ended. So all ids are copied.
 
-use chronik_client::health::some_of;
 use chronik_client::{ClientError, EndedTransaction, TransactionFilter};
 use chronik_controller::acl::ResourceType;
 use chronik_types::ProducerId;
+use chronik_types::words::some_of;
 
 use crate::endpoint::Endpoint;
 use crate::error::Error;

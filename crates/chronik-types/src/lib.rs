@@ -15,6 +15,7 @@ mod security;
 mod time;
 mod topic_name;
 mod transaction;
+pub mod words;
 
 pub use chronik_version::ChronikVersion;
 pub use collect::CollectBTree;
@@ -26,7 +27,7 @@ pub use id::{
     PartitionEpoch, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition,
     Uuid,
 };
-pub use security::{Principal, SecurityProtocol};
+pub use security::{AclBinding, Principal, SecurityProtocol};
 pub use time::{Instant, Timestamp};
 pub use topic_name::{CONSUMER_OFFSETS, InvalidTopicName, TopicName};
 pub use transaction::{

@@ -106,6 +106,25 @@ impl fmt::Display for SecurityProtocol {
     }
 }
 
+/// One ACL, with the codes of Kafka's protocol.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AclBinding {
+    /// The type of the resource.
+    pub resource_type: i8,
+    /// Literal or prefixed.
+    pub pattern_type: i8,
+    /// The resource's name or prefix.
+    pub name: String,
+    /// `TYPE:NAME`.
+    pub principal: String,
+    /// The client's address, or `*`.
+    pub host: String,
+    /// The operation.
+    pub operation: i8,
+    /// Allow or deny.
+    pub permission: i8,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

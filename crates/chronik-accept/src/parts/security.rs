@@ -6,10 +6,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use chronik_bench::report::{Measurement, Report};
-use chronik_client::{AclBinding, Client, Connection, ConnectionOptions, Sasl, Secret, Security};
+use chronik_client::{Client, Connection, ConnectionOptions, Sasl, Secret, Security};
 use chronik_testkit::stats::median;
 use chronik_testkit::{Node, Reserved};
-use chronik_types::Principal;
+use chronik_types::{AclBinding, Principal};
 use tokio::task::JoinSet;
 
 use super::{baseline, interleaved, is_within, millis, times};

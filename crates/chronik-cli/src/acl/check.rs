@@ -11,10 +11,11 @@ use chronik_types::Principal;
 use clap::{ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
-use super::super::load_test::{failure, option};
 use super::super::output::{self, printable};
 use super::super::{Outcome, cluster};
 use super::selection::{self, Selected, Selection};
+use crate::args::option;
+use crate::failure;
 
 const SUPER_USERS: &str = "super.users";
 const FIRST_ADMIN: &str = "chronik.admin.user";

@@ -11,9 +11,10 @@ use chronik_types::Principal;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 
-use super::super::load_test::{flag, option, usage};
 use super::super::{Failure, Outcome};
 use super::parse_principal;
+use crate::args::{flag, option};
+use crate::usage;
 
 /// The resource types that have names, with their flags and help.
 #[rustfmt::skip]

@@ -8,8 +8,9 @@ use chronik_protocol::Codec;
 use chronik_types::TransactionVersion;
 use clap::{Arg, ArgMatches, value_parser};
 
-use super::super::load_test::{self, duration, flag, option, positive_duration, usage, value};
-use super::super::{Failure, cluster};
+use super::super::{Failure, cluster, load_test};
+use crate::args::{duration, flag, option, positive_duration, value};
+use crate::usage;
 
 const SIZE_MAX: usize = 32 << 20;
 const RATE_MAX: u64 = 1_000_000_000;

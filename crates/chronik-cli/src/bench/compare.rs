@@ -4,9 +4,10 @@ use chronik_bench::Report;
 use chronik_bench::report::{Comparison, Ratio, number};
 use clap::{Arg, ArgMatches, Command};
 
-use super::super::load_test::{failure, flag, usage, value};
 use super::super::output::{self, Output, printable};
 use super::super::{Failure, Outcome};
+use crate::args::{flag, value};
+use crate::{failure, usage};
 
 pub(super) fn command() -> Command {
     Command::new("compare")

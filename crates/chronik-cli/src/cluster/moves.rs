@@ -11,8 +11,9 @@ use super::super::Outcome;
 use super::super::connection::Target;
 use super::super::output::{Output, size};
 use super::operate::plan::{counted, move_cells, page};
-use super::operate::{self, Goal, Mode, Waiter, flag, json_flag, move_options, wait_options};
+use super::operate::{self, Goal, Mode, Waiter, json_flag, move_options, wait_options};
 use super::{address, connect_to, explain_existing};
+use crate::args::flag;
 
 pub(super) fn commands() -> [Command; 3] {
     let rebalance = Command::new("rebalance")

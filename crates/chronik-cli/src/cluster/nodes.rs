@@ -6,8 +6,9 @@ use clap::{Arg, ArgMatches, Command};
 
 use super::super::Outcome;
 use super::super::connection::Target;
-use super::operate::{self, Mode, flag, json_flag, move_options, node_arg};
+use super::operate::{self, Mode, json_flag, move_options, node_arg};
 use super::{address, connect_to};
+use crate::args::flag;
 
 const REMOVE_NODE_HELP: &str = "\
 Works for a running or a dead node, and for the controller. A running node exits

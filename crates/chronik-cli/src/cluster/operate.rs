@@ -13,22 +13,16 @@ use std::time::Duration;
 use chronik_client::{Client, ClientError, Operation, Plan};
 use chronik_io::ExitCode;
 use chronik_types::{ErrorCode, NodeId};
-use clap::{Arg, ArgAction, ArgMatches, value_parser};
+use clap::{Arg, ArgMatches, value_parser};
 use serde_json::json;
 
 use super::super::output::Output;
 use super::super::time::parse_duration;
 use super::super::{Failure, Outcome};
 use super::words;
+use crate::args::flag;
 pub(super) use goal::Goal;
 pub(super) use wait::Waiter;
-
-pub(super) fn flag(name: &'static str, help: &'static str) -> Arg {
-    Arg::new(name)
-        .long(name)
-        .action(ArgAction::SetTrue)
-        .help(help)
-}
 
 pub(crate) fn json_flag() -> Arg {
     flag("json", "Print one line of JSON instead of text")

@@ -11,8 +11,9 @@ use super::super::output::note;
 use super::super::{Outcome, confirm};
 use super::moves::{id_list, ids};
 use super::operate::plan::{counted, moves_table};
-use super::operate::{self, Mode, flag, json_flag};
+use super::operate::{self, Mode, json_flag};
 use super::{address, connect_to};
+use crate::args::flag;
 
 const HELP: &str = "\
 Only offline partitions whose replicas are all on the named nodes are recreated.

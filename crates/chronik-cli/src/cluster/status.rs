@@ -7,9 +7,10 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use chronik_client::health::{CONTROLLER, Health, Overview, Status, Voters, drain, span};
+use chronik_client::health::{CONTROLLER, Health, Overview, Status, Voters, drain};
 use chronik_client::{Client, ClientError, ClientOptions, ConnectionOptions, NodeState};
 use chronik_io::{Clock, ExitCode};
+use chronik_types::words::span;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use serde_json::json;
 use tokio::signal::unix::SignalKind;

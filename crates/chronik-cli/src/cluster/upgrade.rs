@@ -12,8 +12,9 @@ use serde_json::json;
 use super::super::connection::Target;
 use super::super::output::Output;
 use super::super::{Failure, Outcome};
-use super::operate::{self, flag, json_flag};
+use super::operate::{self, json_flag};
 use super::{address, connect_to};
+use crate::args::flag;
 
 const FEATURE: &str = ChronikVersion::NAME;
 

@@ -14,14 +14,9 @@ use super::super::output::{self, Output, table};
 use super::super::remote::confirm_shorter_window;
 use super::super::topic::parse_config;
 use super::super::{Outcome, cluster};
+use crate::args::{flag, option};
 
 pub(super) fn describe_command() -> Command {
-    let flag = |name: &'static str, help: &'static str| {
-        Arg::new(name)
-            .long(name)
-            .action(ArgAction::SetTrue)
-            .help(help)
-    };
     with_target(Command::new("describe").about(
         "Show the settings of a topic, broker, cluster or group, and the source of each value",
     ))
@@ -66,9 +61,6 @@ pub(super) fn unset_command() -> Command {
 }
 
 fn with_target(command: Command) -> Command {
-    let option = |name: &'static str, value: &'static str, help: &'static str| {
-        Arg::new(name).long(name).value_name(value).help(help)
-    };
     command
         .arg(option("topic", "TOPIC", "Settings of this topic"))
         .arg(

@@ -2,9 +2,9 @@
 //!
 //! Absent: the metadata of an existing cluster, which takes precedence over `chronik.voters`.
 
-use chronik_client::health::span;
 use chronik_settings::{InternalTls, NodeConfig, Voter};
 use chronik_types::SecurityProtocol;
+use chronik_types::words::span;
 
 /// Data directory, listeners, cluster membership and backup, a sentence each.
 pub(super) fn of(config: &NodeConfig) -> String {

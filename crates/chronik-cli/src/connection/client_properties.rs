@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use chronik_io::text::decode_config;
 
 use super::super::given::properties;
-use super::super::load_test::usage;
 use super::super::output::note;
 use super::super::{Failure, text_file};
 use super::secret;
 use super::settings::{self as s, Settings};
+use crate::usage;
 
 /// Properties that are one setting each; of two for the same setting, the later counts.
 const SETTINGS: [(&str, &str); 31] = [

@@ -17,8 +17,7 @@ use sha2::{Digest, Sha256};
 
 use super::secret::cloud_access;
 use super::settings::{AWS_INSTANCE, AWS_PROFILE, Settings};
-use crate::Failure;
-use crate::load_test::usage;
+use crate::{Failure, usage};
 
 const SERVICE: &str = "kafka-cluster";
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";

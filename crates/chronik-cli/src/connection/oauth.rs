@@ -12,9 +12,9 @@ use chronik_io::task::BoxFuture;
 
 use self::client_credentials::ClientCredentials;
 use super::super::Failure;
-use super::super::load_test::usage;
 use super::secret;
 use super::settings::{Settings, TOKEN, TOKEN_FILE, TOKEN_URL};
+use crate::usage;
 
 pub(super) fn tokens(settings: &Settings) -> Result<Arc<dyn TokenSource>, Failure> {
     match [TOKEN_FILE, TOKEN, TOKEN_URL].map(|name| settings.get(name)) {

@@ -17,10 +17,10 @@ use std::path::{Path, PathBuf};
 use chronik_io::text::decode_config;
 use serde::{Deserialize, Serialize};
 
-use super::super::load_test::{failure, usage};
 use super::super::output::note;
 use super::super::{Failure, Outcome, text_file};
 use super::settings::Settings;
+use crate::{failure, usage};
 
 /// The content of the file.
 #[derive(Default, Serialize, Deserialize)]

@@ -16,11 +16,11 @@ use chronik_tls::{Store, TlsSettings};
 use clap::ArgMatches;
 use tokio::time::timeout;
 
-use super::super::load_test::{failure, usage};
 use super::super::output::printable;
 use super::super::{Failure, cluster};
 use super::settings::{self as s, Settings};
 use super::{Target, layered, oauth, secret};
+use crate::{failure, usage};
 
 /// Longer than a registry waits for a new leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);

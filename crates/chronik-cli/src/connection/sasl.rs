@@ -3,13 +3,13 @@
 use chronik_client::{Sasl, ScramMechanism, Secret};
 
 use super::super::Failure;
-use super::super::load_test::usage;
 use super::super::output::printable;
 use super::settings::{
     AWS_IAM, CLIENT_ID, DELEGATION, MECHANISM, PASSWORD, PASSWORD_FILE, PROTOCOL, Settings,
     TOKEN_SOURCES, USERNAME,
 };
 use super::{msk, oauth, secret};
+use crate::usage;
 
 const MECHANISMS: &str = "use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER or AWS_MSK_IAM";
 

@@ -6,10 +6,10 @@ use std::io::{self, IsTerminal as _};
 use chronik_client::Secret;
 use chronik_io::text::{decode_secret, has_stray_white_space};
 
-use super::super::load_test::usage;
 use super::super::output::note;
 use super::super::{Failure, text_file};
 use super::settings::Settings;
+use crate::usage;
 
 /// Warns if every user of the machine can read a file that contains a secret.
 pub(super) fn warn_if_world_readable(path: &str) {

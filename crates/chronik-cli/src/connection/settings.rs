@@ -10,7 +10,7 @@ use clap::{Arg, ArgAction, ArgMatches, ValueHint};
 use serde::{Deserialize, Serialize};
 
 use super::super::Failure;
-use super::super::load_test::usage;
+use crate::usage;
 
 pub(super) const BOOTSTRAP: &str = "bootstrap";
 pub(super) const COMMAND_CONFIG: &str = "command-config";

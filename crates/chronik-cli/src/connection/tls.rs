@@ -6,9 +6,9 @@ use chronik_tls::rustls::ClientConfig;
 use chronik_tls::{Store, TlsSettings};
 
 use super::super::Failure;
-use super::super::load_test::usage;
 use super::secret;
 use super::settings::{self as s, Settings};
+use crate::usage;
 
 pub(super) fn config(settings: &Settings) -> Result<Arc<ClientConfig>, Failure> {
     let text = |name| settings.get(name).map(str::to_owned);

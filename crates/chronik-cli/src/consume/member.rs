@@ -21,11 +21,11 @@ use tokio::time::{Instant, MissedTickBehavior, sleep, timeout};
 
 use super::super::cluster::{explain, words};
 use super::super::connection::advice;
-use super::super::load_test::failure;
 use super::super::output::note;
 use super::super::{Failure, Outcome, partitions};
 use super::Plan;
 use super::printer::Printer;
+use crate::failure;
 
 /// Short, because the next run waits this long for a member that was killed.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(15);

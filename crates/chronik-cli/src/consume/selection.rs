@@ -13,17 +13,14 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgMatches};
 
 use crate::Outcome;
+use crate::args::{flag, option};
 use crate::connection::Target;
-use crate::load_test::flag;
 use crate::output::{note, printable};
 
 /// How many different reasons for undecoded records are reported.
 const REASONS_MAX: usize = 100;
 
 pub(super) fn options() -> [Arg; 8] {
-    let option = |name: &'static str, value: &'static str, help: &'static str| {
-        Arg::new(name).long(name).value_name(value).help(help)
-    };
     let encoding = |name, help| {
         let names = PossibleValuesParser::new(Encoding::NAMED.map(|(name, _)| name));
         option(name, "FORMAT", help).value_parser(names.map(|given| {

@@ -12,10 +12,10 @@ use clap::parser::ValueSource;
 
 use super::super::cluster::{explain, words};
 use super::super::connection::advice;
-use super::super::load_test::failure;
 use super::super::output::note;
 use super::super::{Failure, Outcome};
 use super::printer::Printer;
+use crate::failure;
 
 /// Kafka's default `max.poll.records`.
 const RECORDS_PER_POLL: u32 = 500;

@@ -7,10 +7,11 @@ use chronik_types::ErrorCode;
 use clap::{Arg, ArgMatches, Command};
 use serde_json::json;
 
-use super::super::load_test::{failure, flag, option, value};
 use super::super::output::{self, table};
 use super::super::{Outcome, cluster};
 use super::{json_flag, name, parse_scope};
+use crate::args::{flag, option, value};
+use crate::failure;
 
 pub(super) fn command() -> Command {
     Command::new("delete-offsets")

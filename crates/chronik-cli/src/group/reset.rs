@@ -13,11 +13,11 @@ use chronik_types::{CollectBTree, ErrorCode, Offset, Timestamp};
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
-use super::super::load_test::usage;
 use super::super::output::{Output, note, table};
 use super::super::time::{parse_time, rfc3339};
 use super::super::{Failure, Outcome, cluster, epoch};
 use super::{json_flag, name, parse_scope};
+use crate::usage;
 use cluster::explain;
 
 pub(super) fn command() -> Command {

@@ -9,8 +9,7 @@ use chronik_io::text::decode_secret;
 use chronik_tls::{Store, TlsSettings};
 use serde_json::Value;
 
-use crate::load_test::{failure, usage};
-use crate::{Failure, text_file};
+use crate::{Failure, failure, text_file, usage};
 
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -12,9 +12,9 @@ use clap::{ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
 use super::api::{Api, address};
-use crate::load_test::{duration, failure, option, usage, value};
+use crate::args::{duration, option, value};
 use crate::output::{json_flag, note, result};
-use crate::{Failure, Outcome, text_file};
+use crate::{Failure, Outcome, failure, text_file, usage};
 
 const POLL: Duration = Duration::from_secs(1);
 

@@ -7,9 +7,9 @@ use clap::{Arg, ArgMatches, Command};
 use serde_json::json;
 
 use super::api::Api;
-use crate::Outcome;
-use crate::load_test::{failure, option, value};
+use crate::args::{option, value};
 use crate::output::{json_flag, note, result};
+use crate::{Outcome, failure};
 
 pub(super) fn command() -> Command {
     Command::new("grow-volumes")

@@ -9,11 +9,10 @@ use chronik_client::{Operation, ReplicatedTopic};
 use chronik_types::{CollectBTree, NodeId};
 use clap::{Arg, ArgMatches, Command, value_parser};
 
-use crate::Outcome;
 use crate::cluster::operate::{self, Mode};
 use crate::cluster::{self, explain};
-use crate::load_test::failure;
 use crate::output::{json_flag, note};
+use crate::{Outcome, failure};
 
 /// The most topics that a refusal names.
 const NAMED_MAX: usize = 5;

@@ -10,9 +10,9 @@ use chronik_io::ExitCode;
 use clap::{Arg, ArgMatches, Command};
 use serde_json::json;
 
-use crate::Outcome;
-use crate::load_test::{duration, failure, option, usage, value};
+use crate::args::{duration, option, value};
 use crate::output::{json_flag, note, result};
+use crate::{Outcome, failure, usage};
 
 const PAUSE: Duration = Duration::from_secs(2);
 

@@ -1,7 +1,7 @@
 //! `chronik migrate back`.
 
-use chronik_client::health::{counted, some_of};
 use chronik_import::Migration;
+use chronik_types::words::{counted, some_of};
 use clap::{ArgMatches, Command};
 use serde_json::json;
 

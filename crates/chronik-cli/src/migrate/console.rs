@@ -3,13 +3,13 @@
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
-use chronik_client::health::{counted, span};
 use chronik_import::{CopyProgress, Followed, Observer};
+use chronik_types::words::{counted, span};
 use clap::ArgMatches;
 
 use super::metrics::Metrics;
-use crate::load_test::ProgressLine;
 use crate::output::{note, printable, size};
+use crate::progress::ProgressLine;
 
 /// The warnings that `--json` repeats; a copy may run for months.
 const WARNINGS_KEPT: usize = 1_000;

@@ -1,14 +1,15 @@
 //! `chronik migrate copy`.
 
-use chronik_client::health::{counted, some_of};
 use chronik_import::{CopyOptions, CopyReport, CopyRun, Migration, Observer, Until};
+use chronik_types::words::{counted, some_of};
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::{Console, explain, rate_option, replicas_option, selection};
-use crate::Outcome;
-use crate::load_test::{Signals, failure, flag, option, positive_duration, value};
+use crate::args::{flag, option, positive_duration, value};
 use crate::output::{self, size};
+use crate::signals::Signals;
+use crate::{Outcome, failure};
 
 pub(super) fn command() -> Command {
     Command::new("copy")

@@ -8,9 +8,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use crate::Outcome;
-use crate::load_test::failure;
 use crate::output::note;
+use crate::{Outcome, failure};
 
 #[derive(Default)]
 pub(super) struct Metrics {

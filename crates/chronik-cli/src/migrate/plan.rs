@@ -1,17 +1,17 @@
 //! `chronik migrate plan`.
 
 use chronik_client::ClientOptions;
-use chronik_client::health::{counted, some_of, span};
 use chronik_import::{Finding, MovePlan, PlanOptions};
+use chronik_types::words::{counted, some_of, span};
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::{
     connect_source, explain, findings_json, rate_option, replicas_option, selection, source,
 };
-use crate::load_test::{failure, value};
+use crate::args::value;
 use crate::output::{self, printable, size, table};
-use crate::{Outcome, cluster};
+use crate::{Outcome, cluster, failure};
 
 pub(super) fn command() -> Command {
     Command::new("plan")

@@ -1,17 +1,17 @@
 //! `chronik migrate promote`, with the source or without it.
 
-use chronik_client::health::{counted, some_of, span};
 use chronik_import::{Forced, Migration, PromoteOptions, Stalest, Standby};
 use chronik_io::Clock;
 use chronik_records::time::rfc3339;
 use chronik_types::Timestamp;
+use chronik_types::words::{counted, some_of, span};
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::{
     Console, explain, findings_json, quiet_args, quiet_options, replicas_option, selection,
 };
-use crate::load_test::flag;
+use crate::args::flag;
 use crate::output::{self, note, table};
 use crate::{Outcome, cluster, confirm};
 

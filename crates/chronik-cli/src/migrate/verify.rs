@@ -5,9 +5,8 @@ use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::{Console, explain, findings_json, selection};
-use crate::Outcome;
-use crate::load_test::failure;
 use crate::output::{self, table};
+use crate::{Outcome, failure};
 
 pub(super) fn command() -> Command {
     Command::new("verify")

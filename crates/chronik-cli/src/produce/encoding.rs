@@ -7,12 +7,12 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgGroup, ArgMatches, Command};
 
-use crate::Failure;
+use crate::args::{flag, option};
 use crate::connection::Target;
 use crate::connection::registry::explain;
-use crate::load_test::{flag, option, usage};
 use crate::output::note;
 use crate::schema::version_option;
+use crate::{Failure, usage};
 
 pub(super) fn with_options(command: Command) -> Command {
     let subject =

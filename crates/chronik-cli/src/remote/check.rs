@@ -7,9 +7,8 @@ use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::store::{cluster_url, instance_flag, open_store, url_option};
-use crate::load_test::failure;
 use crate::output::{self, table};
-use crate::{Outcome, cluster};
+use crate::{Outcome, cluster, failure};
 
 pub(super) fn command() -> Command {
     let command = Command::new("check")

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use chronik_client::health::counted;
 use chronik_import::DamagedObject;
 use chronik_remote::Cause;
 use chronik_types::CollectBTree;
+use chronik_types::words::counted;
 use serde_json::{Value, json};
 
 use crate::output::printable;

@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 
 use super::moment::with_age;
 use super::store::{cluster_option, instance_flag, named_store, url_option};
-use crate::load_test::{failure, flag};
+use crate::args::flag;
 use crate::migrate::{Console, explain};
 use crate::output::{self, size, table};
-use crate::{Outcome, cluster};
+use crate::{Outcome, cluster, failure};
 
 pub(super) fn command() -> Command {
     let command = Command::new("list")

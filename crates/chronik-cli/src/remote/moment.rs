@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use chronik_client::health::span;
 use chronik_import::Moment;
 use chronik_io::Clock;
 use chronik_records::time::rfc3339;
 use chronik_types::Timestamp;
+use chronik_types::words::span;
 use clap::{Arg, ArgMatches};
 
-use crate::Failure;
+use crate::args::option;
 use crate::epoch::parse_time_option;
-use crate::load_test::{option, usage};
 use crate::output::note;
+use crate::{Failure, usage};
 
 pub(super) fn time_option(name: &'static str, help: &'static str) -> Arg {
     option(name, "TIME", help).allow_hyphen_values(true)

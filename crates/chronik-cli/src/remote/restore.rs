@@ -1,7 +1,6 @@
 //! `chronik remote restore`. The work is in `chronik-import`.
 
 use chronik_client::ClientOptions;
-use chronik_client::health::{counted, some_of};
 use chronik_import::{
     DamagedObject, Error, Observer, PlannedTopic, Restore, RestoreOptions, Restored, SecurityPlan,
     Source, TargetState,
@@ -9,17 +8,19 @@ use chronik_import::{
 use chronik_records::time::rfc3339;
 use chronik_remote::OnDamage;
 use chronik_types::CollectBTree;
+use chronik_types::words::{counted, some_of};
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
 use super::moment::{moment, time_option, with_age};
 use super::store::{cluster_option, instance_flag, named_store, url_option};
 use super::{damage, list};
-use crate::load_test::{Signals, failure, flag, option, usage};
+use crate::args::{flag, option};
 use crate::migrate::{self, Console, selection};
 use crate::output::{self, size, table};
+use crate::signals::Signals;
 use crate::topic::parse_config;
-use crate::{Failure, Outcome, cluster};
+use crate::{Failure, Outcome, cluster, failure, usage};
 
 pub(super) fn command() -> Command {
     let command = Command::new("restore")

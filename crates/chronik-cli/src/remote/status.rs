@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_client::health::{BackupStatus, some_of, span};
+use chronik_client::health::BackupStatus;
 use chronik_client::{Client, ClientError, ClientOptions, NodeBackup, Operations};
 use chronik_types::CollectBTree;
+use chronik_types::words::{some_of, span};
 use clap::{ArgMatches, Command};
 
-use crate::load_test::{duration, failure, option};
+use crate::args::{duration, option};
 use crate::output::{self, printable, table};
-use crate::{Outcome, cluster};
+use crate::{Outcome, cluster, failure};
 
 const POLL: Duration = Duration::from_millis(200);
 

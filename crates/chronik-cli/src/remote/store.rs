@@ -4,9 +4,9 @@ use chronik_client::{Client, ClientOptions};
 use chronik_io::store::{Store, StoreUrl};
 use clap::{Arg, ArgMatches};
 
+use crate::args::{flag, option};
 use crate::connection::secret::cloud_access;
-use crate::load_test::{failure, flag, option};
-use crate::{Failure, cluster};
+use crate::{Failure, cluster, failure};
 
 /// Opens a store with the credentials of this process's environment. Makes no request yet.
 #[must_use]

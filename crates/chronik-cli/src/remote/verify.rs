@@ -1,9 +1,9 @@
 //! `chronik remote verify`. The work is in `chronik-import`.
 
-use chronik_client::health::counted;
 use chronik_import::{Verified, VerifiedTopic, VerifyOptions, verify_backups};
 use chronik_io::Clock;
 use chronik_records::time::rfc3339;
+use chronik_types::words::counted;
 use chronik_types::{CollectBTree, Timestamp};
 use clap::{Arg, ArgMatches, Command};
 use serde_json::json;
@@ -12,10 +12,10 @@ use super::damage;
 use super::list::millis;
 use super::moment::{moment, time_option, with_age};
 use super::store::{cluster_option, instance_flag, named_store, url_option};
-use crate::load_test::{failure, flag};
+use crate::args::flag;
 use crate::migrate::{Console, explain, rate_option};
 use crate::output::{self, size, table};
-use crate::{Outcome, cluster};
+use crate::{Outcome, cluster, failure};
 
 pub(super) fn command() -> Command {
     let command = Command::new("verify")

@@ -3,12 +3,13 @@
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
-use chronik_client::health::{ShorterWindow, span};
+use chronik_client::health::ShorterWindow;
 use chronik_client::{Client, ConfigChange, ConfigTarget};
 use chronik_import::deleted_topics;
 use chronik_records::time::rfc3339;
 use chronik_settings::Setting;
 use chronik_types::Timestamp;
+use chronik_types::words::span;
 use clap::ArgMatches;
 
 use super::store::open_store;

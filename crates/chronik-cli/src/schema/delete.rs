@@ -5,11 +5,11 @@ use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::{connect, counted, subject_arg, version_option};
-use crate::Outcome;
+use crate::args::{flag, value};
 use crate::confirm::{confirm, yes_flag};
 use crate::connection::registry::{explain, words};
-use crate::load_test::{failure, flag, value};
 use crate::output::{self, printable};
+use crate::{Outcome, failure};
 
 pub(super) fn command() -> Command {
     Command::new("delete")

@@ -6,10 +6,10 @@ use clap::{Arg, ArgMatches, Command, ValueHint};
 use serde_json::json;
 
 use super::{connect, file, parse_version, subject_arg};
+use crate::args::{option, value};
 use crate::connection::registry::explain;
-use crate::load_test::{failure, option, value};
 use crate::output::{self, printable};
-use crate::{Failure, Outcome};
+use crate::{Failure, Outcome, failure};
 
 const CONTEXT_LINES: usize = 3;
 

@@ -7,8 +7,8 @@ use chronik_registry_client::{Definition, Format, Reference};
 use clap::{Arg, ArgAction, ArgMatches};
 use serde_json::Value;
 
-use crate::load_test::{option, usage};
-use crate::{Failure, text_file};
+use crate::args::option;
+use crate::{Failure, text_file, usage};
 
 pub(super) fn options() -> [Arg; 2] {
     [

@@ -17,10 +17,12 @@ use serde_json::json;
 use self::plan::Plan;
 use self::snapshot::Snapshot;
 use super::{connect, counted, warn_of_import_mode};
+use crate::args::{flag, option, value};
 use crate::connection::registry::{RegistrySettings, words};
-use crate::load_test::{ProgressLine, Signals, failure, flag, option, value};
 use crate::output::{self, note, printable};
-use crate::{Failure, Outcome};
+use crate::progress::ProgressLine;
+use crate::signals::Signals;
+use crate::{Failure, Outcome, failure};
 
 const IMPORT: &str = "IMPORT";
 const READ_WRITE: &str = "READWRITE";

@@ -6,8 +6,8 @@ use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::{connect, subject_arg, version_option, warn_of_import_mode};
+use crate::args::{flag, option};
 use crate::connection::registry::explain;
-use crate::load_test::{flag, option};
 use crate::output::{self, note, printable, table};
 use crate::{Failure, Outcome};
 

@@ -6,10 +6,10 @@ use serde_json::json;
 
 use super::problem::Problem;
 use super::{connect, file, subject_arg, version_option};
+use crate::args::{flag, value};
 use crate::connection::registry::explain;
-use crate::load_test::{failure, flag, value};
 use crate::output::{self, printable};
-use crate::{Failure, Outcome};
+use crate::{Failure, Outcome, failure};
 
 pub(super) fn command() -> Command {
     with_schema(Command::new("register"))

@@ -5,10 +5,10 @@ use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use super::{connect, subject_arg};
-use crate::Outcome;
+use crate::args::{flag, option};
 use crate::connection::registry::explain;
-use crate::load_test::{flag, option, usage};
 use crate::output::{self, note, printable};
+use crate::{Outcome, usage};
 
 const LEVELS: [&str; 7] = [
     "BACKWARD",

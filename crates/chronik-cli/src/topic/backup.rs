@@ -6,7 +6,7 @@ use chronik_client::Client;
 use clap::{Arg, ArgMatches};
 use tokio::time::timeout;
 
-use crate::load_test::{duration, option, value};
+use crate::args::{duration, option, value};
 use crate::output::note;
 
 /// A longer wait is explained.

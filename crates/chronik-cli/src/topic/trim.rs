@@ -10,9 +10,10 @@ use serde_json::json;
 
 use super::super::cluster::{self, explain};
 use super::super::epoch::parse_time_option;
-use super::super::load_test::{failure, flag, option, usage};
 use super::super::output::{self, table};
 use super::super::{Failure, Outcome, partitions};
+use crate::args::{flag, option};
+use crate::{failure, usage};
 
 pub(super) fn command() -> Command {
     let command = Command::new("trim")

@@ -10,10 +10,11 @@ use serde_json::json;
 
 use super::super::cluster::{self, explain};
 use super::super::confirm::{confirm, yes_flag};
-use super::super::load_test::{failure, option, value};
 use super::super::output::{self, printable};
 use super::super::{Failure, Outcome};
 use super::{existing, hanging, summary};
+use crate::args::{option, value};
+use crate::failure;
 
 pub(super) fn command() -> Command {
     Command::new("abort")

@@ -6,10 +6,11 @@ use chronik_client::{Client, OpenTransaction, OpenTransactions};
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
-use super::super::load_test::{failure, flag, option};
 use super::super::output::{self, table};
 use super::super::{Failure, Outcome, cluster};
 use super::or_dash;
+use crate::args::{flag, option};
+use crate::failure;
 use crate::time::rfc3339;
 
 pub(super) fn command() -> Command {

@@ -13,11 +13,12 @@ use serde_json::{Value, json};
 
 use super::super::acl::parse_principal;
 use super::super::cluster::{self, explain};
-use super::super::load_test::{failure, option, usage, value};
 use super::super::output::{self, table};
 use super::super::time::parse_duration;
 use super::super::{Failure, Outcome};
+use crate::args::{option, value};
 use crate::time::rfc3339;
+use crate::{failure, usage};
 
 pub(super) fn command() -> Command {
     let id = || {

@@ -3,8 +3,8 @@
 //! Absent: filters. The caller lists all ACLs and names those to delete, so that it can show them first.
 
 use chronik_io::task::BoxFuture;
-use chronik_protocol::ApiKey;
-use chronik_protocol::generated as m;
+use chronik_protocol::{ApiKey, generated as m};
+use chronik_types::AclBinding;
 use m::create_acls_request::AclCreation;
 use m::delete_acls_request::DeleteAclsFilter;
 
@@ -13,25 +13,6 @@ use crate::ClientError;
 
 /// In a filter: any resource type, pattern type, operation or permission.
 const ANY: i8 = 1;
-
-/// One ACL, with the codes of Kafka's protocol.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct AclBinding {
-    /// The type of the resource.
-    pub resource_type: i8,
-    /// Literal or prefixed.
-    pub pattern_type: i8,
-    /// The resource's name or prefix.
-    pub name: String,
-    /// `TYPE:NAME`.
-    pub principal: String,
-    /// The client's address, or `*`.
-    pub host: String,
-    /// The operation.
-    pub operation: i8,
-    /// Allow or deny.
-    pub permission: i8,
-}
 
 impl Client {
     /// All ACLs.

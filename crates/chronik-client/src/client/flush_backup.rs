@@ -6,11 +6,11 @@ use chronik_io::task::BoxFuture;
 use chronik_protocol::generated::{FlushBackupRequest as Request, FlushBackupResponse as Response};
 use chronik_protocol::{ApiKey, Str};
 use chronik_types::ErrorCode;
+use chronik_types::words::some_of;
 use tokio::task::JoinSet;
 
 use super::Client;
 use crate::ClientError;
-use crate::health::some_of;
 
 /// The longest wait within one request.
 const SLICE: Duration = Duration::from_secs(10);

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_types::Uuid;
+use chronik_types::words::{some_of, span};
 
-use super::{some_of, span};
 use crate::{NodeBackup, Operations};
 
 /// The nodes that respond and have no store, while others have one or topics need one.

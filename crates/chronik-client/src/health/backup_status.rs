@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use chronik_types::words::{counted, some_of, span};
 use chronik_types::{CollectBTree, NodeId, TopicName};
 use serde::Serialize;
 
 use super::backup::{backup_problems, backup_warnings};
-use super::{counted, some_of, span};
 use crate::{NodeBackup, NodeState, Operations, Topic};
 
 /// The backup of a cluster at one moment.

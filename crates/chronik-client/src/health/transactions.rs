@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use chronik_types::Timestamp;
+use chronik_types::words::span;
 use serde_json::{Value, json};
 
-use super::{Overview, span};
+use super::Overview;
 use crate::OpenTransaction;
 
 /// A transaction that has been open for this long is worth a note.

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use chronik_types::NodeId;
+use chronik_types::words::counted;
 
+use super::SILENT;
 use super::overview::Overview;
-use super::{SILENT, counted};
 
 /// The voters of a quorum that has a leader.
 #[derive(Clone, Copy, Debug)]

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use axum::http::StatusCode;
-use chronik_client::{AclBinding, QuotaEntity, ScramMechanism, Secret};
+use chronik_client::{QuotaEntity, ScramMechanism, Secret};
 use chronik_controller::acl::{AclOperation, PatternType, Permission, ResourceType};
-use chronik_types::{CollectBTree, ErrorCode};
+use chronik_types::{AclBinding, CollectBTree, ErrorCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_client::health::some_of;
 use chronik_client::{ClientError, Commits, ListedGroup};
+use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, ErrorCode};
 use futures_util::StreamExt as _;
 

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_client::health::{counted, some_of};
-use chronik_client::{AclBinding, Client, ClientError, QuotaEntity, QuotaLimits};
+use chronik_client::{Client, ClientError, QuotaEntity, QuotaLimits};
 use chronik_controller::acl::Permission;
-use chronik_types::{CollectBTree, ErrorCode};
+use chronik_types::words::{counted, some_of};
+use chronik_types::{AclBinding, CollectBTree, ErrorCode};
 
 use super::Warnings;
 use crate::error::Error;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use chronik_client::health::counted;
 use chronik_client::{ClientError, ConfigSource, ConfigTarget, ListedGroup, TransactionFilter};
 use chronik_controller::registry_topic;
+use chronik_types::words::counted;
 use chronik_types::{CollectBTree, ErrorCode};
 
 use super::Planner;

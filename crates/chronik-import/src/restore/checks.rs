@@ -1,11 +1,11 @@
 //! What a restore refuses or warns of before it changes anything.
 
-use chronik_client::health::some_of;
 use chronik_controller::topic_config::validate_topic;
 use chronik_controller::{registry_topic, schema_validation};
 use chronik_records::time::rfc3339;
 use chronik_remote::{CatalogTopic, OnDamage, PartitionPoint};
 use chronik_types::Timestamp;
+use chronik_types::words::some_of;
 
 use super::{PlannedTopic, Restore, RestoreOptions, TargetState};
 use crate::error::Error;

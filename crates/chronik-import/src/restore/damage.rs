@@ -3,10 +3,10 @@
 use std::fmt;
 use std::ops::Range;
 
-use chronik_client::health::some_of;
 use chronik_controller::topic_config::list;
 use chronik_records::time::rfc3339;
 use chronik_remote::{ArchiveError, Backup, CatalogTopic, Damage, PartitionPoint};
+use chronik_types::words::some_of;
 use chronik_types::{Offset, PartitionId};
 
 use super::PlannedTopic;

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_client::health::some_of;
 use chronik_client::{Commit, Commits};
 use chronik_records::time::rfc3339;
 use chronik_remote::GroupOffsets;
+use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, GroupProtocol, Timestamp};
 
 use super::{PlannedTopic, Restore, RestoreOptions, damage, explained};

@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_client::health::some_of;
 use chronik_client::{ConfigEntry, ConfigSource};
 use chronik_controller::{registry_topic, schema_validation};
 use chronik_records::time::rfc3339;
 use chronik_remote::{Backup, CatalogTopic, Choice, PartitionPoint, Place};
+use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, LeaderEpoch, PartitionId, Timestamp, TopicName};
 
 use super::list::describe_topics;

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use chronik_client::health::some_of;
-use chronik_client::{AclBinding, QuotaEntity, StoredCredential};
+use chronik_client::{QuotaEntity, StoredCredential};
 use chronik_controller::acl::Acl;
 use chronik_controller::{MetadataImage, ScramMechanism};
-use chronik_types::{ChronikVersion, CollectBTree, ErrorCode};
+use chronik_types::words::some_of;
+use chronik_types::{AclBinding, ChronikVersion, CollectBTree, ErrorCode};
 
 use super::Restore;
 use crate::error::Error;
@@ -29,19 +29,6 @@ pub struct SecurityPlan {
     image: MetadataImage,
 }
 
-/// An ACL with the codes of the protocol.
-pub fn acl_binding(acl: &Acl) -> AclBinding {
-    AclBinding {
-        resource_type: acl.resource_type.code(),
-        pattern_type: acl.pattern_type.code(),
-        name: acl.name.clone(),
-        principal: acl.principal.clone(),
-        host: acl.host.clone(),
-        operation: acl.operation.code(),
-        permission: acl.permission.code(),
-    }
-}
-
 impl Restore<'_> {
     /// Changes nothing. Fails if the backup has ACLs that the target would not enforce.
     pub async fn plan_security(&self) -> Result<SecurityPlan, Error> {
@@ -58,7 +45,7 @@ impl Restore<'_> {
                 some_of(invalid)
             ));
         }
-        plan.acls = valid.into_iter().map(acl_binding).collect();
+        plan.acls = valid.into_iter().map(Acl::binding).collect();
         if !image.acls().is_empty() {
             let existing = client.acls().await.map_err(|error| match error.code() {
                 Some(ErrorCode::SecurityDisabled) => Error::Failed(

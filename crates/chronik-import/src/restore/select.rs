@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use chronik_client::health::some_of;
 use chronik_controller::backup;
 use chronik_controller::registry_topic::is_true;
 use chronik_remote::{Backup, CatalogTopic};
 use chronik_types::CollectBTree;
+use chronik_types::words::some_of;
 
 use super::TargetState;
 use crate::observer::Observer;

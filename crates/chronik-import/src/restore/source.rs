@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use chronik_client::health::some_of;
 use chronik_io::store::Store;
 use chronik_records::time::rfc3339;
 use chronik_remote::{
     Archive, ArchiveError, Backup, CatalogTopic, Choice, OnDamage, PartitionPoint, Place, clusters,
 };
+use chronik_types::words::some_of;
 use chronik_types::{ClusterId, PartitionId, Timestamp, Uuid};
 use futures_util::{StreamExt, stream};
 

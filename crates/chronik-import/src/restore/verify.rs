@@ -6,7 +6,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use chronik_client::health::some_of;
 use chronik_controller::MetadataImage;
 use chronik_io::Clock;
 use chronik_io::store::Store;
@@ -15,6 +14,7 @@ use chronik_remote::{
     ArchiveError, Backup, CatalogTopic, Choice, Damage, Folder, Manifest, OnDamage, PartitionPoint,
     Piece, Place, Reading,
 };
+use chronik_types::words::some_of;
 use chronik_types::{ClusterId, Offset, Timestamp};
 use futures_util::{StreamExt, TryStreamExt, stream};
 

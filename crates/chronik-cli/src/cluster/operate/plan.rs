@@ -1,7 +1,7 @@
 //! An operation's plan as tables. A table of partitions is cut after a page.
 
-pub(crate) use chronik_client::health::counted;
 use chronik_client::{Move, PlannedNode, Unplaced};
+pub(crate) use chronik_types::words::counted;
 
 use crate::output::{node_ids, size, table};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use chronik_client::health::span;
 use chronik_client::{Move, Operations};
+use chronik_types::words::span;
 use chronik_types::{CollectBTree, NodeId, PartitionId};
 
 use super::goal::Goal;

@@ -6,9 +6,9 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use chronik_client::health::span;
 use chronik_client::{Client, Move};
 use chronik_io::ExitCode;
+use chronik_types::words::span;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::signal::unix::{Signal, SignalKind};
 use tokio::time::Instant;

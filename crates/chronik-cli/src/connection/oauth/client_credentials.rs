@@ -20,11 +20,10 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::Failure;
 use crate::connection::secret;
 use crate::connection::settings::{self as s, Settings};
-use crate::load_test::usage;
 use crate::output::{note, printable};
+use crate::{Failure, usage};
 
 /// Less than the time that a broker gives a new connection for its login.
 const FETCH_MAX: Duration = Duration::from_secs(8);

@@ -8,8 +8,7 @@ use chronik_client::{ClientError, ConfigEntry, ConfigTarget};
 use chronik_settings::Endpoint;
 
 use crate::connection::Target;
-use crate::load_test::failure;
-use crate::{Failure, cluster};
+use crate::{Failure, cluster, failure};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 const URLS_MAX: usize = 3;

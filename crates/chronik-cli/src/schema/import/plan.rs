@@ -9,9 +9,8 @@ use chronik_registry_client::{
 
 use super::snapshot::{Key, Snapshot};
 use super::{IMPORT, READ_WRITE, counted, describe};
-use crate::Outcome;
 use crate::connection::registry::explain;
-use crate::load_test::failure;
+use crate::{Outcome, failure};
 
 /// The subject that holds an id for a moment, so that the target never gives it out.
 const PLACEHOLDER: &str = "_chronik-import-placeholder";

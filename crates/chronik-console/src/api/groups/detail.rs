@@ -4,19 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use chronik_client::health::counted;
 use chronik_client::lag::{self, Progress};
 use chronik_client::{
     DescribedGroup, Fetcher, FetcherOptions, GroupMember, PartitionRange, Start, Stop,
 };
-use chronik_types::{CollectBTree, ErrorCode, NodeId, Offset};
+use chronik_types::words::counted;
+use chronik_types::{CollectBTree, ErrorCode, NodeId, Offset, REBALANCE_STARTED};
 use serde_json::{Value, json};
 
 use super::{keep_existing, log_bounds, share, topic_names};
 use crate::api::{Call, Outcome};
 use crate::cluster::{BATCH_MEMORY_MAX, HEADERS_MAX, Place, Position, Unavailable, node_at};
 use crate::error::ApiError;
-use chronik_types::REBALANCE_STARTED;
 
 /// The lag in time is found for this many partitions, those with the most lag.
 const TIMED_PARTITIONS_MAX: usize = 64;

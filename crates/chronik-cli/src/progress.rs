@@ -1,0 +1,58 @@
+//! The progress line of a long command.
+
+use std::cell::Cell;
+use std::io::{IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+use clap::ArgMatches;
+
+use crate::output::note;
+
+/// Progress on standard error: one line that is rewritten on a terminal, else a line per second.
+pub(crate) struct ProgressLine {
+    is_quiet: bool,
+    is_terminal: bool,
+    last: Cell<Option<Instant>>,
+}
+
+impl ProgressLine {
+    const ERASE: &str = "\r\x1b[K";
+
+    pub(crate) fn new(args: &ArgMatches) -> Self {
+        Self {
+            is_quiet: args.get_flag("quiet"),
+            is_terminal: std::io::stderr().is_terminal(),
+            last: Cell::new(None),
+        }
+    }
+
+    pub(crate) fn show(&self, line: &str) {
+        let is_recent = |last: Instant| last.elapsed() < Duration::from_millis(990);
+        if self.is_quiet || (!self.is_terminal && self.last.get().is_some_and(is_recent)) {
+            return;
+        }
+        self.last.set(Some(Instant::now()));
+        match self.is_terminal {
+            // Line wrapping is off meanwhile, or a narrow terminal would scroll.
+            true => drop(write!(
+                std::io::stderr(),
+                "{}\x1b[?7l{line}\x1b[?7h",
+                Self::ERASE
+            )),
+            false => note(line),
+        }
+    }
+
+    /// Clears the line on a terminal, for other output.
+    pub(crate) fn erase(&self) {
+        if self.is_terminal && self.last.take().is_some() {
+            let _ = write!(std::io::stderr(), "{}", Self::ERASE);
+        }
+    }
+}
+
+impl Drop for ProgressLine {
+    fn drop(&mut self) {
+        self.erase();
+    }
+}

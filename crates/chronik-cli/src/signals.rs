@@ -1,0 +1,51 @@
+//! The signals that interrupt a long command.
+
+use tokio::signal::unix::SignalKind;
+use tokio::sync::watch;
+
+use crate::{Failure, failure, os};
+
+/// Counts SIGINT, SIGTERM and SIGHUP, which no longer end the process.
+pub(crate) struct Signals(watch::Sender<u32>);
+
+impl Signals {
+    pub(crate) fn install() -> Result<Self, Failure> {
+        let count = watch::Sender::new(0);
+        for kind in [
+            SignalKind::interrupt(),
+            SignalKind::terminate(),
+            SignalKind::hangup(),
+        ] {
+            let (mut signal, count) = (os::signals(kind)?, count.clone());
+            chronik_io::task::spawn(async move {
+                while signal.recv().await.is_some() {
+                    count.send_modify(|count| *count += 1);
+                }
+            });
+        }
+        Ok(Self(count))
+    }
+
+    pub(crate) fn count(&self) -> u32 {
+        *self.0.borrow()
+    }
+
+    /// Waits until this many signals have arrived.
+    pub(crate) async fn wait_for(&self, count: u32) {
+        // The sender is in `self`, so the channel stays open.
+        let _ = self.0.subscribe().wait_for(|now| *now >= count).await;
+    }
+
+    /// Does the work unless this many signals arrive first.
+    pub(crate) async fn unless<T>(
+        &self,
+        count: u32,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        tokio::select! {
+            biased;
+            () = self.wait_for(count) => Err(failure("interrupted")),
+            result = work => result,
+        }
+    }
+}
