@@ -13,6 +13,7 @@ use x509_cert::time::Time;
 
 use crate::der::{self, BOOLEAN, CONTEXT, Der, INTEGER, OCTET_STRING, SEQUENCE};
 use crate::distinguished_name;
+use crate::pss::Pss;
 
 /// The end of a connection that a certificate identifies.
 #[derive(Clone, Copy)]
@@ -46,6 +47,8 @@ pub struct Certificate<'a> {
     extended_key_usage: Option<&'a [u8]>,
     pub(crate) has_name_constraints: bool,
     pub(crate) has_unknown_critical_extension: bool,
+    /// Whether its policies or key identifiers are critical.
+    has_critical_annotation: bool,
 }
 
 impl<'a> Certificate<'a> {
@@ -95,6 +98,16 @@ impl<'a> Certificate<'a> {
         self.is_ca
             && self.path_length_max.is_none_or(|max| depth <= max)
             && self.key_usage.is_none_or(may_sign)
+    }
+
+    /// Whether it has a form that webpki refuses, and that [`crate::path`] lists.
+    pub(crate) fn has_java_only_form(&self, is_peer: bool) -> bool {
+        let usages = self.extended_key_usage.map(ExtendedKeyUsage::from_der);
+        let usages = usages.and_then(Result::ok);
+        (is_peer && (self.is_version_1 || self.is_ca))
+            || self.has_critical_annotation
+            || usages.is_some_and(|usages| usages.0.contains(&ANY_EXTENDED_KEY_USAGE))
+            || Pss::parse(self.signature_algorithm).is_some()
     }
 
     /// Whether its extended key usage, if it has one, includes the purpose.
@@ -150,6 +163,7 @@ impl<'a> Certificate<'a> {
             extended_key_usage: None,
             has_name_constraints: false,
             has_unknown_critical_extension: false,
+            has_critical_annotation: false,
         };
         while !fields.is_empty() {
             let field = fields.any()?;
@@ -167,6 +181,8 @@ impl<'a> Certificate<'a> {
             let oid = extension.oid()?;
             let is_critical = is_true(extension.optional(BOOLEAN)?);
             let value = extension.take(OCTET_STRING)?;
+            self.has_critical_annotation |=
+                is_critical && matches!(oid.as_str(), "2.5.29.14" | "2.5.29.32" | "2.5.29.35");
             match oid.as_str() {
                 "2.5.29.15" => self.key_usage = Some(value),
                 "2.5.29.17" => self.alternative_names = Some(value),

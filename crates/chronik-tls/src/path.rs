@@ -5,6 +5,7 @@
 //! - a certificate has critical policies or key identifiers, or the usage `anyExtendedKeyUsage`;
 //! - a signature is RSASSA-PSS with other parameters than webpki's.
 //!
+//! A path without one of these is never accepted here; the search then only names what is wrong with it.
 //! Absent: name constraints. No path through a CA that has any is valid here.
 
 use std::sync::Arc;
@@ -23,8 +24,8 @@ const SUPPORTED: &str = "each signature in its chain must be Ed25519, or use SHA
 
 /// Why no path is valid.
 pub(crate) enum PathError {
-    /// An issuer has name constraints, so webpki's result stands.
-    Constrained,
+    /// The path has name constraints, or none of the listed forms, so webpki's result stands.
+    NotApplicable,
     Invalid(CertificateError),
 }
 
@@ -48,17 +49,22 @@ impl Search<'_> {
     /// Succeeds if a valid path leads from the peer's certificate to an anchor.
     pub(crate) fn validate(&self, leaf: &Certificate<'_>) -> Result<(), PathError> {
         let mut signatures_left = SIGNATURES_MAX;
-        self.find_issuer(leaf, 0, &mut signatures_left)?;
-        Ok(self.check(leaf)?)
+        let has_listed_issuer = self.find_issuer(leaf, 0, &mut signatures_left)?;
+        self.check(leaf)?;
+        match has_listed_issuer || leaf.has_java_only_form(true) {
+            true => Ok(()),
+            false => Err(PathError::NotApplicable),
+        }
     }
 
     /// `depth` is the number of intermediates from the peer's certificate up to and with this one.
+    /// Returns whether an intermediate above it has one of the listed forms.
     fn find_issuer(
         &self,
         certificate: &Certificate<'_>,
         depth: u32,
         signatures_left: &mut usize,
-    ) -> Result<(), PathError> {
+    ) -> Result<bool, PathError> {
         let anchors = self.anchors.iter().map(|anchor| (anchor, true));
         let sent = self.intermediates.iter().map(|sent| (sent, false));
         // A self-signed certificate would otherwise be its own issuer, again and again.
@@ -74,14 +80,17 @@ impl Search<'_> {
             let outcome = match has_signed_certificate(issuer, certificate) {
                 Some(false) => continue,
                 None => Err(unsupported(SUPPORTED).into()),
-                Some(true) if issuer.has_name_constraints => Err(PathError::Constrained),
-                Some(true) if is_anchor => Ok(()),
+                Some(true) if issuer.has_name_constraints => Err(PathError::NotApplicable),
+                Some(true) if is_anchor => Ok(false),
                 Some(true) => self
                     .find_issuer(issuer, depth + 1, signatures_left)
-                    .and_then(|()| Ok(self.check(issuer)?)),
+                    .and_then(|is_listed| {
+                        self.check(issuer)?;
+                        Ok(is_listed || issuer.has_java_only_form(false))
+                    }),
             };
             match outcome {
-                Ok(()) => return Ok(()),
+                Ok(is_listed) => return Ok(is_listed),
                 Err(PathError::Invalid(CertificateError::UnknownIssuer)) => {}
                 Err(specific) => error = specific,
             }
@@ -122,4 +131,46 @@ pub(crate) fn at(seconds: u64) -> UnixTime {
 
 pub(crate) fn unsupported(why: &str) -> CertificateError {
     CertificateError::Other(OtherError(Arc::new(TlsError(why.to_owned()))))
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::pki_types::CertificateDer;
+    use rustls::pki_types::pem::PemObject;
+
+    use super::*;
+
+    #[test]
+    fn a_valid_path_is_left_to_webpki_unless_it_has_a_listed_form() {
+        let read = |name: &str| -> Vec<_> {
+            let path = format!(
+                "{}/tests/data/chains/{name}.pem",
+                env!("CARGO_MANIFEST_DIR")
+            );
+            let certificates = CertificateDer::pem_file_iter(path).unwrap();
+            certificates.map(Result::unwrap).collect()
+        };
+        let cas = read("cas");
+        let anchors: Vec<_> = cas.iter().flat_map(|der| Certificate::parse(der)).collect();
+        let validate = |name: &str| {
+            let chain = read(name);
+            let leaf = Certificate::parse(&chain[0]).unwrap();
+            let sent: Vec<_> = chain[1..]
+                .iter()
+                .flat_map(|der| Certificate::parse(der))
+                .collect();
+            let search = Search {
+                anchors: &anchors,
+                intermediates: &sent,
+                purpose: Purpose::Client,
+                now: at(leaf.not_before),
+            };
+            search.validate(&leaf)
+        };
+        assert!(validate("ca-true").is_ok());
+        assert!(matches!(
+            validate("rsa-sha512"),
+            Err(PathError::NotApplicable)
+        ));
+    }
 }

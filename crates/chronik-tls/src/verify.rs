@@ -1,5 +1,5 @@
 //! Verifies a peer's certificate. It is accepted if it is in the trust store itself (self-signed, as
-//! keytool makes them), if webpki validates its path, or else if [`crate::path`] does.
+//! keytool makes them), if webpki validates its path, or if it has a form that [`crate::path`] lists and validates.
 //!
 //! A trusted certificate that is not a CA vouches only for itself.
 
@@ -81,7 +81,7 @@ impl Trust {
             now,
         };
         search.validate(&certificate).map_err(|error| match error {
-            PathError::Constrained => of_webpki,
+            PathError::NotApplicable => of_webpki,
             PathError::Invalid(error) => error.into(),
         })
     }
