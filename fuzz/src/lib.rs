@@ -23,7 +23,7 @@ pub struct RequestType {
     pub check: fn(Bytes, i16),
 }
 
-/// Every request of the schema, whether a node serves it or not.
+/// Every request that has a codec, whether a node serves it or not.
 pub static REQUESTS: LazyLock<Vec<RequestType>> = LazyLock::new(|| {
     macro_rules! table {
         ($($name:ident)*) => {

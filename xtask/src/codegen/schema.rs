@@ -18,6 +18,8 @@ pub(super) struct Message {
     pub(super) flexible: Option<i16>,
     /// The newest version is not served by default.
     pub(super) unstable: bool,
+    /// No code reads or writes it, so it gets no codec. A request keeps its `ApiKey`.
+    pub(super) unused: bool,
     /// The message itself first, then every struct below it.
     pub(super) structs: Vec<Struct>,
 }
@@ -109,6 +111,7 @@ fn parse_message(line: &str, body: &[(usize, &str)]) -> Result<Option<Message>, 
         versions: 0..=0,
         flexible: None,
         unstable: false,
+        unused: false,
         structs: Vec::new(),
     };
     for word in words {
@@ -122,6 +125,7 @@ fn parse_message(line: &str, body: &[(usize, &str)]) -> Result<Option<Message>, 
             }
             Some(("listeners", _)) => {}
             None if word == "unstable" => message.unstable = true,
+            None if word == "unused" => message.unused = true,
             _ => return Err(format!("unknown word {word:?}")),
         }
     }

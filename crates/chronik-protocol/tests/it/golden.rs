@@ -50,15 +50,15 @@ fn check(file: &str) -> BTreeSet<String> {
 
 #[test]
 fn requests_are_read_and_written_as_kafka_does() {
-    assert_eq!(check("requests").len(), 91);
+    assert_eq!(check("requests").len(), 77);
 }
 
 #[test]
 fn responses_are_read_and_written_as_kafka_does() {
-    assert_eq!(check("responses").len(), 91);
+    assert_eq!(check("responses").len(), 77);
 }
 
 #[test]
 fn headers_and_stored_records_are_read_and_written_as_kafka_does() {
-    assert_eq!(check("records").len(), 62);
+    assert_eq!(check("records").len(), 47);
 }

@@ -21,7 +21,7 @@ fn class(label: &str) -> &str {
 fn what_kafka_refuses_is_refused_and_what_it_accepts_is_in_the_table() {
     let mut accepted: BTreeMap<String, [usize; 2]> = BTreeMap::new();
     let vectors = load("hostile");
-    assert_eq!(vectors.len(), 4567);
+    assert_eq!(vectors.len(), 3875);
     for vector in &vectors {
         let (name, version, bytes) = parts(vector);
         let label = vector["label"].as_str().unwrap();
@@ -62,11 +62,11 @@ fn what_kafka_refuses_is_refused_and_what_it_accepts_is_in_the_table() {
         bytes-length-negative-2-as-null: 0, 1
         bytes-length-negative-as-null: 0, 1
         string-length-negative-2: 0, 2
-        string-length-negative-2-as-null: 0, 8
-        string-length-negative-as-null: 0, 19
+        string-length-negative-2-as-null: 0, 6
+        string-length-negative-as-null: 0, 16
         string-length-negative-lowest: 0, 2
         string-length-varint-2^32-1: 0, 1
-        trailing: 306, 0
+        trailing: 266, 0
     "#]]
     .assert_eq(&table);
 }

@@ -12,13 +12,15 @@ use chronik_protocol::{DecodeError, Decoder, EncodeError, Encoder, Limits, Messa
 use flate2::read::GzDecoder;
 use serde_json::Value;
 
-/// The vectors of one file.
+/// The vectors of one file, for the messages that have a codec.
 pub(crate) fn load(name: &str) -> Vec<Value> {
     let path = format!("{}/tests/data/{name}.jsonl.gz", env!("CARGO_MANIFEST_DIR"));
     let file = std::fs::File::open(&path).unwrap_or_else(|e| panic!("{path}: {e}"));
+    let names: Vec<_> = codecs().into_iter().map(|(name, ..)| name).collect();
     BufReader::new(GzDecoder::new(file))
         .lines()
-        .map(|line| serde_json::from_str(&line.unwrap()).unwrap())
+        .map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap())
+        .filter(|vector| names.contains(&vector["message"].as_str().unwrap()))
         .collect()
 }
 
