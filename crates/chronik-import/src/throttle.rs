@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chronik_types::Instant;
+use chronik_types::{ByteRate, Instant};
 
 /// Unused time counts for this long. It covers a round trip, and bounds the burst after a pause.
 const CREDIT: Duration = Duration::from_millis(250);
@@ -11,34 +11,29 @@ const ROUNDS_PER_SECOND: u64 = 4;
 const RESPONSE_BYTES_MIN: i32 = 16 << 10;
 
 #[derive(Debug)]
-pub(crate) struct Throttle {
-    rate: u64,
-    /// When the bytes so far are paid for.
-    opens_at: Instant,
-}
+pub(crate) struct Throttle(ByteRate);
 
 impl Throttle {
     pub(crate) fn new(rate: u64, now: Instant) -> Self {
-        Self {
-            rate: rate.max(1),
-            opens_at: now,
-        }
+        let mut limit = ByteRate::new(Some(rate));
+        // The credit begins now.
+        limit.spend(now, 0);
+        Self(limit)
     }
 
     /// No Fetch is sent before this.
     pub(crate) const fn opens_at(&self) -> Instant {
-        self.opens_at
+        self.0.paid_at()
     }
 
     pub(crate) fn response_bytes(&self, lanes: i32) -> i32 {
-        let round = i32::try_from(self.rate / ROUNDS_PER_SECOND).unwrap_or(i32::MAX);
-        (round / lanes).max(RESPONSE_BYTES_MIN)
+        let round = self.0.rate().unwrap_or(u64::MAX) / ROUNDS_PER_SECOND;
+        (i32::try_from(round).unwrap_or(i32::MAX) / lanes).max(RESPONSE_BYTES_MIN)
     }
 
     pub(crate) fn add(&mut self, now: Instant, bytes: usize) {
-        let expired = now.since(self.opens_at).saturating_sub(CREDIT);
-        let cost = Duration::from_secs_f64(bytes as f64 / self.rate as f64);
-        self.opens_at = self.opens_at + expired + cost;
+        let expired = now.since(self.opens_at()).saturating_sub(CREDIT);
+        self.0.spend(self.opens_at() + expired, bytes as u64);
     }
 }
 

@@ -5,10 +5,9 @@
 //! the log to this module only.
 //!
 //! - `descriptors`: the limit of open files. - `integrity`: corrupt logs and scrub requests.
-//! - `regions`: zero-copy reads in flight. - `bandwidth`: a rate limit for background I/O.
+//! - `regions`: zero-copy reads in flight.
 //! - `producer_memory`: the memory of all producer state.
 
-pub(crate) mod bandwidth;
 mod bursts;
 mod cleaner;
 mod descriptors;
@@ -103,8 +102,7 @@ impl<L> SharedState<L> {
 
     pub(crate) fn set_maintenance(&self, upkeep: MaintenanceOptions) {
         // First, so that a compaction that is notified of the change finds the new rate.
-        let bandwidth = &self.cleaner.bandwidth;
-        bandwidth.set_rate(upkeep.cleaner_bytes_per_second);
+        (self.cleaner.bandwidth.lock()).set_rate(upkeep.cleaner_bytes_per_second);
         let changed = self
             .upkeep
             .send_if_modified(|now| std::mem::replace(now, upkeep) != upkeep);

@@ -3,7 +3,8 @@
 //! Keeps: no cell is a formula. Text that a spreadsheet would evaluate gets a leading apostrophe, and
 //! control characters are escaped, so unlike a line of JSON a row does not keep a record's bytes.
 
-use crate::decimal::Decimal;
+use chronik_types::Decimal;
+
 use crate::field::content;
 use crate::time::rfc3339;
 use crate::{Columns, Decoded, Encoding, Record};
@@ -57,7 +58,7 @@ fn line(cells: &[&str]) -> String {
 }
 
 fn cell(text: &str) -> String {
-    if text.is_empty() || Decimal::parse(text).is_some() {
+    if text.is_empty() || Decimal::parse_json(text).is_some() {
         return text.to_owned();
     }
     let mut cell = String::with_capacity(text.len() + 8);

@@ -8,7 +8,8 @@ mod parser;
 
 use std::cmp::Ordering;
 
-use crate::decimal::Decimal;
+use chronik_types::Decimal;
+
 use crate::field::{self, Field};
 use crate::{Record, Search, SyntaxError};
 
@@ -95,8 +96,9 @@ impl Expression {
 
 impl Test {
     fn passes(&mut self, value: Option<&str>) -> bool {
-        let number = value.and_then(Decimal::parse);
-        let by_number = |literal: &str| Some(number.as_ref()?.compare(&Decimal::parse(literal)?));
+        let number = value.and_then(Decimal::parse_json);
+        let by_number =
+            |literal: &str| Some(number.as_ref()?.compare(&Decimal::parse_json(literal)?));
         let equals = |literal: &Literal| match literal {
             Literal::Null => value.is_none(),
             Literal::Number(literal) => by_number(literal) == Some(Ordering::Equal),

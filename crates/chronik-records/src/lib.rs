@@ -11,7 +11,6 @@
 
 mod columns;
 pub mod csv;
-mod decimal;
 mod decoding;
 mod encoding;
 mod field;

@@ -6,7 +6,6 @@
 
 mod compatibility;
 mod constants;
-mod decimal;
 mod instance;
 mod load;
 mod matching;

@@ -4,10 +4,12 @@
 //! (`-1`, the empty string, the zero uuid) do not exist here: inside they are `Option`.
 //! Absent on purpose: no I/O, no clock, no `From<i64>` that would let one id become another.
 
+mod byte_rate;
 mod chronik_version;
 pub mod codec;
 mod collect;
 mod debug;
+mod decimal;
 mod error_code;
 mod group_protocol;
 mod id;
@@ -17,9 +19,11 @@ mod topic_name;
 mod transaction;
 pub mod words;
 
+pub use byte_rate::ByteRate;
 pub use chronik_version::ChronikVersion;
 pub use collect::CollectBTree;
 pub use debug::IS_DEBUG_BUILD;
+pub use decimal::Decimal;
 pub use error_code::ErrorCode;
 pub use group_protocol::{GroupProtocol, REBALANCE_STARTED};
 pub use id::{

@@ -21,8 +21,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "chronik-coordinator",
         &["chronik-types", "chronik-protocol", VARIANTS],
     ),
-    ("chronik-records", &["chronik-protocol"]),
-    ("chronik-schema", &["chronik-regex"]),
+    ("chronik-records", &["chronik-types", "chronik-protocol"]),
+    ("chronik-schema", &["chronik-types", "chronik-regex"]),
     ("chronik-registry", &["chronik-schema"]),
     (
         "chronik-registry-client",

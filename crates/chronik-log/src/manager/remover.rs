@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_io::fs::{File, OpenMode};
+use chronik_io::sync::Mutex;
+use chronik_types::ByteRate;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::error::FileError;
 use crate::index::open_if_there;
 use crate::log::Shared;
-use crate::shared::bandwidth::Bandwidth;
 use crate::shared::remover::Deletion;
 
 /// So much is freed per second.
@@ -26,7 +27,7 @@ const LOANS_MAX: Duration = Duration::from_secs(60);
 
 struct Remover {
     shared: Arc<Shared>,
-    bandwidth: Bandwidth,
+    bandwidth: Mutex<ByteRate>,
     /// Files that have lost their name and wait for their loans, which are bounded.
     lent: JoinSet<(PathBuf, Arc<dyn File>)>,
 }
@@ -49,7 +50,7 @@ impl Remover {
     fn new(shared: Arc<Shared>, bytes_per_second: u64) -> Self {
         Self {
             shared,
-            bandwidth: Bandwidth::new(Some(bytes_per_second)),
+            bandwidth: Mutex::new(ByteRate::new(Some(bytes_per_second))),
             lent: JoinSet::new(),
         }
     }
@@ -123,7 +124,7 @@ impl Remover {
             len = (len - 1) / step * step;
             file.set_len(len).map_err(failed)?;
             let clock = &self.shared.env.clock;
-            let due = self.bandwidth.spend(clock.now(), step);
+            let due = self.bandwidth.lock().spend(clock.now(), step);
             clock.sleep_until(due).await;
         }
         Ok(())

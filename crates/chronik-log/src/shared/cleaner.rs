@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use chronik_io::sync::Mutex;
+use chronik_types::ByteRate;
 use tokio::sync::Notify;
 
-use super::bandwidth::Bandwidth;
 use crate::config::LogManagerOptions;
 use crate::journal::record::LogId;
 
@@ -20,7 +20,7 @@ pub(crate) struct CleanerState<L> {
     /// Held during a compaction: one at a time, so that there is one map of keys.
     pub(crate) exclusive: tokio::sync::Mutex<()>,
     /// Of all compactions.
-    pub(crate) bandwidth: Bandwidth,
+    pub(crate) bandwidth: Mutex<ByteRate>,
 }
 
 impl<L> CleanerState<L> {
@@ -30,7 +30,7 @@ impl<L> CleanerState<L> {
             work: Notify::new(),
             candidates: Mutex::default(),
             exclusive: tokio::sync::Mutex::default(),
-            bandwidth: Bandwidth::new(options.upkeep.cleaner_bytes_per_second),
+            bandwidth: Mutex::new(ByteRate::new(options.upkeep.cleaner_bytes_per_second)),
         }
     }
 

@@ -11,8 +11,9 @@
 
 use std::cmp::Ordering;
 
+use chronik_types::Decimal;
+
 use super::{Expression, Filter, Literal, Test};
-use crate::decimal::Decimal;
 use crate::field::{Field, Part};
 use crate::syntax::{Cursor, SyntaxError};
 use crate::time::parse_time;
@@ -190,7 +191,7 @@ impl Parser<'_> {
             "" => Err(start.expected("a number, text in quotes, true, false or null")),
             "null" => Ok(Literal::Null),
             truth @ ("true" | "false") => Ok(Literal::Text(truth.to_owned())),
-            _ if Decimal::parse(word).is_some() => Ok(Literal::Number(word.to_owned())),
+            _ if Decimal::parse_json(word).is_some() => Ok(Literal::Number(word.to_owned())),
             _ => Err(start.error(format!("text needs quotes: \"{word}\""))),
         }
     }

@@ -2,12 +2,13 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use chronik_types::Decimal;
 
 use super::binary::{self, Fault, Input};
 use super::java_json::{excerpt, is_integer};
 use super::model::{Kind, Logical, Type, number};
 use super::{time, union};
-use crate::decimal::{self, Decimal};
+use crate::decimal;
 use crate::json::Json;
 
 /// A value as it is in a payload.
@@ -36,14 +37,14 @@ pub(super) enum Fit {
 pub(super) fn check(of: &Type, value: Scalar<'_>) -> Result<(), Fault> {
     match (of.logical, value) {
         (Some(Logical::Decimal { precision, .. }), Scalar::Bytes(bytes))
-            if !decimal::has_precision(bytes, precision as usize) =>
+            if !Decimal::has_precision(bytes, precision as usize) =>
         {
-            let digits_max = decimal::DIGITS_MAX.min(precision as usize);
+            let digits_max = Decimal::DIGITS_MAX.min(precision as usize);
             let cause = format!("the decimal has more than {digits_max} digits");
             Err(Fault::new(cause))
         }
         (Some(Logical::BigDecimal), Scalar::Bytes(bytes)) => {
-            let is_valid = decimal::has_precision(split_big_decimal(bytes)?.0, usize::MAX);
+            let is_valid = Decimal::has_precision(split_big_decimal(bytes)?.0, usize::MAX);
             is_valid.then_some(()).ok_or_else(too_many_digits)
         }
         (Some(Logical::Uuid), Scalar::Text(text)) if parse_uuid(text).is_none() => {
@@ -55,7 +56,7 @@ pub(super) fn check(of: &Type, value: Scalar<'_>) -> Result<(), Fault> {
 
 pub(super) fn to_json(of: &Type, value: Scalar<'_>) -> Result<Json, Fault> {
     let decimal = |bytes, scale| match Decimal::from_bytes(bytes, scale) {
-        Some(decimal) => Ok(decimal.to_json()),
+        Some(decimal) => Ok(decimal::to_json(&decimal)),
         None => Err(too_many_digits()),
     };
     let text = match (of.logical, value) {
@@ -102,7 +103,7 @@ fn split_big_decimal(bytes: &[u8]) -> Result<(&[u8], i32), Fault> {
 }
 
 fn too_many_digits() -> Fault {
-    let digits_max = decimal::DIGITS_MAX;
+    let digits_max = Decimal::DIGITS_MAX;
     Fault::new(format!("the decimal has more than {digits_max} digits"))
 }
 
@@ -198,8 +199,8 @@ pub(super) fn bytes(of: &Type, json: &Json) -> Option<(Vec<u8>, Fit)> {
     };
     let bytes = match of.logical {
         Some(Logical::Decimal { precision, scale }) => {
-            let decimal = Decimal::from_json(json)?;
-            let is_exact = decimal.scale == scale && matches!(json, Json::Number(_));
+            let (decimal, given_scale) = decimal::from_json(json)?;
+            let is_exact = given_scale == scale && matches!(json, Json::Number(_));
             let decimal = decimal.rescale(scale)?;
             let is_too_wide = size.is_some_and(|size| size > crate::TEXT_BYTES_MAX);
             if decimal.precision() > precision as usize || is_too_wide {
@@ -209,9 +210,10 @@ pub(super) fn bytes(of: &Type, json: &Json) -> Option<(Vec<u8>, Fit)> {
             return Some((decimal.to_bytes(size)?, fit));
         }
         Some(Logical::BigDecimal) => {
-            let (decimal, mut bytes) = (Decimal::from_json(json)?, Vec::new());
+            let (decimal, scale) = decimal::from_json(json)?;
+            let mut bytes = Vec::new();
             binary::write_bytes(&mut bytes, &decimal.to_bytes(None)?);
-            binary::write_long(&mut bytes, decimal.scale.into());
+            binary::write_long(&mut bytes, scale.into());
             return Some((bytes, Fit::Loose));
         }
         Some(Logical::Uuid) => parse_uuid(json.as_str()?)?.to_vec(),

@@ -1,6 +1,7 @@
 //! The text of a schema as the registry stores it, and pieces of it for messages.
 
-use super::decimal::Decimal;
+use chronik_types::Decimal;
+
 use crate::json::Json;
 
 /// The most characters that a message repeats of one name or value.
@@ -26,7 +27,7 @@ fn write(out: &mut String, json: &Json, style: Style) {
     let comma = |index| if index == 0 { "" } else { "," };
     match json {
         Json::Null | Json::Bool(_) => out.push_str(&json.to_string()),
-        Json::Number(text) => match (Decimal::parse(text), style) {
+        Json::Number(text) => match (Decimal::parse_json(text), style) {
             (None, _) => out.push_str(text),
             (Some(number), Style::Comparable) => out.push_str(&number.reduced().to_string()),
             (Some(number), _) => out.push_str(&number.to_string()),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chronik_io::Clock;
 use chronik_io::sync::Mutex;
-use chronik_types::Instant;
+use chronik_types::{ByteRate, Instant};
 
 /// A waiter notices a new rate within this time.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
@@ -13,41 +13,24 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// A piece may begin once the earlier ones are paid for. Unused time is not saved up.
 #[derive(Default)]
 pub(crate) struct Pace {
-    state: Mutex<State>,
+    state: Mutex<ByteRate>,
     turns: tokio::sync::Mutex<()>,
     waiters: AtomicUsize,
 }
 
-#[derive(Default)]
-struct State {
-    /// `None` is unlimited.
-    rate: Option<u64>,
-    paid_at: Instant,
-}
-
-impl State {
-    fn nanos_for(&self, bytes: u64) -> u64 {
-        let nanos = |rate: u64| u128::from(bytes) * 1_000_000_000 / u128::from(rate.max(1));
-        (self.rate).map_or(0, |rate| u64::try_from(nanos(rate)).unwrap_or(u64::MAX))
-    }
-}
-
 impl Pace {
     pub(crate) fn rate(&self) -> Option<u64> {
-        self.state.lock().rate
+        self.state.lock().rate()
     }
 
     /// A new rate forgets the debt of the old one.
     pub(crate) fn set_rate(&self, rate: Option<u64>) {
-        let mut state = self.state.lock();
-        if std::mem::replace(&mut state.rate, rate) != rate {
-            state.paid_at = Instant::default();
-        }
+        self.state.lock().set_rate(rate);
     }
 
     /// When the pieces so far are paid for.
     pub(crate) fn paid_at(&self) -> Instant {
-        self.state.lock().paid_at
+        self.state.lock().paid_at()
     }
 
     /// Waits until the earlier pieces are paid for, in the order of arrival. The next turn begins once the result is
@@ -76,21 +59,17 @@ impl Pace {
     }
 
     pub(crate) fn spend(&self, now: Instant, bytes: u64) {
-        let mut state = self.state.lock();
-        let from = state.paid_at.max(now).as_nanos();
-        state.paid_at = Instant::from_nanos(from.saturating_add(state.nanos_for(bytes)));
+        self.state.lock().spend(now, bytes);
     }
 
     /// A piece for which `spent` bytes were paid has turned out to have `actual`.
     pub(crate) fn correct(&self, spent: u64, actual: u64) {
-        let mut state = self.state.lock();
-        let paid_at = (state.paid_at.as_nanos()).saturating_add(state.nanos_for(actual));
-        state.paid_at = Instant::from_nanos(paid_at.saturating_sub(state.nanos_for(spent)));
+        self.state.lock().correct(spent, actual);
     }
 
     /// The pieces so far count as paid for.
     pub(crate) fn forgive(&self) {
-        self.state.lock().paid_at = Instant::default();
+        self.state.lock().forgive();
     }
 }
 

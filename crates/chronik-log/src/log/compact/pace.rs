@@ -41,7 +41,11 @@ impl Pace {
             .cleaner_written_bytes
             .fetch_add(written, Ordering::Relaxed);
         let clock = &shared.env.clock;
-        let due = shared.cleaner.bandwidth.spend(clock.now(), read + written);
+        let due = shared
+            .cleaner
+            .bandwidth
+            .lock()
+            .spend(clock.now(), read + written);
         let wait = async {
             tokio::select! {
                 () = clock.sleep_until(due) => {}

@@ -2,8 +2,9 @@
 
 use std::cmp::Ordering;
 
+use chronik_types::Decimal;
+
 use super::Comparison;
-use crate::json_schema::decimal::Decimal;
 use crate::json_schema::model::{Bound, Numbers, Range, Strings, Values};
 use crate::json_schema::text::{excerpt, quote};
 
@@ -92,8 +93,8 @@ impl Comparison<'_> {
             return;
         };
         let is_multiple = |number: &Bound, divisor: &Bound| match (
-            Decimal::parse(&number.text),
-            Decimal::parse(&divisor.text),
+            Decimal::parse_json(&number.text),
+            Decimal::parse_json(&divisor.text),
         ) {
             (Some(number), Some(divisor)) => number.reduced().is_multiple_of(&divisor.reduced()),
             _ => number.text == divisor.text,

@@ -2,13 +2,14 @@
 //!
 //! A message whose fields have no such text, such as a date without a year, stays an object.
 
+use chronik_types::Decimal;
 use chrono::{DateTime, Datelike, NaiveDate, NaiveTime, SecondsFormat, Timelike};
 
 use super::fault::Fault;
 use super::layout::Layout;
 use super::raw::{self, Raw, WireType};
 use super::scalar::number_text;
-use crate::decimal::Decimal;
+use crate::decimal;
 use crate::json::Json;
 use crate::protobuf::model::{Message, Type};
 use crate::protobuf::{builtin, print};
@@ -115,7 +116,7 @@ impl Text {
             }
             Self::Decimal => {
                 let decimal = Decimal::from_bytes(fields[0].bytes(), c as i32)?;
-                return Some(decimal.to_json().to_string());
+                return Some(decimal::to_json(&decimal).to_string());
             }
             Self::Timestamp | Self::Date | Self::TimeOfDay => return None,
         };
@@ -186,12 +187,12 @@ fn time_of_day(text: &str) -> Option<Vec<u8>> {
 
 /// Precision and scale are those of the number as it is written, as Confluent's serializers set them.
 fn decimal(json: &Json) -> Option<Vec<u8>> {
-    let decimal = Decimal::from_json(json)?;
+    let (decimal, scale) = decimal::from_json(json)?;
     let (unscaled, precision) = (decimal.to_bytes(None)?, decimal.precision().max(1));
     let mut out = Vec::new();
     let key = (1, WireType::LengthDelimited);
     raw::put_field(&mut out, key, Raw::Bytes(&unscaled));
-    out.extend(integers(&[0, precision as i64, decimal.scale.into()]));
+    out.extend(integers(&[0, precision as i64, scale.into()]));
     Some(out)
 }
 

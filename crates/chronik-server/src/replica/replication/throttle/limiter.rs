@@ -6,6 +6,7 @@
 //!         └──── time has paid for everything up to the ticket ─────┘
 //! ```
 //! A batch cannot be split, so any batch may pass, and its connection then waits that much longer.
+//! Unlike `ByteRate` it saves unused time, keeps the debt over a change of the rate, and lets nothing pass at 0.
 //! Absent: the clock.
 
 use std::time::Duration;
