@@ -116,13 +116,15 @@ impl HttpService for Connector {
         let connection = capture_connection(&mut request);
         let response = timeout(SILENCE_MAX + transfer, self.pool.request(request)).await;
         let response = response.map_err(silent)?;
-        let (head, mut incoming) = response.map_err(|it| of_pool(&it, &address))?.into_parts();
+        let (head, mut incoming) = response
+            .map_err(|error| of_pool(&error, &address))?
+            .into_parts();
         // A server that refuses an upload early may not have read the rest of it.
         if upload > 0 && !head.status.is_success() {
             connection
                 .connection_metadata()
                 .iter()
-                .for_each(|it| it.poison());
+                .for_each(|metadata| metadata.poison());
         }
         let mut body = Vec::new();
         while let Some(frame) = timeout(SILENCE_MAX, incoming.frame())

@@ -51,7 +51,7 @@ impl Options {
         for (name, value) in access
             .variables
             .iter()
-            .filter(|it| it.0.starts_with(prefix))
+            .filter(|variable| variable.0.starts_with(prefix))
         {
             options.or(&name.to_ascii_lowercase(), Some(value));
         }
@@ -135,13 +135,16 @@ fn connector(options: &Options, access: &Access) -> Result<Connector, String> {
 
 /// The client of a bucket in S3, and the region if one is set.
 pub(crate) fn s3(name: &str, access: &Access) -> Result<(AmazonS3, Option<String>), String> {
-    let (mut options, mut builder) = (aws::options(access)?, AmazonS3Builder::new());
+    let mut options = aws::options(access)?;
+    let mut builder = AmazonS3Builder::new();
     builder = builder.with_http_connector(connector(&options, access)?);
     if let Some(command) = options.0.remove(aws::PROCESS_OPTION) {
         builder = builder.with_credentials(Arc::new(Process::new(&command)?));
     }
     let region = options.get("aws_region").cloned();
-    let builder = (options.known()).fold(builder, |it, (key, value)| it.with_config(key, value));
+    let builder = (options.known()).fold(builder, |builder, (key, value)| {
+        builder.with_config(key, value)
+    });
     let built = builder.with_bucket_name(name).with_retry(retry()).build();
     Ok((built.map_err(|error| error.to_string())?, region))
 }
@@ -154,8 +157,9 @@ pub(crate) fn client(bucket: &Bucket, access: &Access) -> Result<Client, String>
             let options = google(access)?;
             let builder =
                 GoogleCloudStorageBuilder::new().with_http_connector(connector(&options, access)?);
-            let builder =
-                (options.known()).fold(builder, |it, (key, value)| it.with_config(key, value));
+            let builder = (options.known()).fold(builder, |builder, (key, value)| {
+                builder.with_config(key, value)
+            });
             let built = builder
                 .with_bucket_name(&bucket.name)
                 .with_retry(retry())
@@ -166,8 +170,9 @@ pub(crate) fn client(bucket: &Bucket, access: &Access) -> Result<Client, String>
             let options = azure(access)?;
             let builder =
                 MicrosoftAzureBuilder::new().with_http_connector(connector(&options, access)?);
-            let builder =
-                (options.known()).fold(builder, |it, (key, value)| it.with_config(key, value));
+            let builder = (options.known()).fold(builder, |builder, (key, value)| {
+                builder.with_config(key, value)
+            });
             let built = builder
                 .with_container_name(&bucket.name)
                 .with_retry(retry())
@@ -239,7 +244,7 @@ fn google(access: &Access) -> Result<Options, String> {
     require(is_found, access, "GOOGLE_APPLICATION_CREDENTIALS")?;
     for name in FILE_OPTIONS
         .into_iter()
-        .filter(|it| it.starts_with("google"))
+        .filter(|option| option.starts_with("google"))
     {
         if let Some(path) = options.get(name) {
             check_google_type(&read_text(Path::new(path))?, name)?;

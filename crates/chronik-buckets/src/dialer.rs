@@ -156,7 +156,7 @@ fn proxies(variables: &BTreeMap<String, String>) -> Option<Matcher> {
     };
     let excluded: Vec<_> = get("NO_PROXY")
         .split([',', ' '])
-        .map(|it| it.strip_prefix("*.").unwrap_or(it))
+        .map(|host| host.strip_prefix("*.").unwrap_or(host))
         .collect();
     if excluded.contains(&"*") {
         return None;
@@ -211,7 +211,7 @@ impl Dialer {
         } else {
             "HTTP_PROXY"
         };
-        let Some(address) = Url::parse(&proxy.uri().to_string()).map(|it| it.address()) else {
+        let Some(address) = Url::parse(&proxy.uri().to_string()).map(|url| url.address()) else {
             return Err(io::Error::other(format!(
                 "{variable} must be a URL with http:// or https://"
             )));
@@ -228,7 +228,7 @@ impl Dialer {
             let stream = direct
                 .call(proxy.uri().clone())
                 .await
-                .map_err(|it| failed(&it))?;
+                .map_err(|error| failed(&error))?;
             return Ok(Stream {
                 is_forwarded: true,
                 ..stream
@@ -238,7 +238,7 @@ impl Dialer {
         if let Some(login) = proxy.basic_auth() {
             tunnel = tunnel.with_auth(login.clone());
         }
-        let stream = tunnel.call(uri).await.map_err(|it| failed(&it))?;
+        let stream = tunnel.call(uri).await.map_err(|error| failed(&error))?;
         self.secure(&url, stream.io.into_inner()).await
     }
 }

@@ -68,7 +68,7 @@ pub(crate) fn of_request(error: &object_store::Error, access: &Access) -> io::Er
     // The library writes "Error performing <method> <URL> in <time> - <cause>".
     let request = whole
         .split_once("Error performing ")
-        .and_then(|(_, it)| it.split_once(" - "));
+        .and_then(|(_, rest)| rest.split_once(" - "));
     let cause = request.map_or(&*whole, |(_, cause)| cause);
     let cause = (cause.trim_start_matches("HTTP error: "))
         .trim_start_matches("Server returned non-2xx status code: ");

@@ -128,13 +128,17 @@ impl BucketStore {
             let result = chronik_io::task::isolated(attempt)
                 .await
                 .unwrap_or_else(failed);
-            if (result.as_ref()).is_err_and(|it| it.kind() != io::ErrorKind::NotFound) {
+            if (result.as_ref()).is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
                 // Once for all its requests, or each would run `credential_process`.
-                shared.client.lock().take_if(|it| Arc::ptr_eq(it, &client));
+                shared
+                    .client
+                    .lock()
+                    .take_if(|current| Arc::ptr_eq(current, &client));
             }
             result
         };
-        let thread = (self.thread).get_or_init(|| start_thread().map_err(|it| it.to_string()));
+        let thread =
+            (self.thread).get_or_init(|| start_thread().map_err(|error| error.to_string()));
         let spawned =
             (thread.as_ref().map(|(handle, _)| handle.spawn(work))).map_err(String::clone);
         Box::pin(async move { spawned.map_err(io::Error::other)?.await? })
@@ -170,7 +174,7 @@ impl ObjectStore for BucketStore {
             let objects = listed.objects.iter().map(|object| &object.location);
             let names = objects
                 .chain(&listed.common_prefixes)
-                .filter(|it| **it != path);
+                .filter(|listed_path| **listed_path != path);
             Ok(names
                 .filter_map(Path::filename)
                 .map(str::to_owned)
@@ -180,7 +184,8 @@ impl ObjectStore for BucketStore {
 
     fn scan(&self, prefix: &str, mut visit: Visitor) -> IoFuture<()> {
         self.run(prefix, async move |client, path| {
-            let (mut objects, depth) = (client.list(Some(&path)), path.parts().count() + 1);
+            let mut objects = client.list(Some(&path));
+            let depth = path.parts().count() + 1;
             while let Some(object) = objects.try_next().await? {
                 let is_direct = object.location.parts().count() == depth;
                 let name = object.location.filename().filter(|_| is_direct);

@@ -82,7 +82,10 @@ async fn serve(
             .lines()
             .find_map(|line| line.strip_prefix("content-length: "));
         socket
-            .read_exact(&mut vec![0; length.map_or(0, |it| it.parse().unwrap())])
+            .read_exact(&mut vec![
+                0;
+                length.map_or(0, |digits| digits.parse().unwrap())
+            ])
             .await?;
         let (status, body) = script(&head);
         heads.lock().push(head);
@@ -208,7 +211,8 @@ async fn a_rotated_credentials_file_is_read_after_a_failure() {
                 false => (403, refusal("InvalidAccessKeyId", "")),
             },
         );
-    let (server, dir) = (server.await, tempfile::tempdir().unwrap());
+    let server = server.await;
+    let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("credentials");
     let write = |id| {
         let other = "[default]\r\naws_access_key_id = other\r\n";

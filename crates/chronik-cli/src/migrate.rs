@@ -83,8 +83,8 @@ pub(crate) fn exclude_option() -> Arg {
 }
 
 fn findings_json(findings: &[Finding]) -> Value {
-    let findings = findings.iter().map(|it| {
-        json!({ "kind": it.kind, "blocker": it.is_blocker, "text": it.text, "names": it.names })
+    let findings = findings.iter().map(|finding| {
+        json!({ "kind": finding.kind, "blocker": finding.is_blocker, "text": finding.text, "names": finding.names })
     });
     findings.collect()
 }

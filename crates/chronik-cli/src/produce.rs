@@ -32,7 +32,7 @@ use super::{Failure, Outcome, cluster, epoch};
 use crate::args::value;
 use crate::usage;
 use encoding::Encoding;
-use input::{Input, LineFormat, Place};
+use input::{Input, InputLocation, LineFormat};
 
 /// The shortest `--timeout` that limits a single attempt; a shorter one only rules out retries.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
@@ -264,11 +264,11 @@ struct Summary {
     acknowledged: u64,
     failed: u64,
     /// The first failure.
-    first: Option<(Place, String)>,
+    first: Option<(InputLocation, String)>,
 }
 
 impl Summary {
-    fn fail(&mut self, place: Place, reason: String) {
+    fn fail(&mut self, place: InputLocation, reason: String) {
         self.failed += 1;
         self.first.get_or_insert((place, reason));
     }
@@ -332,7 +332,7 @@ fn timed_out(limit: Duration) -> String {
 }
 
 /// A record that the producer has accepted, and when.
-type Sent = (Place, Instant, Delivery);
+type Sent = (InputLocation, Instant, Delivery);
 
 /// Hands the input to the producer, up to the first line that fails.
 async fn send_all(
@@ -343,7 +343,7 @@ async fn send_all(
     limit: Duration,
     collected: &mpsc::UnboundedSender<Sent>,
     is_failed: &watch::Receiver<bool>,
-) -> Result<(), (Place, String)> {
+) -> Result<(), (InputLocation, String)> {
     let clock = Clock::real();
     let mut pieces = reader::start(&input);
     let (mut is_first, mut has_warned, mut has_uncommitted) = (true, false, false);
@@ -535,8 +535,8 @@ mod tests {
             acknowledged: 5,
             ..Summary::default()
         };
-        summary.fail(Place::Line(6), "too large".into());
-        summary.fail(Place::Line(7), "other".into());
+        summary.fail(InputLocation::Line(6), "too large".into());
+        summary.fail(InputLocation::Line(7), "other".into());
         let failure = report(summary).unwrap_err();
         assert_eq!(
             failure.message,

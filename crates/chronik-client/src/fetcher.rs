@@ -270,8 +270,8 @@ impl Fetcher {
             }
             let step = match self.launch().await {
                 Ok(()) => {
-                    let (place, answer) = flight::first(&mut self.flights).await;
-                    let flight = self.flights.swap_remove(place);
+                    let (partition_key, answer) = flight::first(&mut self.flights).await;
+                    let flight = self.flights.swap_remove(partition_key);
                     self.land(flight.keys, answer)
                 }
                 Err(error) => Err(error),

@@ -42,7 +42,7 @@ const BEHIND: Duration = Duration::from_secs(10);
 /// Clocks that differ by more than this are worth a remark.
 const CLOCK_MS: i64 = 500;
 
-/// See the module's documentation.
+/// The problems and warnings of a cluster.
 #[derive(Debug, Default)]
 pub struct Health {
     pub problems: Vec<String>,

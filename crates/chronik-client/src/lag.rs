@@ -12,7 +12,7 @@ use chronik_types::{Offset, PartitionId};
 use crate::{GroupMember, GroupOffsets};
 
 /// A partition by its topic's name.
-pub type Place = (String, PartitionId);
+pub type NamedPartition = (String, PartitionId);
 
 /// The ends of a partition's log. Each is `None` while no leader reports it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -29,7 +29,7 @@ pub struct Positions {
     /// The committed offsets, or the start offsets of a share group.
     pub offsets: GroupOffsets,
     /// For a share group, the lags that the brokers report.
-    pub share_lags: Option<BTreeMap<Place, i64>>,
+    pub share_lags: Option<BTreeMap<NamedPartition, i64>>,
 }
 
 impl From<GroupOffsets> for Positions {
@@ -45,7 +45,7 @@ impl From<GroupOffsets> for Positions {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Progress<'a> {
     /// The partition.
-    pub place: Place,
+    pub partition_key: NamedPartition,
     /// The group's committed offset, or the start offset of a share group.
     pub committed: Option<Offset>,
     /// The members that read the partition; only a share group has several.
@@ -94,7 +94,11 @@ pub fn partitions<'a>(positions: &Positions, members: &'a [GroupMember]) -> Vec<
         share_lags,
     } = positions;
     let mut owners = BTreeMap::new();
-    owners.extend(offsets.keys().map(|place| (place.clone(), Vec::new())));
+    owners.extend(
+        offsets
+            .keys()
+            .map(|partition_key| (partition_key.clone(), Vec::new())),
+    );
     for member in members {
         for (topic, ids) in &member.assigned {
             for id in ids {
@@ -102,13 +106,13 @@ pub fn partitions<'a>(positions: &Positions, members: &'a [GroupMember]) -> Vec<
             }
         }
     }
-    let progress = |(place, members)| Progress {
-        committed: offsets.get(&place).copied(),
+    let progress = |(partition_key, members)| Progress {
+        committed: offsets.get(&partition_key).copied(),
         is_shared: share_lags.is_some(),
         reported_lag: share_lags
             .as_ref()
-            .and_then(|lags| lags.get(&place).copied()),
-        place,
+            .and_then(|lags| lags.get(&partition_key).copied()),
+        partition_key,
         members,
         bounds: None,
     };
@@ -116,9 +120,9 @@ pub fn partitions<'a>(positions: &Positions, members: &'a [GroupMember]) -> Vec<
 }
 
 /// Adds the bounds of the partitions that exist.
-pub fn set_bounds(partitions: &mut [Progress<'_>], bounds: &BTreeMap<Place, LogBounds>) {
+pub fn set_bounds(partitions: &mut [Progress<'_>], bounds: &BTreeMap<NamedPartition, LogBounds>) {
     for partition in partitions {
-        partition.bounds = bounds.get(&partition.place).copied();
+        partition.bounds = bounds.get(&partition.partition_key).copied();
     }
 }
 
@@ -134,7 +138,7 @@ pub fn total(partitions: &[Progress<'_>]) -> Option<i64> {
 mod tests {
     use super::*;
 
-    fn place(id: i32) -> Place {
+    fn partition_key(id: i32) -> NamedPartition {
         ("t".to_owned(), PartitionId::new(id))
     }
 
@@ -158,7 +162,7 @@ mod tests {
             (None, None, Some(10), None),
         ] {
             let progress = Progress {
-                place: place(0),
+                partition_key: partition_key(0),
                 committed: committed.map(Offset::new),
                 members: Vec::new(),
                 is_shared: false,
@@ -178,19 +182,19 @@ mod tests {
             host: String::new(),
             assigned: [("t".to_owned(), [0, 1, 9].map(PartitionId::new).into())].into(),
         }];
-        let offsets = [(0, 6), (2, 99)].map(|(id, at)| (place(id), Offset::new(at)));
+        let offsets = [(0, 6), (2, 99)].map(|(id, at)| (partition_key(id), Offset::new(at)));
         let mut read = partitions(&GroupOffsets::from(offsets).into(), &members);
         let mut known =
-            BTreeMap::from([0, 1, 2, 3].map(|id| (place(id), bounds(Some(0), Some(10)))));
+            BTreeMap::from([0, 1, 2, 3].map(|id| (partition_key(id), bounds(Some(0), Some(10)))));
         set_bounds(&mut read, &known);
         assert_eq!(total(&read), Some(4 + 10));
-        known.insert(place(1), LogBounds::default());
+        known.insert(partition_key(1), LogBounds::default());
         set_bounds(&mut read, &known);
         assert_eq!(total(&read), None);
 
         let shared = Positions {
-            offsets: [(place(0), Offset::new(6))].into(),
-            share_lags: Some([(place(0), 1)].into()),
+            offsets: [(partition_key(0), Offset::new(6))].into(),
+            share_lags: Some([(partition_key(0), 1)].into()),
         };
         let members = [members[0].clone(), members[0].clone()];
         let mut read = partitions(&shared, &members);

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_client::lag::NamedPartition;
 use chronik_client::{
     Client, ClientError, ClientOptions, Connection, ConnectionOptions, IfMissing, Topic, Transport,
 };
 use chronik_controller::acl::AclOperation;
 use chronik_io::task::BoxFuture;
-use chronik_protocol::generated as m;
-use chronik_protocol::{BatchError, Request};
+use chronik_protocol::{BatchError, Request, generated as m};
 use chronik_types::{CollectBTree, ErrorCode, NodeId, PartitionId};
 use m::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use m::list_offsets_response::ListOffsetsPartitionResponse;
@@ -35,8 +35,6 @@ pub(crate) const BATCH_MEMORY_MAX: usize = 32 << 20;
 /// Nor one with a record that has more headers: a header of two bytes takes 2 KB as JSON.
 pub(crate) const HEADERS_MAX: u32 = 10_000;
 
-/// A partition by its topic's name.
-pub(crate) type Place = (String, PartitionId);
 pub(crate) type Topics = BTreeMap<String, Topic>;
 
 /// A Kafka client that acts as one user.
@@ -185,7 +183,7 @@ impl Cluster {
         topics: &Topics,
         position: Position,
         unavailable: &mut Unavailable,
-    ) -> BTreeMap<Place, i64> {
+    ) -> BTreeMap<NamedPartition, i64> {
         let found = self.find(topics, position, unavailable).await.into_iter();
         found.map(|(key, found)| (key, found.offset)).collect()
     }
@@ -196,7 +194,7 @@ impl Cluster {
         topics: &Topics,
         position: Position,
         unavailable: &mut Unavailable,
-    ) -> BTreeMap<Place, ListOffsetsPartitionResponse> {
+    ) -> BTreeMap<NamedPartition, ListOffsetsPartitionResponse> {
         let mut requests = list_offsets_requests(topics, position);
         // A node that has just timed out would only delay the page again.
         requests.retain(|(node, _)| !unavailable.contains(*node));

@@ -25,7 +25,7 @@ const COUNTED_BYTES_MIN: usize = 256 << 10;
 /// A principal, with the address if it is anonymous.
 type UserKey = (String, Option<IpAddr>);
 
-/// See the module's documentation.
+/// The permits and the response memory of the API.
 pub(crate) struct Limits {
     turns: Arc<Semaphore>,
     user_turns: Mutex<BTreeMap<UserKey, Weak<Semaphore>>>,

@@ -15,7 +15,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_client::lag::Place;
+use chronik_client::lag::NamedPartition;
 use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, Offset};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -78,17 +78,15 @@ impl Migration<'_> {
             })?;
         let returns: BTreeMap<_, _> = returns
             .iter()
-            .map(|it| (place(&it.partition), it))
+            .map(|returned| (partition_key(&returned.partition), returned))
             .collect_btree();
-        for (place, commit) in groups.commits.values_mut().flatten() {
-            if let Some(returned) = returns.get(place) {
+        for (partition_key, commit) in groups.commits.values_mut().flatten() {
+            if let Some(returned) = returns.get(partition_key) {
                 commit.offset = Offset::new(returned.translate(commit.offset.get()));
             }
         }
-        let (names, undone) = (
-            pending.names(),
-            "the records are copied back, but not the groups' offsets",
-        );
+        let names = pending.names();
+        let undone = "the records are copied back, but not the groups' offsets";
         let mut wait = Wait::new(&self.source, self.observer, options, undone);
         while let Some(reason) = self
             .source
@@ -151,7 +149,8 @@ impl Migration<'_> {
         let mut copies = survey.copies;
         copies.retain(TopicCopy::is_promoted);
         for copy in &copies {
-            let (name, count) = (&copy.name, copy.target_partitions);
+            let name = &copy.name;
+            let count = copy.target_partitions;
             let reason = if !copy.is_at_source {
                 "the source has deleted the topic that was copied. Leave it out with --exclude"
                     .to_owned()
@@ -189,26 +188,27 @@ impl Migration<'_> {
                 "the source has open transactions in {names}. Stop its producers, and wait until the transactions end or time out"
             )));
         }
-        let mut positions = BTreeMap::<&Place, BTreeSet<i64>>::new();
-        for (place, commit) in groups.commits.values().flatten() {
+        let mut positions = BTreeMap::<&NamedPartition, BTreeSet<i64>>::new();
+        for (partition_key, commit) in groups.commits.values().flatten() {
             positions
-                .entry(place)
+                .entry(partition_key)
                 .or_default()
                 .insert(commit.offset.get());
         }
         let compared = pending.partitions.iter().zip(originals).zip(bounds);
         let compared = compared.map(|((partition, original), copy)| {
             let positions = positions
-                .get(&place(partition))
+                .get(&partition_key(partition))
                 .cloned()
                 .unwrap_or_default();
-            Return::compare(self, partition, (original, *copy), positions)
+            Return::compare(self, partition, original, *copy, positions)
         });
         let compared: Vec<_> = stream::iter(compared)
             .buffered(PARTITIONS_AT_ONCE)
             .collect()
             .await;
-        let (mut returns, mut refused) = (Vec::new(), Vec::new());
+        let mut returns = Vec::new();
+        let mut refused = Vec::new();
         for (partition, result) in pending.partitions.iter().zip(compared) {
             match result {
                 Ok(found) => returns.push(found),
@@ -230,22 +230,23 @@ impl Migration<'_> {
         let trimmed = some_of(
             returns
                 .iter()
-                .filter(|it| it.is_trimmed)
-                .map(|it| &it.partition),
+                .filter(|returned| returned.is_trimmed)
+                .map(|returned| &returned.partition),
         );
         if !trimmed.is_empty() {
             self.observer.warning(&format!(
                 "the target has already deleted some of the records since the promotion: {trimmed}"
             ));
         }
-        let (client, mut limits) = (&self.source.client, BTreeMap::new());
+        let client = &self.source.client;
+        let mut limits = BTreeMap::new();
         let names: Vec<_> = pending.names().into_iter().map(str::to_owned).collect();
         for names in names.chunks(TOPICS_PER_REQUEST) {
             let configs = client.configs_of_topics(names, Some(&[BATCH_LIMIT])).await;
             for (name, configs) in names.iter().zip(configs.map_err(Error::Source)?) {
                 let limit = configs
                     .first()
-                    .and_then(|it| it.value.as_ref()?.parse::<usize>().ok());
+                    .and_then(|entry| entry.value.as_ref()?.parse::<usize>().ok());
                 limits.insert(name, limit);
             }
         }
@@ -255,16 +256,16 @@ impl Migration<'_> {
             total.set(total.get() + records);
             self.observer.returning(total.get());
         };
-        let written = returns.iter_mut().map(|it| {
-            let limit = limits[&it.partition.topic.name];
+        let written = returns.iter_mut().map(|returned| {
+            let limit = limits[&returned.partition.topic.name];
             let writer = Writer::new(
                 &self.source,
-                it.partition.clone(),
+                returned.partition.clone(),
                 producer,
                 limit,
                 &on_written,
             );
-            it.write_rest(&self.target, writer)
+            returned.write_rest(&self.target, writer)
         });
         let written = stream::iter(written).buffer_unordered(PARTITIONS_AT_ONCE);
         written.try_collect::<()>().await?;
@@ -272,6 +273,6 @@ impl Migration<'_> {
     }
 }
 
-fn place(partition: &Partition) -> Place {
+fn partition_key(partition: &Partition) -> NamedPartition {
     (partition.topic.name.clone(), partition.id)
 }

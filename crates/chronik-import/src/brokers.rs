@@ -70,7 +70,7 @@ enum Effect {
 }
 
 /// Whether the target would refuse a request that the source accepts.
-fn is_stricter(name: &str, (theirs, ours): (&str, &str)) -> bool {
+fn is_stricter(name: &str, theirs: &str, ours: &str) -> bool {
     let order = ours
         .parse::<i64>()
         .ok()
@@ -96,15 +96,18 @@ fn is_noticed(name: &str) -> bool {
 /// `target` is `None` if there is none yet. Where both have their defaults, only a stricter one counts.
 fn compare(source: &[ConfigEntry], target: Option<&[ConfigEntry]>) -> Vec<Finding> {
     let mut changes = BTreeMap::<(Effect, &str), Vec<String>>::new();
-    for entry in source.iter().filter(|it| is_noticed(&it.name)) {
-        let (name, is_set) = (&entry.name, entry.source != ConfigSource::Default);
+    for entry in source.iter().filter(|entry| is_noticed(&entry.name)) {
+        let name = &entry.name;
+        let is_set = entry.source != ConfigSource::Default;
         let Some(theirs) = entry.value.as_deref().map(str::trim) else {
             continue;
         };
-        let own = target.and_then(|entries| entries.iter().find(|it| it.name == *name));
-        let ours = own.and_then(|it| it.value.as_deref()).unwrap_or("unset");
-        let is_blocker = is_stricter(name, (theirs, ours));
-        let is_chosen = is_set || own.is_some_and(|it| it.source != ConfigSource::Default);
+        let own = target.and_then(|entries| entries.iter().find(|entry| entry.name == *name));
+        let ours = own
+            .and_then(|entry| entry.value.as_deref())
+            .unwrap_or("unset");
+        let is_blocker = is_stricter(name, theirs, ours);
+        let is_chosen = is_set || own.is_some_and(|entry| entry.source != ConfigSource::Default);
         let how = match (target, own) {
             _ if settings::is_same(theirs, ours) || !(is_chosen || is_blocker) => continue,
             (None, _) => "give the target's nodes the same",
@@ -188,7 +191,8 @@ mod tests {
                 read_only,
                 sensitive: false,
             };
-        let (set, default) = (ConfigSource::Static, ConfigSource::Default);
+        let set = ConfigSource::Static;
+        let default = ConfigSource::Default;
         let source = [
             ("transaction.max.timeout.ms", "3600000", set, true),
             ("message.max.bytes", "5000000", set, false),
@@ -205,7 +209,7 @@ mod tests {
         let findings = compare(&source.map(entry), Some(&target.map(entry)));
         let found = findings
             .iter()
-            .map(|it| (it.is_blocker, it.names.join(" ")));
+            .map(|finding| (finding.is_blocker, finding.names.join(" ")));
         let expected = [
             (true, "transaction.max.timeout.ms=3600000"),
             (false, "message.max.bytes=5000000"),

@@ -53,11 +53,19 @@ impl Scope<'_> {
     }
 }
 
+/// A topic of the source without a copy.
+#[derive(Debug)]
+pub(crate) struct Uncopied {
+    pub(crate) name: String,
+    pub(crate) partitions: i32,
+    /// Whether the target has another topic of its name.
+    pub(crate) is_taken: bool,
+}
+
 #[derive(Default)]
 pub(crate) struct Comparison {
     pub(crate) copies: Vec<Arc<TopicCopy>>,
-    /// The source's other topics: each with its partitions, and whether the target has another of its name.
-    pub(crate) uncopied: Vec<(String, i32, bool)>,
+    pub(crate) uncopied: Vec<Uncopied>,
     /// The copies with a partition that cannot go on.
     pub(crate) stopped: BTreeSet<String>,
     /// Blockers first.
@@ -94,7 +102,7 @@ pub(crate) async fn compare(
         selection.among_copies(&existing),
     ];
     let names: BTreeSet<_> = names.into_iter().flatten().collect_btree();
-    let unknown = some_of(selection.named().filter(|it| !names.contains(*it)));
+    let unknown = some_of(selection.named().filter(|name| !names.contains(*name)));
     if !unknown.is_empty() {
         return Err(Error::Failed(format!(
             "found in neither cluster: {unknown}"
@@ -116,7 +124,11 @@ pub(crate) async fn compare(
             .filter_map(|name| Some((count(originals.get(&name)?), name)));
         comparison
             .uncopied
-            .extend(uncopied.map(|(count, name)| (name, count, is_taken)));
+            .extend(uncopied.map(|(partitions, name)| Uncopied {
+                name,
+                partitions,
+                is_taken,
+            }));
     }
     comparison
         .findings
@@ -135,15 +147,15 @@ pub(crate) async fn compare(
     );
     let blocked = stopped
         .iter()
-        .filter(|it| it.is_blocker)
-        .flat_map(|it| &it.names);
+        .filter(|finding| finding.is_blocker)
+        .flat_map(|finding| &finding.names);
     comparison.stopped = blocked
         .filter_map(|name| Some(name.rsplit_once('-')?.0.to_owned()))
         .collect_btree();
     // A setting of the brokers can still be changed afterwards.
-    let brokers = brokers.into_iter().map(|it| Finding {
+    let brokers = brokers.into_iter().map(|finding| Finding {
         is_blocker: false,
-        ..it
+        ..finding
     });
     comparison.findings.extend(
         [stopped, settings, groups]
@@ -151,7 +163,9 @@ pub(crate) async fn compare(
             .flatten()
             .chain(brokers),
     );
-    comparison.findings.sort_by_key(|it| !it.is_blocker);
+    comparison
+        .findings
+        .sort_by_key(|finding| !finding.is_blocker);
     Ok(comparison)
 }
 
@@ -179,7 +193,7 @@ impl Comparison {
         let both = self
             .copies
             .iter()
-            .filter_map(|it| Some((it, originals.get(&it.name)?, existing.get(&it.name)?)));
+            .filter_map(|copy| Some((copy, originals.get(&copy.name)?, existing.get(&copy.name)?)));
         let (same, recreated): (Vec<_>, Vec<_>) = both.partition(|(copy, ..)| copy.is_at_source);
         let text = "the source has deleted the topic that was copied, and has another of its name";
         let recreated = Finding::note(
@@ -201,20 +215,20 @@ impl Comparison {
         let uncopied = |is_taken| {
             self.uncopied
                 .iter()
-                .filter(move |it| it.2 == is_taken)
-                .map(|it| &it.0)
+                .filter(move |uncopied| uncopied.is_taken == is_taken)
+                .map(|uncopied| &uncopied.name)
         };
         let copies = |test: &dyn Fn(&TopicCopy) -> bool| -> Vec<&String> {
             self.copies
                 .iter()
-                .filter(|it| test(it))
-                .map(|it| &it.name)
+                .filter(|copy| test(copy))
+                .map(|copy| &copy.name)
                 .collect()
         };
-        let is_due = |it: &TopicCopy| {
-            scope.promoted.is_some() && it.is_at_source && selection.includes(&it.name)
+        let is_due = |copy: &TopicCopy| {
+            scope.promoted.is_some() && copy.is_at_source && selection.includes(&copy.name)
         };
-        let lacks_partitions = |it: &TopicCopy| it.target_partitions < it.partitions;
+        let lacks_partitions = |copy: &TopicCopy| copy.target_partitions < copy.partitions;
         let again = if scope.promoted.is_some() {
             "; run the command again"
         } else {
@@ -234,29 +248,29 @@ impl Comparison {
             Finding::note(
                 "topics",
                 format!("copied, but still refusing writes{again}"),
-                copies(&|it| !it.is_promoted() && is_due(it)),
+                copies(&|copy| !copy.is_promoted() && is_due(copy)),
             ),
             Finding::note(
                 "partitions",
                 "the source has got more partitions than the promoted topic has",
-                copies(&|it| it.is_promoted() && lacks_partitions(it)),
+                copies(&|copy| copy.is_promoted() && lacks_partitions(copy)),
             ),
         ];
         let notes = [
             Finding::note(
                 "topics",
                 "deleted at the source, and their copies refuse writes; delete them, or promote them with --force",
-                copies(&|it| !it.is_promoted() && !it.is_at_source),
+                copies(&|copy| !copy.is_promoted() && !copy.is_at_source),
             ),
             Finding::note(
                 "partitions",
                 "the source has partitions that are not copied yet",
-                copies(&|it| !it.is_promoted() && lacks_partitions(it)),
+                copies(&|copy| !copy.is_promoted() && lacks_partitions(copy)),
             ),
             Finding::note(
                 "partitions",
                 "the target has more partitions than the source",
-                copies(&|it| it.target_partitions > it.partitions),
+                copies(&|copy| copy.target_partitions > copy.partitions),
             ),
         ];
         let findings = blockers
@@ -287,24 +301,27 @@ async fn find_stopped(
     copies: &[Arc<TopicCopy>],
 ) -> Result<Vec<Finding>, Error> {
     let mut partitions = Partition::all_of(copies);
-    partitions.retain(|it| !it.topic.is_promoted() && it.id.get() < it.topic.target_partitions);
+    partitions.retain(|partition| {
+        !partition.topic.is_promoted() && partition.id.get() < partition.topic.target_partitions
+    });
     if partitions.is_empty() {
         return Ok(Vec::new());
     }
-    let names: Vec<_> = copies.iter().map(|it| it.name.clone()).collect();
+    let names: Vec<_> = copies.iter().map(|copy| copy.name.clone()).collect();
     let rights = source
         .client
         .topic_rights(&names)
         .await
         .map_err(Error::Source)?;
-    let (mut stopped, mut unchecked) = (Vec::new(), Vec::new());
+    let mut stopped = Vec::new();
+    let mut unchecked = Vec::new();
     for (partition, result) in partitions
         .iter()
         .zip(can_continue(source, target, &partitions).await)
     {
         let is_denied = rights
             .get(&partition.topic.name)
-            .is_some_and(|it| it.lacks(AclOperation::Read.code()));
+            .is_some_and(|rights| rights.lacks(AclOperation::Read.code()));
         let name = partition.to_string();
         match result {
             _ if is_denied => stopped.push((
@@ -343,7 +360,7 @@ async fn compare_settings(
         .version_of(ApiKey::DescribeConfigs)
         .await
         .map_err(Error::Source)?;
-    let names: Vec<_> = copies.iter().map(|it| it.name.clone()).collect();
+    let names: Vec<_> = copies.iter().map(|copy| copy.name.clone()).collect();
     let reads = names.chunks(TOPICS_PER_REQUEST).map(|names| async move {
         let (theirs, ours) = tokio::try_join!(biased; source.settings_of(names, None), target.settings_of(names, None))?;
         let mut found = Vec::new();
@@ -385,12 +402,13 @@ async fn compare_groups(
     }
     let copies: BTreeMap<_, _> = copies
         .iter()
-        .map(|it| (it.name.as_str(), &**it))
+        .map(|copy| (copy.name.as_str(), &**copy))
         .collect_btree();
     let topics: BTreeSet<_> = copies.keys().copied().collect_btree();
     let ((listed, theirs), (_, ours)) =
         tokio::try_join!(biased; offsets(source, &topics), offsets(target, &topics))?;
-    let (mut found, none) = (BTreeSet::new(), Ok(Commits::new()));
+    let mut found = BTreeSet::new();
+    let none = Ok(Commits::new());
     for name in theirs
         .keys()
         .chain(ours.keys())
@@ -413,13 +431,12 @@ async fn compare_groups(
             }
         };
         let group = listed
-            .binary_search_by(|it| it.group.cmp(name))
+            .binary_search_by(|listed| listed.group.cmp(name))
             .ok()
             .map(|at| &listed[at]);
-        for place in theirs.keys().chain(ours.keys()) {
-            let (copy, offset) = (copies[place.0.as_str()], |it: &Commits| {
-                it.get(place).map(|it| it.offset)
-            });
+        for partition_key in theirs.keys().chain(ours.keys()) {
+            let copy = copies[partition_key.0.as_str()];
+            let offset = |commits: &Commits| commits.get(partition_key).map(|commit| commit.offset);
             let text = match (offset(theirs), offset(ours)) {
                 (theirs, ours) if theirs == ours || (theirs < ours && scope.is_in_use(copy)) => {
                     continue;
@@ -435,8 +452,8 @@ async fn compare_groups(
                 }
                 // The promotion brings share groups, and a group that runs is always a little ahead.
                 (_, ours)
-                    if group.is_some_and(|it| {
-                        it.is_share_group() || (has_members(it) && ours.is_some())
+                    if group.is_some_and(|group| {
+                        group.is_share_group() || (has_members(group) && ours.is_some())
                     }) =>
                 {
                     continue;

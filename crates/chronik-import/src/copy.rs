@@ -33,8 +33,8 @@ use crate::topic_copy::TopicCopy;
 pub(crate) use check::can_continue;
 use cursor::{Cursor, Fetched, Step};
 use locate::{Located, locate};
-pub use progress::CopyReport;
 use progress::Meter;
+pub use progress::{CopyReport, StoppedPartition};
 
 /// The Fetch responses that a lane holds or waits for.
 const RESPONSES_PER_LANE: usize = 3;
@@ -275,7 +275,11 @@ impl<'a> Copier<'a> {
         for change in self.changes.take() {
             match change {
                 Change::Add(partitions) => {
-                    (self.slots).extend(partitions.into_iter().map(|it| Slot::new(it, now)));
+                    (self.slots).extend(
+                        partitions
+                            .into_iter()
+                            .map(|partition| Slot::new(partition, now)),
+                    );
                 }
                 Change::Resume(ids) => {
                     let is_missed = |slot: &&mut Slot| {
@@ -298,7 +302,9 @@ impl<'a> Copier<'a> {
     }
 
     fn start_locating(&mut self, now: Instant) {
-        let (mut indexes, mut partitions, mut tails) = (Vec::new(), Vec::new(), Vec::new());
+        let mut indexes = Vec::new();
+        let mut partitions = Vec::new();
+        let mut tails = Vec::new();
         for (index, slot) in self.slots.iter_mut().enumerate() {
             if matches!(slot.state, State::Waiting(until) if until <= now) {
                 slot.state = State::Locating;
@@ -386,7 +392,9 @@ impl<'a> Copier<'a> {
                 continue;
             }
             lane.is_fetching = true;
-            let (client, addr, asked) = (self.fetches.clone(), addr.clone(), lane.order.clone());
+            let client = self.fetches.clone();
+            let addr = addr.clone();
+            let asked = lane.order.clone();
             self.tasks.spawn(async move {
                 let fetch = async {
                     let connection = client.connection(&addr).await?;
@@ -413,7 +421,9 @@ impl<'a> Copier<'a> {
             throttle.add(now, bytes);
         }
         let is_empty = bytes == 0;
-        let (mut imports, mut served, mut is_behind) = (Vec::new(), BTreeSet::new(), false);
+        let mut imports = Vec::new();
+        let mut served = BTreeSet::new();
+        let mut is_behind = false;
         for (ticket, result) in asked.iter().copied().zip(results) {
             let (index, generation) = ticket;
             if self.slots[index].generation != generation {
@@ -424,7 +434,10 @@ impl<'a> Copier<'a> {
                 Ok(import) => {
                     let cursor = &self.slots[index].cursor;
                     is_behind |= cursor.fetch_offset() < cursor.source_end;
-                    if import.as_ref().is_some_and(|it| !it.batches.is_empty()) {
+                    if import
+                        .as_ref()
+                        .is_some_and(|import| !import.batches.is_empty())
+                    {
                         served.insert(index);
                     }
                     imports.extend(import.map(|import| (ticket, import)));
@@ -511,7 +524,7 @@ impl<'a> Copier<'a> {
             let State::Active { target, .. } = &slot.state else {
                 continue;
             };
-            let known = by_leader.iter().position(|it| it.0.is_same(target));
+            let known = by_leader.iter().position(|lane| lane.0.is_same(target));
             let at = known.unwrap_or_else(|| {
                 by_leader.push((target, Vec::new(), Vec::new()));
                 by_leader.len() - 1
@@ -577,11 +590,13 @@ impl<'a> Copier<'a> {
 
     fn fail(&mut self, now: Instant, index: usize, fault: Fault) {
         let slot = &mut self.slots[index];
-        let (since, count) =
-            (slot.trouble.as_ref()).map_or((now, 1), |it| (it.since, it.count.saturating_add(1)));
+        let (since, count) = (slot.trouble.as_ref()).map_or((now, 1), |trouble| {
+            (trouble.since, trouble.count.saturating_add(1))
+        });
         let is_missing = matches!(fault, Fault::Missing(_));
         slot.missing_since = is_missing.then(|| slot.missing_since.unwrap_or(now));
-        let is_deleted = (slot.missing_since).is_some_and(|it| now.since(it) >= MISSING_PATIENCE);
+        let is_deleted =
+            (slot.missing_since).is_some_and(|since| now.since(since) >= MISSING_PATIENCE);
         let gives_up =
             self.until == Until::CaughtUp && now.since(since) >= PATIENCE && count >= FAULTS_MIN;
         let is_refusal = matches!(fault, Fault::Refused(_) | Fault::Login(_));

@@ -44,7 +44,9 @@ impl Endpoint {
 
     /// Finds the leaders with one Metadata request.
     pub(crate) async fn routes(&self, partitions: &[Partition]) -> Results<Route> {
-        let names = partitions.iter().map(|it| it.topic.name.as_str());
+        let names = partitions
+            .iter()
+            .map(|partition| partition.topic.name.as_str());
         let names: Vec<_> = names.collect_btree::<BTreeSet<_>>().into_iter().collect();
         let (cluster, failed) = match self.client.metadata(&names).await {
             Ok((cluster, failed)) => (
@@ -66,7 +68,8 @@ impl Endpoint {
 
     /// Refuses a topic that has the name of the copied one, but another id.
     pub(crate) fn route(&self, cluster: &Cluster, partition: &Partition) -> Result<Route, Fault> {
-        let (topic, side) = (&partition.topic, self.side);
+        let topic = &partition.topic;
+        let side = self.side;
         let expected = match side {
             Side::Source => topic.source_id,
             Side::Target => Some(topic.target_id),
@@ -106,7 +109,8 @@ impl Endpoint {
         }
         let mut pending = JoinSet::new();
         for (addr, (indexes, routes)) in by_leader {
-            let (client, ask) = (self.client.clone(), ask.clone());
+            let client = self.client.clone();
+            let ask = ask.clone();
             pending.spawn(async move {
                 let answers = match client.connection(&addr).await {
                     Ok(connection) => ask(connection, routes).await,
@@ -150,7 +154,8 @@ impl Endpoint {
 
     /// The greatest timestamp of each partition that has a record and whose leader responds.
     pub(crate) async fn newest_times(&self, routes: &Results<Route>) -> Vec<Option<i64>> {
-        let (spec, isolation) = (OffsetSpec::MaxTimestamp, IsolationLevel::ReadUncommitted);
+        let spec = OffsetSpec::MaxTimestamp;
+        let isolation = IsolationLevel::ReadUncommitted;
         let listed = self.list_offsets(routes, spec, isolation).await;
         let times = listed
             .into_iter()
@@ -181,7 +186,8 @@ impl Endpoint {
             let stable = (self.offsets(&routes, OffsetSpec::Latest, ReadCommitted)).await;
             let all = starts.into_iter().zip(ends).zip(stable);
             let bounds = all.map(|((start, end), stable)| {
-                let (start, end) = (start?, end?);
+                let start = start?;
+                let end = end?;
                 let stable = stable?.min(end);
                 Ok(Bounds { start, stable, end })
             });
@@ -199,7 +205,8 @@ impl Endpoint {
         let deadline = self.clock.now() + self.client.options().patience;
         loop {
             let results = partitions.iter().zip(attempt().await);
-            let results = results.map(|(partition, it)| it.map_err(|fault| (partition, fault)));
+            let results =
+                results.map(|(partition, result)| result.map_err(|fault| (partition, fault)));
             match results.collect() {
                 Ok(all) => return Ok(all),
                 Err((_, Fault::Transient(_) | Fault::Missing(_)))

@@ -25,7 +25,7 @@ impl fmt::Display for Error {
             Self::Source(error) => write!(f, "source: {error}"),
             Self::Target(error) => write!(f, "target: {error}"),
             Self::Ambiguous(topics) => {
-                let name = topics.first().map_or("", |it| &it.topic.name);
+                let name = topics.first().map_or("", |listed| &listed.topic.name);
                 write!(
                     f,
                     "the backup has {} topics named {name}; restore one by its id",

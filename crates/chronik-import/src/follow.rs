@@ -105,7 +105,8 @@ impl Follower<'_> {
             };
             let followed = followed.await;
             self.report("new topics are not copied", followed);
-            let (of_all, is_service) = (round % ROUNDS_PER_SETTINGS == 0, self.options.is_service);
+            let of_all = round % ROUNDS_PER_SETTINGS == 0;
+            let is_service = self.options.is_service;
             let followed = self
                 .topics
                 .follow_settings(migration, of_all, is_service)
@@ -138,7 +139,8 @@ impl Follower<'_> {
             return true;
         }
         let began = self.migration.source.clock.wall();
-        let (topics, shares) = (self.topics.copies(), self.options.brings_share_groups);
+        let topics = self.topics.copies();
+        let shares = self.options.brings_share_groups;
         let copied = self
             .offsets
             .copy(self.migration, &topics, shares, &mut self.warnings)

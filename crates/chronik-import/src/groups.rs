@@ -38,8 +38,10 @@ async fn add_states(client: &Client, listed: &mut [ListedGroup]) -> Result<(), C
     let unknown = listed
         .iter()
         .enumerate()
-        .filter(|(_, it)| it.state.is_empty());
-    let unknown: Vec<_> = unknown.map(|(at, it)| (at, it.group.clone())).collect();
+        .filter(|(_, group)| group.state.is_empty());
+    let unknown: Vec<_> = unknown
+        .map(|(at, group)| (at, group.group.clone()))
+        .collect();
     let describe = |client: Client, (at, name): (usize, String)| async move {
         Ok((at, client.describe_group(&name).await?.state))
     };
@@ -55,7 +57,8 @@ impl Groups {
         client: &Client,
         topics: &BTreeSet<&str>,
     ) -> Result<Self, ClientError> {
-        let (mut listed, mut groups) = (client.list_groups().await?, Self::default());
+        let mut listed = client.list_groups().await?;
+        let mut groups = Self::default();
         add_states(client, &mut listed).await?;
         for group in &listed {
             let name = || group.group.clone();
@@ -102,7 +105,7 @@ impl Groups {
         };
         let described = for_each(client, self.with_members.iter().cloned(), describe).await?;
         let readers = described.into_iter().filter(|(name, group)| {
-            let mut assigned = group.members.iter().flat_map(|it| &it.assigned);
+            let mut assigned = group.members.iter().flat_map(|member| &member.assigned);
             let is_known = group.state == "Stable" && assigned.clone().next().is_some();
             assigned.any(|(topic, ids)| topics.contains(topic.as_str()) && !ids.is_empty())
                 || (!is_known && self.commits.contains_key(name))
@@ -116,13 +119,14 @@ impl Groups {
     pub(crate) fn plan(&self, target: &Self) -> Plan {
         let mut plan = Plan::default();
         for (group, commits) in &self.commits {
-            let existing = |place: &_| Some(target.commits.get(group)?.get(place)?.offset);
+            let existing =
+                |partition_key: &_| Some(target.commits.get(group)?.get(partition_key)?.offset);
             let is_behind = commits
                 .iter()
-                .any(|(at, it)| existing(at) < Some(it.offset));
+                .any(|(at, commit)| existing(at) < Some(commit.offset));
             let is_ahead = commits
                 .iter()
-                .any(|(at, it)| existing(at) > Some(it.offset));
+                .any(|(at, commit)| existing(at) > Some(commit.offset));
             match (target.with_members.contains(group), is_behind) {
                 (true, true) => plan.busy.push(group.clone()),
                 // Its consumers have moved already.
@@ -156,7 +160,8 @@ impl Endpoint {
         topics: &BTreeSet<&str>,
         observer: &dyn Observer,
     ) -> Result<Option<String>, Error> {
-        let (client, side) = (&self.client, self.side);
+        let client = &self.client;
+        let side = self.side;
         let here = match from.commits.is_empty() {
             true => Ok(Groups::default()),
             false => Groups::read(client, topics).await,
@@ -205,7 +210,9 @@ pub(crate) async fn set_start_offsets(
     group: &str,
     starts: &Commits,
 ) -> Result<(), ClientError> {
-    let starts = starts.iter().map(|(place, it)| (place.clone(), it.offset));
+    let starts = starts
+        .iter()
+        .map(|(partition_key, commit)| (partition_key.clone(), commit.offset));
     (client.set_share_group_offsets(group, &starts.collect_btree())).await
 }
 
@@ -248,7 +255,8 @@ pub(crate) async fn for_each<A, T: Send + 'static, F>(
 where
     F: Future<Output = Result<T, ClientError>> + Send + 'static,
 {
-    let (mut running, mut results) = (JoinSet::new(), Vec::new());
+    let mut running = JoinSet::new();
+    let mut results = Vec::new();
     loop {
         for item in items.by_ref().take(GROUPS_AT_ONCE - running.len()) {
             running.spawn(call(client.clone(), item));

@@ -66,8 +66,8 @@ impl Endpoint {
         let Err(error) = stored else {
             return Ok((hidden, None));
         };
-        let is_open =
-            (client.acls().await).is_err_and(|it| it.code() == Some(ErrorCode::SecurityDisabled));
+        let is_open = (client.acls().await)
+            .is_err_and(|error| error.code() == Some(ErrorCode::SecurityDisabled));
         let text = format!(
             "it cannot be shown that the source hides no topic, group or transactional id from its user, as it does for each that has only other users' ACLs ({error}); use a super user, or one with Describe on the cluster"
         );
@@ -98,7 +98,8 @@ impl Migration<'_> {
 
     /// Warns of the notes, and returns the blockers.
     pub(crate) fn warn_of(&self, findings: &[Finding]) -> Option<String> {
-        let (blockers, notes): (Vec<_>, Vec<_>) = findings.iter().partition(|it| it.is_blocker);
+        let (blockers, notes): (Vec<_>, Vec<_>) =
+            findings.iter().partition(|finding| finding.is_blocker);
         for note in notes {
             self.warn_once(note.to_string());
         }

@@ -37,7 +37,7 @@ mod transactions;
 mod verify;
 
 pub use back::Returned;
-pub use copy::{CopyReport, Until};
+pub use copy::{CopyReport, StoppedPartition, Until};
 pub use error::Error;
 pub use finding::Finding;
 pub use follow::{CopyOptions, CopyRun};

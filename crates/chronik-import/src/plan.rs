@@ -140,8 +140,8 @@ impl Planner {
             .await
             .map_err(Error::Source)?;
         let cluster = self.source.source_id().await?;
-        let (names, unknown): (Vec<_>, _) =
-            (selection.select(&originals)?.into_iter()).partition(|it| originals.contains_key(it));
+        let (names, unknown): (Vec<_>, _) = (selection.select(&originals)?.into_iter())
+            .partition(|name| originals.contains_key(name));
         self.block(
             "topics",
             "not found at the source, or its user may not describe it",
@@ -161,7 +161,7 @@ impl Planner {
             },
         };
         let replicas = self
-            .check_creation((&cluster, &originals), &survey, options)
+            .check_creation(&cluster, &originals, &survey, options)
             .await?;
         self.check_formats(&usable, &originals).await;
         self.check_hanging(&usable).await;
@@ -171,14 +171,15 @@ impl Planner {
         let settings = brokers::findings(&self.source, self.target.as_ref()).await;
         self.findings.extend(settings);
         Ok(self
-            .sizes(&names, &originals, (&survey, &replicas), options)
+            .sizes(&names, &originals, &survey, &replicas, options)
             .await)
     }
 
     /// Returns the replication factors of the new copies.
     async fn check_creation(
         &mut self,
-        source: (&str, &BTreeMap<String, Topic>),
+        cluster: &str,
+        originals: &BTreeMap<String, Topic>,
         survey: &Survey,
         options: PlanOptions,
     ) -> Result<BTreeMap<String, i16>, Error> {
@@ -186,7 +187,7 @@ impl Planner {
             .foreign
             .iter()
             .cloned()
-            .partition(|it| it == registry_topic::TOPIC);
+            .partition(|name| name == registry_topic::TOPIC);
         self.block("topics", "already at the target, and not a copy from this source; delete it there, or pass --exclude", foreign);
         self.block("topics", "the target's schema registry is in use; copy the schemas with `chronik schema import`, and pass --exclude", schemas);
         let mut defaults = Defaults {
@@ -203,7 +204,8 @@ impl Planner {
             defaults = found;
         }
         let copies = (self.source).new_copies(
-            source,
+            cluster,
+            originals,
             &survey.absent,
             &defaults,
             options.replication_factor,
@@ -218,7 +220,9 @@ impl Planner {
         let (topics, remarks) = new_topics(copies);
         let is_tiered =
             |(name, value): &(String, String)| name == tiering::ENABLED && is_true(value);
-        let tiered = topics.iter().filter(|it| it.configs.iter().any(is_tiered));
+        let tiered = topics
+            .iter()
+            .filter(|topic| topic.configs.iter().any(is_tiered));
         let tiered: Vec<_> = tiered.map(|topic| topic.name.clone()).collect();
         if !tiered.is_empty() {
             let text = "tiered on both sides: all records are copied and uploaded again, but the sizes and the time count only the source's local ones";
@@ -231,7 +235,7 @@ impl Planner {
         for (target, topics) in self
             .target
             .iter()
-            .flat_map(|it| in_requests(&topics).map(move |run| (it, run)))
+            .flat_map(|target| in_requests(&topics).map(move |run| (target, run)))
         {
             for (name, error) in target
                 .client
@@ -251,7 +255,7 @@ impl Planner {
         }
         let replicas = topics
             .into_iter()
-            .map(|it| (it.name, it.replication_factor.unwrap_or(1)));
+            .map(|topic| (topic.name, topic.replication_factor.unwrap_or(1)));
         Ok(replicas.collect_btree())
     }
 
@@ -272,11 +276,11 @@ impl Planner {
         let hanging = found
             .open
             .iter()
-            .filter(|it| it.hanging.is_some() && is_selected(&it.topic));
-        let hanging = hanging.map(|it| {
+            .filter(|open| open.hanging.is_some() && is_selected(&open.topic));
+        let hanging = hanging.map(|open| {
             format!(
                 "--topic {} --partition {} --start-offset {}",
-                it.topic, it.partition, it.start_offset
+                open.topic, open.partition, open.start_offset
             )
         });
         self.block("topics", "a hanging transaction would keep the promotion waiting; end each with `kafka-transactions.sh abort`", hanging.collect());
@@ -316,8 +320,13 @@ impl Planner {
             .source
             .ask_leaders(asked.collect(), have_old_format)
             .await;
-        let (mut old, mut unread) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
-        for (name, result) in partitions.iter().map(|it| &it.topic.name).zip(results) {
+        let mut old = Vec::new();
+        let mut unread = BTreeMap::<String, Vec<String>>::new();
+        for (name, result) in partitions
+            .iter()
+            .map(|partition| &partition.topic.name)
+            .zip(results)
+        {
             match result {
                 Ok(is_old) => old.extend(is_old.then(|| name.clone())),
                 Err(fault) => unread
@@ -338,21 +347,24 @@ impl Planner {
         &mut self,
         names: &[String],
         originals: &BTreeMap<String, Topic>,
-        (survey, replicas): (&Survey, &BTreeMap<String, i16>),
+        survey: &Survey,
+        replicas: &BTreeMap<String, i16>,
         options: PlanOptions,
     ) -> MovePlan {
         let sizes = self.source.client.topic_sizes(originals).await;
-        let (mut plan, mut copies, mut copied) =
-            (MovePlan::default(), BTreeMap::new(), BTreeMap::new());
+        let mut plan = MovePlan::default();
+        let mut copies = BTreeMap::new();
+        let mut copied = BTreeMap::new();
         if let Some(target) = &self.target {
-            let names: BTreeSet<_> = survey.copies.iter().map(|it| &it.name).collect_btree();
+            let names: BTreeSet<_> = survey.copies.iter().map(|copy| &copy.name).collect_btree();
             copies = target.client.all_topics().await.unwrap_or_default();
             copies.retain(|name, _| names.contains(name));
             copied = target.client.topic_sizes(&copies).await;
             plan.free_bytes = free_bytes(&target.client).await;
         }
         for name in names {
-            let (original, copy) = (&originals[name], copies.get(name));
+            let original = &originals[name];
+            let copy = copies.get(name);
             let replicas = replicas.get(name).copied();
             let topic = TopicPlan {
                 name: name.clone(),

@@ -15,7 +15,7 @@ use chronik_types::words::some_of;
 use chronik_variants::BrokenVariant;
 
 use crate::comparison::{Scope, compare};
-use crate::copy::{Copier, Until};
+use crate::copy::{Copier, StoppedPartition, Until};
 use crate::error::Error;
 use crate::finding::Finding;
 use crate::groups::Groups;
@@ -91,7 +91,8 @@ impl Migration<'_> {
             let quiet = Box::pin(self.finish_copy(&pending, options, &mut wait)).await?;
             copied = Some((pending, quiet));
         };
-        let names = |topics: &[Arc<TopicCopy>]| topics.iter().map(|it| it.name.clone()).collect();
+        let names =
+            |topics: &[Arc<TopicCopy>]| topics.iter().map(|copy| copy.name.clone()).collect();
         let mut promoted = Promoted {
             topics: names(&pending.topics),
             earlier: names(&earlier),
@@ -179,12 +180,11 @@ impl Migration<'_> {
     fn warn_of_share_groups(&self, pending: &Pending, bounds: &[Bounds], groups: &Groups) {
         let ends = pending.partitions.iter().zip(bounds);
         let ends: BTreeMap<_, _> = ends
-            .map(|(it, bounds)| ((it.topic.name.clone(), it.id), bounds.end))
+            .map(|(partition, bounds)| ((partition.topic.name.clone(), partition.id), bounds.end))
             .collect_btree();
         let has_lag = |name: &&String| {
             let mut starts = groups.commits.get(*name).into_iter().flatten();
-            starts
-                .any(|(place, start)| ends.get(place).is_some_and(|end| start.offset.get() < *end))
+            starts.any(|(key, start)| ends.get(key).is_some_and(|end| start.offset.get() < *end))
         };
         let text = "these share groups have a lag, and get all records from their stored start offsets on, also some that they have accepted";
         self.warn_of(
@@ -233,7 +233,8 @@ impl Migration<'_> {
         wait: &mut Wait<'_>,
     ) -> Result<(Vec<Bounds>, Groups), Error> {
         let mut before = wait.observe(pending).await?;
-        let (mut copied, mut verified) = (Vec::new(), None);
+        let mut copied = Vec::new();
+        let mut verified = None;
         loop {
             self.copy_rest(pending, &copied, &before.bounds).await?;
             copied.clone_from(&before.bounds);
@@ -268,7 +269,9 @@ impl Migration<'_> {
     ) -> Result<(), Error> {
         let partitions = pending.partitions.iter().enumerate();
         let changed = partitions.filter(|(at, _)| copied.get(*at) != now.get(*at));
-        let mut topics: Vec<_> = changed.map(|(_, it)| Arc::clone(&it.topic)).collect();
+        let mut topics: Vec<_> = changed
+            .map(|(_, partition)| Arc::clone(&partition.topic))
+            .collect();
         topics.dedup_by(|a, b| Arc::ptr_eq(a, b));
         if BrokenVariant::PromotedWithoutLastRecords.is_active() {
             topics.retain(|topic| topic.tombstone_retention.is_some());
@@ -276,7 +279,12 @@ impl Migration<'_> {
         let mut copier = Copier::new(self, &topics, Until::CaughtUp);
         copier.run().await;
         let report = copier.report();
-        if let Some((topic, partition, reason)) = report.stopped.first() {
+        if let Some(StoppedPartition {
+            topic,
+            partition,
+            reason,
+        }) = report.stopped.first()
+        {
             return Err(Error::Failed(format!(
                 "nothing was promoted: {topic}-{partition} cannot be copied: {reason}"
             )));
@@ -303,7 +311,10 @@ impl Migration<'_> {
             return Ok(false);
         }
         let verdicts = self.verify(&compacted).await?;
-        match verdicts.into_values().find_map(|it| it.difference) {
+        match verdicts
+            .into_values()
+            .find_map(|verdict| verdict.difference)
+        {
             Some(difference) => Err(cannot_promote(&difference.to_string())),
             None => Ok(true),
         }

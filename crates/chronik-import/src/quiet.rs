@@ -55,7 +55,7 @@ impl Pending {
     }
 
     pub(crate) fn has_same_partitions(&self, other: &Self) -> bool {
-        let key = |it: &Arc<TopicCopy>| (it.target_id, it.partitions);
+        let key = |copy: &Arc<TopicCopy>| (copy.target_id, copy.partitions);
         self.topics.iter().map(key).eq(other.topics.iter().map(key))
     }
 
@@ -129,7 +129,8 @@ impl<'a> Wait<'a> {
     }
 
     pub(crate) async fn observe(&self, pending: &Pending) -> Result<Observation, Error> {
-        let (endpoint, topics) = (self.endpoint, pending.names());
+        let endpoint = self.endpoint;
+        let topics = pending.names();
         let bounds = endpoint.bounds(&pending.partitions).await?;
         let groups = match self.options.brings_groups {
             true => Groups::read_whole(&endpoint.client, &topics).await,
@@ -171,7 +172,8 @@ impl<'a> Wait<'a> {
     }
 
     pub(crate) async fn keep_waiting(&mut self, reasons: &[String]) -> Result<(), Error> {
-        let (text, undone) = (reasons.join(", and for "), self.undone);
+        let text = reasons.join(", and for ");
+        let undone = self.undone;
         if self.endpoint.clock.now() >= self.deadline {
             return Err(Error::Failed(format!(
                 "{undone}: timed out waiting for {text}"

@@ -74,9 +74,11 @@ impl<'a> Reader<'a> {
     /// The next batch that has offsets in the range.
     pub(crate) async fn next_batch(&mut self) -> Result<Option<Batch>, ReadError> {
         let clock = &self.endpoint.clock;
-        let (mut empty_responses, mut progressed) = (0, clock.now());
+        let mut empty_responses = 0;
+        let mut progressed = clock.now();
         while self.fetched.is_empty() && self.position < self.range.end {
-            let (before, asked) = (self.position, clock.now());
+            let before = self.position;
+            let asked = clock.now();
             let data = self.fetch().await?;
             let end = match self.isolation {
                 IsolationLevel::ReadCommitted => data.last_stable_offset,
@@ -130,7 +132,10 @@ impl<'a> Reader<'a> {
 
     /// The compression of the batch of the last record.
     pub(crate) fn codec(&self) -> Codec {
-        let codec = self.open.as_ref().and_then(|it| it.header().codec().ok());
+        let codec = self
+            .open
+            .as_ref()
+            .and_then(|batch| batch.header().codec().ok());
         codec.unwrap_or(Codec::None)
     }
 
@@ -143,11 +148,13 @@ impl<'a> Reader<'a> {
     }
 
     fn open_batch(&self, batch: &Batch) -> Result<RecordIter, ReadError> {
-        RecordIter::new(&batch.bytes, DECOMPRESSED_BYTES_MAX).map_err(|it| self.unreadable(&it))
+        RecordIter::new(&batch.bytes, DECOMPRESSED_BYTES_MAX)
+            .map_err(|error| self.unreadable(&error))
     }
 
     fn unreadable(&self, error: &BatchError) -> ReadError {
-        let (side, offset) = (self.endpoint.side, self.position);
+        let side = self.endpoint.side;
+        let offset = self.position;
         ReadError::Failed(format!("{side}: a batch near offset {offset}: {error}"))
     }
 

@@ -96,10 +96,8 @@ impl<'a> Restore<'a> {
         target: Client,
         observer: &'a dyn Observer,
     ) -> Result<Self, Error> {
-        let (store, own) = (
-            &store::careful(store, target.clock()),
-            target.cluster().id.clone(),
-        );
+        let store = &store::careful(store, target.clock());
+        let own = target.cluster().id.clone();
         let backup = source.only(store, own.as_deref()).await?;
         let unnamed = own.as_deref().filter(|_| source.cluster.is_none());
         Ok(Self {
@@ -144,20 +142,27 @@ impl<'a> Restore<'a> {
         plan: &[PlannedTopic],
         options: &RestoreOptions,
     ) -> Result<(), Error> {
-        let plan: Vec<_> = (plan.iter().filter(|it| it.state != TargetState::Restored)).collect();
+        let plan: Vec<_> = (plan
+            .iter()
+            .filter(|topic| topic.state != TargetState::Restored))
+        .collect();
         let partitions = plan.iter().flat_map(|topic| {
             let name = &topic.original.name;
             topic
                 .partitions()
-                .map(move |(place, point)| (name, place, point))
+                .map(move |(partition_key, point)| (name, partition_key, point))
         });
-        let (partitions, backup) = (partitions.collect::<Vec<_>>(), &self.backup);
-        let reads = partitions.iter().map(|(_, place, point)| {
-            (backup.archive).missing_chunks(*place, &point.manifest, backup.on_damage)
+        let partitions = partitions.collect::<Vec<_>>();
+        let backup = &self.backup;
+        let reads = partitions.iter().map(|(_, partition_key, point)| {
+            (backup.archive).missing_chunks(*partition_key, &point.manifest, backup.on_damage)
         });
         let found = source::read_all(reads, self.observer).await?;
-        for ((name, place, _), missing) in partitions.iter().zip(found) {
-            self.report((missing?.into_iter()).map(|it| damage::of_records(name, place.1, it)));
+        for ((name, partition_key, _), missing) in partitions.iter().zip(found) {
+            self.report(
+                (missing?.into_iter())
+                    .map(|missing| damage::of_records(name, partition_key.1, missing)),
+            );
         }
         self.read_offsets(&plan, options).await?;
         self.warn_of_damage(&plan);
@@ -172,7 +177,10 @@ impl<'a> Restore<'a> {
         options: &RestoreOptions,
     ) -> Result<Restored, Error> {
         let has_schemas = plan.iter().any(PlannedTopic::is_registry_topic);
-        let plan: Vec<_> = (plan.iter().filter(|it| it.state != TargetState::Restored)).collect();
+        let plan: Vec<_> = (plan
+            .iter()
+            .filter(|topic| topic.state != TargetState::Restored))
+        .collect();
         let mut restored = Restored::default();
         // Before anything is created, because a damaged snapshot needs the operator's decision.
         let offsets = self.read_offsets(&plan, options).await?;
@@ -188,10 +196,11 @@ impl<'a> Restore<'a> {
         self.reserve_schema_ids(&topics).await?;
         restored.groups = self.set_offsets(&topics, offsets, options).await?;
         self.create_users_and_quotas(security).await?;
-        restored.topics = topics.iter().map(|(it, _)| it.name.clone()).collect();
+        restored.topics = topics.iter().map(|(topic, _)| topic.name.clone()).collect();
         // Validation needs the registry, and must be on before a topic takes writes.
-        let (schemas, others): (Vec<_>, _) =
-            topics.into_iter().partition(|it| it.0.is_registry_topic());
+        let (schemas, others): (Vec<_>, _) = topics
+            .into_iter()
+            .partition(|pair| pair.0.is_registry_topic());
         self.promote(&schemas).await?;
         if has_schemas && !restored.failed.contains_key(registry_topic::TOPIC) {
             self.hand_over_schemas().await?;
@@ -214,7 +223,7 @@ impl<'a> Restore<'a> {
     async fn create(&self, plan: &[&PlannedTopic], options: &RestoreOptions) -> Result<(), Error> {
         let absent: Vec<_> = plan
             .iter()
-            .filter(|it| it.state == TargetState::Absent)
+            .filter(|topic| topic.state == TargetState::Absent)
             .collect();
         let Some(first) = absent.first() else {
             return Ok(());
@@ -229,7 +238,7 @@ impl<'a> Restore<'a> {
                 .unwrap_or_else(|| had.min(defaults.brokers));
             let (_, entries) = planned.settings();
             let mut settings =
-                settings::translate(&entries, &defaults.configs, (replicas, defaults.can_tier));
+                settings::translate(&entries, &defaults.configs, replicas, defaults.can_tier);
             settings.configs.extend(options.configs.clone());
             settings
                 .configs
@@ -261,8 +270,10 @@ impl<'a> Restore<'a> {
             .collect();
         let begun = plan
             .iter()
-            .filter(|it| it.state == TargetState::Begun && !changes.is_empty());
-        let changes: Vec<_> = begun.map(|it| (it.name.clone(), changes.clone())).collect();
+            .filter(|topic| topic.state == TargetState::Begun && !changes.is_empty());
+        let changes: Vec<_> = begun
+            .map(|topic| (topic.name.clone(), changes.clone()))
+            .collect();
         for changes in changes.chunks(TOPICS_PER_REQUEST) {
             (self.target.client.alter_topics(changes).await).map_err(Error::Target)?;
         }
@@ -274,7 +285,7 @@ impl<'a> Restore<'a> {
         &self,
         plan: &[&'p PlannedTopic],
     ) -> Result<Vec<(&'p PlannedTopic, Arc<TopicCopy>)>, Error> {
-        let names: Vec<_> = plan.iter().map(|it| it.name.clone()).collect();
+        let names: Vec<_> = plan.iter().map(|topic| topic.name.clone()).collect();
         let mut retry = self.target.client.retry();
         let mut existing = loop {
             let existing = self.target.existing(&names).await?;
@@ -287,7 +298,7 @@ impl<'a> Restore<'a> {
         let mut topics = Vec::new();
         for planned in plan {
             let copy = existing.remove(&planned.name).flatten();
-            let copy = copy.filter(|it| it.identity == planned.identity && !it.is_promoted());
+            let copy = copy.filter(|copy| copy.identity == planned.identity && !copy.is_promoted());
             let mut copy = copy.ok_or_else(|| {
                 Error::Failed(format!(
                     "a client or another restore has created {} meanwhile; stop it, and run the command again",
@@ -306,7 +317,7 @@ impl<'a> Restore<'a> {
         let (entries, _) = planned.settings();
         let settings = entries
             .into_iter()
-            .filter_map(|it| Some((it.name, it.value?)));
+            .filter_map(|entry| Some((entry.name, entry.value?)));
         let settings: BTreeMap<_, _> = settings.collect_btree();
         if settings.is_empty() {
             return;
@@ -321,7 +332,8 @@ impl<'a> Restore<'a> {
                 .iter()
                 .map(|(name, value)| format!("{name}={value}"))
                 .collect();
-            let (name, settings) = (&planned.name, settings.join(", "));
+            let name = &planned.name;
+            let settings = settings.join(", ");
             (self.observer).warning(&format!("{name} lacks the settings {settings}: {error}"));
         }
     }

@@ -88,7 +88,7 @@ impl Selection {
         for part in text
             .split(is_separator)
             .map(str::trim)
-            .filter(|it| !it.is_empty())
+            .filter(|part| !part.is_empty())
         {
             match part
                 .chars()
@@ -102,13 +102,20 @@ impl Selection {
     }
 
     pub(crate) fn is_excluded(&self, name: &str) -> bool {
-        self.excluded.contains(name) || self.excluded_patterns.iter().any(|it| it.0.is_match(name))
+        self.excluded.contains(name)
+            || self
+                .excluded_patterns
+                .iter()
+                .any(|pattern| pattern.0.is_match(name))
     }
 
     fn matches(&self, name: &str) -> bool {
         !self.is_excluded(name)
             && self.names.as_ref().is_none_or(|names| names.contains(name))
-            && self.pattern.as_ref().is_none_or(|it| it.0.is_match(name))
+            && self
+                .pattern
+                .as_ref()
+                .is_none_or(|pattern| pattern.0.is_match(name))
     }
 
     fn is_of_vendor(&self, name: &str) -> bool {
@@ -131,13 +138,17 @@ impl Selection {
             .excluded_patterns
             .iter()
             .filter(is_unmatched)
-            .map(|it| &it.1);
+            .map(|pattern| &pattern.1);
         let unmatched = self
             .excluded
             .iter()
-            .filter(|it| !known.contains(it))
+            .filter(|name| !known.contains(name))
             .chain(patterns);
-        let matched = self.pattern.iter().filter(is_unmatched).map(|it| &it.1);
+        let matched = self
+            .pattern
+            .iter()
+            .filter(is_unmatched)
+            .map(|pattern| &pattern.1);
         let findings = [
             Finding::note(
                 "topics",

@@ -52,11 +52,11 @@ pub(crate) const RETENTION: [&str; 4] = [
 /// The setting by which the copy would delete records that the original keeps, if there is one.
 pub(crate) fn keeps_less(copy: &[ConfigEntry], original: &[ConfigEntry]) -> Option<String> {
     let has_policy = |entries, policy| {
-        value_of(entries, RETENTION[0]).is_some_and(|it| list(it).any(|it| it == policy))
+        value_of(entries, RETENTION[0]).is_some_and(|value| list(value).any(|item| item == policy))
     };
     let limit = |entries: &[ConfigEntry], name: &str| {
         value_of(entries, name)
-            .and_then(|it| it.parse::<u64>().ok())
+            .and_then(|value| value.parse::<u64>().ok())
             .unwrap_or(u64::MAX)
     };
     let gains = |policy| has_policy(copy, policy) && !has_policy(original, policy);
@@ -68,7 +68,8 @@ pub(crate) fn keeps_less(copy: &[ConfigEntry], original: &[ConfigEntry]) -> Opti
             .into_iter()
             .find(is_lower)?,
     };
-    let (ours, theirs) = (value_of(copy, name)?, value_of(original, name)?);
+    let ours = value_of(copy, name)?;
+    let theirs = value_of(original, name)?;
     Some(format!(
         "{name} is {ours} at the target, but {theirs} at the source"
     ))
@@ -94,7 +95,8 @@ pub(crate) struct Overrides(BTreeMap<String, String>);
 impl Overrides {
     pub(crate) fn of(entries: &[ConfigEntry]) -> Self {
         let overrides = entries.iter().filter_map(|entry| {
-            let (name, value) = (entry.name.as_str(), entry.value.as_deref()?.trim());
+            let name = entry.name.as_str();
+            let value = entry.value.as_deref()?.trim();
             let is_known = topic_config(name).is_some_and(|row| row.validate(value).is_ok())
                 || [TIMESTAMP_DIFFERENCE, SEGMENT_BYTES].contains(&name);
             let is_copied =
@@ -113,8 +115,8 @@ impl Overrides {
     pub(crate) fn is_replaced_in(&self, copy: &[ConfigEntry], name: &str) -> bool {
         let own = copy
             .iter()
-            .find(|it| it.name == name && it.source == ConfigSource::Topic);
-        let own = own.and_then(|it| it.value.as_deref());
+            .find(|entry| entry.name == name && entry.source == ConfigSource::Topic);
+        let own = own.and_then(|entry| entry.value.as_deref());
         own.is_some_and(|own| self.0.get(name).is_none_or(|copied| !is_same(own, copied)))
     }
 
@@ -163,13 +165,14 @@ pub(crate) fn differences(
         configs,
         mut remarks,
         ..
-    } = translate(original, &BTreeMap::new(), (replicas, is_tiered));
+    } = translate(original, &BTreeMap::new(), replicas, is_tiered);
     for (name, theirs) in &configs {
-        let ours = copy.iter().find(|it| it.name == *name);
+        let ours = copy.iter().find(|entry| entry.name == *name);
         // The size of a volume caps the default.
-        let ours = ours.filter(|it| name != SEGMENT_BYTES || it.source != ConfigSource::Default);
+        let ours =
+            ours.filter(|entry| name != SEGMENT_BYTES || entry.source != ConfigSource::Default);
         if let Some(ours) = ours
-            .and_then(|it| it.value.as_deref())
+            .and_then(|entry| entry.value.as_deref())
             .filter(|ours| !is_same(ours, theirs))
         {
             remarks.push(format!(
@@ -185,7 +188,8 @@ pub(crate) fn differences(
 pub(crate) fn translate(
     entries: &[ConfigEntry],
     defaults: &BTreeMap<String, String>,
-    (replicas, can_tier): (i16, bool),
+    replicas: i16,
+    can_tier: bool,
 ) -> Translated {
     let mut translated = Translated::default();
     for entry in entries {
@@ -202,7 +206,7 @@ pub(crate) fn translate(
         for name in names {
             let is_default = defaults.get(*name).is_some_and(|default| default == value);
             if entry.source == ConfigSource::Topic || !is_default {
-                translated.add(name, value, entry.source, (replicas, can_tier));
+                translated.add(name, value, entry.source, replicas, can_tier);
             }
         }
     }
@@ -215,7 +219,8 @@ impl Translated {
         name: &str,
         value: &str,
         source: ConfigSource,
-        (replicas, can_tier): (i16, bool),
+        replicas: i16,
+        can_tier: bool,
     ) {
         let number = value.parse::<i64>().ok();
         let fitted = match (name, number) {
@@ -259,9 +264,11 @@ mod tests {
         let entries: Vec<_> = entries.iter().map(entry).collect();
         let defaults = [("retention.ms", "604800000"), ("cleanup.policy", "delete")];
         let defaults = defaults.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let translated = translate(&entries, &defaults.into(), (replicas, false));
+        let translated = translate(&entries, &defaults.into(), replicas, false);
         let configs = translated.configs.iter();
-        let configs: Vec<_> = configs.map(|(name, it)| format!("{name}={it}")).collect();
+        let configs: Vec<_> = configs
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
         (configs.join(" "), translated.remarks.join("; "))
     }
 

@@ -12,7 +12,7 @@ use chronik_types::IsolationLevel::ReadUncommitted;
 use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, Offset, Timestamp};
 
-use crate::comparison::{Scope, compare};
+use crate::comparison::{Scope, Uncopied, compare};
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::finding::Finding;
@@ -120,9 +120,9 @@ impl Standby {
         let copies = self.target.existing(&names).await?.into_values().flatten();
         let copies = copies.filter(|copy| copy.source_cluster().is_some());
         let copies: BTreeMap<_, _> = copies
-            .map(|it| (it.name.clone(), Arc::new(it)))
+            .map(|copy| (copy.name.clone(), Arc::new(copy)))
             .collect_btree();
-        let others = selection.named().filter(|it| !copies.contains_key(*it));
+        let others = selection.named().filter(|name| !copies.contains_key(*name));
         match some_of(others) {
             others if others.is_empty() => Ok(copies.into_values().collect()),
             others => Err(Error::Failed(format!(
@@ -153,7 +153,7 @@ impl Standby {
                     .entry(partition.topic.name.clone())
                     .or_insert((time, own));
                 *greatest = time.max(*greatest);
-                *stalest = std::cmp::min_by_key(*stalest, own, |it| it.newest);
+                *stalest = std::cmp::min_by_key(*stalest, own, |stalest| stalest.newest);
             }
         }
         newest
@@ -165,16 +165,20 @@ impl Standby {
         selection: &Selection,
         source: Option<Client>,
     ) -> Result<Status, Error> {
-        let (mut status, mut lags, mut stopped) =
-            (Status::default(), BTreeMap::new(), BTreeSet::new());
+        let mut status = Status::default();
+        let mut lags = BTreeMap::new();
+        let mut stopped = BTreeSet::new();
         let copies = match source.map(|client| Endpoint::new(client, Side::Source)) {
             Some(source) => {
                 let compared =
                     Box::pin(compare(&source, &self.target, selection, Scope::ALL)).await?;
                 let uncopied = compared.uncopied.into_iter();
-                status
-                    .topics
-                    .extend(uncopied.map(|(name, partitions, is_taken)| TopicStatus {
+                status.topics.extend(uncopied.map(
+                    |Uncopied {
+                         name,
+                         partitions,
+                         is_taken,
+                     }| TopicStatus {
                         name,
                         state: if is_taken {
                             TopicState::Conflict
@@ -185,7 +189,8 @@ impl Standby {
                         lag: None,
                         newest: None,
                         stalest: None,
-                    }));
+                    },
+                ));
                 (status.findings, stopped) = (compared.findings, compared.stopped);
                 lags = self.lags(&source, &compared.copies).await;
                 compared.copies
@@ -212,8 +217,8 @@ impl Standby {
                     .copied()
                     .flatten()
                     .filter(|_| !stopped.contains(&copy.name)),
-                newest: newest.get(&copy.name).map(|it| it.0),
-                stalest: newest.get(&copy.name).map(|it| it.1),
+                newest: newest.get(&copy.name).map(|times| times.0),
+                stalest: newest.get(&copy.name).map(|times| times.1),
             }
         }));
         status.topics.sort_by(|a, b| a.name.cmp(&b.name));
@@ -226,7 +231,8 @@ impl Standby {
         source: &Endpoint,
         copies: &[Arc<TopicCopy>],
     ) -> BTreeMap<String, Option<u64>> {
-        let (partitions, target) = (Partition::all_of(copies), &self.target);
+        let partitions = Partition::all_of(copies);
+        let target = &self.target;
         let routes = target.routes(&partitions).await;
         let copied = target
             .offsets(&routes, OffsetSpec::Latest, ReadUncommitted)
@@ -257,13 +263,14 @@ impl Standby {
 
     /// Changes nothing.
     pub async fn plan_force(&self, selection: &Selection) -> Result<Forced, Error> {
-        let (copies, findings) = (self.copies(selection).await?, self.findings(selection));
+        let copies = self.copies(selection).await?;
+        let findings = self.findings(selection);
         if copies.is_empty() {
             let text = "no topic is selected: the target has no such copy from another cluster";
             return Err(Error::Failed(text.to_owned()));
         }
         let (earlier, pending): (Vec<_>, Vec<_>) =
-            copies.iter().cloned().partition(|it| it.is_promoted());
+            copies.iter().cloned().partition(|copy| copy.is_promoted());
         let all_bounds = self.target.bounds(&Partition::all_of(&pending)).await?;
         let mut bounds = all_bounds.iter();
         let newest = self.newest(&pending).await;
@@ -273,8 +280,8 @@ impl Standby {
             ForcedTopic {
                 name: copy.name.clone(),
                 source: copy.source_cluster().unwrap_or_default().to_owned(),
-                newest: newest.get(&copy.name).map(|it| it.0),
-                stalest: newest.get(&copy.name).map(|it| it.1),
+                newest: newest.get(&copy.name).map(|times| times.0),
+                stalest: newest.get(&copy.name).map(|times| times.1),
                 open_partitions: open.map(|(id, _)| id).collect(),
             }
         });
@@ -306,13 +313,13 @@ impl Standby {
         {
             return refuse("Alter on the cluster");
         }
-        let names: Vec<_> = topics.iter().map(|it| it.name.clone()).collect();
+        let names: Vec<_> = topics.iter().map(|copy| copy.name.clone()).collect();
         let rights = client.topic_rights(&names).await.map_err(Error::Target)?;
         for topic in topics {
             let lacks = |operation: AclOperation| {
                 rights
                     .get(&topic.name)
-                    .is_some_and(|it| it.lacks(operation.code()))
+                    .is_some_and(|rights| rights.lacks(operation.code()))
             };
             if lacks(AlterConfigs) {
                 return refuse(&format!("AlterConfigs on {}", topic.name));
@@ -387,10 +394,8 @@ impl Standby {
         partitions: &[Partition],
         bounds: &[Bounds],
     ) -> Result<(), ClientError> {
-        let (client, mut groups) = (
-            &self.target.client,
-            self.beyond_ends(partitions, bounds).await?,
-        );
+        let client = &self.target.client;
+        let mut groups = self.beyond_ends(partitions, bounds).await?;
         for name in &groups.shares {
             if let Some(starts) = groups.commits.remove(name) {
                 groups::set_start_offsets(client, name, &starts).await?;
@@ -406,9 +411,14 @@ impl Standby {
         bounds: &[Bounds],
     ) -> Result<Groups, ClientError> {
         let ends = partitions.iter().zip(bounds);
-        let ends =
-            ends.map(|(it, bounds)| ((it.topic.name.clone(), it.id), Offset::new(bounds.end)));
-        let (client, ends) = (&self.target.client, ends.collect_btree::<BTreeMap<_, _>>());
+        let ends = ends.map(|(partition, bounds)| {
+            (
+                (partition.topic.name.clone(), partition.id),
+                Offset::new(bounds.end),
+            )
+        });
+        let client = &self.target.client;
+        let ends = ends.collect_btree::<BTreeMap<_, _>>();
         let topics: BTreeSet<_> = ends.keys().map(|(topic, _)| topic.as_str()).collect_btree();
         let mut retry = client.retry();
         let mut groups = loop {

@@ -92,7 +92,7 @@ impl Endpoint {
     /// Returns once every leader refuses imports, and so takes writes.
     pub(crate) async fn await_promotion(&self, partitions: &[Partition]) -> Result<(), Error> {
         let mut partitions = partitions.to_vec();
-        partitions.retain(|it| it.id.get() < it.topic.target_partitions);
+        partitions.retain(|partition| partition.id.get() < partition.topic.target_partitions);
         let attempt = || async {
             let routes = with_nothing(&self.routes(&partitions).await);
             let probed = self.ask_leaders(routes, requests::probe).await;
@@ -112,11 +112,11 @@ impl Endpoint {
         partitions: &[Partition],
     ) -> Result<(), Error> {
         let mut partitions = partitions.to_vec();
-        partitions.retain(|it| it.id.get() < it.topic.target_partitions);
+        partitions.retain(|partition| partition.id.get() < partition.topic.target_partitions);
         let bounds = self.bounds(&partitions).await?;
         let open = (partitions.iter().zip(bounds)).filter(|(_, bounds)| bounds.stable < bounds.end);
         let open: BTreeSet<_> = open
-            .map(|(it, _)| (it.topic.name.clone(), it.id))
+            .map(|(partition, _)| (partition.topic.name.clone(), partition.id))
             .collect_btree();
         if open.is_empty() || BrokenVariant::ForcedPromotionKeepsTransactions.is_active() {
             return Ok(());
@@ -129,8 +129,10 @@ impl Endpoint {
         let open = described
             .values()
             .flatten()
-            .filter(|it| it.transaction_start.is_some());
-        let ids = open.map(|it| it.identity.id).filter(|id| id.is_imported());
+            .filter(|producer| producer.transaction_start.is_some());
+        let ids = open
+            .map(|producer| producer.identity.id)
+            .filter(|id| id.is_imported());
         self.forget_outcomes(ids.collect()).await?;
         for ((topic, id), producers) in described {
             for producer in producers {
@@ -153,7 +155,7 @@ impl Endpoint {
                 importing.extend(
                     configs
                         .iter()
-                        .any(|it| it.value.is_some())
+                        .any(|entry| entry.value.is_some())
                         .then(|| name.clone()),
                 );
             }
@@ -164,9 +166,12 @@ impl Endpoint {
 
 /// What to request, and the topics by each way in which they differ from their originals.
 pub(crate) fn new_topics(copies: Vec<NewCopy>) -> (Vec<NewTopic>, BTreeMap<String, Vec<String>>) {
-    let (mut topics, mut remarks) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
+    let mut topics = Vec::new();
+    let mut remarks = BTreeMap::<String, Vec<String>>::new();
     for copy in copies {
-        let (replicas, had, mut settings) = (copy.replicas, copy.original_replicas, copy.settings);
+        let replicas = copy.replicas;
+        let had = copy.original_replicas;
+        let mut settings = copy.settings;
         if replicas != had {
             let remark = format!("the replication factor is {replicas} instead of {had}");
             settings.remarks.push(remark);

@@ -43,7 +43,8 @@ mod tests {
 
     #[test]
     fn bytes_cost_their_time_and_a_pause_earns_little() {
-        let (start, ms) = (chronik_io::Clock::real().now(), Duration::from_millis);
+        let start = chronik_io::Clock::real().now();
+        let ms = Duration::from_millis;
         let mut throttle = Throttle::new(1_000, start);
         throttle.add(start + ms(100), 500);
         assert_eq!(throttle.opens_at(), start + ms(500));

@@ -40,11 +40,17 @@ pub struct TopicCopy {
 impl TopicCopy {
     /// What the target alone says of a topic; `None` if it was not imported.
     pub(crate) fn of_target(name: &str, topic: &Topic, configs: &[ConfigEntry]) -> Option<Self> {
-        let value = |name| configs.iter().find(|it| it.name == name)?.value.as_deref();
+        let value = |name| {
+            configs
+                .iter()
+                .find(|entry| entry.name == name)?
+                .value
+                .as_deref()
+        };
         let promotion = value(topic_import::PROMOTED).and_then(Promotion::parse);
         let promoted_from = promotion.as_ref().map(|promotion| &*promotion.source);
         let retention =
-            (configs.iter()).filter(|it| settings::RETENTION.contains(&it.name.as_str()));
+            (configs.iter()).filter(|entry| settings::RETENTION.contains(&entry.name.as_str()));
         Some(Self {
             name: name.to_owned(),
             partitions: count(topic),
@@ -109,7 +115,7 @@ impl TopicCopy {
     pub(crate) fn paired(mut self, cluster: &str, original: Option<&Topic>) -> Option<Self> {
         let id = self.identity.strip_prefix(cluster)?.strip_prefix('/')?;
         self.source_id = id.parse::<Uuid>().ok().map(TopicId::new);
-        let original = original.filter(|it| self.is_copy_of(it));
+        let original = original.filter(|original| self.is_copy_of(original));
         self.partitions = original.map_or(self.partitions, count);
         self.is_at_source = original.is_some();
         Some(self)

@@ -130,7 +130,8 @@ impl Endpoint {
         names: &[String],
         originals: &BTreeMap<String, Topic>,
     ) -> Result<Survey, Error> {
-        let (mut existing, mut survey) = (self.existing(names).await?, Survey::default());
+        let mut existing = self.existing(names).await?;
+        let mut survey = Survey::default();
         for name in names {
             let pair = |copy: Option<TopicCopy>| copy?.paired(cluster, originals.get(name));
             match existing.remove(name).map(pair) {
@@ -155,7 +156,8 @@ impl Endpoint {
         let tiered = [NewTopic {
             name: name.to_owned(),
             partitions: Some(1),
-            configs: (configs_of_tiering.map(|(name, it)| (name.to_owned(), it.to_owned()))).into(),
+            configs: (configs_of_tiering.map(|(name, value)| (name.to_owned(), value.to_owned())))
+                .into(),
             ..NewTopic::default()
         }];
         let refusals = self.client.validate_topics(&tiered).await;
@@ -171,7 +173,8 @@ impl Endpoint {
     /// The copies to create of these topics of the source.
     pub(crate) async fn new_copies(
         &self,
-        (cluster, originals): (&str, &BTreeMap<String, Topic>),
+        cluster: &str,
+        originals: &BTreeMap<String, Topic>,
         names: &[String],
         defaults: &Defaults,
         replicas: Option<i16>,
@@ -179,14 +182,15 @@ impl Endpoint {
         let mut copies = Vec::with_capacity(names.len());
         for names in names.chunks(TOPICS_PER_REQUEST) {
             for (name, configs) in names.iter().zip(self.settings_of(names, None).await?) {
-                let (original, had) = (&originals[name], replication_factor(&originals[name]));
+                let original = &originals[name];
+                let had = replication_factor(&originals[name]);
                 let replicas = replicas.unwrap_or_else(|| defaults.replicas_for(had));
                 let mut settings =
-                    settings::translate(&configs, &defaults.configs, (replicas, defaults.can_tier));
+                    settings::translate(&configs, &defaults.configs, replicas, defaults.can_tier);
                 let epoch = original
                     .partitions
                     .values()
-                    .filter_map(|it| it.leader_epoch)
+                    .filter_map(|partition| partition.leader_epoch)
                     .max();
                 settings.configs.extend(defaults.first_epoch(epoch));
                 if defaults.keeps_state {
@@ -237,7 +241,11 @@ impl Defaults {
 
 pub(crate) fn replication_factor(topic: &Topic) -> i16 {
     // A partition that is being moved has more.
-    let least = topic.partitions.values().map(|it| it.replicas.len()).min();
+    let least = topic
+        .partitions
+        .values()
+        .map(|partition| partition.replicas.len())
+        .min();
     i16::try_from(least.unwrap_or(1)).unwrap_or(i16::MAX)
 }
 
@@ -260,11 +268,11 @@ impl Migration<'_> {
                 (self.create(&cluster, &survey.absent, &originals, replicas)).await?;
                 survey = self.await_creation(&cluster, &names, &originals).await?;
             }
-            for copy in survey.copies.iter_mut().filter(|it| !it.is_promoted()) {
+            for copy in survey.copies.iter_mut().filter(|copy| !copy.is_promoted()) {
                 self.target.add_partitions(copy).await?;
             }
             if self.catch_up_on_settings(&survey.copies).await? {
-                let counts = survey.copies.iter().map(|it| it.target_partitions);
+                let counts = survey.copies.iter().map(|copy| copy.target_partitions);
                 let mut again = self.target.survey(&cluster, &names, &originals).await?;
                 refuse_unusable(&again, &originals, IfAbsent::Refuse)?;
                 for (copy, count) in again.copies.iter_mut().zip(counts) {
@@ -327,7 +335,7 @@ impl Migration<'_> {
     ) -> Result<(), Error> {
         let defaults = self.target.defaults(&names[0]).await?;
         defaults.warn_of_level(self.observer);
-        let copies = (self.source).new_copies((cluster, originals), names, &defaults, replicas);
+        let copies = (self.source).new_copies(cluster, originals, names, &defaults, replicas);
         let copies = copies.await?;
         let remarks = self.target.create(copies).await?;
         self.observer.notice(&format!("created {}", some_of(names)));
@@ -340,7 +348,7 @@ impl Migration<'_> {
     /// Either side's settings may have changed since the creation.
     async fn compare_retention(&self, copies: &mut [TopicCopy]) -> Result<(), Error> {
         let keys = settings::RETENTION;
-        let mut copies: Vec<_> = copies.iter_mut().filter(|it| it.is_at_source).collect();
+        let mut copies: Vec<_> = copies.iter_mut().filter(|copy| copy.is_at_source).collect();
         for copies in copies.chunks_mut(TOPICS_PER_REQUEST) {
             let names: Vec<_> = copies.iter().map(|copy| copy.name.clone()).collect();
             let configs = self.source.settings_of(&names, Some(&keys));
@@ -372,7 +380,11 @@ pub(crate) fn refuse_unusable(
             some_of(unknown)
         )
     } else if !survey.foreign.is_empty() {
-        let schemas = match survey.foreign.iter().any(|it| it == registry_topic::TOPIC) {
+        let schemas = match survey
+            .foreign
+            .iter()
+            .any(|name| name == registry_topic::TOPIC)
+        {
             true => "; `chronik schema import` copies schemas into a registry that is in use",
             false => "",
         };

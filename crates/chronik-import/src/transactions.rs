@@ -21,10 +21,10 @@ impl Endpoint {
     pub(crate) async fn hidden_transactions(&self) -> Result<Option<Finding>, Error> {
         const ANY: &str = "any other";
         let acls = self.client.acls().await.unwrap_or_default().into_iter();
-        let acls = acls.filter(|it| {
-            it.resource_type == ResourceType::TransactionalId.code() && it.name != "*"
+        let acls = acls.filter(|acl| {
+            acl.resource_type == ResourceType::TransactionalId.code() && acl.name != "*"
         });
-        let mut ids: Vec<_> = acls.map(|it| it.name).collect();
+        let mut ids: Vec<_> = acls.map(|acl| acl.name).collect();
         ids.sort();
         ids.dedup();
         ids.push(ANY.to_owned());
@@ -61,7 +61,8 @@ impl Endpoint {
 impl Migration<'_> {
     /// Returns how many were copied.
     pub(crate) async fn copy_transactions(&self) -> Result<usize, Error> {
-        let (source, filter) = (&self.source.client, TransactionFilter::default());
+        let source = &self.source.client;
+        let filter = TransactionFilter::default();
         let mut retry = source.retry();
         let (ended, left_out) = loop {
             let mut listed = match source.list_transactions(&filter).await {
@@ -74,7 +75,7 @@ impl Migration<'_> {
                 listed => listed.map_err(Error::Source)?,
             };
             // Producer ids grow with time.
-            listed.sort_by_key(|it| std::cmp::Reverse(it.producer_id));
+            listed.sort_by_key(|transaction| std::cmp::Reverse(transaction.producer_id));
             let (newest, rest) = listed.split_at(listed.len().min(IDS_MAX));
             match source.ended_transactions(newest).await {
                 Ok(ended) => break (ended, rest.len()),

@@ -17,19 +17,19 @@ use crate::migration::Migration;
 use crate::reader::ReadError;
 use crate::route::{Bounds, Partition};
 use crate::topic_copy::TopicCopy;
-use compare::{Comparison, Found};
+use compare::{Comparison, Found, Log};
 
 const PARTITIONS_AT_ONCE: usize = 8;
 /// How often a comparison starts again because retention has overtaken it.
 const RESTARTS_MAX: usize = 20;
 
-/// The first place at which a topic and its copy differ.
+/// The first position at which a topic and its copy differ.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Difference {
     /// The topic.
     pub topic: String,
     /// The partition and the offset; `None` if the topic differs as a whole.
-    pub place: Option<(i32, i64)>,
+    pub position: Option<(i32, i64)>,
     /// What differs.
     pub what: String,
 }
@@ -37,7 +37,7 @@ pub struct Difference {
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { topic, what, .. } = self;
-        match self.place {
+        match self.position {
             Some((partition, offset)) => {
                 write!(f, "{topic}-{partition} at offset {offset}: {what}")
             }
@@ -81,19 +81,21 @@ impl Migration<'_> {
             let verdict = verdicts.entry(topic.name.clone()).or_default();
             verdict.difference = (!topic.is_at_source).then(|| Difference {
                 topic: topic.name.clone(),
-                place: None,
+                position: None,
                 what: "the source has deleted the topic that was copied".to_owned(),
             });
         }
         let mut partitions = Partition::all_of(topics);
         partitions.retain(|partition| partition.topic.is_at_source);
         let bounds = both_bounds(&self.source, &self.target, &partitions).await?;
-        let (total, mut done) = (partitions.len(), 0);
+        let total = partitions.len();
+        let mut done = 0;
         let mut waiting = partitions.into_iter().zip(bounds);
         let mut running = JoinSet::new();
         loop {
             for (partition, bounds) in (waiting.by_ref()).take(PARTITIONS_AT_ONCE - running.len()) {
-                let (source, target) = (self.source.clone(), self.target.clone());
+                let source = self.source.clone();
+                let target = self.target.clone();
                 running.spawn(async move {
                     let verdict = verify_partition(&source, &target, &partition, bounds).await;
                     (partition, verdict)
@@ -120,7 +122,7 @@ async fn both_bounds(
     let has_copy = |partition: &Partition| partition.id.get() < partition.topic.target_partitions;
     let copied: Vec<_> = partitions
         .iter()
-        .filter(|it| has_copy(it))
+        .filter(|partition| has_copy(partition))
         .cloned()
         .collect();
     let mut copies = target.bounds(&copied).await?.into_iter();
@@ -139,7 +141,8 @@ async fn verify_partition(
     mut bounds: (Bounds, Bounds),
 ) -> Result<TopicVerdict, Error> {
     let topic = &partition.topic;
-    let (mut equal_below, mut records) = (0, 0);
+    let mut equal_below = 0;
+    let mut records = 0;
     for _ in 0..RESTARTS_MAX {
         let (original, copy) = bounds;
         let copied_end = match topic.is_promoted() {
@@ -148,8 +151,14 @@ async fn verify_partition(
         };
         let comparison = Comparison {
             partition,
-            source: (source, original),
-            target: (target, copy),
+            source: Log {
+                endpoint: source,
+                bounds: original,
+            },
+            target: Log {
+                endpoint: target,
+                bounds: copy,
+            },
             range: original.start.max(copy.start)..original.end.min(copy.end).min(copied_end),
             equal_below: &mut equal_below,
             records: &mut records,
@@ -159,7 +168,9 @@ async fn verify_partition(
             None => Box::pin(comparison.by_offset()).await,
         };
         let found = match compared {
-            Ok(found) => found.or_else(|| other_bounds(topic.is_promoted(), bounds, copied_end)),
+            Ok(found) => {
+                found.or_else(|| other_bounds(topic.is_promoted(), original, copy, copied_end))
+            }
             Err(ReadError::Failed(text)) => {
                 return Err(Error::Failed(format!("{partition}: {text}")));
             }
@@ -174,7 +185,7 @@ async fn verify_partition(
             lag: if topic.is_promoted() { 0 } else { lag },
             difference: found.map(|(offset, what)| Difference {
                 topic: topic.name.clone(),
-                place: Some((partition.id.get(), offset)),
+                position: Some((partition.id.get(), offset)),
                 what,
             }),
         });
@@ -185,7 +196,7 @@ async fn verify_partition(
 }
 
 /// A difference that the offsets alone show.
-fn other_bounds(is_promoted: bool, (original, copy): (Bounds, Bounds), copied_end: i64) -> Found {
+fn other_bounds(is_promoted: bool, original: Bounds, copy: Bounds, copied_end: i64) -> Found {
     let (offset, what) = if copied_end > original.end {
         (original.end, "the source was truncated here")
     } else if copied_end > copy.end {

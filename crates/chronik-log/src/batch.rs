@@ -112,7 +112,7 @@ impl Header {
 
 /// What a leader writes into a batch.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct Assignment {
     pub(crate) base_offset: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
     /// The time of the append (`message.timestamp.type=LogAppendTime`), in milliseconds.
@@ -139,7 +139,7 @@ impl Batches {
 
     /// One batch, given its place. Base offset and leader epoch lie outside its checksum; a stamp
     /// does not.
-    pub(crate) fn placed(batch: &Bytes, place: Place) -> Self {
+    pub(crate) fn placed(batch: &Bytes, place: Assignment) -> Self {
         let mut head = BytesMut::from(&batch[..HEADER_BYTES]);
         head[0..8].copy_from_slice(&place.base_offset.get().to_be_bytes());
         head[12..16].copy_from_slice(&place.leader_epoch.get().to_be_bytes());
@@ -232,7 +232,7 @@ mod tests {
         let mut batch = vec![0; HEADER_BYTES + 9];
         batch[8..12].copy_from_slice(&58_i32.to_be_bytes());
         batch[16] = 2;
-        let place = Place {
+        let place = Assignment {
             base_offset: Offset::new(40),
             leader_epoch: LeaderEpoch::new(3),
             stamp: Some(77),

@@ -29,7 +29,7 @@ const OVERDRAFT: usize = 5;
 /// The least that such a job may take, which covers compression at any level.
 const OVERDRAFT_BYTES_MIN: usize = 16 << 20;
 
-/// See the module's documentation. Cheap to clone.
+/// The memory and the threads that codecs share. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct CodecPool {
     clock: Clock,

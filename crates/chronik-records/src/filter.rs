@@ -13,7 +13,7 @@ use chronik_types::Decimal;
 use crate::field::{self, Field};
 use crate::{Record, Search, SyntaxError};
 
-/// See the module's documentation. The default matches every record.
+/// A parsed filter on the fields of records. The default matches every record.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
     /// A condition is the field and the test at one index.

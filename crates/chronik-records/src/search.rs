@@ -29,7 +29,7 @@ pub enum SearchIn {
     Headers,
 }
 
-/// See the module's documentation.
+/// A text to find in records.
 #[derive(Clone, Debug)]
 pub struct Search {
     within: SearchIn,

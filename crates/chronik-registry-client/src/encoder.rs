@@ -4,7 +4,7 @@ use chronik_schema::{Format, Schema, wire};
 
 use crate::{Deleted, Registry, RegistryError, Version};
 
-/// See the module's documentation.
+/// An encoder for one version of a subject.
 pub struct Encoder {
     version: Version,
     schema: Schema,

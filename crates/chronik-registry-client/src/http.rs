@@ -42,7 +42,7 @@ pub enum Login {
     Renewed(Arc<RenewedToken>),
 }
 
-/// See the module's documentation.
+/// A registry's URLs, with its login and trust store.
 pub struct HttpTransport {
     /// Valid URLs without a final slash; at least one.
     bases: Vec<String>,

@@ -65,16 +65,16 @@ impl AbortedSet {
     /// Only a marker ends an aborted transaction for a client. If one is missing, `batches` is cut before the
     /// producer's first batch beyond the transaction.
     pub fn list_for(&self, batches: &mut Bytes) -> Vec<Aborted> {
-        let (mut listed, mut hidden, mut end) = (Vec::new(), BTreeMap::new(), batches.len());
+        let mut listed = Vec::new();
+        let mut hidden = BTreeMap::new();
+        let mut end = batches.len();
         if self.0.is_empty() || BrokenVariant::ArchiveOmitsAborts.is_active() {
             return listed;
         }
         let headers = BatchIter::new(batches).map_while(Result::ok);
         for (at, header) in headers.filter(|(_, header)| header.is_transactional()) {
-            let (producer_id, offset) = (
-                ProducerId::new(header.producer_id),
-                Offset::new(header.base_offset),
-            );
+            let producer_id = ProducerId::new(header.producer_id);
+            let offset = Offset::new(header.base_offset);
             let marker_at = hidden.get(&producer_id).copied();
             if header.is_control() {
                 if marker_at.is_some() && is_abort_marker(&batches.slice(at..at + header.size())) {

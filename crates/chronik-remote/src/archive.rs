@@ -23,7 +23,7 @@ use crate::aborted::{Aborted, AbortedSet};
 use crate::chunk::ChunkBuilder;
 use crate::horizon::Mark;
 use crate::manifest::{Entry, Manifest, Name, Page};
-use crate::object::{Folder, Object, Place, Version, seal, unseal};
+use crate::object::{Folder, Object, PartitionKey, Version, seal, unseal};
 
 pub(crate) const CHUNKS: &str = "chunks";
 pub(crate) const PAGES: &str = "pages";
@@ -34,7 +34,7 @@ const MERGE_READS_AT_ONCE: usize = 8;
 const SORTED_HERE_MAX: usize = 16 << 10;
 
 /// Where the [`CHUNKS`] or [`PAGES`] of a partition are, within the cluster's part.
-pub(crate) fn prefix_of((topic, partition): Place, kind: &str) -> String {
+pub(crate) fn prefix_of((topic, partition): PartitionKey, kind: &str) -> String {
     format!("topics/{topic}/{partition}/{kind}")
 }
 
@@ -171,11 +171,16 @@ impl Archive {
         format!("{}/{folder}/{version}", self.cluster)
     }
 
-    pub(crate) fn entry_key(&self, place: Place, kind: &str, entry: &Entry) -> String {
+    pub(crate) fn entry_key(
+        &self,
+        partition_key: PartitionKey,
+        kind: &str,
+        entry: &Entry,
+    ) -> String {
         format!(
             "{}/{}/{}",
             self.cluster,
-            prefix_of(place, kind),
+            prefix_of(partition_key, kind),
             entry.name()
         )
     }
@@ -249,11 +254,11 @@ impl Archive {
     /// The [`CHUNKS`] or [`PAGES`] of a partition, sorted. Each takes 16 bytes, also while they are listed.
     pub(crate) async fn names(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         kind: &str,
         expected: usize,
     ) -> Result<Vec<Name>, ArchiveError> {
-        let prefix = format!("{}/{}", self.cluster, prefix_of(place, kind));
+        let prefix = format!("{}/{}", self.cluster, prefix_of(partition_key, kind));
         let names = Arc::new(Mutex::new(Vec::<Name>::with_capacity(expected)));
         let found = Arc::clone(&names);
         let visit = move |name: &str| {
@@ -300,7 +305,7 @@ impl Archive {
     /// The earliest time that can be restored, as far as a sweep has limited it.
     pub async fn horizon(&self) -> Result<Timestamp, ArchiveError> {
         let marks = self.versions(Folder::Horizon).await?;
-        Ok(marks.iter().map(|it| it.time).max().unwrap_or_default())
+        Ok(marks.iter().map(|mark| mark.time).max().unwrap_or_default())
     }
 
     /// Stores the mark of a horizon, before anything is deleted by it. `suffix` is random.
@@ -355,8 +360,13 @@ impl Archive {
     }
 
     /// Whether a chunk is there. Its contents are not read.
-    pub async fn has_chunk(&self, place: Place, chunk: &Entry) -> Result<bool, ArchiveError> {
-        self.exists(&self.entry_key(place, CHUNKS, chunk)).await
+    pub async fn has_chunk(
+        &self,
+        partition_key: PartitionKey,
+        chunk: &Entry,
+    ) -> Result<bool, ArchiveError> {
+        self.exists(&self.entry_key(partition_key, CHUNKS, chunk))
+            .await
     }
 
     async fn exists(&self, key: &str) -> Result<bool, ArchiveError> {
@@ -387,8 +397,11 @@ impl Archive {
     }
 
     /// The greatest manifest of a partition.
-    pub async fn newest_manifest(&self, place: Place) -> Result<Option<Manifest>, ArchiveError> {
-        let folder = Folder::Manifests(place);
+    pub async fn newest_manifest(
+        &self,
+        partition_key: PartitionKey,
+    ) -> Result<Option<Manifest>, ArchiveError> {
+        let folder = Folder::Manifests(partition_key);
         match self.versions(folder).await?.pop_last() {
             Some(version) => self.get(folder, version).await.map(Some),
             None => Ok(None),
@@ -411,13 +424,15 @@ impl Archive {
     /// Stores a chunk that is not empty, and returns its entry.
     pub async fn put_chunk(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         chunk: ChunkBuilder,
     ) -> Result<Entry, ArchiveError> {
-        let (mut entry, mut parts, mut footer) = (chunk.entry, chunk.parts, chunk.footer);
+        let mut entry = chunk.entry;
+        let mut parts = chunk.parts;
+        let mut footer = chunk.footer;
         footer.aborted = AbortedSet::new(footer.aborted).entries().to_vec();
         footer.aborted.sort();
-        let key = self.entry_key(place, CHUNKS, &entry);
+        let key = self.entry_key(partition_key, CHUNKS, &entry);
         let footer = seal(&key, &footer);
         entry.footer_bytes = u32::try_from(footer.len()).expect("a footer is below 4 GiB");
         parts.push(footer);
@@ -427,18 +442,22 @@ impl Archive {
     /// Stores a page that is not empty, and returns its entry. `suffix` is random.
     pub async fn put_page(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         page: &Page,
         suffix: u64,
     ) -> Result<Entry, ArchiveError> {
         let entry = page.entry(suffix).expect("a page has chunks");
-        let key = self.entry_key(place, PAGES, &entry);
+        let key = self.entry_key(partition_key, PAGES, &entry);
         (self.put_parts(&key, vec![seal(&key, page)]).await).map(|()| entry)
     }
 
     /// Reads and checks a page.
-    pub async fn page(&self, place: Place, entry: &Entry) -> Result<Page, ArchiveError> {
-        let key = self.entry_key(place, PAGES, entry);
+    pub async fn page(
+        &self,
+        partition_key: PartitionKey,
+        entry: &Entry,
+    ) -> Result<Page, ArchiveError> {
+        let key = self.entry_key(partition_key, PAGES, entry);
         let page: Page = self.get_object(&key).await?;
         match page.entry(entry.suffix) == Some(*entry) {
             true => Ok(page),
@@ -449,13 +468,15 @@ impl Archive {
     /// One chunk with those batches of consecutive chunks that end after `from`. An error comes with its chunk.
     pub async fn merge(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         run: &[Entry],
         from: Offset,
         suffix: u64,
     ) -> Result<ChunkBuilder, (Entry, ArchiveError)> {
         let mut merged = ChunkBuilder::new(run[0].base, suffix);
-        let reads = run.iter().map(|chunk| self.read_chunk(place, chunk, from));
+        let reads = run
+            .iter()
+            .map(|chunk| self.read_chunk(partition_key, chunk, from));
         let mut reads = stream::iter(reads.collect::<Vec<_>>()).buffered(MERGE_READS_AT_ONCE);
         for chunk in run {
             let read = reads.next().await.expect("each chunk is read");
@@ -478,11 +499,12 @@ impl Archive {
     /// The batches of a chunk that end after `from`, and its aborted transactions.
     async fn read_chunk(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         chunk: &Entry,
         from: Offset,
     ) -> Result<(Vec<Bytes>, Vec<Aborted>), ArchiveError> {
-        let (mut reader, mut parts) = (self.open_chunk(place, chunk, from).await?, Vec::new());
+        let mut reader = self.open_chunk(partition_key, chunk, from).await?;
+        let mut parts = Vec::new();
         while let Some(batches) = reader.next().await? {
             let mut headers = BatchIter::new(&batches).map_while(Result::ok);
             let first = headers.find(|(_, header)| header.next_offset() > from.get());
@@ -494,13 +516,16 @@ impl Archive {
     /// The chunks of a manifest that end after `from` and its log start, with those of its pages.
     pub async fn chunks(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         manifest: &Manifest,
         from: Offset,
     ) -> Result<Vec<Entry>, ArchiveError> {
-        let (from, mut chunks) = (from.max(manifest.log_start), Vec::new());
+        let from = from.max(manifest.log_start);
+        let mut chunks = Vec::new();
         let pages = manifest.pages.iter().filter(|page| page.end > from);
-        let reads: Vec<_> = pages.map(|page| Box::pin(self.page(place, page))).collect();
+        let reads: Vec<_> = pages
+            .map(|page| Box::pin(self.page(partition_key, page)))
+            .collect();
         let mut reads = stream::iter(reads).buffered(REQUESTS_AT_ONCE);
         while let Some(page) = reads.try_next().await? {
             chunks.extend(page.0);
@@ -513,14 +538,14 @@ impl Archive {
     /// The chunk of a manifest that has an offset, if any.
     pub async fn chunk_at(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         manifest: &Manifest,
         offset: Offset,
     ) -> Result<Option<Entry>, ArchiveError> {
         let ends_after = |entry: &&Entry| entry.end > offset;
         match manifest.pages.iter().find(ends_after) {
             Some(page) => Ok(self
-                .page(place, page)
+                .page(partition_key, page)
                 .await?
                 .0
                 .iter()

@@ -143,7 +143,8 @@ mod tests {
 
     #[test]
     fn pauses_double_up_to_the_limit_and_start_over_after_a_success() {
-        let (mut backoff, mut attempts) = (Backoff::for_interval(INTERVAL), Vec::new());
+        let mut backoff = Backoff::for_interval(INTERVAL);
+        let mut attempts = Vec::new();
         for at in 0..100 {
             if !backoff.is_paused(second(at)) {
                 attempts.push(at);
@@ -158,7 +159,8 @@ mod tests {
 
     #[test]
     fn a_store_that_refuses_every_write_gets_one_retry_per_pause_until_one_succeeds() {
-        let (mut gate, mut retries) = (WriteGate::new(INTERVAL), Vec::new());
+        let mut gate = WriteGate::new(INTERVAL);
+        let mut retries = Vec::new();
         gate.on_refused(second(0), 5);
         for at in (0..30).flat_map(|at| [at; 100]) {
             if gate.admit_retry(second(at), 5) {

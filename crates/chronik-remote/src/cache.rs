@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use chronik_types::{CollectBTree, Instant, LeaderEpoch, Offset};
 
-use crate::object::Place;
+use crate::object::PartitionKey;
 
 /// The parts that are loaded ahead of a sequential reader.
 pub const PARTS_AHEAD: u64 = 4;
@@ -43,7 +43,7 @@ const ERROR_PAUSE: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Stream {
     /// The partition.
-    pub place: Place,
+    pub partition_key: PartitionKey,
     /// The leader epoch since which the node leads it.
     pub since: LeaderEpoch,
 }
@@ -94,7 +94,8 @@ impl<T> Part<T> {
     /// The lowest is displaced first. A part that is read ahead displaces none that a reader is waiting for.
     fn rank(&self, now: Instant, is_for_reader: bool) -> Option<u8> {
         self.loaded.as_ref()?;
-        let (is_idle, is_unread) = (now.since(self.used_at) >= IDLE, self.reads == 0);
+        let is_idle = now.since(self.used_at) >= IDLE;
+        let is_unread = self.reads == 0;
         match (self.is_ahead && is_unread, is_idle) {
             _ if self.is_finished => Some(0),
             (true, true) => Some(1),
@@ -254,7 +255,8 @@ impl<T: Clone> Cache<T> {
 
     /// Gives a planned part its memory. False if there is none now.
     pub fn admit(&mut self, key: PartKey, end: Offset, bytes: u64, now: Instant) -> bool {
-        let (bytes, is_for_reader) = (bytes.max(CHARGE_MIN), !self.parts[&key].is_ahead);
+        let bytes = bytes.max(CHARGE_MIN);
+        let is_for_reader = !self.parts[&key].is_ahead;
         let stalled = self.stalled_bytes(now);
         while self.used > 0 && self.used + bytes > self.pool + stalled {
             let ranked = (self.parts.iter()).filter_map(|(key, part)| {

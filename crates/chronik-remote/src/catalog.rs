@@ -70,8 +70,8 @@ impl CatalogTopic {
     /// The value of a setting, without the white space around it.
     #[must_use]
     pub fn setting(&self, name: &str) -> Option<&str> {
-        let found = self.settings.iter().find(|it| it.name == name);
-        found.map(|it| it.value.trim())
+        let found = self.settings.iter().find(|setting| setting.name == name);
+        found.map(|setting| setting.value.trim())
     }
 }
 
@@ -95,7 +95,8 @@ impl Catalog {
         mut self,
         image: &MetadataImage,
         stored: &BTreeSet<Uuid>,
-        (now, horizon): (Timestamp, Timestamp),
+        now: Timestamp,
+        horizon: Timestamp,
     ) -> Vec<CatalogTopic> {
         self.topics.retain(|topic| {
             let has_ended = topic.is_expired(horizon) || topic.deleted == Some(CatalogTopic::LOST);
@@ -103,7 +104,11 @@ impl Catalog {
                 && (!has_ended || stored.contains(&topic.id.get()))
         });
         let present = Horizon { time: horizon, now };
-        for deleted in self.topics.iter_mut().filter_map(|it| it.deleted.as_mut()) {
+        for deleted in self
+            .topics
+            .iter_mut()
+            .filter_map(|topic| topic.deleted.as_mut())
+        {
             if present.is_in_future(*deleted) && *deleted != CatalogTopic::LOST {
                 *deleted = now;
             }

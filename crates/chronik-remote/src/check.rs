@@ -11,7 +11,8 @@ const CONTENT: &[u8] = b"written by chronik remote check, and safe to delete";
 /// The operations in the order in which they were tried, each with its failure. After a failed put, only the
 /// listing is tried.
 pub async fn check(store: &Store, random: Uuid) -> Vec<(&'static str, Result<(), String>)> {
-    let (objects, key) = (&store.objects, format!("check-{random}"));
+    let objects = &store.objects;
+    let key = format!("check-{random}");
     let judged = |result: io::Result<bool>, wrong: &str| match result {
         Ok(true) => Ok(()),
         Ok(false) => Err(wrong.to_owned()),
@@ -25,7 +26,7 @@ pub async fn check(store: &Store, random: Uuid) -> Vec<(&'static str, Result<(),
     let read = objects
         .get(&key, 11..31)
         .await
-        .map(|it| it == CONTENT[11..31]);
+        .map(|bytes| bytes == CONTENT[11..31]);
     let listed = objects.list("").await.map(|names| names.contains(&key));
     let deleted = async {
         objects.delete(&key).await?;

@@ -154,12 +154,11 @@ impl ChunkBuilder {
 
     /// Adds whole, verified batches, and the aborted transactions that overlap them.
     pub fn push(&mut self, batches: Bytes, aborted: impl IntoIterator<Item = Aborted>) {
-        let (mut start, mut open) = (0, None::<(Offset, Timestamp)>);
+        let mut start = 0;
+        let mut open = None::<(Offset, Timestamp)>;
         for (at, header) in BatchIter::new(&batches).map_while(Result::ok) {
-            let (end, time) = (
-                at + header.size(),
-                Timestamp::from_millis(header.max_timestamp),
-            );
+            let end = at + header.size();
+            let time = Timestamp::from_millis(header.max_timestamp);
             let offset = Offset::new(header.base_offset);
             let (first_offset, max) = open.get_or_insert((offset, time));
             *max = time.max(*max);

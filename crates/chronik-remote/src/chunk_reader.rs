@@ -13,7 +13,7 @@ use crate::aborted::AbortedSet;
 use crate::archive::{Archive, ArchiveError, CHUNKS};
 use crate::chunk::{Block, Footer};
 use crate::manifest::Entry;
-use crate::object::{Place, checksum, unseal};
+use crate::object::{PartitionKey, checksum, unseal};
 
 /// What [`ChunkReader::next`] reads with one request, about.
 const READ_BYTES: u64 = 1 << 20;
@@ -58,19 +58,24 @@ impl ChunkIndex {
     }
 
     fn block_of(&self, offset: Offset) -> usize {
-        let later = self.blocks.partition_point(|it| it.first_offset <= offset);
+        let later = self
+            .blocks
+            .partition_point(|block| block.first_offset <= offset);
         later.saturating_sub(1)
     }
 
     fn span_of(&self, blocks: Range<usize>) -> Span {
         let all = &self.blocks;
-        let (start, next) = (bytes_of(&all[..blocks.start]), all.get(blocks.end));
+        let start = bytes_of(&all[..blocks.start]);
+        let next = all.get(blocks.end);
         Span {
             first: all
                 .get(blocks.start)
                 .map_or(self.entry.base, |block| block.first_offset),
             positions: start..start + bytes_of(&all[blocks.clone()]),
-            end: next.map_or(self.entry.end, |it| it.first_offset.min(self.entry.end)),
+            end: next.map_or(self.entry.end, |block| {
+                block.first_offset.min(self.entry.end)
+            }),
             blocks,
         }
     }
@@ -78,8 +83,11 @@ impl ChunkIndex {
     /// About `bytes` from the block with `from` on. A small rest of the chunk is included, which saves a request.
     #[must_use]
     pub fn span(&self, from: Offset, bytes: u64) -> Span {
-        let (first, all) = (self.block_of(from), &self.blocks);
-        let (mut end, mut taken, rest) = (first, 0, bytes_of(&all[first..]));
+        let first = self.block_of(from);
+        let all = &self.blocks;
+        let mut end = first;
+        let mut taken = 0;
+        let rest = bytes_of(&all[first..]);
         while let Some(block) = all.get(end)
             && (taken < bytes.max(1) || rest < bytes + bytes / 2)
         {
@@ -112,7 +120,7 @@ impl ChunkIndex {
         }
         if span.end == self.entry.end {
             let mut headers = BatchIter::new(&bytes).map_while(Result::ok);
-            let beyond = headers.find(|(_, it)| it.base_offset >= span.end.get());
+            let beyond = headers.find(|(_, header)| header.base_offset >= span.end.get());
             bytes.truncate(beyond.map_or(usize::MAX, |(at, _)| at));
         }
         Ok(bytes)
@@ -123,15 +131,16 @@ impl Archive {
     /// Reads a chunk from the position `start` on, and splits the footer off.
     async fn read_index(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         entry: &Entry,
         start: u64,
     ) -> Result<(Bytes, ChunkIndex), ArchiveError> {
-        let key = self.entry_key(place, CHUNKS, entry);
+        let key = self.entry_key(partition_key, CHUNKS, entry);
         let end = entry.bytes.saturating_add(entry.footer_bytes.into());
         let mut batches = self.get_exact(&key, start..end).await?;
         let footer = batches.split_off(batches.len() - entry.footer_bytes as usize);
-        let footer: Footer = unseal(&key, &footer).map_err(|it| self.undecodable(&key, it))?;
+        let footer: Footer =
+            unseal(&key, &footer).map_err(|error| self.undecodable(&key, error))?;
         if bytes_of(&footer.blocks) != entry.bytes {
             return Err(self.undecodable(&key, DecodeError::Invalid { what: "size" }));
         }
@@ -147,10 +156,10 @@ impl Archive {
     /// Reads and checks a chunk's footer.
     pub async fn chunk_index(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         entry: &Entry,
     ) -> Result<ChunkIndex, ArchiveError> {
-        Ok(self.read_index(place, entry, entry.bytes).await?.1)
+        Ok(self.read_index(partition_key, entry, entry.bytes).await?.1)
     }
 
     /// The whole batches of a span, checked.
@@ -162,13 +171,13 @@ impl Archive {
     /// Reads a chunk's footer. The reader begins with the block that has `from`.
     pub async fn open_chunk(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         entry: &Entry,
         from: Offset,
     ) -> Result<ChunkReader<'_>, ArchiveError> {
         let is_small = entry.bytes.saturating_add(entry.footer_bytes.into()) <= READ_BYTES;
         let start = if is_small { 0 } else { entry.bytes };
-        let (batches, index) = self.read_index(place, entry, start).await?;
+        let (batches, index) = self.read_index(partition_key, entry, start).await?;
         Ok(ChunkReader {
             archive: self,
             whole: is_small.then_some(batches),
@@ -212,7 +221,8 @@ impl ChunkReader<'_> {
 
     /// The bytes of a span, unchecked.
     pub(crate) async fn fetch(&self, span: &Span) -> Result<Bytes, ArchiveError> {
-        let (key, positions) = (&self.index.key, span.positions.clone());
+        let key = &self.index.key;
+        let positions = span.positions.clone();
         match &self.whole {
             Some(whole) => Ok(part(whole, positions)),
             None => self.archive.get_exact(key, positions).await,
@@ -234,7 +244,7 @@ impl ChunkReader<'_> {
             (block, bytes)
         };
         blocks
-            .filter(|it| it.first < it.end)
+            .filter(|block| block.first < block.end)
             .map(with_bytes)
             .collect()
     }

@@ -101,7 +101,8 @@ impl Draft {
 
     /// `epoch_at` gives the leader epoch of an offset in the log.
     pub(crate) fn resume(
-        (version, manifest): (Version, &Manifest),
+        version: Version,
+        manifest: &Manifest,
         log: &LogView,
         epoch_at: impl Fn(Offset) -> Option<LeaderEpoch>,
         now: Timestamp,
@@ -137,18 +138,19 @@ impl Draft {
                 ended: now,
             });
         }
-        let shared = (manifest.entries().rev()).find(|it| it.end > log.start && agrees(it));
+        let shared =
+            (manifest.entries().rev()).find(|entry| entry.end > log.start && agrees(entry));
         if has_evicted && !BrokenVariant::NewGenerationDropsEvicted.is_active() {
-            return Resumed::Uncut(draft, shared.map_or(log.start, |it| it.end));
+            return Resumed::Uncut(draft, shared.map_or(log.start, |entry| entry.end));
         }
-        draft.discard_from(shared.map_or(Offset::ZERO, |it| it.end), log);
+        draft.discard_from(shared.map_or(Offset::ZERO, |entry| entry.end), log);
         Resumed::Diverged(draft)
     }
 
     /// The records from `offset` on, and those that share a chunk or a page with them, are uploaded again.
     pub(crate) fn discard_from(&mut self, offset: Offset, log: &LogView) {
-        self.manifest.pages.retain(|it| it.end <= offset);
-        self.manifest.chunks.retain(|it| it.end <= offset);
+        self.manifest.pages.retain(|entry| entry.end <= offset);
+        self.manifest.chunks.retain(|entry| entry.end <= offset);
         match self.manifest.entries().next().is_some() && !log.is_compacted {
             true => (self.position, self.is_changed) = (self.manifest.end(), true),
             false => self.restart(log),
@@ -160,13 +162,14 @@ impl Draft {
     /// [`Manifest::page_around`] that offset.
     pub(crate) fn cut_at(&mut self, offset: Offset, page: Option<Page>) {
         let manifest = &mut self.manifest;
-        let (start, offset) = (manifest.log_start, offset.max(manifest.log_start));
+        let start = manifest.log_start;
+        let offset = offset.max(manifest.log_start);
         assert_eq!(page.is_some(), manifest.page_around(offset).is_some());
-        manifest.pages.retain(|it| it.end <= offset);
+        manifest.pages.retain(|entry| entry.end <= offset);
         if let Some(page) = page {
             manifest.chunks = page.0;
         }
-        (manifest.chunks).retain(|it| it.base.max(start) < it.end.min(offset));
+        (manifest.chunks).retain(|entry| entry.base.max(start) < entry.end.min(offset));
         if let Some(last) = manifest.chunks.last_mut() {
             last.end = last.end.min(offset);
         }
@@ -187,9 +190,11 @@ impl Draft {
     /// A chunk without timestamps expires with the next one that has some.
     #[must_use]
     pub(crate) fn retained_start(&self, first_page: Option<&Page>, retention: Retention) -> Offset {
-        let (manifest, opened) = (&self.manifest, usize::from(first_page.is_some()));
+        let manifest = &self.manifest;
+        let opened = usize::from(first_page.is_some());
         let entries = first_page.into_iter().flat_map(|page| &page.0);
-        let (mut start, mut rest) = (manifest.log_start, manifest.bytes());
+        let mut start = manifest.log_start;
+        let mut rest = manifest.bytes();
         for entry in entries.chain(manifest.entries().skip(opened)) {
             rest = rest.saturating_sub(entry.bytes);
             let has_time = entry.max_timestamp >= Timestamp::default();
@@ -222,8 +227,9 @@ impl Draft {
             true => self.manifest.log_start,
             false => log.start,
         };
-        let (before, earlier) = (self.manifest.earlier.len(), &mut self.manifest.earlier);
-        earlier.retain(|it| it.end > start && it.ended >= expired);
+        let before = self.manifest.earlier.len();
+        let earlier = &mut self.manifest.earlier;
+        earlier.retain(|generation| generation.end > start && generation.ended >= expired);
         self.is_changed |= earlier.len() != before;
     }
 
@@ -292,7 +298,8 @@ impl Draft {
         };
         // Compaction may have removed the last batches.
         (joint.end, joint.last_epoch) = (last.end, last.last_epoch);
-        let (manifest, older) = (&mut self.manifest, anew.manifest);
+        let manifest = &mut self.manifest;
+        let older = anew.manifest;
         assert!(manifest.pages.iter().all(|page| page.end <= last.end));
         manifest.chunks.retain(|chunk| chunk.base >= last.end);
         manifest.chunks.splice(..0, older.chunks);
@@ -331,7 +338,8 @@ impl Draft {
         let period = period.and_then(|ms| i64::try_from(ms / 8).ok());
         let period_of = |chunk: &Entry| chunk.max_timestamp.as_millis().checked_div(period?);
         let is_large = |chunk: &Entry| chunk.bytes >= sizes.chunk_bytes / SMALL_PART;
-        let (chunks, half) = (&self.manifest.chunks, sizes.page_chunks / 2);
+        let chunks = &self.manifest.chunks;
+        let half = sizes.page_chunks / 2;
         let runs = chunks.split(is_large);
         let mut runs = runs.flat_map(|run| run.chunk_by(|a, b| period_of(a) == period_of(b)));
         runs.find_map(|run| {
@@ -352,8 +360,8 @@ impl Draft {
     /// Replaces the chunks of [`Self::small_run`] by the stored one that has their batches.
     pub(crate) fn on_merged(&mut self, merged: Entry) {
         let chunks = &mut self.manifest.chunks;
-        let first = chunks.partition_point(|it| it.base < merged.base);
-        let end = chunks.partition_point(|it| it.end <= merged.end);
+        let first = chunks.partition_point(|chunk| chunk.base < merged.base);
+        let end = chunks.partition_point(|chunk| chunk.end <= merged.end);
         let replaced = (chunks[first].base, chunks[end - 1].end);
         assert_eq!(replaced, (merged.base, merged.end), "chunks are contiguous");
         chunks.splice(first..end, [merged]);
@@ -364,7 +372,8 @@ impl Draft {
     /// The chunks that should move to a page now.
     #[must_use]
     pub(crate) fn full_page(&self, sizes: Sizes) -> Option<Page> {
-        let (chunks, count) = (&self.manifest.chunks, sizes.page_chunks);
+        let chunks = &self.manifest.chunks;
+        let count = sizes.page_chunks;
         (chunks.len() >= count + count / 2).then(|| Page(chunks[..count].to_vec()))
     }
 

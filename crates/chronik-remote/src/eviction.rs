@@ -271,7 +271,8 @@ impl Eviction {
         assert!(std::mem::take(&mut self.is_checking), "no check was begun");
         self.is_store_unusable = findings.chunks.is_err();
         let chunks = (findings.chunks).map_err(|error| self.backoff.on_failure(now, error));
-        let (mut end, mut obstacle) = (check.from, None);
+        let mut end = check.from;
+        let mut obstacle = None;
         for finding in chunks.ok()? {
             match finding {
                 Finding::Present(chunk) => end = chunk.end.min(check.end),

@@ -18,7 +18,7 @@ const STEPS: i64 = 4;
 /// More than trusted clocks can differ.
 const FUTURE_MS: i64 = 15 * 60_000;
 
-/// See the module's documentation.
+/// The beginning of the restore window at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Horizon {
     /// What was in force at this time or later is kept.
@@ -46,7 +46,7 @@ impl Horizon {
     /// The first version in the window. A later one with an older time has it from a wrong clock.
     pub(crate) fn first_inside(self, versions: &BTreeSet<Version>) -> Option<Version> {
         let mut versions = versions.iter().copied();
-        versions.find(|it| it.time > self.time && !self.is_in_future(it.time))
+        versions.find(|version| version.time > self.time && !self.is_in_future(version.time))
     }
 
     /// The least version to keep; `None` keeps all.
@@ -55,8 +55,13 @@ impl Horizon {
         if BrokenVariant::SweepInsideWindow.is_active() && first.is_some() {
             return first;
         }
-        let before = versions.iter().take_while(|it| Some(**it) != first);
-        before.filter(|it| it.time <= self.time).last().copied()
+        let before = versions
+            .iter()
+            .take_while(|version| Some(**version) != first);
+        before
+            .filter(|version| version.time <= self.time)
+            .last()
+            .copied()
     }
 }
 
@@ -90,8 +95,11 @@ mod tests {
             versions.insert(Version::after(versions.last().copied(), 0, at(*hour), 0));
         }
         let floor = horizon.floor(&versions);
-        let kept = versions.into_iter().filter(|it| Some(*it) >= floor);
-        kept.map(|it| it.time.as_millis() / HOUR).collect()
+        let kept = versions
+            .into_iter()
+            .filter(|version| Some(*version) >= floor);
+        kept.map(|version| version.time.as_millis() / HOUR)
+            .collect()
     }
 
     #[test]

@@ -57,7 +57,7 @@ pub use eviction::{Evict, Eviction, EvictionCheck, EvictionView, Finding, Findin
 pub use horizon::Horizon;
 pub use manifest::{Entry, Generation, Manifest, Page};
 pub use node_index::{IndexedPartition, NodeIndex};
-pub use object::{Folder, Object, Place, Version};
+pub use object::{Folder, Object, PartitionKey, Version};
 pub use offsets::{GroupOffsets, Position, Snapshot};
 pub use point::{Backup, Choice, Fingerprint, Offsets, PartitionPoint};
 pub use read_problems::{ReadProblem, ReadProblems};

@@ -104,7 +104,7 @@ fn check_contiguous<'a>(
     let mut pairs = entries.clone().zip(entries.clone().skip(1));
     let is_valid = entries
         .into_iter()
-        .all(|it| Offset::ZERO <= it.base && it.base < it.end)
+        .all(|entry| Offset::ZERO <= entry.base && entry.base < entry.end)
         && pairs.all(|(a, b)| a.end == b.base);
     let what = "sequence of chunks";
     is_valid.then_some(()).ok_or(DecodeError::Invalid { what })
@@ -158,14 +158,14 @@ impl Manifest {
     #[must_use]
     pub fn page_around(&self, offset: Offset) -> Option<&Entry> {
         let mut pages = self.pages.iter();
-        pages.find(|it| it.base.max(self.log_start) < offset && offset < it.end)
+        pages.find(|entry| entry.base.max(self.log_start) < offset && offset < entry.end)
     }
 
     /// Panics unless its entries follow each other without a gap, from the log start on.
     pub(crate) fn check_invariants(&self) {
         assert_eq!(check_contiguous(self.entries()), Ok(()), "{self:?}");
         let first = self.entries().next();
-        let has_start = first.is_none_or(|it| (it.base..it.end).contains(&self.log_start));
+        let has_start = first.is_none_or(|entry| (entry.base..entry.end).contains(&self.log_start));
         assert!(
             has_start,
             "the first entry does not have the log start: {self:?}"

@@ -10,20 +10,22 @@
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{PartitionId, Timestamp};
 
-use crate::object::{Object, Place, Version, read_place, read_time, write_place, write_time};
+use crate::object::{
+    Object, PartitionKey, Version, read_place, read_time, write_place, write_time,
+};
 
 /// A partition that the node leads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct IndexedPartition {
     /// Its topic and number.
-    pub place: Place,
+    pub partition_key: PartitionKey,
     /// Its newest manifest; `None` if it has never had a record.
     pub manifest: Option<Version>,
     /// The manifest has every record that was committed before this time. `None` is [`NodeIndex::sampled`].
     pub covered: Option<Timestamp>,
 }
 
-/// See the module's documentation.
+/// The newest objects that one node has uploaded.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodeIndex {
     /// When the node last read the high watermarks of all its partitions.
@@ -50,7 +52,7 @@ impl Object for NodeIndex {
             Version::write(w, *version);
         });
         w.list(self.partitions.iter(), |w, partition| {
-            write_place(w, partition.place);
+            write_place(w, partition.partition_key);
             w.option(partition.manifest, Version::write);
             w.option(partition.covered, write_time);
         });
@@ -64,7 +66,7 @@ impl Object for NodeIndex {
             groups: r.list(|r| Ok((PartitionId::new(r.i32()?), Version::read(r)?)))?,
             partitions: r.list(|r| {
                 Ok(IndexedPartition {
-                    place: read_place(r)?,
+                    partition_key: read_place(r)?,
                     manifest: r.option(Version::read)?,
                     covered: r.option(read_time)?,
                 })

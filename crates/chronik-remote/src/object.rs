@@ -19,7 +19,7 @@ const FORMAT: u8 = 1;
 const HEADERS_TRIED_MAX: usize = 8;
 
 /// A partition of a topic.
-pub type Place = (TopicId, PartitionId);
+pub type PartitionKey = (TopicId, PartitionId);
 
 /// The body of an object.
 pub trait Object: Sized {
@@ -88,7 +88,7 @@ pub enum Folder {
     /// Of the [`crate::Snapshot`] of a partition of `__consumer_offsets`.
     Groups(PartitionId),
     /// Of a partition's [`crate::Manifest`].
-    Manifests(Place),
+    Manifests(PartitionKey),
 }
 
 impl fmt::Display for Folder {
@@ -122,7 +122,7 @@ impl Version {
     pub fn after(previous: Option<Self>, epoch: u32, time: Timestamp, suffix: u64) -> Self {
         Self {
             epoch,
-            sequence: previous.map_or(0, |it| it.sequence.saturating_add(1)),
+            sequence: previous.map_or(0, |previous| previous.sequence.saturating_add(1)),
             time: time.max(Timestamp::default()),
             suffix,
         }
@@ -147,7 +147,9 @@ impl Version {
 
 impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (epoch, sequence, time) = (self.epoch, self.sequence, self.time.as_millis());
+        let epoch = self.epoch;
+        let sequence = self.sequence;
+        let time = self.time.as_millis();
         write!(f, "{epoch:010}-{sequence:010}-{time}-{:016x}", self.suffix)
     }
 }
@@ -176,11 +178,11 @@ pub(crate) fn read_time(r: &mut Reader<'_>) -> Result<Timestamp, DecodeError> {
     r.i64().map(Timestamp::from_millis)
 }
 
-pub(crate) fn write_place(w: &mut Writer, (topic, partition): Place) {
+pub(crate) fn write_place(w: &mut Writer, (topic, partition): PartitionKey) {
     w.uuid(topic.get());
     w.i32(partition.get());
 }
 
-pub(crate) fn read_place(r: &mut Reader<'_>) -> Result<Place, DecodeError> {
+pub(crate) fn read_place(r: &mut Reader<'_>) -> Result<PartitionKey, DecodeError> {
     Ok((TopicId::new(r.uuid()?), PartitionId::new(r.i32()?)))
 }

@@ -17,7 +17,7 @@ use crate::catalog::{Catalog, CatalogTopic};
 use crate::damage::OnDamage;
 use crate::manifest::{Generation, Manifest};
 use crate::node_index::NodeIndex;
-use crate::object::{Folder, Object, Place, Version};
+use crate::object::{Folder, Object, PartitionKey, Version};
 
 /// A deletion is noticed within an interval, in which a node writes few indexes.
 const INDEXES_BEFORE_DELETION: usize = 4;
@@ -46,7 +46,7 @@ impl Fingerprint {
     /// `None` stands for a partition without a manifest.
     #[must_use]
     pub fn of(version: Option<Version>, bits: u32) -> Self {
-        let number = version.map_or(0, |it| it.sequence.wrapping_add(1));
+        let number = version.map_or(0, |version| version.sequence.wrapping_add(1));
         let value = (number % (1 << bits)).to_le_bytes()[0];
         Self { bits, value }
     }
@@ -55,7 +55,9 @@ impl Fingerprint {
 impl Choice {
     fn admits(self, version: Version) -> bool {
         self.until.is_none_or(|until| version.time <= until)
-            && (self.fingerprint).is_none_or(|it| Fingerprint::of(Some(version), it.bits) == it)
+            && (self.fingerprint).is_none_or(|fingerprint| {
+                Fingerprint::of(Some(version), fingerprint.bits) == fingerprint
+            })
     }
 }
 
@@ -102,7 +104,7 @@ pub struct Backup {
     catalogs: Vec<Version>,
     indexes: BTreeMap<NodeId, BTreeSet<Version>>,
     /// The manifests that nodes name, each with its covered time.
-    manifests: BTreeMap<Place, Vec<(Option<Version>, Timestamp)>>,
+    manifests: BTreeMap<PartitionKey, Vec<(Option<Version>, Timestamp)>>,
     snapshots: BTreeMap<PartitionId, Version>,
 }
 
@@ -140,8 +142,12 @@ impl Backup {
             manifests: BTreeMap::new(),
             snapshots: BTreeMap::new(),
         };
-        let (nodes, mut named) = (backup.archive.nodes().await?, None);
-        let reads: Vec<_> = nodes.iter().map(|it| backup.read_indexes(*it)).collect();
+        let nodes = backup.archive.nodes().await?;
+        let mut named = None;
+        let reads: Vec<_> = nodes
+            .iter()
+            .map(|node| backup.read_indexes(*node))
+            .collect();
         for (node, found) in nodes.into_iter().zip(try_join_all(reads).await?) {
             backup.damaged_indexes.extend(found.damaged);
             if let Some(index) = found.newest {
@@ -208,12 +214,14 @@ impl Backup {
 
     async fn read_indexes(&self, node: NodeId) -> Result<Indexes, ArchiveError> {
         let versions = self.versions(Folder::Node(node)).await?;
-        let (mut untried, mut damaged, mut newest) = (versions.clone(), Vec::new(), None);
+        let mut untried = versions.clone();
+        let mut damaged = Vec::new();
+        let mut newest = None;
         while let Some(version) = untried.pop_last().filter(|_| newest.is_none()) {
             let read = self.read_index(node, version).await;
             let read = read.map_err(|(version, error)| {
                 // The indexes after a base all name it.
-                untried.retain(|it| *it < version);
+                untried.retain(|other| *other < version);
                 error
             });
             newest = self.on_damage.pass(read, &mut damaged)?;
@@ -247,7 +255,7 @@ impl Backup {
     fn note(&mut self, index: NodeIndex) {
         for partition in &index.partitions {
             let covered = partition.covered.unwrap_or(index.sampled);
-            let named = self.manifests.entry(partition.place).or_default();
+            let named = self.manifests.entry(partition.partition_key).or_default();
             named.push((partition.manifest, covered));
         }
         for (shard, version) in index.groups {
@@ -261,10 +269,12 @@ impl Backup {
         &self,
         topics: &[CatalogTopic],
     ) -> Result<Vec<Timestamp>, ArchiveError> {
-        let (mut known, mut times) = (BTreeMap::<usize, BTreeSet<TopicId>>::new(), Vec::new());
+        let mut known = BTreeMap::<usize, BTreeSet<TopicId>>::new();
+        let mut times = Vec::new();
         for topic in topics {
             // The newest has it, and most topics are in the oldest.
-            let (mut low, mut high) = (0, self.catalogs.len() - 1);
+            let mut low = 0;
+            let mut high = self.catalogs.len() - 1;
             while low < high {
                 let middle = if low == 0 { 0 } else { low.midpoint(high) };
                 if let btree_map::Entry::Vacant(entry) = known.entry(middle) {
@@ -275,7 +285,7 @@ impl Backup {
                     let catalog: Catalog = OnDamage::Skip
                         .pass(read, &mut Vec::new())?
                         .unwrap_or_default();
-                    entry.insert(catalog.topics.iter().map(|it| it.id).collect_btree());
+                    entry.insert(catalog.topics.iter().map(|topic| topic.id).collect_btree());
                 }
                 match known[&middle].contains(&topic.id) {
                     true => high = middle,
@@ -295,9 +305,15 @@ impl Backup {
     /// Reads the last indexes that had the deleted ones of these topics. Call it before [`Self::partition`].
     pub async fn recall(&mut self, topics: &[CatalogTopic]) -> Result<(), ArchiveError> {
         let mut wanted = BTreeMap::<(NodeId, Version), BTreeSet<TopicId>>::new();
-        for (id, deleted) in topics.iter().filter_map(|it| Some((it.id, it.deleted?))) {
+        for (id, deleted) in topics
+            .iter()
+            .filter_map(|topic| Some((topic.id, topic.deleted?)))
+        {
             for (node, versions) in &self.indexes {
-                let before = versions.iter().rev().filter(|it| it.time <= deleted);
+                let before = versions
+                    .iter()
+                    .rev()
+                    .filter(|version| version.time <= deleted);
                 for version in before.take(INDEXES_BEFORE_DELETION) {
                     wanted.entry((*node, *version)).or_default().insert(id);
                     if version.time <= self.horizon {
@@ -309,7 +325,9 @@ impl Backup {
         let backup = &*self;
         let reads = stream::iter(wanted).map(|((node, version), topics)| async move {
             let read = backup.read_index(node, version).await.map(|mut index| {
-                index.partitions.retain(|it| topics.contains(&it.place.0));
+                index
+                    .partitions
+                    .retain(|partition| topics.contains(&partition.partition_key.0));
                 index
             });
             Ok(read.map_err(|(_, error)| error))
@@ -327,7 +345,7 @@ impl Backup {
     pub async fn recall_time(&mut self, time: Timestamp) -> Result<(), ArchiveError> {
         let backup = &*self;
         let reads = self.indexes.iter().filter_map(|(node, versions)| {
-            let version = versions.iter().rfind(|it| it.time <= time)?;
+            let version = versions.iter().rfind(|version| version.time <= time)?;
             Some(async move {
                 let read = backup.read_index(*node, *version).await;
                 OnDamage::Skip.pass(read.map_err(|(_, error)| error), &mut Vec::new())
@@ -346,17 +364,18 @@ impl Backup {
     /// Reads the chosen manifest of a partition.
     pub async fn partition(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         choice: Choice,
     ) -> Result<PartitionPoint, ArchiveError> {
-        let (folder, named) = (Folder::Manifests(place), self.manifests.get(&place));
+        let folder = Folder::Manifests(partition_key);
+        let named = self.manifests.get(&partition_key);
         let named = named.map_or(&[][..], Vec::as_slice);
         let listed = self.versions(folder).await?;
-        let versions = (listed.iter().copied()).chain(named.iter().filter_map(|it| it.0));
-        let newest = versions.filter(|it| choice.admits(*it)).max();
+        let versions = (listed.iter().copied()).chain(named.iter().filter_map(|named| named.0));
+        let newest = versions.filter(|version| choice.admits(*version)).max();
         let up_to = |version: Option<Version>| {
             let mut versions = listed.clone();
-            versions.retain(|it| Some(*it) < version);
+            versions.retain(|other| Some(*other) < version);
             versions.extend(version);
             versions
         };
@@ -369,19 +388,22 @@ impl Backup {
         let is_lost = !damaged.is_empty() || (!is_known && self.on_damage == OnDamage::Skip);
         // The name of a chunk does not say when it was uploaded.
         let is_extended = is_lost && self.at.is_none() && generation.is_none();
-        let is_salvaged = is_extended && self.archive.extend(place, &mut manifest).await?;
+        let is_salvaged = is_extended && self.archive.extend(partition_key, &mut manifest).await?;
         if let Some(generation) = generation {
             let read = self.newest_intact(folder, up_to(Some(generation.manifest)), &mut damaged);
             manifest = read.await?.unwrap_or_default();
             manifest.earlier.clone_from(&earlier);
         } else if damaged.is_empty() || is_salvaged {
-            let times = named.iter().filter(|it| it.0 == newest).map(|it| it.1);
+            let times = named
+                .iter()
+                .filter(|named| named.0 == newest)
+                .map(|named| named.1);
             manifest.covered = times.fold(manifest.covered, Timestamp::max);
         }
         Ok(PartitionPoint {
             is_known,
             newest,
-            first_upload: listed.first().map(|it| it.time),
+            first_upload: listed.first().map(|version| version.time),
             earlier,
             manifest,
             damaged,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use chronik_types::{Instant, Offset};
 
 use crate::backoff::Backoff;
-use crate::object::Place;
+use crate::object::PartitionKey;
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const OUTAGE_PAUSE_MAX: Duration = Duration::from_secs(4);
@@ -40,15 +40,20 @@ struct Noted {
 /// One problem for each partition.
 #[derive(Debug, Default)]
 pub struct ReadProblems {
-    problems: BTreeMap<Place, Noted>,
+    problems: BTreeMap<PartitionKey, Noted>,
     logged_at: Option<Instant>,
 }
 
 impl ReadProblems {
     /// Returns whether the problem should be logged.
-    pub fn note(&mut self, now: Instant, place: Place, problem: ReadProblem) -> bool {
+    pub fn note(
+        &mut self,
+        now: Instant,
+        partition_key: PartitionKey,
+        problem: ReadProblem,
+    ) -> bool {
         let is_new = self.problems.is_empty();
-        match self.problems.get_mut(&place) {
+        match self.problems.get_mut(&partition_key) {
             // Damage outlasts an outage.
             Some(known) if known.problem.is_damage && !problem.is_damage => {}
             Some(known) if known.problem.is_damage == problem.is_damage => known.problem = problem,
@@ -64,7 +69,7 @@ impl ReadProblems {
                     backoff,
                     is_checking: false,
                 };
-                self.problems.insert(place, noted);
+                self.problems.insert(partition_key, noted);
             }
         }
         let is_logged = is_new && self.logged_at.is_none_or(|at| now.since(at) >= LOG_PAUSE);
@@ -75,35 +80,42 @@ impl ReadProblems {
     }
 
     /// A read of these offsets has succeeded. The other problems of an outage are checked again at once.
-    pub fn on_read(&mut self, place: Place, offsets: std::ops::Range<Offset>, bytes: u64) {
+    pub fn on_read(
+        &mut self,
+        partition_key: PartitionKey,
+        offsets: std::ops::Range<Offset>,
+        bytes: u64,
+    ) {
         let is_solved = |noted: &Noted| {
             let problem = &noted.problem;
             !problem.is_damage || (offsets.contains(&problem.offset) && bytes >= problem.bytes)
         };
-        if self.problems.get(&place).is_some_and(is_solved) {
-            self.end(place);
+        if self.problems.get(&partition_key).is_some_and(is_solved) {
+            self.end(partition_key);
         }
     }
 
-    fn end(&mut self, place: Place) {
-        if (self.problems.remove(&place)).is_some_and(|noted| !noted.problem.is_damage) {
+    fn end(&mut self, partition_key: PartitionKey) {
+        if (self.problems.remove(&partition_key)).is_some_and(|noted| !noted.problem.is_damage) {
             let others = self.problems.values_mut();
-            (others.filter(|noted| !noted.problem.is_damage)).for_each(|it| it.backoff.end_pause());
+            (others.filter(|noted| !noted.problem.is_damage))
+                .for_each(|noted| noted.backoff.end_pause());
         }
     }
 
     /// Drops the problems whose records no client can ask this node for.
-    pub fn retain(&mut self, is_evicted: impl Fn(Place, Offset) -> bool) {
-        (self.problems).retain(|place, noted| is_evicted(*place, noted.problem.offset));
+    pub fn retain(&mut self, is_evicted: impl Fn(PartitionKey, Offset) -> bool) {
+        (self.problems)
+            .retain(|partition_key, noted| is_evicted(*partition_key, noted.problem.offset));
     }
 
     /// The reads that the caller must repeat now.
-    pub fn begin_checks(&mut self, now: Instant) -> Vec<(Place, ReadProblem)> {
+    pub fn begin_checks(&mut self, now: Instant) -> Vec<(PartitionKey, ReadProblem)> {
         let mut due = Vec::new();
-        for (place, noted) in &mut self.problems {
+        for (partition_key, noted) in &mut self.problems {
             if !noted.is_checking && !noted.backoff.is_paused(now) {
                 noted.is_checking = true;
-                due.push((*place, noted.problem.clone()));
+                due.push((*partition_key, noted.problem.clone()));
             }
         }
         due
@@ -113,26 +125,26 @@ impl ReadProblems {
     pub fn on_checked(
         &mut self,
         now: Instant,
-        place: Place,
+        partition_key: PartitionKey,
         checked: &ReadProblem,
         result: Result<(), ReadProblem>,
     ) {
-        let Some(noted) = self.problems.get_mut(&place) else {
+        let Some(noted) = self.problems.get_mut(&partition_key) else {
             return;
         };
         noted.is_checking = false;
         noted.backoff.on_failure(now, "");
         match result {
-            Ok(()) if noted.problem.offset == checked.offset => self.end(place),
+            Ok(()) if noted.problem.offset == checked.offset => self.end(partition_key),
             Ok(()) => {}
-            Err(problem) => drop(self.note(now, place, problem)),
+            Err(problem) => drop(self.note(now, partition_key, problem)),
         }
     }
 
     /// Whether the partition has one.
     #[must_use]
-    pub fn has(&self, place: Place) -> bool {
-        self.problems.contains_key(&place)
+    pub fn has(&self, partition_key: PartitionKey) -> bool {
+        self.problems.contains_key(&partition_key)
     }
 
     /// The text of one problem, and the number of all.
@@ -159,9 +171,8 @@ mod tests {
 
     #[test]
     fn an_outage_ends_with_any_read_and_damage_only_with_a_read_of_its_records() {
-        let (mut problems, offsets) = (ReadProblems::default(), |from, to| {
-            Offset::new(from)..Offset::new(to)
-        });
+        let mut problems = ReadProblems::default();
+        let offsets = |from, to| Offset::new(from)..Offset::new(to);
         assert!(problems.note(second(0), PLACE, problem(5, false)));
         problems.on_read(PLACE, offsets(20, 30), 100);
         assert_eq!(problems.first(), None);
@@ -177,14 +188,15 @@ mod tests {
 
     #[test]
     fn a_problem_is_checked_again_until_its_cause_is_gone() {
-        let (mut problems, mut checks) = (ReadProblems::default(), Vec::new());
+        let mut problems = ReadProblems::default();
+        let mut checks = Vec::new();
         problems.note(second(0), PLACE, problem(5, false));
         for at in 0..20 {
-            for (place, checked) in problems.begin_checks(second(at)) {
+            for (partition_key, checked) in problems.begin_checks(second(at)) {
                 assert!(problems.begin_checks(second(at + 100)).is_empty());
                 checks.push(at);
                 let result = (at >= 10).then_some(()).ok_or_else(|| checked.clone());
-                problems.on_checked(second(at), place, &checked, result);
+                problems.on_checked(second(at), partition_key, &checked, result);
             }
         }
         assert_eq!((checks, problems.first()), (vec![1, 3, 7, 11], None));

@@ -16,7 +16,7 @@ use crate::archive::{Archive, ArchiveError, CHUNKS, Cause};
 use crate::chunk_reader::{ChunkReader, Span};
 use crate::damage::{Damage, OnDamage};
 use crate::manifest::{Entry, Manifest};
-use crate::object::Place;
+use crate::object::PartitionKey;
 
 const PAGES_AHEAD: usize = 8;
 
@@ -63,13 +63,13 @@ impl Archive {
     /// The pieces of a partition, in the order of their offsets.
     pub fn read_records<'a>(
         &'a self,
-        place: Place,
+        partition_key: PartitionKey,
         manifest: &'a Manifest,
         mut reading: Reading,
     ) -> BoxStream<'a, Result<Piece, ArchiveError>> {
         reading.from = reading.from.max(manifest.log_start);
-        let chunks = self.list_chunks(place, manifest, reading);
-        let spans = chunks.map(move |chunk| self.split_chunk(place, chunk, reading));
+        let chunks = self.list_chunks(partition_key, manifest, reading);
+        let spans = chunks.map(move |chunk| self.split_chunk(partition_key, chunk, reading));
         let spans = spans.buffered(reading.ahead).flat_map(stream::iter);
         let pieces = spans.map(move |span| read_span(span, reading));
         let pieces = pieces.buffered(reading.ahead).flat_map(stream::iter);
@@ -84,7 +84,7 @@ impl Archive {
     /// The chunks of a manifest that the store does not list, and its damaged pages. Reads no records.
     pub async fn missing_chunks(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         manifest: &Manifest,
         on_damage: OnDamage,
     ) -> Result<Vec<Damage>, ArchiveError> {
@@ -97,13 +97,16 @@ impl Archive {
             ahead: PAGES_AHEAD,
             on_damage,
         };
-        let listed = self.names(place, CHUNKS, 0).await?;
-        let mut chunks = self.list_chunks(place, manifest, reading);
+        let listed = self.names(partition_key, CHUNKS, 0).await?;
+        let mut chunks = self.list_chunks(partition_key, manifest, reading);
         while let Some(mut item) = chunks.next().await {
             if let Item::Intact(chunk) = &item
                 && listed.binary_search(&chunk.name()).is_err()
             {
-                let error = self.error(&self.entry_key(place, CHUNKS, chunk), Cause::Missing);
+                let error = self.error(
+                    &self.entry_key(partition_key, CHUNKS, chunk),
+                    Cause::Missing,
+                );
                 item = reading.lose(error, chunk.base, chunk.end);
             }
             match item {
@@ -118,13 +121,14 @@ impl Archive {
     /// Chunks that were found by their names may leave gaps.
     fn list_chunks<'a>(
         &'a self,
-        place: Place,
+        partition_key: PartitionKey,
         manifest: &'a Manifest,
         reading: Reading,
     ) -> BoxStream<'a, Item<Entry>> {
         let mut pages = manifest.pages.clone();
         pages.retain(|page| page.end > reading.from);
-        let paged = stream::iter(pages).map(move |it| self.list_page(place, manifest, it, reading));
+        let paged = stream::iter(pages)
+            .map(move |page| self.list_page(partition_key, manifest, page, reading));
         let paged = paged.buffered(PAGES_AHEAD).flat_map(stream::iter);
         let newer: Vec<_> = manifest.chunks.iter().copied().map(Item::Intact).collect();
         let items = paged.chain(stream::iter(newer)).map(Some);
@@ -141,8 +145,9 @@ impl Archive {
                     Some(Item::Failed(_)) => (position, position),
                     None => (manifest.end(), manifest.end()),
                 };
-                let gap = (position < first)
-                    .then(|| reading.lose(self.missing_chunk(place, position), position, first));
+                let gap = (position < first).then(|| {
+                    reading.lose(self.missing_chunk(partition_key, position), position, first)
+                });
                 position = position.max(end);
                 stream::iter(gap.into_iter().chain(item).collect::<Vec<_>>())
             });
@@ -151,13 +156,13 @@ impl Archive {
 
     async fn list_page(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         manifest: &Manifest,
         page: Entry,
         reading: Reading,
     ) -> Vec<Item<Entry>> {
         let first = page.base.max(reading.from);
-        let error = match self.page(place, &page).await {
+        let error = match self.page(partition_key, &page).await {
             Ok(chunks) => return chunks.0.into_iter().map(Item::Intact).collect(),
             Err(error) => error,
         };
@@ -165,7 +170,10 @@ impl Archive {
         if reading.on_damage.admit(error.clone()).is_err() || !manifest.earlier.is_empty() {
             return vec![reading.lose(error, first, page.end)];
         }
-        match self.find_by_name(place, None, first..page.end).await {
+        match self
+            .find_by_name(partition_key, None, first..page.end)
+            .await
+        {
             Ok(found) => std::iter::once(reading.lose(error, first, first))
                 .chain(found.into_iter().map(Item::Intact))
                 .collect(),
@@ -175,7 +183,7 @@ impl Archive {
 
     async fn split_chunk(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         chunk: Item<Entry>,
         reading: Reading,
     ) -> Vec<Item<(Arc<ChunkReader<'_>>, Span)>> {
@@ -184,7 +192,7 @@ impl Archive {
             Item::Damaged(damage) => return vec![Item::Damaged(damage)],
             Item::Failed(error) => return vec![Item::Failed(error)],
         };
-        match self.open_chunk(place, &chunk, reading.from).await {
+        match self.open_chunk(partition_key, &chunk, reading.from).await {
             Ok(mut reader) => {
                 let spans: Vec<_> = std::iter::from_fn(|| reader.next_span()).collect();
                 let reader = Arc::new(reader);
@@ -199,32 +207,41 @@ impl Archive {
     /// damaged object counts as having one.
     pub async fn first_since(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         manifest: &Manifest,
         time: Timestamp,
     ) -> Result<Offset, ArchiveError> {
         let is_recent = |max: Timestamp| max >= time || max < Timestamp::default();
-        let has_recent = |it: &&Entry| it.end > manifest.log_start && is_recent(it.max_timestamp);
+        let has_recent =
+            |entry: &&Entry| entry.end > manifest.log_start && is_recent(entry.max_timestamp);
         let Some(entry) = manifest.entries().find(has_recent) else {
             return Ok(manifest.end());
         };
         let mut offset = entry.base.max(manifest.log_start);
         let narrow = async {
             let chunk = match entry.is_page() {
-                true => (self.page(place, entry).await?.0.iter().find(has_recent)).copied(),
+                true => (self
+                    .page(partition_key, entry)
+                    .await?
+                    .0
+                    .iter()
+                    .find(has_recent))
+                .copied(),
                 false => Some(*entry),
             };
             let Some(chunk) = chunk else { return Ok(()) };
             offset = offset.max(chunk.base);
-            let index = self.chunk_index(place, &chunk).await?;
+            let index = self.chunk_index(partition_key, &chunk).await?;
             let Some(span) = index.spans_since(offset, time).next() else {
                 return Ok(());
             };
             offset = offset.max(span.first);
             let batches = self.read_span(&index, &span).await?;
             let mut headers = BatchIter::new(&batches).map_while(Result::ok);
-            let first = headers.find(|(_, it)| is_recent(Timestamp::from_millis(it.max_timestamp)));
-            offset = offset.max(first.map_or(span.end, |(_, it)| Offset::new(it.base_offset)));
+            let first =
+                headers.find(|(_, header)| is_recent(Timestamp::from_millis(header.max_timestamp)));
+            offset =
+                offset.max(first.map_or(span.end, |(_, header)| Offset::new(header.base_offset)));
             Ok(())
         };
         let narrowed = narrow.await;

@@ -14,7 +14,7 @@ use crate::archive::{Archive, ArchiveError, CHUNKS, Cause, prefix_of};
 use crate::chunk::Footer;
 use crate::damage::OnDamage;
 use crate::manifest::{Entry, Manifest, Name};
-use crate::object::{Place, checksum, find_sealed};
+use crate::object::{PartitionKey, checksum, find_sealed};
 
 /// The entry of a chunk whose footer cannot be found. Its reader reports it as corrupt.
 fn unreadable(name: Name, end: Offset, last_epoch: LeaderEpoch) -> Entry {
@@ -47,7 +47,11 @@ fn entry_of(key: &str, name: Name, object: &[u8], next: Option<Offset>) -> Optio
         end,
         bytes: bytes as u64,
         footer_bytes: u32::try_from(object.len() - bytes).ok()?,
-        max_timestamp: footer.blocks.iter().map(|it| it.max_timestamp).max()?,
+        max_timestamp: footer
+            .blocks
+            .iter()
+            .map(|block| block.max_timestamp)
+            .max()?,
         last_epoch: footer.epochs.last()?.0,
         suffix: name.suffix,
     })
@@ -55,8 +59,9 @@ fn entry_of(key: &str, name: Name, object: &[u8], next: Option<Offset>) -> Optio
 
 impl Archive {
     /// Stands for a chunk of which only the first offset is known.
-    pub(crate) fn missing_chunk(&self, place: Place, base: Offset) -> ArchiveError {
-        let (cluster, prefix) = (self.cluster(), prefix_of(place, CHUNKS));
+    pub(crate) fn missing_chunk(&self, partition_key: PartitionKey, base: Offset) -> ArchiveError {
+        let cluster = self.cluster();
+        let prefix = prefix_of(partition_key, CHUNKS);
         let key = format!("{cluster}/{prefix}/{:020}-*", base.get());
         self.error(&key, Cause::Missing)
     }
@@ -64,25 +69,28 @@ impl Archive {
     /// Chunks with these offsets, which follow `previous`. They may overlap, and leave gaps.
     pub(crate) async fn find_by_name(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         previous: Option<&Entry>,
         offsets: Range<Offset>,
     ) -> Result<Vec<Entry>, ArchiveError> {
-        let names = self.names(place, CHUNKS, 0).await?;
-        let mut epoch = previous.map_or(LeaderEpoch::new(-1), |it| it.last_epoch);
-        let (mut found, mut position, mut rest) = (Vec::new(), offsets.start, &names[..]);
+        let names = self.names(partition_key, CHUNKS, 0).await?;
+        let mut epoch = previous.map_or(LeaderEpoch::new(-1), |chunk| chunk.last_epoch);
+        let mut found = Vec::new();
+        let mut position = offsets.start;
+        let mut rest = &names[..];
         while let Some(first) = rest
             .first()
-            .filter(|it| it.base.max(position) < offsets.end)
+            .filter(|chunk| chunk.base.max(position) < offsets.end)
         {
             // The greatest base up to the position, or else the first beyond a gap.
-            let reached = rest.partition_point(|it| it.base <= position.max(first.base));
+            let reached = rest.partition_point(|chunk| chunk.base <= position.max(first.base));
             let (before, later) = rest.split_at(reached);
-            let same = before.partition_point(|it| it.base < before[reached - 1].base);
-            let (name, next) = (before[same], later.first().map(|it| it.base));
+            let same = before.partition_point(|chunk| chunk.base < before[reached - 1].base);
+            let name = before[same];
+            let next = later.first().map(|chunk| chunk.base);
             let mut intact = Vec::new();
             for name in &before[same..] {
-                intact.extend(self.examine_chunk(place, *name, next).await?);
+                intact.extend(self.examine_chunk(partition_key, *name, next).await?);
             }
             let best = match intact.is_empty() {
                 true => Some(unreadable(
@@ -90,10 +98,10 @@ impl Archive {
                     next.unwrap_or_else(|| name.base.next()),
                     epoch,
                 )),
-                false => (intact.into_iter().filter(|it| it.last_epoch >= epoch))
-                    .max_by_key(|it| (it.end, it.last_epoch)),
+                false => (intact.into_iter().filter(|chunk| chunk.last_epoch >= epoch))
+                    .max_by_key(|chunk| (chunk.end, chunk.last_epoch)),
             };
-            if let Some(mut chunk) = best.filter(|it| it.end > position) {
+            if let Some(mut chunk) = best.filter(|chunk| chunk.end > position) {
                 chunk.end = chunk.end.min(offsets.end);
                 (position, epoch) = (chunk.end, chunk.last_epoch);
                 found.push(chunk);
@@ -105,11 +113,15 @@ impl Archive {
 
     async fn examine_chunk(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         name: Name,
         next: Option<Offset>,
     ) -> Result<Option<Entry>, ArchiveError> {
-        let key = format!("{}/{}/{name}", self.cluster(), prefix_of(place, CHUNKS));
+        let key = format!(
+            "{}/{}/{name}",
+            self.cluster(),
+            prefix_of(partition_key, CHUNKS)
+        );
         let lane = usize::from(name.suffix.to_le_bytes()[0]) % self.whole_reads.len();
         let _turn = self.whole_reads[lane].lock().await;
         let read = self.get_range(&key, 0..u64::MAX).await;
@@ -120,17 +132,20 @@ impl Archive {
     /// Adds the chunks that were uploaded after a manifest. Returns whether there are some, and they leave no gap.
     pub(crate) async fn extend(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         manifest: &mut Manifest,
     ) -> Result<bool, ArchiveError> {
-        let (last, mut end) = (manifest.entries().next_back().copied(), manifest.end());
-        let found = (self.find_by_name(place, last.as_ref(), end..Offset::new(i64::MAX))).await?;
+        let last = manifest.entries().next_back().copied();
+        let mut end = manifest.end();
+        let found =
+            (self.find_by_name(partition_key, last.as_ref(), end..Offset::new(i64::MAX))).await?;
         if let (None, Some(first)) = (last, found.first()) {
             end = end.max(first.base);
             manifest.log_start = end;
         }
         let mut is_next = |chunk: &Entry| chunk.base <= std::mem::replace(&mut end, chunk.end);
-        let is_whole = !found.is_empty() && found.iter().all(|it| is_next(it) && it.bytes > 0);
+        let is_whole =
+            !found.is_empty() && found.iter().all(|chunk| is_next(chunk) && chunk.bytes > 0);
         manifest.chunks.extend(found);
         Ok(is_whole)
     }
@@ -138,14 +153,14 @@ impl Archive {
     /// As [`Self::chunk_at`], but also past a damaged page.
     pub async fn find_chunk_at(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         manifest: &Manifest,
         offset: Offset,
     ) -> Result<Option<Entry>, ArchiveError> {
-        match self.chunk_at(place, manifest, offset).await {
+        match self.chunk_at(partition_key, manifest, offset).await {
             Err(error) if error.is_damage() => {
                 let found = self
-                    .find_by_name(place, None, offset..offset.next())
+                    .find_by_name(partition_key, None, offset..offset.next())
                     .await?;
                 found.first().copied().map(Some).ok_or(error)
             }

@@ -21,7 +21,7 @@ use crate::chunk::Sizes;
 use crate::horizon::Horizon;
 use crate::manifest::{Entry, Manifest, Name};
 use crate::node_index::NodeIndex;
-use crate::object::{Folder, Place, Version};
+use crate::object::{Folder, PartitionKey, Version};
 use crate::upload::Claim;
 
 /// A restore reads the offsets of a round or two before its time.
@@ -38,7 +38,7 @@ const UNLISTED_MAX: usize = 256;
 /// The pages that a partition has in the store. They tell how long its list of chunks is.
 #[derive(Debug)]
 pub struct PageListing {
-    place: Place,
+    partition_key: PartitionKey,
     pages: Vec<Name>,
 }
 
@@ -53,7 +53,7 @@ impl PageListing {
 /// The pages and chunks that a partition has in the store.
 #[derive(Debug)]
 pub struct Listing {
-    place: Place,
+    partition_key: PartitionKey,
     pages: Vec<Name>,
     chunks: Vec<Name>,
     /// The chunks below this offset cannot be uploaded again.
@@ -172,30 +172,43 @@ impl Sweep {
     }
 
     /// Deletes the manifests, then the pages, then the chunks.
-    pub async fn delete(&self, place: Place, garbage: &Garbage) -> Result<(), ArchiveError> {
-        let folder = Folder::Manifests(place).to_string();
+    pub async fn delete(
+        &self,
+        partition_key: PartitionKey,
+        garbage: &Garbage,
+    ) -> Result<(), ArchiveError> {
+        let folder = Folder::Manifests(partition_key).to_string();
         self.delete_all(&folder, &garbage.manifests).await?;
-        self.delete_all(&prefix_of(place, PAGES), &garbage.pages)
+        self.delete_all(&prefix_of(partition_key, PAGES), &garbage.pages)
             .await?;
-        self.delete_all(&prefix_of(place, CHUNKS), &garbage.chunks)
+        self.delete_all(&prefix_of(partition_key, CHUNKS), &garbage.chunks)
             .await
     }
 
     /// The first step of a partition's sweep or deletion.
-    pub async fn list_pages(&self, place: Place) -> Result<PageListing, ArchiveError> {
-        let pages = self.archive.names(place, PAGES, 0).await?;
-        Ok(PageListing { place, pages })
+    pub async fn list_pages(
+        &self,
+        partition_key: PartitionKey,
+    ) -> Result<PageListing, ArchiveError> {
+        let pages = self.archive.names(partition_key, PAGES, 0).await?;
+        Ok(PageListing {
+            partition_key,
+            pages,
+        })
     }
 
     /// Only these objects can be garbage, so later uploads are safe.
     pub async fn list(&self, pages: PageListing) -> Result<Listing, ArchiveError> {
-        let PageListing { place, pages } = pages;
+        let PageListing {
+            partition_key,
+            pages,
+        } = pages;
         let expected = (pages.len() + 2) * Sizes::default().page_chunks;
         Ok(Listing {
-            place,
+            partition_key,
             evicted_end: Offset::ZERO,
             pages,
-            chunks: self.archive.names(place, CHUNKS, expected).await?,
+            chunks: self.archive.names(partition_key, CHUNKS, expected).await?,
         })
     }
 
@@ -205,32 +218,36 @@ impl Sweep {
         mut listing: Listing,
         claim: &Claim,
     ) -> Result<PartitionSweep, ArchiveError> {
-        let versions = (self.archive.versions(Folder::Manifests(listing.place))).await?;
+        let versions = (self
+            .archive
+            .versions(Folder::Manifests(listing.partition_key)))
+        .await?;
         let floor = self.horizon.floor(&versions);
         let floor = claim.own.map_or(floor, |own| floor.min(Some(own)));
         let (mut expired, kept): (BTreeSet<_>, BTreeSet<_>) =
-            versions.iter().partition(|it| Some(**it) < floor);
+            versions.iter().partition(|version| Some(**version) < floor);
         let mut reach = Reach::new(&listing);
         let newest = self.read_manifests(&mut reach, kept, &mut expired).await?;
         let first = self.horizon.first_inside(&versions);
         let mut found = PartitionSweep {
             newest: versions.last().copied(),
             damage: self.read_pages(&mut reach, &newest).await?,
-            next: first.map_or(self.horizon.now, |it| it.time),
+            next: first.map_or(self.horizon.now, |version| version.time),
             ..PartitionSweep::default()
         };
         if found.damage.is_none() {
             let [evicted, local] = &reach.unlisted;
-            let lost = self.first_missing(listing.place, evicted).await?;
+            let lost = self.first_missing(listing.partition_key, evicted).await?;
             found.lost = lost.map(|chunk| chunk.base);
-            found.damage = self.first_missing(listing.place, local).await?;
+            found.damage = self.first_missing(listing.partition_key, local).await?;
         }
         if found.damage.is_none() {
             let is_free = |name: &Name| {
                 !claim.unpublished.contains(&name.suffix)
                     || BrokenVariant::SweepIgnoresUploads.is_active()
             };
-            let (pages, mut is_named) = (reach.pages, reach.is_named.into_iter());
+            let pages = reach.pages;
+            let mut is_named = reach.is_named.into_iter();
             (listing.pages).retain(|name| !pages.contains_key(name) && is_free(name));
             (listing.chunks).retain(|name| is_named.next() == Some(false) && is_free(name));
             listing.chunks.shrink_to_fit();
@@ -246,21 +263,23 @@ impl Sweep {
     /// Leaves only the garbage that an expired manifest names. A late manifest of an earlier leader may name the rest.
     pub async fn spare_unnamed(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         found: &mut PartitionSweep,
     ) -> Result<(), ArchiveError> {
         let garbage = &mut found.garbage;
         let mut listing = Listing {
-            place,
+            partition_key,
             pages: std::mem::take(&mut garbage.pages),
             chunks: std::mem::take(&mut garbage.chunks),
             evicted_end: Offset::ZERO,
         };
-        let (mut reach, expired) = (Reach::new(&listing), garbage.manifests.iter().copied());
+        let mut reach = Reach::new(&listing);
+        let expired = garbage.manifests.iter().copied();
         self.read_manifests(&mut reach, expired.collect_btree(), &mut BTreeSet::new())
             .await?;
         self.read_pages(&mut reach, &Manifest::default()).await?;
-        let (pages, mut is_named) = (reach.pages, reach.is_named.into_iter());
+        let pages = reach.pages;
+        let mut is_named = reach.is_named.into_iter();
         listing.pages.retain(|name| pages.contains_key(name));
         listing.chunks.retain(|_| is_named.next() == Some(true));
         (garbage.pages, garbage.chunks, found.is_partial) = (listing.pages, listing.chunks, true);
@@ -274,11 +293,12 @@ impl Sweep {
         kept: BTreeSet<Version>,
         expired: &mut BTreeSet<Version>,
     ) -> Result<Manifest, ArchiveError> {
-        let folder = Folder::Manifests(reach.listing.place);
+        let folder = Folder::Manifests(reach.listing.partition_key);
         let at_once = (MANIFEST_PAGES_AT_ONCE / reach.listing.pages.len().max(1))
             .clamp(*MANIFESTS_AT_ONCE.start(), *MANIFESTS_AT_ONCE.end());
         let reads = stream::iter(kept).map(|version| self.archive.get(folder, version));
-        let (mut reads, mut newest) = (reads.buffered(at_once), Manifest::default());
+        let mut reads = reads.buffered(at_once);
+        let mut newest = Manifest::default();
         while let Some(manifest) = reads.next().await {
             newest = manifest?;
             reach.add(&newest);
@@ -299,15 +319,17 @@ impl Sweep {
         reach: &mut Reach<'_>,
         newest: &Manifest,
     ) -> Result<Option<Entry>, ArchiveError> {
-        let (place, pages) = (reach.listing.place, std::mem::take(&mut reach.pages));
-        let (mut unread, mut reads) = (pages.values().copied(), FuturesOrdered::new());
+        let partition_key = reach.listing.partition_key;
+        let pages = std::mem::take(&mut reach.pages);
+        let mut unread = pages.values().copied();
+        let mut reads = FuturesOrdered::new();
         loop {
             while reads.len() < REQUESTS_AT_ONCE
                 && let Some((entry, start)) = unread.next()
             {
-                reads.push_back(
-                    async move { (entry, start, self.archive.page(place, &entry).await) },
-                );
+                reads.push_back(async move {
+                    (entry, start, self.archive.page(partition_key, &entry).await)
+                });
             }
             let Some((entry, start, read)) = reads.next().await else {
                 break;
@@ -339,12 +361,12 @@ impl Sweep {
     /// A chunk that the listing lacks may be newer than the listing.
     async fn first_missing(
         &self,
-        place: Place,
+        partition_key: PartitionKey,
         chunks: &[Entry],
     ) -> Result<Option<Entry>, ArchiveError> {
         let checks: Vec<_> = chunks
             .iter()
-            .map(|chunk| self.archive.has_chunk(place, chunk))
+            .map(|chunk| self.archive.has_chunk(partition_key, chunk))
             .collect();
         let mut checks = stream::iter(checks).buffered(REQUESTS_AT_ONCE);
         for chunk in chunks {
@@ -356,10 +378,14 @@ impl Sweep {
     }
 
     /// Removes what interrupted writes have left of a partition, and with `is_final` its directories.
-    pub async fn clean(&self, place: Place, is_final: bool) -> Result<(), ArchiveError> {
+    pub async fn clean(
+        &self,
+        partition_key: PartitionKey,
+        is_final: bool,
+    ) -> Result<(), ArchiveError> {
         for kind in ["manifests", PAGES, CHUNKS] {
             self.archive
-                .clean(&prefix_of(place, kind), is_final)
+                .clean(&prefix_of(partition_key, kind), is_final)
                 .await?;
         }
         Ok(())
@@ -368,9 +394,8 @@ impl Sweep {
     /// Deletes the expired marks, catalogs, indexes and group offsets. `suffix` is random.
     pub async fn delete_versions(&self, suffix: u64) -> Result<(), ArchiveError> {
         let mut marks = self.archive.versions(Folder::Horizon).await?;
-        let (horizon, is_wrong) = (self.horizon, |it: &Version| {
-            self.horizon.is_in_future(it.time)
-        });
+        let horizon = self.horizon;
+        let is_wrong = |version: &Version| self.horizon.is_in_future(version.time);
         if marks.iter().any(is_wrong) {
             // A sweep with a wrong clock has kept only what was then the newest.
             self.archive.mark(horizon.now, suffix).await?;
@@ -378,14 +403,14 @@ impl Sweep {
         // The latest stays also if the store has refused the mark of this horizon.
         let latest = marks
             .iter()
-            .filter(|it| !is_wrong(it))
-            .map(|it| it.time)
+            .filter(|version| !is_wrong(version))
+            .map(|version| version.time)
             .max();
         let kept = match marks.iter().any(is_wrong) {
             true => horizon.time,
             false => latest.unwrap_or_default().min(horizon.time),
         };
-        marks.retain(|it| it.time < kept || is_wrong(it));
+        marks.retain(|version| version.time < kept || is_wrong(version));
         self.delete_all(&Folder::Horizon.to_string(), marks).await?;
         let nodes = self.archive.nodes().await?.into_iter();
         let shards = self.archive.list("groups").await?.into_iter();
@@ -411,7 +436,7 @@ impl Sweep {
                 // The first may be a late write of an earlier process, which the others do not follow.
                 for version in kept.iter().take(2).chain(kept.last()) {
                     let index: NodeIndex = self.archive.get(folder, *version).await?;
-                    expired.retain(|it| Some(*it) != index.base);
+                    expired.retain(|version| Some(*version) != index.base);
                 }
             }
             Folder::Groups(_) => (0..SNAPSHOTS_BEFORE_HORIZON).for_each(|_| {
@@ -430,18 +455,18 @@ impl Sweep {
         };
         let mut catalog: Catalog = self.archive.get(Folder::Catalog, newest).await?;
         let stored = self.archive.topics().await?;
-        catalog.topics.retain(|it| {
+        catalog.topics.retain(|topic| {
             let is_early =
-                BrokenVariant::DeletedTopicSweptEarly.is_active() && it.deleted.is_some();
-            (it.is_expired(self.horizon.time) || is_early) && stored.contains(&it.id.get())
+                BrokenVariant::DeletedTopicSweptEarly.is_active() && topic.deleted.is_some();
+            (topic.is_expired(self.horizon.time) || is_early) && stored.contains(&topic.id.get())
         });
-        Ok(catalog.topics.iter().map(|it| it.id).collect())
+        Ok(catalog.topics.iter().map(|topic| topic.id).collect())
     }
 
     /// Deletes all objects of a partition of an expired topic. Its topic's directory goes with the last.
     pub async fn delete_partition(&self, pages: PageListing) -> Result<(), ArchiveError> {
-        let place = pages.place;
-        let (folder, (topic, partition)) = (Folder::Manifests(place), place);
+        let partition_key = pages.partition_key;
+        let (folder, (topic, partition)) = (Folder::Manifests(partition_key), partition_key);
         let versions = self.archive.versions(folder).await?;
         self.delete_all(&folder.to_string(), versions).await?;
         let Listing { pages, chunks, .. } = self.list(pages).await?;
@@ -450,8 +475,8 @@ impl Sweep {
             pages,
             chunks,
         };
-        self.delete(place, &garbage).await?;
-        self.clean(place, true).await?;
+        self.delete(partition_key, &garbage).await?;
+        self.clean(partition_key, true).await?;
         self.archive
             .clean(&format!("topics/{topic}/{partition}"), true)
             .await?;

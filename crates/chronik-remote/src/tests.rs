@@ -16,7 +16,8 @@ use crate::chunk::{Block, Footer};
 use crate::horizon::Mark;
 use crate::object::{checksum, seal, unseal};
 
-pub(crate) const PLACE: Place = (TopicId::new(Uuid::from_bytes([7; 16])), PartitionId::new(2));
+pub(crate) const PLACE: PartitionKey =
+    (TopicId::new(Uuid::from_bytes([7; 16])), PartitionId::new(2));
 
 pub(crate) const fn time(millis: i64) -> Timestamp {
     Timestamp::from_millis(millis)
@@ -52,7 +53,7 @@ pub(crate) fn group(name: &str, offset: i64) -> GroupOffsets {
         name: name.to_owned(),
         group_type: "consumer".to_owned(),
         positions: vec![Position {
-            place: PLACE,
+            partition_key: PLACE,
             offset: Offset::new(offset),
             metadata: "m".to_owned(),
         }],
@@ -135,7 +136,7 @@ fn stored_objects_of_format_1_are_read_and_damage_is_noticed() {
         catalog: Some(version(2, 60)),
         groups: vec![(PartitionId::new(9), version(3, 70))],
         partitions: vec![IndexedPartition {
-            place: PLACE,
+            partition_key: PLACE,
             manifest: Some(version(4, 80)),
             covered: Some(time(90)),
         }],
@@ -213,7 +214,8 @@ async fn a_chunk_is_read_from_any_offset_and_each_block_is_checked() {
     assert_eq!(span.end, end);
     assert!(archive.read_span(&cut, &span).await.unwrap() == batches[23..25].concat());
 
-    let (cluster, topic) = (archive.cluster(), PLACE.0);
+    let cluster = archive.cluster();
+    let topic = PLACE.0;
     let key = format!("{cluster}/topics/{topic}/2/chunks/{}", entry.name());
     let mut stored = std::fs::read(dir.path().join(&key)).unwrap();
     // A base offset, which the batch's own CRC does not cover.
@@ -226,14 +228,15 @@ async fn a_chunk_is_read_from_any_offset_and_each_block_is_checked() {
 #[tokio::test]
 async fn a_manifest_that_an_index_names_is_never_replaced_by_an_older_one() {
     let (_dir, archive) = archive().await;
-    let (folder, manifest) = (Folder::Manifests(PLACE), Manifest::default());
+    let folder = Folder::Manifests(PLACE);
+    let manifest = Manifest::default();
     archive
         .put(folder, version(0, 10), &manifest)
         .await
         .unwrap();
     let index = NodeIndex {
         partitions: vec![IndexedPartition {
-            place: PLACE,
+            partition_key: PLACE,
             manifest: Some(version(1, 20)),
             covered: None,
         }],

@@ -34,7 +34,7 @@ use crate::backoff::Backoff;
 use crate::draft::Draft;
 use crate::manifest::{Entry, Manifest, Page};
 use crate::node_index::IndexedPartition;
-use crate::object::{Place, Version};
+use crate::object::{PartitionKey, Version};
 use crate::view::{PartitionView, Sample, UploadSettings};
 
 /// How long a loss of records is reported after the partition has gone on.
@@ -381,7 +381,11 @@ impl Upload {
         match track {
             Track::Main => drop(self.storing.insert(suffix)),
             Track::Replacement(id) => {
-                if let Some(replacement) = self.replacement.as_mut().filter(|it| it.id == id) {
+                if let Some(replacement) = self
+                    .replacement
+                    .as_mut()
+                    .filter(|replacement| replacement.id == id)
+                {
                     replacement.unpublished.insert(suffix);
                 }
             }
@@ -398,7 +402,10 @@ impl Upload {
     pub fn claim(&self) -> Claim {
         let mut claim = self.claim.clone();
         claim.unpublished.extend(&self.storing);
-        let replacing = self.replacement.iter().flat_map(|it| &it.unpublished);
+        let replacing = self
+            .replacement
+            .iter()
+            .flat_map(|replacement| &replacement.unpublished);
         claim.unpublished.extend(replacing);
         claim
     }
@@ -468,11 +475,15 @@ impl Upload {
 
     /// Its entry in the node's index; `None` while a restore could not tell whether the partition has records.
     #[must_use]
-    pub fn indexed(&self, place: Place, sampled: Timestamp) -> Option<IndexedPartition> {
+    pub fn indexed(
+        &self,
+        partition_key: PartitionKey,
+        sampled: Timestamp,
+    ) -> Option<IndexedPartition> {
         let covered = self.covered.unwrap_or_default();
         let is_known = (self.newest.is_some() || self.covered.is_some()) && !self.is_outdated;
         is_known.then(|| IndexedPartition {
-            place,
+            partition_key,
             manifest: self.newest,
             covered: (covered < sampled).then_some(covered),
         })

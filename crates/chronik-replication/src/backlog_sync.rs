@@ -29,7 +29,7 @@ pub struct Replicated {
     pub high_watermark: Offset,
 }
 
-/// See the module's documentation. A method that returns true asks for a sync of the whole log, whose
+/// The unsynced backlog of one follower. A method that returns true asks for a sync of the whole log, whose
 /// end goes to [`Self::on_synced`].
 #[derive(Clone, Debug, Default)]
 pub struct BacklogSync {

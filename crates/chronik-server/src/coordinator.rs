@@ -51,7 +51,7 @@ const QUEUE_MAX: usize = 1024;
 /// come again. After this they are told that it loads.
 const LOAD_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// See the module's documentation.
+/// The shards of one coordinator that this node serves.
 struct CoordinatorRuntime<S: ServedShard> {
     node: NodeId,
     env: Env,

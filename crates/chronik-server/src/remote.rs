@@ -34,7 +34,7 @@ use std::sync::{Arc, OnceLock};
 
 use chronik_io::store::Store;
 use chronik_io::sync::Mutex;
-use chronik_remote::{Archive, CatalogTopic, Counters, Place};
+use chronik_remote::{Archive, CatalogTopic, Counters, PartitionKey};
 use tokio::sync::Notify;
 
 pub(crate) use self::flush::Unflushed;
@@ -52,7 +52,7 @@ pub(crate) struct Remote {
     archive: OnceLock<Archive>,
     requests: Arc<Counters>,
     /// The partitions that this node leads and backs up, as of the last check.
-    led: Mutex<BTreeMap<Place, Arc<Led>>>,
+    led: Mutex<BTreeMap<PartitionKey, Arc<Led>>>,
     facts: Mutex<Facts>,
     /// Ends the pause between two checks of the partitions.
     wake: Notify,
@@ -80,7 +80,8 @@ impl Remote {
     /// This cluster's part of the store; `None` without a store, and until the cluster has its id.
     fn archive(&self) -> Option<&Archive> {
         self.archive.get().or_else(|| {
-            let (store, cluster) = (self.store.as_ref()?, self.node.image().cluster_id()?);
+            let store = self.store.as_ref()?;
+            let cluster = self.node.image().cluster_id()?;
             let open = || Archive::new(store, cluster, Arc::clone(&self.requests));
             Some(self.archive.get_or_init(open))
         })

@@ -60,7 +60,7 @@ pub struct MoveSettings {
     pub dead_after: Duration,
 }
 
-/// See the module's documentation.
+/// A node's settings together with the dynamic ones of an image.
 #[derive(Clone, Copy)]
 pub struct BrokerSettings<'a> {
     pub image: &'a MetadataImage,

@@ -22,7 +22,7 @@ pub(crate) use self::clients::{Phase, RegistryClients};
 
 const NOT_SIMULATED: &str = "validation is not simulated";
 
-/// See the module's documentation.
+/// A registry state without schemas.
 pub(crate) struct StandIn;
 
 impl SchemaRegistry for StandIn {

@@ -25,7 +25,7 @@ pub(crate) enum Engine {
     Server(Box<UnbufferedServerConnection>),
 }
 
-/// See the module's documentation.
+/// One side of a TLS connection.
 pub(crate) struct Session {
     engine: Engine,
     /// Received bytes that are not processed yet.

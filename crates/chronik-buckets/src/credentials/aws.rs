@@ -80,7 +80,9 @@ fn add_profile(options: &mut Options, access: &Access) -> Result<(), String> {
         .or_else(|| options.get("aws_default_profile"))
         .cloned();
     let name = named.as_deref().unwrap_or("default");
-    let (mut profile, mut files, mut exists) = (Options::default(), Vec::new(), false);
+    let mut profile = Options::default();
+    let mut files = Vec::new();
+    let mut exists = false;
     for (variable, default) in [
         ("aws_shared_credentials_file", ".aws/credentials"),
         ("aws_config_file", ".aws/config"),
@@ -157,9 +159,10 @@ fn add_profile(options: &mut Options, access: &Access) -> Result<(), String> {
 
 /// Adds the keys of one section in a file of the AWS command line. Returns whether the file has it.
 fn read_profile(path: &Path, profile: &str, keys: &mut Options) -> Result<bool, String> {
-    let (mut exists, mut is_wanted) = (false, false);
+    let mut exists = false;
+    let mut is_wanted = false;
     for line in read_text(path)?.lines().map(str::trim) {
-        if let Some((section, _)) = line.strip_prefix('[').and_then(|it| it.split_once(']')) {
+        if let Some((section, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             is_wanted = section.trim().trim_start_matches("profile ").trim() == profile;
             exists |= is_wanted;
         } else if let Some((name, value)) = line.split_once('=').filter(|_| is_wanted) {

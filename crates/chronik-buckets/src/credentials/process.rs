@@ -77,7 +77,7 @@ fn parse(output: &[u8]) -> Result<Issued, String> {
     let field = |name: &str| {
         json[name]
             .as_str()
-            .filter(|it| !it.is_empty() && !it.contains(char::is_control))
+            .filter(|text| !text.is_empty() && !text.contains(char::is_control))
     };
     let needed = |name: &str| {
         field(name)
@@ -94,7 +94,7 @@ fn parse(output: &[u8]) -> Result<Issued, String> {
             secret_key: needed("SecretAccessKey")?,
             token: field("SessionToken").map(str::to_owned),
         }),
-        expiry_ms: expiry.map_or(i64::MAX, |it| it.timestamp_millis()),
+        expiry_ms: expiry.map_or(i64::MAX, |expiry| expiry.timestamp_millis()),
     })
 }
 
@@ -146,7 +146,8 @@ impl CredentialProvider for Process {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let (mut state, now) = (self.state.lock().await, || Clock::real().wall().as_millis());
+        let mut state = self.state.lock().await;
+        let now = || Clock::real().wall().as_millis();
         if now() >= state.next_run_ms {
             let result = tokio::time::timeout(RUN_MAX, self.run()).await;
             let result = result
@@ -164,13 +165,16 @@ impl CredentialProvider for Process {
             let left = state
                 .issued
                 .as_ref()
-                .map_or(0, |it| it.expiry_ms.saturating_sub(now()));
+                .map_or(0, |issued| issued.expiry_ms.saturating_sub(now()));
             state.next_run_ms =
                 now().saturating_add((left - RENEWAL_MS.min(left / 2)).max(PAUSE_MS));
         }
-        let valid = state.issued.as_ref().filter(|it| it.expiry_ms > now());
+        let valid = state
+            .issued
+            .as_ref()
+            .filter(|issued| issued.expiry_ms > now());
         valid
-            .map(|it| Arc::clone(&it.keys))
+            .map(|issued| Arc::clone(&issued.keys))
             .ok_or_else(|| object_store::Error::Generic {
                 store: PROCESS,
                 source: format!("{} {}", self.program, state.error).into(),

@@ -95,8 +95,10 @@ impl Server {
 async fn a_self_signed_certificate_is_accepted_from_the_bundle_for_its_name_only() {
     let dir = tempfile::tempdir().unwrap();
     let ((config, pem), (misnamed, other)) = (self_signed("127.0.0.1"), self_signed("minio"));
-    let (own, other) = (file(&dir, "own.pem", &pem), file(&dir, "other.pem", &other));
-    let (server, misnamed) = (tls_server(config).await, tls_server(misnamed).await);
+    let own = file(&dir, "own.pem", &pem);
+    let other = file(&dir, "other.pem", &other);
+    let server = tls_server(config).await;
+    let misnamed = tls_server(misnamed).await;
     server
         .put_with_keys(&[("AWS_CA_BUNDLE", &own)])
         .await
@@ -120,12 +122,11 @@ async fn a_self_signed_certificate_is_accepted_from_the_bundle_for_its_name_only
 #[tokio::test]
 async fn https_goes_through_one_tunnel_unless_the_store_is_excluded() {
     let (dir, (config, pem)) = (tempfile::tempdir().unwrap(), self_signed("127.0.0.1"));
-    let (server, proxy) = (tls_server(config).await, tunnelling_proxy().await);
+    let server = tls_server(config).await;
+    let proxy = tunnelling_proxy().await;
     let bundle = file(&dir, "ca.pem", &pem);
-    let (bundle, url) = (
-        ("AWS_CA_BUNDLE", &*bundle),
-        format!("http://a:hunter2@{}", proxy.url),
-    );
+    let bundle = ("AWS_CA_BUNDLE", &*bundle);
+    let url = format!("http://a:hunter2@{}", proxy.url);
     let store = server.store(
         "s3://logs",
         &[KEYS[0], KEYS[1], bundle, ("HTTPS_PROXY", &url)],
@@ -171,7 +172,8 @@ async fn https_goes_through_one_tunnel_unless_the_store_is_excluded() {
 #[tokio::test]
 async fn plain_http_is_handed_to_its_proxy_with_the_whole_url() {
     let ok: Script = |_| (200, String::new());
-    let (server, proxy) = (Server::start(ok).await, Server::start(ok).await);
+    let server = Server::start(ok).await;
+    let proxy = Server::start(ok).await;
     let url = proxy.url.replace("//", "//a:hunter2@");
     server.put_with_keys(&[("HTTP_PROXY", &url)]).await.unwrap();
     assert!(
@@ -184,12 +186,11 @@ async fn plain_http_is_handed_to_its_proxy_with_the_whole_url() {
 
 #[tokio::test]
 async fn credential_process_runs_once_and_again_before_its_keys_expire() {
-    let (server, dir) = (
-        Server::start(|_| (200, String::new())).await,
-        tempfile::tempdir().unwrap(),
-    );
+    let server = Server::start(|_| (200, String::new())).await;
+    let dir = tempfile::tempdir().unwrap();
     let script = r#"echo run >> "$1"; printf '{"Version":1,"AccessKeyId":"id%s","SecretAccessKey":"s","SessionToken":"t","Expiration":"%s"}' $(wc -l < "$1") $(date -u -d '4 seconds' +%FT%TZ)"#;
-    let (script, runs) = (file(&dir, "my keys.sh", script), file(&dir, "runs", ""));
+    let script = file(&dir, "my keys.sh", script);
+    let runs = file(&dir, "runs", "");
     let config = file(
         &dir,
         "config",
@@ -218,10 +219,8 @@ async fn credential_process_runs_once_and_again_before_its_keys_expire() {
 
 #[tokio::test]
 async fn a_profile_that_cannot_be_used_is_refused_by_name_and_no_other_identity_is_tried() {
-    let (server, dir) = (
-        Server::start(|_| (200, String::new())).await,
-        tempfile::tempdir().unwrap(),
-    );
+    let server = Server::start(|_| (200, String::new())).await;
+    let dir = tempfile::tempdir().unwrap();
     let config = "[profile sso]\nsso_session = company\n[profile role]\nrole_arn = arn:r\nsource_profile = default\n\
         [profile absent]\ncredential_process = /no/such/tool\n\
         [profile failing]\ncredential_process = sh -c 'echo hunter2; echo log in first >&2; exit 3'\n\
@@ -266,7 +265,8 @@ async fn a_profile_that_cannot_be_used_is_refused_by_name_and_no_other_identity_
 #[tokio::test]
 async fn the_web_identity_token_goes_to_the_custom_endpoint_or_nowhere() {
     let refuse: Script = |_| (400, String::new());
-    let (server, proxy) = (Server::start(refuse).await, tunnelling_proxy().await);
+    let server = Server::start(refuse).await;
+    let proxy = tunnelling_proxy().await;
     let dir = tempfile::tempdir().unwrap();
     let token = file(&dir, "token", "hunter2");
     // A request for Amazon would end at the proxy, which refuses it.
@@ -295,14 +295,10 @@ async fn the_web_identity_token_goes_to_the_custom_endpoint_or_nowhere() {
 #[tokio::test]
 async fn a_key_for_encryption_is_sent_or_refused() {
     let server = Server::start(|_| (200, String::new())).await;
-    let (kind, key) = (
-        "AWS_SERVER_SIDE_ENCRYPTION",
-        BASE64_STANDARD.encode([7; 32]),
-    );
-    let (id, key) = (
-        ("AWS_SSE_KMS_KEY_ID", "alias/backup"),
-        ("AWS_SSE_CUSTOMER_KEY_BASE64", &*key),
-    );
+    let kind = "AWS_SERVER_SIDE_ENCRYPTION";
+    let key = BASE64_STANDARD.encode([7; 32]);
+    let id = ("AWS_SSE_KMS_KEY_ID", "alias/backup");
+    let key = ("AWS_SSE_CUSTOMER_KEY_BASE64", &*key);
     for (variables, cause) in [
         (
             &[id][..],

@@ -88,8 +88,11 @@ async fn rows<'a>(
     positions: &Positions,
 ) -> Vec<Progress<'a>> {
     let mut rows = lag::partitions(positions, &described.members);
-    let places = rows.iter().map(|row| row.place.clone()).collect_btree();
-    let bounds = client.log_bounds(places, ANSWER_MAX).await;
+    let partition_keys = rows
+        .iter()
+        .map(|row| row.partition_key.clone())
+        .collect_btree();
+    let bounds = client.log_bounds(partition_keys, ANSWER_MAX).await;
     lag::set_bounds(&mut rows, &bounds);
     rows
 }
@@ -144,8 +147,8 @@ fn as_json(described: &DescribedGroup, shown: &Shown<'_>) -> Value {
     if let Some(rows) = &shown.rows {
         let rows = rows.iter().map(|row| {
             json!({
-                "topic": row.place.0,
-                "partition": row.place.1.get(),
+                "topic": row.partition_key.0,
+                "partition": row.partition_key.1.get(),
                 "offset": row.committed.map(Offset::get),
                 "end": row.end().map(Offset::get),
                 "lag": row.lag(),
@@ -266,8 +269,8 @@ fn table_of_partitions(rows: &[Progress<'_>], is_shared: bool) -> String {
     let rows = rows.iter().map(|row| {
         let number = |offset: Option<Offset>| offset.map(|offset| offset.to_string());
         vec![
-            row.place.0.clone(),
-            row.place.1.to_string(),
+            row.partition_key.0.clone(),
+            row.partition_key.1.to_string(),
             or_dash(number(row.committed)),
             or_dash(number(row.end())),
             or_dash(row.lag().map(|lag| lag.to_string())),
@@ -288,8 +291,8 @@ fn advice(described: &DescribedGroup, rows: &[Progress<'_>]) -> Option<String> {
     let mut beyond: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let is_beyond = |row: &&Progress<'_>| row.lag().is_some_and(|lag| lag < 0);
     for row in rows.iter().filter(is_beyond) {
-        let of_topic = beyond.entry(&row.place.0).or_default();
-        of_topic.push(row.place.1.to_string());
+        let of_topic = beyond.entry(&row.partition_key.0).or_default();
+        of_topic.push(row.partition_key.1.to_string());
     }
     let count: usize = beyond.values().map(Vec::len).sum();
     let partitions = match count {
@@ -316,7 +319,7 @@ mod tests {
 
     fn row(topic: &str, id: i32, committed: Option<i64>, end: Option<i64>) -> Progress<'static> {
         Progress {
-            place: (topic.to_owned(), PartitionId::new(id)),
+            partition_key: (topic.to_owned(), PartitionId::new(id)),
             committed: committed.map(Offset::new),
             members: Vec::new(),
             is_shared: false,

@@ -66,9 +66,14 @@ async fn lags(client: &Client, groups: &[ListedGroup]) -> Vec<Option<i64>> {
     let read: Vec<_> = (groups.iter())
         .map(|group| states.partitions(&group.group))
         .collect();
-    let mut places = BTreeSet::new();
-    places.extend(read.iter().flatten().flatten().map(|one| one.place.clone()));
-    let bounds = client.log_bounds(places, ANSWER_MAX).await;
+    let mut partition_keys = BTreeSet::new();
+    partition_keys.extend(
+        read.iter()
+            .flatten()
+            .flatten()
+            .map(|one| one.partition_key.clone()),
+    );
+    let bounds = client.log_bounds(partition_keys, ANSWER_MAX).await;
     let totals = read.into_iter().map(|partitions| {
         let mut partitions = partitions?;
         lag::set_bounds(&mut partitions, &bounds);

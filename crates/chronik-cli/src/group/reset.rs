@@ -6,7 +6,7 @@
 
 use std::cmp::Ordering;
 
-use chronik_client::lag::Place;
+use chronik_client::lag::NamedPartition;
 use chronik_client::{Client, PlannedOffset, ResetPlan, ResetTarget};
 use chronik_io::{Clock, ExitCode};
 use chronik_types::{CollectBTree, ErrorCode, Offset, Timestamp};
@@ -144,7 +144,7 @@ async fn execute(client: &Client, group: &str, plan: &ResetPlan) -> Outcome {
         };
     }
     let offsets = (plan.offsets.iter())
-        .map(|(place, planned)| (place.clone(), planned.offset))
+        .map(|(partition_key, planned)| (partition_key.clone(), planned.offset))
         .collect_btree();
     let done = client.set_group_offsets(group, &offsets).await;
     done.map_err(|error| match error.code() {
@@ -183,8 +183,8 @@ fn show(args: &ArgMatches, plan: &ResetPlan) -> Outcome {
     });
     let header = ["TOPIC", "PARTITION", "OLD OFFSET", "NEW OFFSET"];
     out.line(&table(&header, &[1, 2, 3], rows))?;
-    for (place, planned) in &plan.offsets {
-        if let Some(remark) = remark(place, planned) {
+    for (partition_key, planned) in &plan.offsets {
+        if let Some(remark) = remark(partition_key, planned) {
             out.line(&remark)?;
         }
     }
@@ -195,7 +195,7 @@ fn show(args: &ArgMatches, plan: &ResetPlan) -> Outcome {
 }
 
 /// A line for the user if the requested offset was out of range.
-fn remark((topic, partition): &Place, planned: &PlannedOffset) -> Option<String> {
+fn remark((topic, partition): &NamedPartition, planned: &PlannedOffset) -> Option<String> {
     let (requested, offset) = (planned.requested, planned.offset);
     let end = match requested.cmp(&offset.get()) {
         Ordering::Less => "earliest",

@@ -108,7 +108,8 @@ impl Observer for Console {
 }
 
 fn describe(progress: &CopyProgress) -> String {
-    let (bytes, rate) = (size(progress.bytes), size(progress.bytes_per_second));
+    let bytes = size(progress.bytes);
+    let rate = size(progress.bytes_per_second);
     let mut line = format!("copied {bytes}, {rate}/s");
     if progress.stopped > 0 {
         line = format!(

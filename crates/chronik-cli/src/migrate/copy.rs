@@ -1,6 +1,8 @@
 //! `chronik migrate copy`.
 
-use chronik_import::{CopyOptions, CopyReport, CopyRun, Migration, Observer, Until};
+use chronik_import::{
+    CopyOptions, CopyReport, CopyRun, Migration, Observer, StoppedPartition, Until,
+};
 use chronik_types::words::{counted, some_of};
 use clap::{ArgMatches, Command};
 use serde_json::json;
@@ -64,15 +66,21 @@ pub(super) async fn run(
         console.warning(&blocker);
     }
     let started = Box::pin(CopyRun::start(migration, selection(args), options)).await;
-    let (mut copy, signals) = (started.map_err(explain)?, Signals::install()?);
+    let mut copy = started.map_err(explain)?;
+    let signals = Signals::install()?;
     let is_interrupted = tokio::select! {
         () = Box::pin(copy.run()) => false,
         () = signals.wait_for(1) => true,
     };
-    let (report, topics) = (copy.report(), copy.topics());
-    let stopped = report.stopped.iter().map(|(topic, partition, reason)| {
-        json!({ "topic": topic, "partition": partition, "reason": reason })
-    });
+    let report = copy.report();
+    let topics = copy.topics();
+    let stopped = report.stopped.iter().map(
+        |StoppedPartition {
+             topic,
+             partition,
+             reason,
+         }| { json!({ "topic": topic, "partition": partition, "reason": reason }) },
+    );
     let json = json!({
         "topics": topics,
         "partitions": report.partitions,
@@ -84,8 +92,9 @@ pub(super) async fn run(
         "warnings": console.finish(),
     });
     output::result(args, &json, &summary(topics.len(), &report))?;
-    if let Some((_, _, reason)) = report.stopped.first() {
-        let names = (report.stopped.iter()).map(|(topic, id, _)| format!("{topic}-{id}"));
+    if let Some(StoppedPartition { reason, .. }) = report.stopped.first() {
+        let names = (report.stopped.iter())
+            .map(|stopped| format!("{}-{}", stopped.topic, stopped.partition));
         return Err(failure(format!(
             "{} stopped: {reason}. What was copied is kept",
             some_of(names)

@@ -42,9 +42,10 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
             connected if is_named => Some(connected?),
             connected => connected
                 .ok()
-                .filter(|it| it.cluster().id != source.cluster().id),
+                .filter(|client| client.cluster().id != source.cluster().id),
         };
-        let (has_target, selection) = (target.is_some(), selection(args));
+        let has_target = target.is_some();
+        let selection = selection(args);
         let plan = chronik_import::plan(source, target, &selection, options).await;
         let plan = plan.map_err(explain)?;
         output::result(
@@ -52,7 +53,12 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
             &to_json(&plan, has_target),
             &to_text(&plan, has_target, options),
         )?;
-        match plan.findings.iter().filter(|it| it.is_blocker).count() {
+        match plan
+            .findings
+            .iter()
+            .filter(|finding| finding.is_blocker)
+            .count()
+        {
             0 => Ok(()),
             count => Err(failure(format!(
                 "the move has {}",
@@ -122,7 +128,7 @@ fn to_text(plan: &MovePlan, has_target: bool, options: PlanOptions) -> String {
         let mut findings = plan
             .findings
             .iter()
-            .filter(|it| it.is_blocker == is_blocker)
+            .filter(|finding| finding.is_blocker == is_blocker)
             .peekable();
         if findings.peek().is_some() {
             lines.extend([String::new(), heading.to_owned()]);

@@ -94,8 +94,8 @@ pub(super) fn force(args: &ArgMatches) -> Outcome {
                 "topic": topic.name,
                 "source_cluster": topic.source,
                 "newest_record_ms": topic.newest.map(Timestamp::as_millis),
-                "stalest_partition": topic.stalest.map(|it| it.partition),
-                "stalest_record_ms": topic.stalest.map(|it| it.newest.as_millis()),
+                "stalest_partition": topic.stalest.map(|stalest| stalest.partition),
+                "stalest_record_ms": topic.stalest.map(|stalest| stalest.newest.as_millis()),
                 "aborted_partitions": topic.open_partitions,
             })
         });
@@ -126,7 +126,13 @@ pub(super) fn time_and_age(time: Option<Timestamp>) -> String {
 }
 
 pub(super) fn stalest(stalest: Option<Stalest>) -> String {
-    let text = |it: Stalest| format!("{}, up to {}", it.partition, time_and_age(Some(it.newest)));
+    let text = |stalest: Stalest| {
+        format!(
+            "{}, up to {}",
+            stalest.partition,
+            time_and_age(Some(stalest.newest))
+        )
+    };
     stalest.map_or_else(|| "-".to_owned(), text)
 }
 

@@ -33,10 +33,12 @@ const fn name(state: TopicState) -> &'static str {
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let (source, target) = (source(args)?, cluster::target(args)?);
+    let source = source(args)?;
+    let target = cluster::target(args)?;
     cluster::run(async {
         let standby = Standby::new(cluster::connect_to(&target, ClientOptions::default()).await?);
-        let (mut connected, mut warnings) = (None, Vec::new());
+        let mut connected = None;
+        let mut warnings = Vec::new();
         if let Some(source) = &source {
             match connect_source(source).await {
                 Ok(client) => connected = Some(client),
@@ -49,7 +51,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         warnings.extend(
             findings
                 .iter()
-                .map(|it| printable(&it.to_string()).into_owned()),
+                .map(|finding| printable(&finding.to_string()).into_owned()),
         );
         let items = topics.iter().map(|topic| {
             json!({
@@ -58,8 +60,8 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
                 "partitions": topic.partitions,
                 "lag": topic.lag,
                 "newest_record_ms": topic.newest.map(Timestamp::as_millis),
-                "stalest_partition": topic.stalest.map(|it| it.partition),
-                "stalest_record_ms": topic.stalest.map(|it| it.newest.as_millis()),
+                "stalest_partition": topic.stalest.map(|stalest| stalest.partition),
+                "stalest_record_ms": topic.stalest.map(|stalest| stalest.newest.as_millis()),
             })
         });
         let json =

@@ -32,12 +32,14 @@ pub(super) async fn run(
     let warnings = console.finish();
     let rows = verdicts.iter().map(|(topic, verdict)| {
         let difference = verdict.difference.as_ref().map(|found| {
-            let (partition, offset) = found.place.unzip();
+            let (partition, offset) = found.position.unzip();
             json!({ "partition": partition, "offset": offset, "reason": found.what })
         });
         json!({ "topic": topic, "records": verdict.records, "lag": verdict.lag, "difference": difference })
     });
-    let first = verdicts.values().find_map(|it| it.difference.as_ref());
+    let first = verdicts
+        .values()
+        .find_map(|verdict| verdict.difference.as_ref());
     let json = json!({
         "equal": first.is_none() && blockers.is_none(),
         "topics": rows.collect::<Vec<_>>(),
@@ -49,7 +51,8 @@ pub(super) async fn run(
             Some(difference) => difference.to_string(),
             None => "no difference".to_owned(),
         };
-        let (records, lag) = (verdict.records.to_string(), verdict.lag.to_string());
+        let records = verdict.records.to_string();
+        let lag = verdict.lag.to_string();
         vec![topic.clone(), records, lag, result]
     });
     let header = ["TOPIC", "EQUAL RECORDS", "NOT COPIED YET", "RESULT"];

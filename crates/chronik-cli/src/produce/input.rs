@@ -34,14 +34,14 @@ pub(super) type Piece = Vec<u8>;
 
 /// Where a piece comes from, for people.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Place {
+pub(super) enum InputLocation {
     /// A line of standard input, from 1.
     Line(u64),
     /// A file.
     File(String),
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for InputLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Line(number) => write!(f, "line {number}"),

@@ -6,7 +6,7 @@
 use chronik_io::text::BOM;
 use serde::de::IgnoredAny;
 
-use super::input::{Piece, Place};
+use super::input::{InputLocation, Piece};
 
 /// Above the largest request that a broker accepts by default.
 const OBJECT_MIB_MAX: usize = 128;
@@ -15,7 +15,7 @@ const INCOMPLETE: &str =
     "the JSON object is incomplete: a closing quote, bracket or brace is missing";
 
 /// An object, or why the input ends there.
-pub(super) type Found = (Place, Result<Piece, String>);
+pub(super) type Found = (InputLocation, Result<Piece, String>);
 
 /// The state between two lines.
 #[derive(Default)]
@@ -45,10 +45,13 @@ impl JsonObjects {
     /// The fault of an input that ends after this line.
     pub(super) fn finish(&self, last_line: u64) -> Option<Found> {
         if self.depth > 0 {
-            return Some((Place::Line(self.first_line), Err(INCOMPLETE.to_owned())));
+            return Some((
+                InputLocation::Line(self.first_line),
+                Err(INCOMPLETE.to_owned()),
+            ));
         }
         let reason = "the JSON array is incomplete: its closing bracket is missing";
-        (self.is_in_array).then(|| (Place::Line(last_line), Err(reason.to_owned())))
+        (self.is_in_array).then(|| (InputLocation::Line(last_line), Err(reason.to_owned())))
     }
 
     fn scan(
@@ -56,9 +59,9 @@ impl JsonObjects {
         number: u64,
         line: &[u8],
         found: &mut Vec<Found>,
-    ) -> Result<(), (Place, String)> {
-        let here = |reason: &str| (Place::Line(number), reason.to_owned());
-        let incomplete = |first_line| (Place::Line(first_line), INCOMPLETE.to_owned());
+    ) -> Result<(), (InputLocation, String)> {
+        let here = |reason: &str| (InputLocation::Line(number), reason.to_owned());
+        let incomplete = |first_line| (InputLocation::Line(first_line), INCOMPLETE.to_owned());
         if line.contains(&0) || str::from_utf8(line).is_err() {
             return Err(here(
                 "this is not UTF-8 text; save the input as UTF-8, and put binary data into value_base64",
@@ -97,25 +100,25 @@ impl JsonObjects {
         }
         if self.text.len() > OBJECT_MIB_MAX << 20 {
             let reason = format!("the JSON object is larger than {OBJECT_MIB_MAX} MiB");
-            return Err((Place::Line(self.first_line), reason));
+            return Err((InputLocation::Line(self.first_line), reason));
         }
         Ok(())
     }
 
     /// Completes the open object with its last part.
-    fn close(&mut self, number: u64, rest: &[u8]) -> Result<Found, (Place, String)> {
+    fn close(&mut self, number: u64, rest: &[u8]) -> Result<Found, (InputLocation, String)> {
         let mut text = std::mem::take(&mut self.text);
         text.extend_from_slice(rest);
         if self.first_line == number && !text.contains(&b'\r') {
-            return Ok((Place::Line(number), Ok(text)));
+            return Ok((InputLocation::Line(number), Ok(text)));
         }
         // Removing the white space first could join two tokens into a valid one.
         if let Err(error) = serde_json::from_slice::<IgnoredAny>(&text) {
             let line = self.first_line + (error.line() as u64).saturating_sub(1);
             let reason = format!("invalid JSON: {}", without_position(&error.to_string()));
-            return Err((Place::Line(line), reason));
+            return Err((InputLocation::Line(line), reason));
         }
-        Ok((Place::Line(self.first_line), Ok(compact(&text))))
+        Ok((InputLocation::Line(self.first_line), Ok(compact(&text))))
     }
 }
 

@@ -7,7 +7,7 @@ use std::io;
 use chronik_io::text::{Lines, resembles_utf16};
 use tokio::sync::mpsc;
 
-use super::input::{Input, LineFormat, Place};
+use super::input::{Input, InputLocation, LineFormat};
 use super::json_objects::{Found, JsonObjects};
 use crate::output::note;
 
@@ -35,7 +35,7 @@ pub(super) fn start(input: &Input) -> mpsc::Receiver<Vec<Found>> {
 fn read_files(paths: Vec<String>, sender: &mpsc::Sender<Vec<Found>>) {
     for path in paths {
         let piece = std::fs::read(&path).map_err(|error| format!("cannot read: {error}"));
-        let pieces = vec![(Place::File(path), piece)];
+        let pieces = vec![(InputLocation::File(path), piece)];
         if sender.blocking_send(pieces).is_err() {
             return;
         }
@@ -45,7 +45,7 @@ fn read_files(paths: Vec<String>, sender: &mpsc::Sender<Vec<Found>>) {
 fn read_lines(mut objects: Option<JsonObjects>, sender: &mpsc::Sender<Vec<Found>>) {
     let unreadable = |number, error: io::Error| -> Found {
         let reason = format!("cannot read standard input: {error}");
-        (Place::Line(number), Err(reason))
+        (InputLocation::Line(number), Err(reason))
     };
     let mut lines = match Lines::open(io::stdin().lock()) {
         Ok(lines) => lines,
@@ -64,7 +64,7 @@ fn read_lines(mut objects: Option<JsonObjects>, sender: &mpsc::Sender<Vec<Found>
                     has_warned = true;
                     note(&format!("chronik: warning: {warning}"));
                 }
-                pieces.push((Place::Line(number), Ok(line)));
+                pieces.push((InputLocation::Line(number), Ok(line)));
             }
             (Ok(None), objects) => {
                 pieces.extend(objects.as_ref().and_then(|open| open.finish(number - 1)));

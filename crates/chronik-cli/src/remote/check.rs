@@ -43,7 +43,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
             .find_map(|(name, result)| Some((name, result.as_ref().err()?)));
         let checks = results
             .iter()
-            .map(|(name, it)| json!({ "operation": name, "error": it.as_ref().err() }));
+            .map(|(name, result)| json!({ "operation": name, "error": result.as_ref().err() }));
         let json = json!({ "url": url.to_string(), "ok": failed.is_none(), "checks": checks.collect::<Vec<_>>() });
         let rows = results.iter().map(|(name, result)| {
             vec![

@@ -12,21 +12,32 @@ use crate::output::printable;
 
 /// An object can be listed with several ranges.
 pub(super) fn count(damaged: &[DamagedObject]) -> String {
-    let urls: BTreeSet<_> = damaged.iter().map(|it| &it.error.url).collect_btree();
+    let urls: BTreeSet<_> = damaged
+        .iter()
+        .map(|object| &object.error.url)
+        .collect_btree();
     counted(urls.len(), "damaged object")
 }
 
 fn sorted(damaged: &[DamagedObject]) -> Vec<&DamagedObject> {
     let mut sorted: Vec<_> = damaged.iter().collect();
-    sorted.sort_by_key(|it| (&it.partition, it.lost.as_ref().map(|lost| lost.start)));
+    sorted.sort_by_key(|object| {
+        (
+            &object.partition,
+            object.lost.as_ref().map(|lost| lost.start),
+        )
+    });
     sorted
 }
 
 pub(super) fn text(damaged: &[DamagedObject]) -> String {
     let lines = sorted(damaged).into_iter();
-    let lines = lines.map(|it| format!("\n  {}", printable(&it.to_string())));
-    let lost = damaged.iter().filter_map(|it| it.lost.as_ref());
-    let lost = match lost.map(|it| it.end.get() - it.start.get()).sum::<i64>() {
+    let lines = lines.map(|object| format!("\n  {}", printable(&object.to_string())));
+    let lost = damaged.iter().filter_map(|object| object.lost.as_ref());
+    let lost = match lost
+        .map(|offsets| offsets.end.get() - offsets.start.get())
+        .sum::<i64>()
+    {
         0 => String::new(),
         offsets => format!(", with {offsets} or more lost offsets"),
     };
@@ -34,16 +45,16 @@ pub(super) fn text(damaged: &[DamagedObject]) -> String {
 }
 
 pub(super) fn json(damaged: &[DamagedObject]) -> Vec<Value> {
-    let object = |it: &DamagedObject| {
+    let object = |object: &DamagedObject| {
         json!({
-            "object": it.error.url,
-            "missing": it.error.cause == Cause::Missing,
-            "error": it.error.to_string(),
-            "topic": it.partition.as_ref().map(|(topic, _)| topic),
-            "partition": it.partition.as_ref().map(|(_, id)| id.get()),
-            "first_lost_offset": it.lost.as_ref().map(|lost| lost.start.get()),
-            "last_lost_offset": it.lost.as_ref().map(|lost| lost.end.get() - 1),
-            "effect": it.effect,
+            "object": object.error.url,
+            "missing": object.error.cause == Cause::Missing,
+            "error": object.error.to_string(),
+            "topic": object.partition.as_ref().map(|(topic, _)| topic),
+            "partition": object.partition.as_ref().map(|(_, id)| id.get()),
+            "first_lost_offset": object.lost.as_ref().map(|lost| lost.start.get()),
+            "last_lost_offset": object.lost.as_ref().map(|lost| lost.end.get() - 1),
+            "effect": object.effect,
         })
     };
     sorted(damaged).into_iter().map(object).collect()

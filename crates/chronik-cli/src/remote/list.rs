@@ -42,14 +42,15 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         )
         .await;
         let warnings = console.finish();
-        let (mut clusters, mut errors) = (Vec::new(), Vec::new());
+        let mut clusters = Vec::new();
+        let mut errors = Vec::new();
         for cluster in listed.map_err(explain)? {
             match cluster {
                 Ok(cluster) => clusters.push(cluster),
                 Err(error) => errors.push(error.to_string()),
             }
         }
-        clusters.sort_by_key(|it| std::cmp::Reverse(it.written));
+        clusters.sort_by_key(|cluster| std::cmp::Reverse(cluster.written));
         let json = json!({
             "url": store.url.to_string(),
             "clusters": clusters.iter().map(cluster_json).collect::<Vec<_>>(),
@@ -76,19 +77,19 @@ fn times(topic: &ListedTopic) -> Option<(i64, i64)> {
 }
 
 fn cluster_json(cluster: &ListedCluster) -> Value {
-    let topics = cluster.topics.iter().map(|it| {
+    let topics = cluster.topics.iter().map(|listed| {
         json!({
-            "topic": it.topic.name,
-            "topic_id": it.topic.id.to_string(),
-            "partitions": it.topic.partitions,
-            "offsets": it.offsets,
-            "bytes": it.bytes,
-            "generations": it.generations,
-            "earliest_ms": times(it).map(|(first, _)| first),
-            "as_of_ms": millis(it.covered),
-            "deleted_ms": it.topic.deleted.map(Timestamp::as_millis),
-            "opted_out": it.has_opted_out,
-            "damaged": it.is_damaged,
+            "topic": listed.topic.name,
+            "topic_id": listed.topic.id.to_string(),
+            "partitions": listed.topic.partitions,
+            "offsets": listed.offsets,
+            "bytes": listed.bytes,
+            "generations": listed.generations,
+            "earliest_ms": times(listed).map(|(first, _)| first),
+            "as_of_ms": millis(listed.covered),
+            "deleted_ms": listed.topic.deleted.map(Timestamp::as_millis),
+            "opted_out": listed.has_opted_out,
+            "damaged": listed.is_damaged,
         })
     });
     json!({
@@ -100,7 +101,8 @@ fn cluster_json(cluster: &ListedCluster) -> Value {
 }
 
 fn cluster_text(cluster: &ListedCluster) -> String {
-    let (id, written) = (cluster.id, with_age(cluster.written.as_millis()));
+    let id = cluster.id;
+    let written = with_age(cluster.written.as_millis());
     let topics = match cluster.topics.is_empty() {
         true => "no topics".to_owned(),
         false => topic_table(&cluster.topics),
@@ -109,26 +111,29 @@ fn cluster_text(cluster: &ListedCluster) -> String {
 }
 
 pub(super) fn topic_table(topics: &[ListedTopic]) -> String {
-    let rows = topics.iter().map(|it| {
+    let rows = topics.iter().map(|listed| {
         let remarks = [
-            (it.topic.deleted).map(|time| format!("deleted {}", rfc3339(time.as_millis()))),
-            it.has_opted_out
+            (listed.topic.deleted).map(|time| format!("deleted {}", rfc3339(time.as_millis()))),
+            listed
+                .has_opted_out
                 .then(|| "chronik.remote.backup=false".to_owned()),
-            it.is_damaged.then(|| "has a damaged manifest".to_owned()),
-            (times(it).is_none() && !it.has_opted_out && !it.is_damaged)
+            listed
+                .is_damaged
+                .then(|| "has a damaged manifest".to_owned()),
+            (times(listed).is_none() && !listed.has_opted_out && !listed.is_damaged)
                 .then(|| "incomplete".to_owned()),
         ];
         let remarks: Vec<_> = remarks.into_iter().flatten().collect();
         let time = |millis: Option<i64>| millis.map_or_else(|| "-".to_owned(), rfc3339);
         vec![
-            it.topic.name.clone(),
-            it.topic.id.to_string(),
-            it.topic.partitions.to_string(),
-            it.offsets.to_string(),
-            size(it.bytes),
-            it.generations.to_string(),
-            time(times(it).map(|(first, _)| first)),
-            time(millis(it.covered)),
+            listed.topic.name.clone(),
+            listed.topic.id.to_string(),
+            listed.topic.partitions.to_string(),
+            listed.offsets.to_string(),
+            size(listed.bytes),
+            listed.generations.to_string(),
+            time(times(listed).map(|(first, _)| first)),
+            time(millis(listed.covered)),
             remarks.join(", "),
         ]
     });

@@ -66,7 +66,8 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         .get_many::<(String, String)>("config")
         .into_iter()
         .flatten();
-    let (at, since) = (moment(args, "at")?, moment(args, "since")?);
+    let at = moment(args, "at")?;
+    let since = moment(args, "since")?;
     if at
         .zip(since)
         .is_some_and(|(at, since)| since.time >= at.time)
@@ -87,14 +88,17 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         since,
         selection: selection(args),
         rename: args.get_one("as").cloned(),
-        generation: args.get_one::<u16>("generation").map(|it| usize::from(*it)),
+        generation: args
+            .get_one::<u16>("generation")
+            .map(|number| usize::from(*number)),
         replication_factor: args.get_one("replication-factor").copied(),
         configs: configs.cloned().collect_btree(),
         brings_groups: !args.get_flag("no-groups"),
         allows_empty: skips_damage || args.get_flag("allow-empty"),
     };
     cluster::run(Box::pin(async {
-        let (signals, console) = (Signals::install()?, Console::new(args));
+        let signals = Signals::install()?;
+        let console = Console::new(args);
         tokio::select! {
             outcome = restore(args, &options, source, &console) => outcome,
             () = signals.wait_for(1) => {
@@ -125,7 +129,9 @@ async fn restore(
     let mut restore = opened.map_err(explain)?;
     let plan = restore.plan(options).await.map_err(explain)?;
     // Once a restore has finished, what the target lacks may have been revoked.
-    let is_first = plan.iter().all(|it| it.state != TargetState::Restored);
+    let is_first = plan
+        .iter()
+        .all(|topic| topic.state != TargetState::Restored);
     let is_implied = args.get_flag("all") && !args.get_flag("no-security");
     if is_implied && !is_first && !args.get_flag("security") {
         console.warning("topics were restored before, so users, ACLs and quotas stay as they are; add --security to restore the missing ones");
@@ -157,10 +163,9 @@ fn report(
     restored: Option<&Restored>,
     (damaged, warnings): (&[DamagedObject], &[String]),
 ) -> Outcome {
-    let error = |topic: &PlannedTopic| restored.and_then(|it| it.failed.get(&topic.name));
-    let hit = damaged
-        .iter()
-        .filter_map(|it| Some(&it.partition.as_ref()?.0));
+    let error =
+        |topic: &PlannedTopic| restored.and_then(|restored| restored.failed.get(&topic.name));
+    let hit = damaged.iter().filter_map(DamagedObject::topic);
     let hit: std::collections::BTreeSet<_> = hit.collect_btree();
     let state = |topic: &PlannedTopic| match (topic.state, restored) {
         (TargetState::Restored, _) => "already restored",
@@ -179,7 +184,7 @@ fn report(
             "offsets": topic.offsets(),
             "bytes": topic.bytes(),
             "as_of_ms": covered(topic),
-            "since_ms": topic.since.map(|it| it.as_millis()),
+            "since_ms": topic.since.map(|since| since.as_millis()),
             "state": state(topic),
             "damaged": hit.contains(&topic.original.name),
             "error": error(topic),
@@ -189,8 +194,8 @@ fn report(
         "cluster_id": cluster,
         "dry_run": restored.is_none(),
         "topics": topics.collect::<Vec<_>>(),
-        "bytes": restored.map(|it| it.bytes),
-        "groups": restored.map(|it| &it.groups),
+        "bytes": restored.map(|restored| restored.bytes),
+        "groups": restored.map(|restored| &restored.groups),
         "users": security.users,
         "acls": security.acls.len(),
         "quotas": security.quotas.len(),
@@ -248,7 +253,7 @@ fn report(
         &json,
         &format!("{}\n{summary}", table(&header, &[1, 2, 3], rows)),
     )?;
-    let failed = restored.into_iter().flat_map(|it| &it.failed);
+    let failed = restored.into_iter().flat_map(|restored| &restored.failed);
     failed.clone().next().map_or(Ok(()), |(_, reason)| {
         Err(failure(format!(
             "{reason}. Incomplete and read-only until the command is run again: {}",

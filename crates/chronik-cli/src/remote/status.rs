@@ -27,10 +27,8 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let (target, wait) = (
-        cluster::target(args)?,
-        args.get_one::<Duration>("wait").copied(),
-    );
+    let target = cluster::target(args)?;
+    let wait = args.get_one::<Duration>("wait").copied();
     cluster::run(async {
         let client = cluster::connect_to(&target, ClientOptions::default()).await?;
         let (operations, has_all) = observe(&client, wait).await.map_err(cluster::explain)?;
@@ -62,12 +60,15 @@ async fn observe(
         let waited = client.clock().now().since(began);
         let operations = client.describe_operations(false).await?;
         let status = BackupStatus::of(&operations, &BTreeMap::new());
-        let is_current =
-            |it: &&NodeBackup| it.round_age.is_some_and(|age| age.max(it.lag) < waited);
+        let is_current = |backup: &&NodeBackup| {
+            backup
+                .round_age
+                .is_some_and(|age| age.max(backup.lag) < waited)
+        };
         let is_settled = operations
             .nodes
             .values()
-            .all(|it| it.fenced || it.backup.is_some());
+            .all(|node| node.fenced || node.backup.is_some());
         let has_all =
             is_settled && status.incomplete.is_empty() && status.backups.iter().all(is_current);
         if has_all || status.backups.is_empty() || wait.is_none_or(|wait| waited >= wait) {

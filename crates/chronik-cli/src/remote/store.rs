@@ -43,10 +43,10 @@ pub(super) async fn named_store(
                     let connected =
                         cluster::connect_to(&cluster::target(args)?, ClientOptions::default())
                             .await;
-                    connected.map_err(|it| {
+                    connected.map_err(|error| {
                         failure(format!(
                             "{}\nWithout a cluster, name the store with --from",
-                            it.message
+                            error.message
                         ))
                     })?
                 }

@@ -40,7 +40,8 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let (at, names) = (moment(args, "at")?, args.get_many::<String>("TOPIC"));
+    let at = moment(args, "at")?;
+    let names = args.get_many::<String>("TOPIC");
     cluster::run(Box::pin(async {
         let (console, (store, cluster)) = (Console::new(args), named_store(args, None).await?);
         let options = VerifyOptions {
@@ -74,17 +75,17 @@ fn report(args: &ArgMatches, verified: &Verified, warnings: &[String]) -> Outcom
         let count = damage::count(damaged);
         problems.push(format!("the backup has {count}; `chronik remote restore --skip-damaged` restores everything else"));
     }
-    let bytes: u64 = topics.iter().map(|it| it.bytes).sum();
-    let listed = topics.iter().map(|it| {
+    let bytes: u64 = topics.iter().map(|verified| verified.bytes).sum();
+    let listed = topics.iter().map(|verified| {
         json!({
-            "cluster_id": it.cluster.to_string(),
-            "topic": it.topic.name,
-            "topic_id": it.topic.id.to_string(),
-            "partitions": it.topic.partitions,
-            "bytes": it.bytes,
-            "as_of_ms": millis(it.covered),
-            "deleted_ms": it.topic.deleted.map(Timestamp::as_millis),
-            "state": state(it),
+            "cluster_id": verified.cluster.to_string(),
+            "topic": verified.topic.name,
+            "topic_id": verified.topic.id.to_string(),
+            "partitions": verified.topic.partitions,
+            "bytes": verified.bytes,
+            "as_of_ms": millis(verified.covered),
+            "deleted_ms": verified.topic.deleted.map(Timestamp::as_millis),
+            "state": state(verified),
         })
     });
     let json = json!({
@@ -95,19 +96,19 @@ fn report(args: &ArgMatches, verified: &Verified, warnings: &[String]) -> Outcom
         "errors": errors,
         "warnings": warnings,
     });
-    let rows = topics.iter().map(|it| {
-        let deleted = if it.topic.deleted.is_some() {
+    let rows = topics.iter().map(|verified| {
+        let deleted = if verified.topic.deleted.is_some() {
             " (deleted)"
         } else {
             ""
         };
         vec![
-            it.cluster.to_string(),
-            format!("{}{deleted}", it.topic.name),
-            it.topic.partitions.to_string(),
-            size(it.bytes),
-            millis(it.covered).map_or_else(|| "-".to_owned(), rfc3339),
-            state(it).to_owned(),
+            verified.cluster.to_string(),
+            format!("{}{deleted}", verified.topic.name),
+            verified.topic.partitions.to_string(),
+            size(verified.bytes),
+            millis(verified.covered).map_or_else(|| "-".to_owned(), rfc3339),
+            state(verified).to_owned(),
         ]
     });
     let header = ["CLUSTER", "TOPIC", "PARTITIONS", "SIZE", "AS OF", "STATE"];
@@ -123,15 +124,23 @@ fn report(args: &ArgMatches, verified: &Verified, warnings: &[String]) -> Outcom
     if problems.is_empty() {
         text += "; no object is missing or corrupt";
     }
-    let incomplete = topics.iter().filter(|it| state(it) == "incomplete").count();
+    let incomplete = topics
+        .iter()
+        .filter(|verified| state(verified) == "incomplete")
+        .count();
     if incomplete > 0 {
         text += &format!(
             "\nwithout a complete backup: {}",
             counted(incomplete, "topic")
         );
     }
-    let existing = topics.iter().filter(|it| it.topic.deleted.is_none());
-    if let Some(oldest) = existing.filter_map(|it| millis(it.covered)).min() {
+    let existing = topics
+        .iter()
+        .filter(|verified| verified.topic.deleted.is_none());
+    if let Some(oldest) = existing
+        .filter_map(|verified| millis(verified.covered))
+        .min()
+    {
         text += &format!("\nthe backup has the records up to {}", with_age(oldest));
     }
     if !damaged.is_empty() {

@@ -26,7 +26,7 @@ fn new_value(changes: &[ConfigChange]) -> Option<u64> {
         ConfigChange::Set(name, value) => (name == WINDOW).then_some(value.as_str()),
         ConfigChange::Delete(name) => Setting::by_name(name)
             .filter(|_| name == WINDOW)
-            .map(|it| it.default),
+            .map(|setting| setting.default),
     });
     value?.trim().parse().ok()
 }

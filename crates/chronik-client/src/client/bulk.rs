@@ -40,7 +40,8 @@ impl Client {
             let resource = |topic: &String| m::describe_configs_request::DescribeConfigsResource {
                 resource_type: ConfigTarget::Topic(String::new()).kind(),
                 resource_name: topic.into(),
-                configuration_keys: names.map(|it| it.iter().copied().map(Str::from).collect()),
+                configuration_keys: names
+                    .map(|names| names.iter().copied().map(Str::from).collect()),
             };
             let request = m::DescribeConfigsRequest {
                 resources: topics.iter().map(resource).collect(),
@@ -48,8 +49,9 @@ impl Client {
             };
             self.try_any(&request, |response| {
                 let results = response.results.into_iter();
-                let mut by_name: BTreeMap<_, _> =
-                    (results.map(|it| (it.resource_name.to_string(), it))).collect_btree();
+                let mut by_name: BTreeMap<_, _> = (results
+                    .map(|result| (result.resource_name.to_string(), result)))
+                .collect_btree();
                 let of_topic = |topic: &String| {
                     let found = Vec::from_iter(by_name.remove(topic));
                     entries(first(ApiKey::DescribeConfigs, topic, found)?)
@@ -74,7 +76,8 @@ impl Client {
             };
             self.try_any(&request, |response| {
                 response.responses.iter().try_for_each(|result| {
-                    let (api, message) = (ApiKey::IncrementalAlterConfigs, &result.error_message);
+                    let api = ApiKey::IncrementalAlterConfigs;
+                    let message = &result.error_message;
                     let topic = &result.resource_name;
                     ClientError::check(api, topic, result.error_code, message.as_deref())
                 })
@@ -107,7 +110,7 @@ impl Client {
                 let code = result.topic_config_error_code;
                 ClientError::check(ApiKey::DescribeConfigs, name, code, None)?;
                 let configs = result.configs.into_iter().flatten();
-                let configs = configs.filter_map(|it| Some((it.name, it.value?)));
+                let configs = configs.filter_map(|config| Some((config.name, config.value?)));
                 let configs = configs.map(|(name, value)| (name.to_string(), value.to_string()));
                 Ok((result.replication_factor, configs.collect_btree()))
             })
@@ -128,10 +131,11 @@ impl Client {
             };
             self.try_any(&request, |response| {
                 let results = response.topics.iter();
-                let mut results =
-                    results.filter(|it| it.error_code != ErrorCode::TopicAlreadyExists.code());
+                let mut results = results
+                    .filter(|result| result.error_code != ErrorCode::TopicAlreadyExists.code());
                 results.try_for_each(|result| {
-                    let (code, message) = (result.error_code, result.error_message.as_deref());
+                    let code = result.error_code;
+                    let message = result.error_message.as_deref();
                     ClientError::check(ApiKey::CreateTopics, &result.name, code, message)
                 })
             })
@@ -153,7 +157,8 @@ impl Client {
             self.try_any(&request, |response| {
                 let mut refused = Vec::new();
                 for result in &response.topics {
-                    let (code, message) = (result.error_code, result.error_message.as_deref());
+                    let code = result.error_code;
+                    let message = result.error_message.as_deref();
                     match ClientError::check(ApiKey::CreateTopics, "", code, message) {
                         Ok(()) => {}
                         Err(error) if error.is_retriable() => return Err(error),
@@ -180,7 +185,10 @@ impl Client {
             let mut found = BTreeMap::<&String, (usize, u64)>::new();
             for (node, broker) in &self.cluster().brokers {
                 let asked = async { self.connection(&broker.addr).await?.ask(&request).await };
-                let dirs = asked.await.map(|it| it.results).unwrap_or_default();
+                let dirs = asked
+                    .await
+                    .map(|response| response.results)
+                    .unwrap_or_default();
                 for listed in dirs.into_iter().flat_map(|dir| dir.topics) {
                     let Some((name, topic)) = topics.get_key_value(listed.name.as_str()) else {
                         continue;
@@ -188,7 +196,7 @@ impl Client {
                     for log in listed.partitions.iter().filter(|log| !log.is_future_key) {
                         let partition =
                             topic.partitions.get(&PartitionId::new(log.partition_index));
-                        if partition.is_some_and(|it| it.leader == Some(*node)) {
+                        if partition.is_some_and(|partition| partition.leader == Some(*node)) {
                             let (count, bytes) = found.entry(name).or_default();
                             *count += 1;
                             *bytes += u64::try_from(log.partition_size).unwrap_or(0);

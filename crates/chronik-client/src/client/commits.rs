@@ -15,7 +15,7 @@ use m::offset_fetch_response::{
 use super::groups::{BY_NAME_MAX, all_offsets_of};
 use super::share_groups::{offsets_request, positions};
 use super::{Client, ListedGroup};
-use crate::lag::{Place, Positions};
+use crate::lag::{NamedPartition, Positions};
 use crate::{ClientError, Connection};
 
 /// Bounds the response of a coordinator.
@@ -39,7 +39,7 @@ pub struct Commit {
 }
 
 /// The offsets of one group.
-pub type Commits = BTreeMap<Place, Commit>;
+pub type Commits = BTreeMap<NamedPartition, Commit>;
 
 type ByGroup = Vec<(String, Result<Commits, ClientError>)>;
 
@@ -111,8 +111,12 @@ impl Client {
         names: &[Str],
         topics: &BTreeSet<&str>,
     ) -> Result<ByGroup, ClientError> {
-        let is_done = |found: &Positions, place: &Place| {
-            found.share_lags.as_ref().and_then(|it| it.get(place)) == Some(&0)
+        let is_done = |found: &Positions, partition_key: &NamedPartition| {
+            found
+                .share_lags
+                .as_ref()
+                .and_then(|it| it.get(partition_key))
+                == Some(&0)
         };
         let mut groups = share_positions(connection, names, topics).await?;
         let mut done = BTreeSet::new();
@@ -121,7 +125,7 @@ impl Client {
                 found
                     .offsets
                     .keys()
-                    .filter(|place| is_done(found, place))
+                    .filter(|partition_key| is_done(found, partition_key))
                     .cloned(),
             );
         }
@@ -135,13 +139,13 @@ impl Client {
             groups = share_positions(connection, names, topics).await?;
         }
         let commits = |found: Positions| {
-            let commits = found.offsets.iter().map(|(place, start)| {
+            let commits = found.offsets.iter().map(|(partition_key, start)| {
                 let end = bounds
-                    .get(place)
+                    .get(partition_key)
                     .and_then(|it| it.end)
-                    .filter(|_| is_done(&found, place));
+                    .filter(|_| is_done(&found, partition_key));
                 let (offset, metadata) = (end.map_or(*start, |end| end.max(*start)), String::new());
-                (place.clone(), Commit { offset, metadata })
+                (partition_key.clone(), Commit { offset, metadata })
             });
             commits.collect_btree()
         };

@@ -35,8 +35,9 @@ impl Client {
     pub async fn begin_backup_of(&self, topics: &[String]) -> bool {
         let mut calls = JoinSet::new();
         for broker in self.cluster().brokers.values() {
-            let (client, addr, request) =
-                (self.clone(), broker.addr.clone(), request(Some(topics)));
+            let client = self.clone();
+            let addr = broker.addr.clone();
+            let request = request(Some(topics));
             calls.spawn(async move { client.flush_at(&addr, request, Duration::ZERO).await });
         }
         // The first response decides, so that a node that is down delays no cluster without a backup.
@@ -65,7 +66,7 @@ impl Client {
                     let offline = topic
                         .partitions
                         .iter()
-                        .filter(|(_, it)| it.leader.is_none());
+                        .filter(|(_, partition)| partition.leader.is_none());
                     offline.map(move |(id, _)| format!("{name}-{id}"))
                 }));
                 problems.extend((!offline.is_empty()).then(|| format!("no leader: {offline}")));
@@ -79,9 +80,12 @@ impl Client {
 
     /// Returns the problem of each node that has one.
     async fn flush_all(&self, request: Request, limit: Duration) -> Vec<String> {
-        let (mut calls, deadline) = (JoinSet::new(), self.clock().now() + limit);
+        let mut calls = JoinSet::new();
+        let deadline = self.clock().now() + limit;
         for (&node, broker) in &self.cluster().brokers {
-            let (client, addr, request) = (self.clone(), broker.addr.clone(), request.clone());
+            let client = self.clone();
+            let addr = broker.addr.clone();
+            let request = request.clone();
             calls.spawn(async move {
                 let problem = loop {
                     let left = deadline.since(client.clock().now());

@@ -60,11 +60,13 @@ impl Client {
         node: NodeId,
         ids: &[&str],
     ) -> Result<Vec<EndedTransaction>, ClientError> {
-        let (api, subject) = (ApiKey::DescribeTransactions, format!("node {node}"));
+        let api = ApiKey::DescribeTransactions;
+        let subject = format!("node {node}");
         let addr = self
             .addr_of(node)
             .ok_or(ClientError::Incomplete { api, subject })?;
-        let (connection, mut ended) = (self.connection(&addr).await?, Vec::new());
+        let connection = self.connection(&addr).await?;
+        let mut ended = Vec::new();
         for ids in ids.chunks(IDS_PER_REQUEST) {
             let request = m::DescribeTransactionsRequest {
                 transactional_ids: ids.iter().map(|id| (*id).into()).collect(),
@@ -101,7 +103,8 @@ impl Client {
         Box::pin(async move {
             let mut kept = Vec::new();
             for some in transactions.chunks(IDS_PER_REQUEST) {
-                let (mut pending, mut retry) = (some.to_vec(), self.retry());
+                let mut pending = some.to_vec();
+                let mut retry = self.retry();
                 while let Err(error) = self.import_once(&mut pending, &mut kept).await {
                     retry.again(error).await?;
                 }
@@ -123,7 +126,7 @@ impl Client {
         self.coordinator(Transaction(first.id())).await?;
         let cluster = self.refresh(Some(&[]), IfMissing::Fail).await?;
         let request = &m::ImportTransactionsRequest {
-            transactions: pending.iter().map(|it| it.0.clone()).collect(),
+            transactions: pending.iter().map(|item| item.0.clone()).collect(),
         };
         let calls = cluster.brokers.values().map(|broker| async move {
             let response = self.connection(&broker.addr).await?.ask(request).await?;
@@ -136,18 +139,21 @@ impl Client {
             Ok::<_, ClientError>(response.results)
         });
         let responses = join_all(calls.collect::<Vec<_>>()).await;
-        let mut failure = responses.iter().find_map(|it| it.as_ref().err()).cloned();
+        let mut failure = responses
+            .iter()
+            .find_map(|response| response.as_ref().err())
+            .cloned();
         for (at, transaction) in std::mem::take(pending).into_iter().enumerate() {
             let results = responses
                 .iter()
                 .flatten()
                 .filter_map(|results| results.get(at));
             let rank = |code: i16| (code != 0, code == ErrorCode::NotCoordinator.code());
-            let best = results.min_by_key(|it| rank(it.error_code));
-            let code = best.map_or(ErrorCode::NotCoordinator.code(), |it| it.error_code);
+            let best = results.min_by_key(|result| rank(result.error_code));
+            let code = best.map_or(ErrorCode::NotCoordinator.code(), |result| result.error_code);
             match ClientError::check(api, transaction.id(), code, None) {
                 Ok(()) => kept.extend(
-                    best.filter(|it| !it.is_imported)
+                    best.filter(|result| !result.is_imported)
                         .map(|_| transaction.id().to_owned()),
                 ),
                 Err(error) => {

@@ -26,7 +26,7 @@ use super::admin::first;
 use super::{Client, IfMissing, find_leader};
 use crate::ClientError;
 use crate::backoff::Retry;
-use crate::lag::{LogBounds, Place};
+use crate::lag::{LogBounds, NamedPartition};
 
 /// A position in a partition, described.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -211,9 +211,9 @@ impl Client {
     /// asked at the same time, so one that is down hides no other. Partitions that do not exist are absent.
     pub fn log_bounds(
         &self,
-        partitions: BTreeSet<Place>,
+        partitions: BTreeSet<NamedPartition>,
         patience: Duration,
-    ) -> BoxFuture<'_, BTreeMap<Place, LogBounds>> {
+    ) -> BoxFuture<'_, BTreeMap<NamedPartition, LogBounds>> {
         Box::pin(async move {
             let (mut bounds, mut absent) = (BTreeMap::new(), BTreeSet::new());
             let mut absent_too = BTreeSet::new();
@@ -222,9 +222,12 @@ impl Client {
                 self.positions(partitions.clone(), OffsetSpec::Earliest, patience, &mut absent_too),
                 self.positions(partitions.clone(), OffsetSpec::Latest, patience, &mut absent),
             );
-            for place in partitions.difference(&absent) {
-                let (start, end) = (starts.get(place).copied(), ends.get(place).copied());
-                bounds.insert(place.clone(), LogBounds { start, end });
+            for partition_key in partitions.difference(&absent) {
+                let (start, end) = (
+                    starts.get(partition_key).copied(),
+                    ends.get(partition_key).copied(),
+                );
+                bounds.insert(partition_key.clone(), LogBounds { start, end });
             }
             bounds
         })
@@ -233,11 +236,11 @@ impl Client {
     /// One position in each partition that has a leader. `absent` gets those that do not exist.
     async fn positions(
         &self,
-        mut missing: BTreeSet<Place>,
+        mut missing: BTreeSet<NamedPartition>,
         spec: OffsetSpec,
         patience: Duration,
-        absent: &mut BTreeSet<Place>,
-    ) -> BTreeMap<Place, Offset> {
+        absent: &mut BTreeSet<NamedPartition>,
+    ) -> BTreeMap<NamedPartition, Offset> {
         let mut found = BTreeMap::new();
         let mut retry = Retry::new(self.clock(), self.backoff(), patience);
         let asked = async {
@@ -256,10 +259,10 @@ impl Client {
     /// Removes from `missing` the partitions that are found, and those that have no leader to ask.
     async fn positions_once(
         &self,
-        missing: &mut BTreeSet<Place>,
+        missing: &mut BTreeSet<NamedPartition>,
         spec: OffsetSpec,
-        found: &mut BTreeMap<Place, Offset>,
-        absent: &mut BTreeSet<Place>,
+        found: &mut BTreeMap<NamedPartition, Offset>,
+        absent: &mut BTreeSet<NamedPartition>,
     ) -> Result<(), ClientError> {
         let cluster = self.refresh(None, IfMissing::Fail).await?;
         let mut by_leader: BTreeMap<String, BTreeMap<String, Vec<PartitionId>>> = BTreeMap::new();
@@ -288,10 +291,10 @@ impl Client {
             for topic in told.topics {
                 for answer in topic.partitions {
                     let id = PartitionId::new(answer.partition_index);
-                    let place = (topic.name.to_string(), id);
+                    let partition_key = (topic.name.to_string(), id);
                     let is_told = answer.error_code == ErrorCode::None.code() && answer.offset >= 0;
-                    if is_told && missing.remove(&place) {
-                        found.insert(place, Offset::new(answer.offset));
+                    if is_told && missing.remove(&partition_key) {
+                        found.insert(partition_key, Offset::new(answer.offset));
                     }
                 }
             }

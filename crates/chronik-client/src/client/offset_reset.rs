@@ -8,7 +8,7 @@ use chronik_io::task::BoxFuture;
 use chronik_types::{Offset, PartitionId, Timestamp};
 
 use super::{Client, GroupOffsets, IfMissing, OffsetSpec};
-use crate::lag::Place;
+use crate::lag::NamedPartition;
 use crate::{ClientError, Topic};
 
 /// Where a group is to continue.
@@ -33,9 +33,9 @@ pub type ResetScope = (String, Option<Vec<PartitionId>>);
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ResetPlan {
     /// The partitions that are reset.
-    pub offsets: BTreeMap<Place, PlannedOffset>,
+    pub offsets: BTreeMap<NamedPartition, PlannedOffset>,
     /// Partitions with a committed offset that are left out, because they no longer exist.
-    pub missing: Vec<Place>,
+    pub missing: Vec<NamedPartition>,
 }
 
 /// The new offset of one partition.
@@ -86,12 +86,13 @@ impl Client {
                 };
                 let ends = self.offsets_at(&topic, &ids, OffsetSpec::Latest).await?;
                 for id in ids {
-                    let place = (topic.clone(), id);
+                    let partition_key = (topic.clone(), id);
                     let planned = starts.get(&id).zip(ends.get(&id)).and_then(|(start, end)| {
-                        let (committed, found) = (committed.get(&place), found.get(&id));
+                        let (committed, found) = (committed.get(&partition_key), found.get(&id));
                         target.apply(committed.copied(), found.copied(), *start..*end)
                     });
-                    plan.offsets.extend(planned.map(|planned| (place, planned)));
+                    plan.offsets
+                        .extend(planned.map(|planned| (partition_key, planned)));
                 }
             }
             Ok(plan)
@@ -145,7 +146,7 @@ type Partitions = BTreeMap<String, Vec<PartitionId>>;
 fn existing(
     committed: &GroupOffsets,
     topics: &BTreeMap<String, Topic>,
-) -> (Partitions, Vec<Place>) {
+) -> (Partitions, Vec<NamedPartition>) {
     let (mut existing, mut missing) = (Partitions::new(), Vec::new());
     for (topic, id) in committed.keys() {
         match (topics.get(topic)).is_some_and(|found| found.partitions.contains_key(id)) {
@@ -191,12 +192,15 @@ mod tests {
             partitions: BTreeMap::from([(PartitionId::new(0), partition)]),
         };
         let topics = BTreeMap::from([("smaller".to_owned(), smaller)]);
-        let places = [("gone", 0), ("smaller", 1), ("smaller", 0)];
-        let places = places.map(|(topic, id)| (topic.to_owned(), PartitionId::new(id)));
-        let committed = places.clone().map(|place| (place, Offset::new(5)));
+        let partition_keys = [("gone", 0), ("smaller", 1), ("smaller", 0)];
+        let partition_keys =
+            partition_keys.map(|(topic, id)| (topic.to_owned(), PartitionId::new(id)));
+        let committed = partition_keys
+            .clone()
+            .map(|partition_key| (partition_key, Offset::new(5)));
         let (wanted, missing) = existing(&committed.into(), &topics);
         let first = vec![PartitionId::new(0)];
         assert_eq!(wanted, Partitions::from([("smaller".to_owned(), first)]));
-        assert_eq!(missing, places[..2]);
+        assert_eq!(missing, partition_keys[..2]);
     }
 }

@@ -179,15 +179,15 @@ pub(super) fn positions(
     for topic in &group.topics {
         for part in &topic.partitions {
             let id = PartitionId::new(part.partition_index);
-            let place = (topic.topic_name.to_string(), id);
+            let partition_key = (topic.topic_name.to_string(), id);
             let subject = format!("{}-{id}", topic.topic_name);
             let message = part.error_message.as_deref();
             ClientError::check(api, &subject, part.error_code, message)?;
             if part.lag >= 0 {
-                lags.insert(place.clone(), part.lag);
+                lags.insert(partition_key.clone(), part.lag);
             }
             if part.start_offset >= 0 {
-                offsets.insert(place, Offset::new(part.start_offset));
+                offsets.insert(partition_key, Offset::new(part.start_offset));
             }
         }
     }

@@ -108,13 +108,13 @@ async fn a_leader_is_asked_once_for_each_bound_of_all_that_it_leads_and_of_nothi
     let fake = Fake::start(&[("a", 2), ("b", 1)]).await;
     let client = client(&fake).await;
     fake.lock().leaderless.insert(("a".to_owned(), 1));
-    let place = |(topic, id): (&str, i32)| (topic.to_owned(), PartitionId::new(id));
-    let asked = [("a", 0), ("a", 1), ("a", 2), ("b", 0), ("gone", 0)].map(place);
+    let partition_key = |(topic, id): (&str, i32)| (topic.to_owned(), PartitionId::new(id));
+    let asked = [("a", 0), ("a", 1), ("a", 2), ("b", 0), ("gone", 0)].map(partition_key);
     let bounds = client.log_bounds(asked.into(), impatient().patience).await;
     let expected = [
-        (place(("a", 0)), EMPTY),
-        (place(("a", 1)), LogBounds::default()),
-        (place(("b", 0)), EMPTY),
+        (partition_key(("a", 0)), EMPTY),
+        (partition_key(("a", 1)), LogBounds::default()),
+        (partition_key(("b", 0)), EMPTY),
     ];
     assert_eq!(bounds, BTreeMap::from(expected));
     let asked = |api| fake.lock().requests.iter().filter(|a| **a == api).count();
@@ -127,10 +127,10 @@ async fn ends_that_are_not_told_are_asked_for_again() {
     let client = client(&fake).await;
     let moved = Fault::Code(ErrorCode::NotLeaderOrFollower);
     fake.fail(ApiKey::ListOffsets, [moved, Fault::Lost]);
-    let place = ("t".to_owned(), PartitionId::new(0));
-    let asked = BTreeSet::from([place.clone()]);
+    let partition_key = ("t".to_owned(), PartitionId::new(0));
+    let asked = BTreeSet::from([partition_key.clone()]);
     let bounds = client.log_bounds(asked, impatient().patience).await;
-    assert_eq!(bounds, BTreeMap::from([(place, EMPTY)]));
+    assert_eq!(bounds, BTreeMap::from([(partition_key, EMPTY)]));
 }
 
 #[tokio::test]

@@ -18,7 +18,7 @@ use crate::{
 /// How long a node may take to tell of itself.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// See the module's documentation.
+/// The nodes' reports about a cluster.
 #[derive(Clone, Debug)]
 pub struct Overview {
     pub cluster_id: String,

@@ -7,7 +7,7 @@ mod share;
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::ListedGroup;
-use chronik_client::lag::{self, LogBounds, Progress};
+use chronik_client::lag::{self, LogBounds, NamedPartition, Progress};
 use chronik_protocol::generated as m;
 use chronik_types::{CollectBTree, Offset, REBALANCE_STARTED};
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ pub(super) use self::detail::describe;
 pub(super) use self::reset::{preview_reset, set_offsets};
 pub(super) use self::share::configs as share_configs;
 use super::{Call, Outcome};
-use crate::cluster::{NODE_TIMEOUT, Place, Position, Topics, Unavailable};
+use crate::cluster::{NODE_TIMEOUT, Position, Topics, Unavailable};
 
 /// All groups, or those that read the topic in the query.
 pub(super) async fn list(call: &Call) -> Outcome {
@@ -36,7 +36,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
     if let Some(topic) = call.parameter("topic")? {
         rows.retain_mut(|(_, partitions)| {
             let partitions = partitions.get_or_insert_default();
-            partitions.retain(|one| one.place.0 == topic);
+            partitions.retain(|one| one.partition_key.0 == topic);
             !partitions.is_empty()
         });
     }
@@ -95,28 +95,30 @@ async fn log_bounds(
     call: &Call,
     topics: &Topics,
     unavailable: &mut Unavailable,
-) -> BTreeMap<Place, LogBounds> {
+) -> BTreeMap<NamedPartition, LogBounds> {
     let cluster = &call.cluster;
     let starts = cluster.offsets(topics, Position::Start, unavailable).await;
     let ends = cluster.offsets(topics, Position::End, unavailable).await;
     let mut bounds = BTreeMap::new();
     for (name, topic) in topics {
         for id in topic.partitions.keys() {
-            let place = (name.clone(), *id);
+            let partition_key = (name.clone(), *id);
             let [start, end] =
-                [&starts, &ends].map(|all| all.get(&place).copied().map(Offset::new));
-            bounds.insert(place, LogBounds { start, end });
+                [&starts, &ends].map(|all| all.get(&partition_key).copied().map(Offset::new));
+            bounds.insert(partition_key, LogBounds { start, end });
         }
     }
     bounds
 }
 
 /// Adds the bounds. An assignment may name topics that were deleted, or that the user may not describe.
-fn keep_existing(partitions: &mut Vec<Progress<'_>>, bounds: &BTreeMap<Place, LogBounds>) {
+fn keep_existing(partitions: &mut Vec<Progress<'_>>, bounds: &BTreeMap<NamedPartition, LogBounds>) {
     lag::set_bounds(partitions, bounds);
     partitions.retain(|partition| partition.bounds.is_some());
 }
 
 fn topic_names<'a>(partitions: impl Iterator<Item = &'a Progress<'a>>) -> BTreeSet<String> {
-    partitions.map(|one| one.place.0.clone()).collect_btree()
+    partitions
+        .map(|one| one.partition_key.0.clone())
+        .collect_btree()
 }

@@ -119,18 +119,18 @@ async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize), ApiErr
         None => BTreeMap::new(),
     };
     let lanes = ranges.into_iter().map(|(id, (start, end))| {
-        let place = (name.clone(), id);
+        let partition_key = (name.clone(), id);
         let bounds = || {
-            let log = *starts.get(&place)?..*ends.get(&place)?;
+            let log = *starts.get(&partition_key)?..*ends.get(&partition_key)?;
             let first = match request.time_ms {
                 Some(_) => firsts
-                    .get(&place)
+                    .get(&partition_key)
                     .map(|at| if *at < 0 { log.end } else { *at })?,
                 None => return Some((log, start)),
             };
             Some((log, start.max(Some(first))))
         };
-        match bounds().zip(stable.get(&place)) {
+        match bounds().zip(stable.get(&partition_key)) {
             Some(((log, start), stable)) => {
                 Lane::new(id, request.direction, log, start, end).with_last_stable_offset(*stable)
             }

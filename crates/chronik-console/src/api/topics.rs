@@ -19,8 +19,9 @@ pub(super) use self::import::import;
 pub(super) use self::trim::{preview_trim, trim};
 use super::settings::{Changes, config_changes};
 use super::{Call, Outcome, backup, node_ids};
-use crate::cluster::{Place, Position, Topics, Unavailable};
+use crate::cluster::{Position, Topics, Unavailable};
 use crate::error::ApiError;
+use chronik_client::lag::NamedPartition;
 
 /// The bytes of a replica.
 #[derive(Clone, Copy)]
@@ -30,7 +31,7 @@ pub(super) struct Size {
     pub(super) remote: Option<i64>,
 }
 
-pub(super) type Sizes = BTreeMap<Place, BTreeMap<NodeId, Size>>;
+pub(super) type Sizes = BTreeMap<NamedPartition, BTreeMap<NodeId, Size>>;
 
 pub(super) async fn list(call: &Call) -> Outcome {
     let topics = call.cluster.client.all_topics().await?;
@@ -49,14 +50,14 @@ pub(super) async fn list(call: &Call) -> Outcome {
         let is_tiered = call.user.is_tiered(name);
         let (mut records, mut bytes) = (Some(0), Some(0));
         let mut remote_bytes = is_tiered.then_some(0);
-        let mut place = (name.clone(), PartitionId::new(0));
+        let mut partition_key = (name.clone(), PartitionId::new(0));
         for (id, partition) in &topic.partitions {
-            place.1 = *id;
-            let bounds = starts.get(&place).zip(ends.get(&place));
+            partition_key.1 = *id;
+            let bounds = starts.get(&partition_key).zip(ends.get(&partition_key));
             records = records
                 .zip(bounds)
                 .map(|(sum, (start, end))| sum + (end - start).max(0));
-            let size = leader_bytes(&sizes, &place, partition);
+            let size = leader_bytes(&sizes, &partition_key, partition);
             bytes = bytes.zip(size).map(|(sum, size)| sum + size.local);
             remote_bytes = remote_bytes.and_then(|sum| Some(sum + size?.remote?));
         }
@@ -105,7 +106,7 @@ pub(super) async fn describe(call: &Call) -> Outcome {
     let (details, running) = (replica_details(call, &topics).await, cluster.nodes());
     let details = details.get(name);
     let partitions = topic.partitions.iter().map(|(id, partition)| {
-        let place = (name.clone(), *id);
+        let partition_key = (name.clone(), *id);
         let detail = details.and_then(|topic| topic.partitions.get(id));
         let down = partition.replicas.iter().filter(|n| !running.contains(n));
         json!({
@@ -116,11 +117,11 @@ pub(super) async fn describe(call: &Call) -> Outcome {
             "isr": node_ids(&partition.isr),
             "adding_replicas": node_ids(detail.map_or(&[][..], |detail| &detail.adding)),
             "fenced_replicas": down.map(|node| node.get()).collect::<Value>(),
-            "log_start_offset": starts.get(&place),
-            "last_stable_offset": stable.get(&place),
-            "high_watermark": ends.get(&place),
-            "bytes": leader_bytes(&sizes, &place, partition).map(|size| size.local),
-            "remote_bytes": leader_bytes(&sizes, &place, partition).and_then(|size| size.remote),
+            "log_start_offset": starts.get(&partition_key),
+            "last_stable_offset": stable.get(&partition_key),
+            "high_watermark": ends.get(&partition_key),
+            "bytes": leader_bytes(&sizes, &partition_key, partition).map(|size| size.local),
+            "remote_bytes": leader_bytes(&sizes, &partition_key, partition).and_then(|size| size.remote),
         })
     });
     Ok(json!({
@@ -210,7 +211,7 @@ pub(super) async fn sizes(
     for (node, response) in call.cluster.ask_each(requests, 4, unavailable).await {
         for topic in response.results.into_iter().flat_map(|dir| dir.topics) {
             for replica in &topic.partitions {
-                let place = (
+                let partition_key = (
                     topic.name.to_string(),
                     PartitionId::new(replica.partition_index),
                 );
@@ -219,13 +220,17 @@ pub(super) async fn sizes(
                     local: replica.partition_size,
                     remote: remote.filter(|bytes| *bytes >= 0),
                 };
-                sizes.entry(place).or_default().insert(node, size);
+                sizes.entry(partition_key).or_default().insert(node, size);
             }
         }
     }
     Ok(sizes)
 }
 
-pub(super) fn leader_bytes(sizes: &Sizes, place: &Place, partition: &Partition) -> Option<Size> {
-    sizes.get(place)?.get(&partition.leader?).copied()
+pub(super) fn leader_bytes(
+    sizes: &Sizes,
+    partition_key: &NamedPartition,
+    partition: &Partition,
+) -> Option<Size> {
+    sizes.get(partition_key)?.get(&partition.leader?).copied()
 }

@@ -41,7 +41,7 @@ pub enum Destination {
     Deleted,
 }
 
-/// See the module's documentation.
+/// The unwritten transaction markers, by leader.
 #[derive(Debug, Default)]
 pub struct MarkerQueue {
     /// The number of partitions that still need each transaction's marker.

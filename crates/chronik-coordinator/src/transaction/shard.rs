@@ -30,7 +30,7 @@ use crate::decision::{After, Answer, AppendFailed, Decision, Ticket};
 use crate::encoding::ReplayError;
 use crate::memory::Charge;
 
-/// See the module's documentation.
+/// The state machine of one partition of `__transaction_state`.
 #[derive(Debug)]
 pub struct TransactionShard {
     settings: Settings,

@@ -58,10 +58,8 @@ impl Keys {
         partition: &Partition,
         range: Range<i64>,
     ) -> Result<BTreeSet<Bytes>, ReadError> {
-        let (mut reader, mut deleted) = (
-            Reader::new(source, partition, ReadCommitted, range),
-            BTreeSet::new(),
-        );
+        let mut reader = Reader::new(source, partition, ReadCommitted, range);
+        let mut deleted = BTreeSet::new();
         while let Some(record) = reader.next_record().await? {
             match (record.key.filter(|key| self.lacks(key)), record.value) {
                 // A slice would keep its whole response in memory.

@@ -58,7 +58,8 @@ impl Return {
     pub(super) async fn compare(
         migration: &Migration<'_>,
         partition: &Partition,
-        (original, copy): (Bounds, Bounds),
+        original: Bounds,
+        copy: Bounds,
         mut positions: BTreeSet<i64>,
     ) -> Result<Self, String> {
         let Migration { source, target, .. } = migration;
@@ -79,10 +80,11 @@ impl Return {
             .as_ref()
             .map_or(original.end, |record| record.offset);
         let aborted_end = aborted_end(source, partition, gained.start..first).await?;
-        let (mut base, mut deleted) = (aborted_end.unwrap_or(promoted_end), BTreeSet::new());
+        let mut base = aborted_end.unwrap_or(promoted_end);
+        let mut deleted = BTreeSet::new();
         let keys = Keys::of_target(target, partition, copy, promoted_end).await;
         if let Some(keys) = keys.map_err(text)? {
-            while let Some(tombstone) = their_next.take_if(|it| keys.is_new_tombstone(it)) {
+            while let Some(tombstone) = their_next.take_if(|record| keys.is_new_tombstone(record)) {
                 (base, their_next) = (tombstone.offset + 1, next(&mut theirs).await?);
             }
             if base == original.end {
@@ -128,7 +130,12 @@ impl Return {
 
     /// Gives the target's record at this offset the next offset of the source.
     fn pass(&mut self, offset: i64) {
-        while let Some(position) = self.positions.first().copied().filter(|it| *it <= offset) {
+        while let Some(position) = self
+            .positions
+            .first()
+            .copied()
+            .filter(|position| *position <= offset)
+        {
             self.positions.remove(&position);
             self.translated.insert(position, self.copied.end);
         }
@@ -185,7 +192,8 @@ async fn aborted_end(
     partition: &Partition,
     range: Range<i64>,
 ) -> Result<Option<i64>, String> {
-    let (mut reader, mut end) = (Reader::new(source, partition, ReadUncommitted, range), None);
+    let mut reader = Reader::new(source, partition, ReadUncommitted, range);
+    let mut end = None;
     while let Some(batch) = reader.next_batch().await.map_err(text)? {
         if !batch.header.is_control() {
             continue;

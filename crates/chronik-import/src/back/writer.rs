@@ -41,7 +41,7 @@ fn size_bound(record: &Record) -> usize {
     let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let headers = record.headers.iter();
     let headers: usize = headers
-        .map(|it| it.key.len() + len(&it.value) + FRAMING_BYTES)
+        .map(|header| header.key.len() + len(&header.value) + FRAMING_BYTES)
         .sum();
     len(&record.key) + len(&record.value) + headers + FRAMING_BYTES
 }
@@ -61,7 +61,7 @@ impl<'a> Writer<'a> {
             producer,
             sequence: 0,
             // Compression can make a batch a little larger.
-            batch_bytes: limit.map_or(BATCH_BYTES_MAX, |it| BATCH_BYTES_MAX.min(it / 4 * 3)),
+            batch_bytes: limit.map_or(BATCH_BYTES_MAX, |limit| BATCH_BYTES_MAX.min(limit / 4 * 3)),
             open: None,
             on_written,
         }
@@ -93,7 +93,8 @@ impl<'a> Writer<'a> {
             codec,
             offset,
         });
-        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let key = record.key.as_deref();
+        let value = record.value.as_deref();
         let pushed = open
             .builder
             .push(record.timestamp, key, value, &record.headers);
@@ -109,7 +110,8 @@ impl<'a> Writer<'a> {
         };
         let count = builder.count();
         let batch = builder.build().map_err(|error| self.unwritable(&error))?;
-        let (source, partitions) = (self.source, std::slice::from_ref(&self.partition));
+        let source = self.source;
+        let partitions = std::slice::from_ref(&self.partition);
         let attempt = || async {
             let written = async {
                 let route = source.route(&source.client.cluster(), &partitions[0])?;
@@ -142,7 +144,8 @@ impl<'a> Writer<'a> {
 
 /// Returns the batch's offset.
 async fn produce(source: &Endpoint, route: Route, batch: Bytes) -> Result<i64, ClientError> {
-    let (api, partition) = (ApiKey::Produce, route.partition);
+    let api = ApiKey::Produce;
+    let partition = route.partition;
     let request = ProduceRequest {
         transactional_id: None,
         acks: -1,

@@ -21,7 +21,8 @@ pub(crate) async fn can_continue(
         .zip(starts)
         .zip(ends.clone())
         .map(|((route, start), end)| {
-            let (start, end) = (start?, end?);
+            let start = start?;
+            let end = end?;
             Ok((
                 route?,
                 if start < end {
@@ -34,7 +35,7 @@ pub(crate) async fn can_continue(
     // What the target refuses this user says nothing about the copy.
     let copied = tails(target, asked.collect()).await.into_iter();
     let copied: Vec<_> = copied
-        .map(|tail| tail.map_err(|it| Fault::Transient(it.to_string())))
+        .map(|tail| tail.map_err(|fault| Fault::Transient(fault.to_string())))
         .collect();
 
     let routes = source.routes(partitions).await;
@@ -42,10 +43,11 @@ pub(crate) async fn can_continue(
     let source_ends = source.offsets(&routes, Latest, ReadUncommitted).await;
     let mut expected = vec![None; partitions.len()];
     let asked = routes.into_iter().enumerate().map(|(at, route)| {
-        let (route, source_end) = (route?, source_ends[at].clone()?);
+        let route = route?;
+        let source_end = source_ends[at].clone()?;
         let end = ends[at]
             .clone()
-            .map_err(|it| Fault::Transient(it.to_string()))?;
+            .map_err(|fault| Fault::Transient(fault.to_string()))?;
         if source_end < end {
             return Err(Fault::Permanent(format!(
                 "the source was truncated: it ends at offset {source_end}, and the copy at {end}"
@@ -64,7 +66,7 @@ pub(crate) async fn can_continue(
     let results = found.zip(expected).zip(partitions).map(|((found, expected), partition)| {
         let is_compacted = partition.topic.tombstone_retention.is_some();
         match (found?, expected) {
-            (found, Some(tail)) if found.map_or(!is_compacted, |it| it.contradicts(&tail)) => Err(Fault::Permanent(format!(
+            (found, Some(tail)) if found.map_or(!is_compacted, |found| found.contradicts(&tail)) => Err(Fault::Permanent(format!(
                 "the source was truncated: it has other records than the copy before offset {}",
                 tail.next
             ))),

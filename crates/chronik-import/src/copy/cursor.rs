@@ -152,7 +152,8 @@ impl Cursor {
 
     /// Takes the response to a Fetch at [`Self::fetch_offset`]. An error stops the partition.
     pub(super) fn on_fetched(&mut self, now: Instant, fetched: &Fetched) -> Result<Step, String> {
-        let (expected_end, asked) = (self.sent_end, self.fetch_offset());
+        let expected_end = self.sent_end;
+        let asked = self.fetch_offset();
         self.source_end = self.source_end.max(fetched.high_watermark);
         let mut step = Step::default();
         let mut batches = self.take_batches(&fetched.records, &mut step)?;
@@ -190,7 +191,8 @@ impl Cursor {
 
     /// The whole batches of a response that the copy lacks.
     fn take_batches(&mut self, records: &Bytes, step: &mut Step) -> Result<Bytes, String> {
-        let (mut first, mut last) = (None, None);
+        let mut first = None;
+        let mut last = None;
         for batch in BatchIter::new(records) {
             let (at, header) = match batch {
                 Ok(batch) => batch,

@@ -118,7 +118,8 @@ async fn read_tails(
     } else {
         TAIL_LIMITS.bytes
     };
-    let (mut results, mut pending) = (Vec::new(), VecDeque::new());
+    let mut results = Vec::new();
+    let mut pending = VecDeque::new();
     for (index, (route, tail)) in asked.into_iter().enumerate() {
         results.push(match tail {
             Tail::Known(known) => Ok(known),

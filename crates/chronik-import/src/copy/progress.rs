@@ -14,6 +14,17 @@ const SAMPLES: usize = 10;
 /// A fault that passes sooner, such as a change of leader, is not shown.
 const SHOWN_AFTER: Duration = Duration::from_secs(3);
 
+/// A partition that has stopped for good.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StoppedPartition {
+    /// Its topic.
+    pub topic: String,
+    /// Its number.
+    pub partition: i32,
+    /// Why it has stopped.
+    pub reason: String,
+}
+
 /// What a copy has done.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CopyReport {
@@ -28,7 +39,7 @@ pub struct CopyReport {
     /// The offsets that the source has and the target lacks, without stopped partitions.
     pub lag: u64,
     /// The topic, number and reason of each partition that has stopped.
-    pub stopped: Vec<(String, i32, String)>,
+    pub stopped: Vec<StoppedPartition>,
 }
 
 #[derive(Debug)]
@@ -89,7 +100,12 @@ impl Meter {
             bytes_per_second: rate as u64,
             lag: running(slots).map(|slot| slot.cursor.lag()).sum(),
             time_left: Duration::try_from_secs_f64(bytes_left(slots) / rate).ok(),
-            lag_time: now.since(running(slots).map(|it| it.complete_at).min().unwrap_or(now)),
+            lag_time: now.since(
+                running(slots)
+                    .map(|slot| slot.complete_at)
+                    .min()
+                    .unwrap_or(now),
+            ),
             stopped: count(slots, |state| matches!(state, State::Stopped(_))),
             running: running(slots).count(),
             promoted: count(slots, |state| matches!(state, State::Promoted)),
@@ -99,10 +115,11 @@ impl Meter {
 
     pub(super) fn report(&self, now: Instant, slots: &[Slot]) -> CopyReport {
         let stopped = slots.iter().filter_map(|slot| match &slot.state {
-            State::Stopped(reason) => {
-                let topic = slot.partition.topic.name.clone();
-                Some((topic, slot.partition.id.get(), reason.clone()))
-            }
+            State::Stopped(reason) => Some(StoppedPartition {
+                topic: slot.partition.topic.name.clone(),
+                partition: slot.partition.id.get(),
+                reason: reason.clone(),
+            }),
             _ => None,
         });
         CopyReport {

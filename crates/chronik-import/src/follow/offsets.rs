@@ -70,18 +70,16 @@ type Counts<'a> = BTreeMap<&'a str, i32>;
 /// What to write of a group's offsets at the `source`. One that has not changed there since it was `seen` stays as
 /// it is at the target, where its consumers may have moved.
 fn changes(source: &Commits, seen: Option<&Commits>, target: Option<&Commits>) -> Commits {
-    let changed = source.iter().filter(|(place, commit)| {
-        let (seen, target) = (
-            seen.and_then(|it| it.get(*place)),
-            target.and_then(|it| it.get(*place)),
-        );
+    let changed = source.iter().filter(|(partition_key, commit)| {
+        let seen = seen.and_then(|commits| commits.get(*partition_key));
+        let target = target.and_then(|commits| commits.get(*partition_key));
         match (seen, target) {
             (_, None) => true,
             (None, Some(target)) => target.offset < commit.offset,
             (Some(seen), Some(target)) => seen != *commit && target != *commit,
         }
     });
-    (changed.map(|(place, commit)| (place.clone(), commit.clone()))).collect_btree()
+    (changed.map(|(partition_key, commit)| (partition_key.clone(), commit.clone()))).collect_btree()
 }
 
 /// Of the importing copies whose originals the source still has.
@@ -92,7 +90,7 @@ fn counts<'a>(source: &Endpoint, topics: &'a [Arc<TopicCopy>]) -> Counts<'a> {
             && originals
                 .topics
                 .get(&copy.name)
-                .is_some_and(|it| copy.is_copy_of(it))
+                .is_some_and(|original| copy.is_copy_of(original))
     });
     (followed.map(|copy| (copy.name.as_str(), copy.partitions))).collect_btree()
 }
@@ -121,7 +119,9 @@ impl Offsets {
         groups.retain(|group| brings_share_groups || !group.is_share_group());
         // The list is sorted by name.
         self.seen.retain(|name, commits| {
-            let is_listed = groups.binary_search_by(|it| it.group.cmp(name)).is_ok();
+            let is_listed = groups
+                .binary_search_by(|group| group.group.cmp(name))
+                .is_ok();
             if !is_listed {
                 self.vanished
                     .entry(name.clone())
@@ -134,23 +134,29 @@ impl Offsets {
             return Ok(Outcome::Complete);
         }
         let existing = target.client.list_groups().await.map_err(Error::Target)?;
-        let existing: BTreeMap<_, _> =
-            (existing.into_iter().map(|it| (it.group.clone(), it))).collect_btree();
+        let existing: BTreeMap<_, _> = (existing
+            .into_iter()
+            .map(|group| (group.group.clone(), group)))
+        .collect_btree();
         groups.retain(|group| !existing.get(&group.group).is_some_and(has_members));
         // A step then waits for one coordinator of the source.
         groups.sort_by_key(|group| group.coordinator);
-        let (failures, counts) = (RefCell::<Failures>::default(), counts(source, topics));
+        let failures = RefCell::<Failures>::default();
+        let counts = counts(source, topics);
         let steps = groups
             .chunk_by(|a, b| a.coordinator == b.coordinator)
-            .flat_map(|it| it.chunks(GROUPS_PER_STEP));
+            .flat_map(|groups| groups.chunks(GROUPS_PER_STEP));
         let steps =
-            steps.map(|groups| self.copy_some(migration, (groups, &existing), &counts, &failures));
+            steps.map(|groups| self.copy_some(migration, groups, &existing, &counts, &failures));
         let steps =
             futures_util::stream::iter(steps.collect::<Vec<_>>()).buffer_unordered(STEPS_AT_ONCE);
-        let (copied, mut result) = (steps.collect::<Vec<_>>().await, Ok(()));
+        let copied = steps.collect::<Vec<_>>().await;
+        let mut result = Ok(());
         for step in copied {
             match step {
-                Ok(groups) => groups.into_iter().for_each(|it| self.note_copied(it)),
+                Ok(groups) => groups
+                    .into_iter()
+                    .for_each(|copied| self.note_copied(copied)),
                 Err(error) => result = Err(error),
             }
         }
@@ -177,7 +183,7 @@ impl Offsets {
     fn note_copied(&mut self, (name, commits): (String, Commits)) {
         let mut gone = self.seen.remove(&name).unwrap_or_default();
         gone.extend(self.vanished.remove(&name).unwrap_or_default());
-        gone.retain(|place, _| !commits.contains_key(place));
+        gone.retain(|partition_key, _| !commits.contains_key(partition_key));
         self.vanished
             .extend((!gone.is_empty()).then(|| (name.clone(), gone)));
         self.seen.insert(name, commits);
@@ -187,20 +193,22 @@ impl Offsets {
     async fn copy_some(
         &self,
         migration: &Migration<'_>,
-        (groups, existing): (&[ListedGroup], &BTreeMap<String, ListedGroup>),
+        groups: &[ListedGroup],
+        existing: &BTreeMap<String, ListedGroup>,
         counts: &Counts<'_>,
         failures: &RefCell<Failures>,
     ) -> Result<BTreeMap<String, Commits>, Error> {
         let here = groups
             .iter()
-            .filter_map(|it| existing.get(&it.group).cloned());
+            .filter_map(|group| existing.get(&group.group).cloned());
         let here = &here.collect::<Vec<_>>();
         let Migration { source, target, .. } = migration;
         let topics: BTreeSet<_> = counts.keys().copied().collect_btree();
         let before = target.client.commits_of(here, &topics, false).await;
         let deadline = source.clock.now() + FRESH;
         let mut read = source.client.commits_of(groups, &topics, false).await;
-        let (mut writes, mut current) = (Vec::new(), BTreeMap::new());
+        let mut writes = Vec::new();
+        let mut current = BTreeMap::new();
         for group in groups {
             let name = &group.group;
             match (
@@ -229,7 +237,8 @@ impl Offsets {
             !commits.is_empty()
         });
         let written = writes.iter().map(|(group, commits)| async move {
-            let (client, name) = (&target.client, &group.group);
+            let client = &target.client;
+            let name = &group.group;
             let write = async {
                 match group.is_share_group() {
                     true => set_start_offsets(client, name, commits).await,
@@ -265,9 +274,10 @@ mod tests {
 
     fn commits(offsets: &[(i32, i64)]) -> Commits {
         let commits = offsets.iter().map(|(partition, offset)| {
-            let (offset, metadata) = (Offset::new(*offset), String::new());
-            let place = ("t".to_owned(), PartitionId::new(*partition));
-            (place, Commit { offset, metadata })
+            let offset = Offset::new(*offset);
+            let metadata = String::new();
+            let partition_key = ("t".to_owned(), PartitionId::new(*partition));
+            (partition_key, Commit { offset, metadata })
         });
         commits.collect_btree()
     }

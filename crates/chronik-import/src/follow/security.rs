@@ -62,7 +62,8 @@ async fn copy_acls(
     known: &BTreeSet<AclBinding>,
     warnings: &mut Warnings<'_>,
 ) -> Result<BTreeSet<AclBinding>, Error> {
-    let (source, target) = (&migration.source.client, &migration.target.client);
+    let source = &migration.source.client;
+    let target = &migration.target.client;
     let failed = |text: &str| Error::Failed(text.to_owned());
     let acls = acls_of(source).await.map_err(Error::Source)?;
     let acls = acls
@@ -73,14 +74,14 @@ async fn copy_acls(
     let existing = acls_of(target).await.map_err(Error::Target)?.ok_or_else(|| {
         failed("the target has no authorizer, so it cannot take ACLs, and every client could read the records: secure it first")
     })?;
-    let revoked = known.difference(&acls).filter(|it| existing.contains(it));
+    let revoked = known.difference(&acls).filter(|acl| existing.contains(acl));
     let revoked = some_of(revoked.map(describe));
     if !revoked.is_empty() {
         warnings.add(format!(
             "the source has removed ACLs that the target keeps; `chronik acl remove` removes them there: {revoked}"
         ));
     }
-    let new = acls.difference(known).filter(|it| !existing.contains(it));
+    let new = acls.difference(known).filter(|acl| !existing.contains(acl));
     let is_deny = |acl: &AclBinding| acl.permission == Permission::Deny.code();
     let (denies, allows): (Vec<_>, Vec<_>) = new.cloned().partition(is_deny);
     if let Some((acl, error)) = create(target, &denies).await?.first() {
@@ -127,12 +128,14 @@ async fn copy_quotas(
     known: &BTreeMap<QuotaEntity, QuotaLimits>,
     warnings: &mut Warnings<'_>,
 ) -> Result<BTreeMap<QuotaEntity, QuotaLimits>, Error> {
-    let (source, target) = (&migration.source.client, &migration.target.client);
+    let source = &migration.source.client;
+    let target = &migration.target.client;
     let quotas = source.quotas().await.map_err(Error::Source)?;
     if quotas == *known {
         return Ok(quotas);
     }
-    let (existing, mut copied) = (target.quotas().await.map_err(Error::Target)?, 0);
+    let existing = target.quotas().await.map_err(Error::Target)?;
+    let mut copied = 0;
     for (entity, limits) in &quotas {
         for (key, limit) in limits {
             let limit_in =

@@ -20,11 +20,11 @@ impl Migration<'_> {
     pub(crate) async fn catch_up_on_settings(&self, copies: &[TopicCopy]) -> Result<bool, Error> {
         let copies: Vec<_> = copies
             .iter()
-            .filter(|it| it.is_at_source && !it.is_promoted())
+            .filter(|copy| copy.is_at_source && !copy.is_promoted())
             .collect();
         let mut has_changed = false;
         for copies in copies.chunks(TOPICS_PER_REQUEST) {
-            let names: Vec<_> = copies.iter().map(|it| it.name.clone()).collect();
+            let names: Vec<_> = copies.iter().map(|copy| copy.name.clone()).collect();
             for (copy, entries) in copies
                 .iter()
                 .zip(self.source.settings_of(&names, None).await?)
@@ -54,7 +54,9 @@ impl Migration<'_> {
         mut entries: Vec<ConfigEntry>,
         catches_up: bool,
     ) -> Result<Overrides, Error> {
-        let (now, name, target) = (Overrides::of(&entries), &copy.name, &self.target);
+        let now = Overrides::of(&entries);
+        let name = &copy.name;
+        let target = &self.target;
         if before == Some(&now) {
             return Ok(now);
         }
@@ -89,7 +91,7 @@ impl Migration<'_> {
             .topics
             .get(name)
             .map_or(1, replication_factor);
-        let mut configs = settings::translate(&entries, &BTreeMap::new(), (replicas, true)).configs;
+        let mut configs = settings::translate(&entries, &BTreeMap::new(), replicas, true).configs;
         let texts: Vec<_> = configs
             .iter()
             .map(|(key, value)| format!("{key}={value}"))

@@ -63,7 +63,10 @@ impl Topics {
     }
 
     pub(super) fn copies(&self) -> Vec<Arc<TopicCopy>> {
-        self.known.values().map(|it| Arc::clone(&it.copy)).collect()
+        self.known
+            .values()
+            .map(|known| Arc::clone(&known.copy))
+            .collect()
     }
 
     pub(super) fn skipped(&self) -> usize {
@@ -84,14 +87,14 @@ impl Topics {
             (self.changes.borrow_mut()).extend((!is_there).then_some(Change::Remove(id)));
             is_there
         });
-        let present = self.known.values().map(|it| &it.copy);
+        let present = self.known.values().map(|known| &known.copy);
         let present = present.filter(|copy| {
             originals
                 .get(&copy.name)
-                .is_some_and(|it| copy.is_copy_of(it))
+                .is_some_and(|original| copy.is_copy_of(original))
         });
         (self.changes.borrow_mut()).push(Change::Resume(
-            present.map(|it| it.target_id).collect_btree(),
+            present.map(|copy| copy.target_id).collect_btree(),
         ));
         let mut wanted = self.selection.among(&originals);
         wanted.retain(|name| {
@@ -129,10 +132,11 @@ impl Topics {
             .await?
         {
             let mut partitions = Partition::all_of(std::slice::from_ref(&copy));
-            let (mut changes, mut overrides) = (self.changes.borrow_mut(), copy.followed.clone());
+            let mut changes = self.changes.borrow_mut();
+            let mut overrides = copy.followed.clone();
             match self.known.remove(&copy.name) {
                 Some(known) if known.copy.target_id == copy.target_id => {
-                    partitions.retain(|it| it.id.get() >= known.copy.partitions);
+                    partitions.retain(|partition| partition.id.get() >= known.copy.partitions);
                     overrides = overrides.or(known.overrides);
                 }
                 Some(known) => changes.push(Change::Remove(known.copy.target_id)),
@@ -153,12 +157,13 @@ impl Topics {
         of_all: bool,
         catches_up: bool,
     ) -> Result<(), Error> {
-        let (originals, mut result) = (migration.source.client.cluster(), Ok(()));
+        let originals = migration.source.client.cluster();
+        let mut result = Ok(());
         let followed = self.known.iter().filter(|(name, known)| {
             let is_same = originals
                 .topics
                 .get(*name)
-                .is_some_and(|it| known.copy.is_copy_of(it));
+                .is_some_and(|original| known.copy.is_copy_of(original));
             is_same && !known.copy.is_promoted() && (of_all || known.overrides.is_none())
         });
         let names: Vec<_> = followed.map(|(name, _)| name.clone()).collect();

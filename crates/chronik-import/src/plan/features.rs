@@ -44,7 +44,7 @@ impl Planner {
         self.check_users().await;
         if let Some(quotas) = self
             .readable("quotas", client.quotas().await)
-            .filter(|it| !it.is_empty())
+            .filter(|quotas| !quotas.is_empty())
         {
             let count = quotas.values().map(|limits| limits.len()).sum();
             let text = format!(
@@ -59,8 +59,8 @@ impl Planner {
         let named = |applies: fn(&ListedGroup) -> bool| {
             groups
                 .iter()
-                .filter(|it| applies(it))
-                .map(|it| it.group.clone())
+                .filter(|group| applies(group))
+                .map(|group| group.group.clone())
                 .collect()
         };
         let text = "only the start offsets of share groups move, without their settings and delivery counts, so a group with a lag gets some records again";
@@ -79,7 +79,9 @@ impl Planner {
         self.note(
             "features",
             text,
-            ids.into_iter().map(|it| it.transactional_id).collect(),
+            ids.into_iter()
+                .map(|listed| listed.transactional_id)
+                .collect(),
         );
         // Kafka refuses the request where tokens are off or the connection has no login.
         let tokens = client.tokens().await.unwrap_or_default();
@@ -97,7 +99,8 @@ impl Planner {
     }
 
     async fn check_users(&mut self) {
-        let (source, target) = (self.source.client.clone(), self.target.clone());
+        let source = self.source.client.clone();
+        let target = self.target.clone();
         let users = self
             .readable("SCRAM users", source.users().await)
             .unwrap_or_default();
@@ -152,23 +155,25 @@ impl Planner {
         let entries = self
             .readable("broker settings", entries)
             .unwrap_or_default();
-        let (mut plugins, mut kerberos, mut access) = (Vec::new(), Vec::new(), Vec::new());
+        let mut plugins = Vec::new();
+        let mut kerberos = Vec::new();
+        let mut access = Vec::new();
         for entry in entries
             .iter()
-            .filter(|it| it.source != ConfigSource::Default)
+            .filter(|entry| entry.source != ConfigSource::Default)
         {
             access.extend(
                 ACCESS
                     .contains(&entry.name.as_str())
                     .then(|| entry.name.clone()),
             );
-            let (name, values) = (
-                &entry.name,
-                entry.value.as_deref().unwrap_or_default().split(','),
-            );
+            let name = &entry.name;
+            let values = entry.value.as_deref().unwrap_or_default().split(',');
             for value in values.map(str::trim).filter(|value| !value.is_empty()) {
-                let is_standard = STANDARD_PACKAGES.iter().any(|it| value.starts_with(it));
-                if PLUGINS.iter().any(|it| name.ends_with(it)) && !is_standard {
+                let is_standard = STANDARD_PACKAGES
+                    .iter()
+                    .any(|package| value.starts_with(package));
+                if PLUGINS.iter().any(|suffix| name.ends_with(suffix)) && !is_standard {
                     plugins.push(format!("{name}={value}"));
                 } else if name.ends_with("sasl.enabled.mechanisms") && value == "GSSAPI" {
                     kerberos.push(name.clone());

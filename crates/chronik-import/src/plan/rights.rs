@@ -53,8 +53,12 @@ impl Planner {
             let check = |client: Client, group: String| async move {
                 Ok((!client.may_read_group(&group).await?).then_some(group))
             };
-            let denied =
-                for_each(&target.client, groups.into_iter().map(|it| it.group), check).await;
+            let denied = for_each(
+                &target.client,
+                groups.into_iter().map(|group| group.group),
+                check,
+            )
+            .await;
             let mut denied: Vec<_> = denied
                 .map_err(Error::Target)?
                 .into_iter()
@@ -82,10 +86,8 @@ impl Planner {
         needed: &[(AclOperation, &str)],
     ) -> Result<BTreeSet<String>, Error> {
         let rights = endpoint.client.topic_rights(names).await;
-        let (rights, mut all) = (
-            rights.map_err(|error| endpoint.error(error))?,
-            BTreeSet::new(),
-        );
+        let rights = rights.map_err(|error| endpoint.error(error))?;
+        let mut all = BTreeSet::new();
         for (operation, word) in needed {
             let lacking = rights
                 .iter()

@@ -23,7 +23,7 @@ impl Restore<'_> {
         let brokers = self.target.client.cluster().brokers.len();
         match options
             .replication_factor
-            .filter(|it| usize::from(it.unsigned_abs()) > brokers)
+            .filter(|replicas| usize::from(replicas.unsigned_abs()) > brokers)
         {
             Some(_) => Err(Error::Failed(format!(
                 "--replication-factor exceeds the target's brokers ({brokers})"
@@ -38,8 +38,10 @@ impl Restore<'_> {
         options: &RestoreOptions,
     ) -> Result<(), Error> {
         self.check_schemas(plan, options);
-        let finished = plan.iter().filter(|it| it.state == TargetState::Restored);
-        let finished = some_of(finished.map(|it| &it.name));
+        let finished = plan
+            .iter()
+            .filter(|topic| topic.state == TargetState::Restored);
+        let finished = some_of(finished.map(|topic| &topic.name));
         if !finished.is_empty() && !options.configs.is_empty() {
             (self.observer).warning(&format!(
                 "--config does not change topics that are already restored: {finished}"
@@ -47,7 +49,7 @@ impl Restore<'_> {
         }
         let plan: Vec<_> = plan
             .iter()
-            .filter(|it| it.state != TargetState::Restored)
+            .filter(|topic| topic.state != TargetState::Restored)
             .collect();
         let partitions_where = |test: fn(&PartitionPoint) -> bool| {
             let of_topic = |topic: &&PlannedTopic| {
@@ -69,42 +71,47 @@ impl Restore<'_> {
         let skips_damage = self.backup.on_damage == OnDamage::Skip;
         let begun = some_of(
             plan.iter()
-                .filter(|it| it.state == TargetState::Begun)
-                .map(|it| &it.name),
+                .filter(|topic| topic.state == TargetState::Begun)
+                .map(|topic| &topic.name),
         );
         if skips_damage && !begun.is_empty() {
             warn(format!(
                 "resuming {begun}: chunks that an earlier run has skipped are not listed again, but `chronik remote verify` lists them"
             ));
         }
-        if let Some(names) =
-            partitions_where(|it| !it.is_known).filter(|_| !options.allows_empty && !skips_damage)
+        if let Some(names) = partitions_where(|point| !point.is_known)
+            .filter(|_| !options.allows_empty && !skips_damage)
         {
             return Err(Error::Failed(format!(
                 "the store has no backup of {names}. Leave the topic out with --exclude, or restore these partitions empty with --allow-empty. --skip-damaged also looks for their chunks"
             )));
         }
-        if let Some(names) = partitions_where(|it| !it.is_known && it.manifest.bytes() == 0) {
+        if let Some(names) =
+            partitions_where(|point| !point.is_known && point.manifest.bytes() == 0)
+        {
             warn(format!("restored empty, for lack of a backup: {names}"));
         }
-        if let Some(names) = partitions_where(|it| !it.is_known && it.manifest.bytes() > 0) {
+        if let Some(names) = partitions_where(|point| !point.is_known && point.manifest.bytes() > 0)
+        {
             warn(format!(
                 "the store has no manifest of these partitions, so their chunks are found by name, and may not be all: {names}"
             ));
         }
-        if let Some(names) = partitions_where(|it| {
-            it.is_known && it.damaged.is_empty() && it.manifest.covered == Timestamp::default()
+        if let Some(names) = partitions_where(|point| {
+            point.is_known
+                && point.damaged.is_empty()
+                && point.manifest.covered == Timestamp::default()
         }) {
             warn(format!(
                 "the first backup had not finished, so only older records return: {names}"
             ));
         }
-        if let Some(names) =
-            partitions_where(|it| !it.earlier.is_empty()).filter(|_| options.generation.is_none())
+        if let Some(names) = partitions_where(|point| !point.earlier.is_empty())
+            .filter(|_| options.generation.is_none())
         {
             let points = plan.iter().flat_map(|topic| &topic.points);
             let last = points
-                .filter_map(|it| Some((it.earlier.last()?.ended, it.earlier.len())))
+                .filter_map(|point| Some((point.earlier.last()?.ended, point.earlier.len())))
                 .max();
             let (ended, generation) = last.unwrap_or_default();
             warn(format!(
@@ -115,8 +122,8 @@ impl Restore<'_> {
         if let Some(number) = options.generation.filter(|_| !plan.is_empty()) {
             // Generations expire, and the later ones then have lower numbers.
             let points = plan.iter().flat_map(|topic| &topic.points);
-            let chosen = points.filter_map(|it| it.earlier.get(number.checked_sub(1)?));
-            let Some(ended) = chosen.map(|it| it.ended).max() else {
+            let chosen = points.filter_map(|point| point.earlier.get(number.checked_sub(1)?));
+            let Some(ended) = chosen.map(|generation| generation.ended).max() else {
                 return Err(Error::Failed(format!(
                     "no selected partition has a generation {number} before its newest; retention may have removed it"
                 )));
@@ -126,10 +133,12 @@ impl Restore<'_> {
                 rfc3339(ended.as_millis())
             ));
         }
-        let absent = plan.iter().filter(|it| it.state == TargetState::Absent);
+        let absent = plan
+            .iter()
+            .filter(|topic| topic.state == TargetState::Absent);
         let shared: Vec<_> = absent
-            .map(|it| &it.original.name)
-            .filter(|it| self.own_topics.contains(it))
+            .map(|topic| &topic.original.name)
+            .filter(|name| self.own_topics.contains(name))
             .collect();
         if !shared.is_empty() {
             warn(format!(
@@ -151,18 +160,18 @@ impl Restore<'_> {
         let is_on =
             |topic: &CatalogTopic, name| topic.setting(name).is_some_and(registry_topic::is_true);
         let has_registry =
-            (self.backup.catalog.topics.iter()).any(|it| is_on(it, registry_topic::OWNED));
+            (self.backup.catalog.topics.iter()).any(|topic| is_on(topic, registry_topic::OWNED));
         let is_elsewhere = self.target.client.cluster().id != Some(self.cluster());
-        let validates = |it: &PlannedTopic| {
+        let validates = |topic: &PlannedTopic| {
             schema_validation::NAMES
                 .iter()
-                .any(|name| is_on(&it.original, name))
+                .any(|name| is_on(&topic.original, name))
         };
         let needs_schemas = options.selection.names.is_none() || plan.iter().any(validates);
         if has_registry
             && is_elsewhere
             && needs_schemas
-            && plan.iter().all(|it| it.name != registry_topic::TOPIC)
+            && plan.iter().all(|topic| topic.name != registry_topic::TOPIC)
         {
             self.observer.warning(
                 "_schemas is not part of this restore: unless it was restored before, the schema ids in the records are unknown at the target, or mean other schemas",

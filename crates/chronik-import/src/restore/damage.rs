@@ -24,6 +24,13 @@ pub struct DamagedObject {
     pub effect: String,
 }
 
+impl DamagedObject {
+    /// The name of its topic, if it belongs to one.
+    pub fn topic(&self) -> Option<&String> {
+        self.partition.as_ref().map(|(topic, _)| topic)
+    }
+}
+
 impl fmt::Display for DamagedObject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some((topic, id)) = &self.partition {
@@ -70,9 +77,11 @@ pub(super) fn of_manifests(
     if point.damaged.is_empty() {
         return Vec::new();
     }
-    let (manifest, time) = (&point.manifest, point.manifest.covered.as_millis());
+    let manifest = &point.manifest;
+    let time = point.manifest.covered.as_millis();
     let offsets = manifest.log_start..manifest.end();
-    let (range, end) = (span(&offsets), offsets.end.get());
+    let range = span(&offsets);
+    let end = offsets.end.get();
     let by_name = "without --at and --generation, the remaining chunks are found by their names";
     let effect = match (offsets.is_empty(), point.is_extended) {
         (true, true) => "nothing else has the partition's records, so all are lost".to_owned(),
@@ -110,19 +119,21 @@ pub(super) fn of_records(topic: &str, id: PartitionId, damage: Damage) -> Damage
 
 pub(super) fn is_compacted(topic: &CatalogTopic) -> bool {
     let policy = topic.setting("cleanup.policy");
-    policy.is_some_and(|policy| list(policy).any(|it| it == "compact"))
+    policy.is_some_and(|policy| list(policy).any(|item| item == "compact"))
 }
 
 /// What the damage means for the applications that read these topics, as warnings.
 pub(super) fn consequences(plan: &[&PlannedTopic], damaged: &[DamagedObject]) -> Vec<String> {
-    let mut names: Vec<_> = (damaged
-        .iter()
-        .filter_map(|it| Some(&it.partition.as_ref()?.0)))
-    .collect();
+    let mut names: Vec<_> = (damaged.iter().filter_map(DamagedObject::topic)).collect();
     names.sort();
-    let affected = (plan.iter()).filter(|it| names.binary_search(&&it.original.name).is_ok());
+    let affected = (plan.iter()).filter(|topic| names.binary_search(&&topic.original.name).is_ok());
     let names_where = |test: fn(&PlannedTopic) -> bool| {
-        some_of(affected.clone().filter(|it| test(it)).map(|it| &it.name))
+        some_of(
+            affected
+                .clone()
+                .filter(|topic| test(topic))
+                .map(|topic| &topic.name),
+        )
     };
     let consequences = [
         (
@@ -130,7 +141,7 @@ pub(super) fn consequences(plan: &[&PlannedTopic], damaged: &[DamagedObject]) ->
             "consumers pass over lost offsets without an error. A transaction with lost records is there in part; aborted records stay hidden",
         ),
         (
-            names_where(|it| is_compacted(&it.original)),
+            names_where(|topic| is_compacted(&topic.original)),
             "a key whose last value or tombstone is lost has an earlier value or none, so deleted keys can return",
         ),
         (

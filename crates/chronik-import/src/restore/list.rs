@@ -32,16 +32,16 @@ impl ListedTopic {
         cataloged: Timestamp,
     ) -> Self {
         let intact = || points.iter().flatten();
-        let manifests = || intact().map(|it| &it.manifest);
-        let uploaded = intact().filter_map(|it| it.first_upload).min();
+        let manifests = || intact().map(|point| &point.manifest);
+        let uploaded = intact().filter_map(|point| point.first_upload).min();
         Self {
             has_opted_out: has_opted_out(&topic),
             topic,
-            bytes: manifests().map(|it| it.bytes()).sum(),
+            bytes: manifests().map(|manifest| manifest.bytes()).sum(),
             offsets: manifests()
-                .map(|it| it.end().get() - it.log_start.get())
+                .map(|manifest| manifest.end().get() - manifest.log_start.get())
                 .sum(),
-            generations: intact().map(|it| it.earlier.len()).max().unwrap_or(0) + 1,
+            generations: intact().map(|point| point.earlier.len()).max().unwrap_or(0) + 1,
             earliest: cataloged.max(uploaded.unwrap_or_default()),
             covered: covered(intact()),
             is_damaged: points.iter().any(Result::is_err),
@@ -55,7 +55,7 @@ pub(super) async fn describe_topics(
     mut topics: Vec<CatalogTopic>,
     observer: &dyn Observer,
 ) -> Result<Vec<ListedTopic>, ArchiveError> {
-    topics.sort_by_cached_key(|it| (it.name.clone(), it.deleted.is_none(), it.deleted));
+    topics.sort_by_cached_key(|topic| (topic.name.clone(), topic.deleted.is_none(), topic.deleted));
     backup.recall(&topics).await?;
     let cataloged = backup.first_cataloged(&topics).await?;
     // The search for the chunks of a damaged manifest would read them all.
@@ -76,7 +76,8 @@ pub async fn list_backups(
     clock: &Clock,
     observer: &dyn Observer,
 ) -> Result<Vec<Result<ListedCluster, Error>>, Error> {
-    let (store, mut listed) = (&careful(store, clock), Vec::new());
+    let store = &careful(store, clock);
+    let mut listed = Vec::new();
     let source = Source {
         cluster,
         at: None,
@@ -114,6 +115,6 @@ pub async fn deleted_topics(store: &Store, cluster: String) -> Result<Vec<Catalo
     } = source.only(store, None).await?;
     let topics = catalog.topics.into_iter();
     Ok(topics
-        .filter(|it| it.deleted.is_some() && !it.is_expired(horizon))
+        .filter(|topic| topic.deleted.is_some() && !topic.is_expired(horizon))
         .collect())
 }

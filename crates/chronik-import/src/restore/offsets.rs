@@ -30,10 +30,15 @@ impl Restore<'_> {
             return Ok(Vec::new());
         }
         // A topic that was never whole would set every group back to its first snapshot.
-        let whole = plan.iter().filter(|it| it.covered > Timestamp::default());
-        let oldest = whole.clone().min_by_key(|it| it.covered);
-        let covered = oldest.map_or(self.backup.written, |it| it.covered);
-        let newest = whole.map(|it| it.covered.as_millis()).max().unwrap_or(0);
+        let whole = plan
+            .iter()
+            .filter(|topic| topic.covered > Timestamp::default());
+        let oldest = whole.clone().min_by_key(|topic| topic.covered);
+        let covered = oldest.map_or(self.backup.written, |topic| topic.covered);
+        let newest = whole
+            .map(|topic| topic.covered.as_millis())
+            .max()
+            .unwrap_or(0);
         if let Some(oldest) = oldest.filter(|_| newest - covered.as_millis() > HELD_BACK_MS) {
             self.observer.warning(&format!(
                 "all groups get their offsets of {}, because the backup of {} is that old; restoring it separately gives the others newer ones",
@@ -66,13 +71,15 @@ impl Restore<'_> {
     ) -> Result<Vec<String>, Error> {
         let by_id: BTreeMap<_, _> = topics
             .iter()
-            .map(|(it, _)| (it.original.id, *it))
+            .map(|(topic, _)| (topic.original.id, *topic))
             .collect_btree();
-        let (mut commits, mut shares) = (BTreeMap::new(), BTreeSet::new());
+        let mut commits = BTreeMap::new();
+        let mut shares = BTreeSet::new();
         let mut overtaken = BTreeSet::new();
         for group in stored {
             let positions = group.positions.into_iter().filter_map(|position| {
-                let (topic, id) = (by_id.get(&position.place.0)?, position.place.1);
+                let topic = by_id.get(&position.partition_key.0)?;
+                let id = position.partition_key.1;
                 let point = topic.points.get(usize::try_from(id.get()).ok()?)?;
                 if topic.since.is_some() && position.offset < point.manifest.log_start {
                     overtaken.insert(group.name.clone());
@@ -104,11 +111,11 @@ impl Restore<'_> {
         let client = &self.target.client;
         let names = topics
             .iter()
-            .map(|(it, _)| it.name.as_str())
+            .map(|(topic, _)| topic.name.as_str())
             .collect_btree();
         let target = Groups::read(client, &names).await.map_err(Error::Target)?;
         let busy: Vec<_> = (target.with_members.iter())
-            .filter(|it| commits.remove(*it).is_some())
+            .filter(|group| commits.remove(*group).is_some())
             .collect();
         if !busy.is_empty() {
             let busy = some_of(busy);
@@ -122,10 +129,13 @@ impl Restore<'_> {
             ));
         }
         let set = commits.keys().cloned().collect();
-        for (group, starts) in shares.iter().filter_map(|it| commits.remove_entry(it)) {
+        for (group, starts) in shares
+            .iter()
+            .filter_map(|group| commits.remove_entry(group))
+        {
             let starts = starts
                 .into_iter()
-                .map(|(place, it)| (place, it.offset))
+                .map(|(partition_key, commit)| (partition_key, commit.offset))
                 .collect_btree();
             (client.set_share_group_offsets(&group, &starts).await).map_err(Error::Target)?;
         }

@@ -60,7 +60,7 @@ fn fingerprints(points: &[PartitionPoint]) -> String {
     let digits = points.chunks((DIGIT_BITS / bits) as usize).map(|points| {
         let values = points
             .iter()
-            .map(|it| Fingerprint::of(it.newest, bits).value);
+            .map(|point| Fingerprint::of(point.newest, bits).value);
         let digit = values.rfold(0, |digit, value| digit << bits | u32::from(value));
         char::from_digit(digit, 16).expect("it has four bits")
     });
@@ -69,11 +69,14 @@ fn fingerprints(points: &[PartitionPoint]) -> String {
 
 impl Pin {
     pub(super) fn of(points: &[PartitionPoint], asked: Asked, first_run: FirstRun) -> Self {
-        let names = points
-            .iter()
-            .map(|it| it.newest.map(|it| it.to_string()).unwrap_or_default());
+        let names = points.iter().map(|point| {
+            point
+                .newest
+                .map(|version| version.to_string())
+                .unwrap_or_default()
+        });
         let names = names.collect::<Vec<_>>().join(",");
-        let times = points.iter().filter_map(|it| Some(it.newest?.time));
+        let times = points.iter().filter_map(|point| Some(point.newest?.time));
         Self {
             first_run: Some(first_run),
             until: times.max().unwrap_or_default().as_millis(),
@@ -121,7 +124,8 @@ impl Pin {
         let Some((partitions, run)) = self.partitions.zip(self.first_run) else {
             return first;
         };
-        let (at_age, since_age) = (run.at_age.unwrap_or(-1), run.since_age.unwrap_or(-1));
+        let at_age = run.at_age.unwrap_or(-1);
+        let since_age = run.since_age.unwrap_or(-1);
         format!(
             "{first}/{since}/{}/{at_age}/{since_age}/{partitions}/{}",
             run.written, self.fingerprints
@@ -151,7 +155,7 @@ impl Pin {
                 at_age: Some(number()?).filter(|age| *age >= 0),
                 since_age: Some(number()?).filter(|age| *age >= 0),
             });
-            pin.partitions = Some(parts.next()?.parse().ok().filter(|it| *it >= 0)?);
+            pin.partitions = Some(parts.next()?.parse().ok().filter(|number| *number >= 0)?);
             parts.next()?.clone_into(&mut pin.fingerprints);
         }
         Some(pin)
@@ -182,7 +186,10 @@ mod tests {
         for text in ["1/50/40/2/60/99", "1/50/40/2/60/99/30/55/1000/-1/3/07e"] {
             let pin = Pin::parse(text).unwrap();
             assert_eq!((pin.encode().as_str(), pin.asked.at), (text, 60));
-            let value = pin.choice(2).fingerprint.map(|it| it.value);
+            let value = pin
+                .choice(2)
+                .fingerprint
+                .map(|fingerprint| fingerprint.value);
             assert_eq!(value, pin.partitions.map(|_| 14));
         }
         assert_eq!(

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_client::{ConfigEntry, ConfigSource};
 use chronik_controller::{registry_topic, schema_validation};
 use chronik_records::time::rfc3339;
-use chronik_remote::{Backup, CatalogTopic, Choice, PartitionPoint, Place};
+use chronik_remote::{Backup, CatalogTopic, Choice, PartitionKey, PartitionPoint};
 use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, LeaderEpoch, PartitionId, Timestamp, TopicName};
 
 use super::list::describe_topics;
 use super::pin::{Asked, FirstRun, Pin};
 use super::select::{self, Unclear};
-use super::source::{Moment, places, read_all};
+use super::source::{Moment, partition_keys, read_all};
 use super::window::check_time;
 use super::{Restore, damage, explained};
 use crate::error::Error;
@@ -77,26 +77,29 @@ pub struct PlannedTopic {
 impl PlannedTopic {
     /// Of its stored batches.
     pub fn bytes(&self) -> u64 {
-        self.points.iter().map(|it| it.manifest.bytes()).sum()
+        self.points.iter().map(|point| point.manifest.bytes()).sum()
     }
 
     /// From each partition's log start to its end.
     pub fn offsets(&self) -> i64 {
-        let manifests = self.points.iter().map(|it| &it.manifest);
+        let manifests = self.points.iter().map(|point| &point.manifest);
         manifests
-            .map(|it| it.end().get() - it.log_start.get())
+            .map(|manifest| manifest.end().get() - manifest.log_start.get())
             .sum()
     }
 
     /// The greatest leader epoch of its records.
     pub(super) fn last_epoch(&self) -> Option<LeaderEpoch> {
-        let entries = self.points.iter().flat_map(|it| it.manifest.entries());
-        entries.map(|it| it.last_epoch).max()
+        let entries = self
+            .points
+            .iter()
+            .flat_map(|point| point.manifest.entries());
+        entries.map(|entry| entry.last_epoch).max()
     }
 
-    pub(super) fn partitions(&self) -> impl Iterator<Item = (Place, &PartitionPoint)> {
-        let places = (0..).map(|id| (self.original.id, PartitionId::new(id)));
-        places.zip(&self.points)
+    pub(super) fn partitions(&self) -> impl Iterator<Item = (PartitionKey, &PartitionPoint)> {
+        let partition_keys = (0..).map(|id| (self.original.id, PartitionId::new(id)));
+        partition_keys.zip(&self.points)
     }
 
     /// The settings of schema validation, and the others.
@@ -112,8 +115,8 @@ impl PlannedTopic {
             read_only: false,
             sensitive: false,
         });
-        let entries = entries.filter(|it| it.name != registry_topic::OWNED);
-        entries.partition(|it| schema_validation::NAMES.contains(&&*it.name))
+        let entries = entries.filter(|entry| entry.name != registry_topic::OWNED);
+        entries.partition(|entry| schema_validation::NAMES.contains(&&*entry.name))
     }
 
     /// Whether the built-in registry had the topic, and gets it again.
@@ -161,13 +164,13 @@ impl Restore<'_> {
         }
         let originals = self.select(options, &existing).await?;
         self.check_window(&originals).await?;
-        let wanted = self.pair(&originals, options, (&existing, asked))?;
+        let wanted = self.pair(&originals, options, &existing, asked)?;
         self.backup.recall(&originals).await?;
         let begun = wanted
             .iter()
-            .filter(|it| it.topic.state == TargetState::Begun);
+            .filter(|wanted| wanted.topic.state == TargetState::Begun);
         let times: BTreeSet<_> = begun
-            .filter_map(|it| Some(it.pin.as_ref()?.first_run?.written))
+            .filter_map(|wanted| Some(wanted.pin.as_ref()?.first_run?.written))
             .collect_btree();
         for time in times {
             self.backup
@@ -178,7 +181,7 @@ impl Restore<'_> {
         let run = FirstRun {
             written: self.backup.written.as_millis(),
             at_age: self.at_age,
-            since_age: options.since.and_then(|it| it.age),
+            since_age: options.since.and_then(|moment| moment.age),
         };
         let mut plan = self.read_manifests(wanted, asked, run).await?;
         self.check_window(&originals).await?;
@@ -190,13 +193,14 @@ impl Restore<'_> {
 
     /// The target's topics that have the name of one that may be selected.
     async fn find_existing(&self, options: &RestoreOptions) -> Result<Existing, Error> {
-        let (selection, topics) = (&options.selection, self.backup.catalog.topics.iter());
+        let selection = &options.selection;
+        let topics = self.backup.catalog.topics.iter();
         let selected = topics.filter(|topic| {
             let is_named = |name: &String| select::is_named(topic, name);
             !selection.is_excluded(&topic.name)
                 && (selection.names.as_ref()).is_none_or(|names| names.iter().any(is_named))
         });
-        let names = selected.map(|it| options.rename.as_ref().unwrap_or(&it.name).clone());
+        let names = selected.map(|topic| options.rename.as_ref().unwrap_or(&topic.name).clone());
         let mut names: Vec<_> = names.collect();
         names.sort();
         names.dedup();
@@ -229,11 +233,11 @@ impl Restore<'_> {
         let now = Asked {
             generation: options.generation.unwrap_or(0),
             at: millis(self.backup.at),
-            since: millis(options.since.map(|it| it.time)),
+            since: millis(options.since.map(|moment| moment.time)),
         };
         let topics = self.backup.catalog.topics.iter();
         let begun = topics.filter_map(|topic| self.begun(topic, options, existing));
-        let Some((_, pin, state)) = begun.max_by_key(|it| it.2 == TargetState::Begun) else {
+        let Some((_, pin, state)) = begun.max_by_key(|found| found.2 == TargetState::Begun) else {
             return now;
         };
         let chosen =
@@ -246,10 +250,20 @@ impl Restore<'_> {
                     now
                 }
             };
-        let since_age = options.since.and_then(|it| it.age);
+        let since_age = options.since.and_then(|moment| moment.age);
         let asked = Asked {
-            at: chosen(self.at_age, |it| it.at_age, pin.asked.at, now.at),
-            since: chosen(since_age, |it| it.since_age, pin.asked.since, now.since),
+            at: chosen(
+                self.at_age,
+                |first_run| first_run.at_age,
+                pin.asked.at,
+                now.at,
+            ),
+            since: chosen(
+                since_age,
+                |first_run| first_run.since_age,
+                pin.asked.since,
+                now.since,
+            ),
             ..now
         };
         if asked != now {
@@ -259,7 +273,8 @@ impl Restore<'_> {
     }
 
     async fn reopen_at(&mut self, at: Timestamp) -> Result<(), Error> {
-        let (archive, on_damage) = (self.backup.archive.clone(), self.backup.on_damage);
+        let archive = self.backup.archive.clone();
+        let on_damage = self.backup.on_damage;
         check_time(Some(at), self.backup.horizon)?;
         let gone = || format!("the backup no longer has {}", rfc3339(at.as_millis()));
         self.backup = (Backup::open(archive, Some(at), on_damage).await?)
@@ -274,7 +289,7 @@ impl Restore<'_> {
     ) -> Result<Vec<CatalogTopic>, Error> {
         // A deleted topic that is restored into its own cluster appears in the backup under the same name.
         let state = |topic: &CatalogTopic| {
-            (self.begun(topic, options, existing)).map_or(TargetState::Absent, |it| it.2)
+            (self.begun(topic, options, existing)).map_or(TargetState::Absent, |found| found.2)
         };
         let chosen = match select::topics(&self.backup, &options.selection, state, self.observer) {
             Ok(chosen) => chosen,
@@ -298,9 +313,11 @@ impl Restore<'_> {
         &self,
         originals: &[CatalogTopic],
         options: &RestoreOptions,
-        (existing, asked): (&Existing, Asked),
+        existing: &Existing,
+        asked: Asked,
     ) -> Result<Vec<Wanted>, Error> {
-        let (mut wanted, mut foreign) = (Vec::new(), Vec::new());
+        let mut wanted = Vec::new();
+        let mut foreign = Vec::new();
         for original in originals {
             let mut topic = PlannedTopic {
                 name: options.rename.as_ref().unwrap_or(&original.name).clone(),
@@ -360,19 +377,18 @@ impl Restore<'_> {
         };
         let choices = wanted.iter().flat_map(|Wanted { topic, pin }| {
             let choice =
-                move |id: PartitionId| pin.as_ref().map_or(newest, |it| it.choice(id.get()));
-            places(&topic.original).map(move |place| (place, choice(place.1)))
+                move |id: PartitionId| pin.as_ref().map_or(newest, |pin| pin.choice(id.get()));
+            partition_keys(&topic.original)
+                .map(move |partition_key| (partition_key, choice(partition_key.1)))
         });
         let choices: Vec<_> = choices.collect();
-        let reads =
-            (choices.into_iter()).map(|(place, choice)| self.backup.partition(place, choice));
-        let (mut points, mut plan) = (
-            read_all(reads, self.observer).await?.into_iter(),
-            Vec::new(),
-        );
+        let reads = (choices.into_iter())
+            .map(|(partition_key, choice)| self.backup.partition(partition_key, choice));
+        let mut points = read_all(reads, self.observer).await?.into_iter();
+        let mut plan = Vec::new();
         for Wanted { mut topic, pin } in wanted {
             let is_finished = topic.state == TargetState::Restored;
-            for ((_, id), point) in places(&topic.original).zip(points.by_ref()) {
+            for ((_, id), point) in partition_keys(&topic.original).zip(points.by_ref()) {
                 let name = &topic.original.name;
                 let point = match point {
                     Err(error) if !is_finished => {
@@ -409,18 +425,20 @@ impl Restore<'_> {
         if asked.since == 0 {
             return Ok(());
         }
-        let (since, archive) = (Timestamp::from_millis(asked.since), &self.backup.archive);
+        let since = Timestamp::from_millis(asked.since);
+        let archive = &self.backup.archive;
         let (whole, mut cut): (Vec<_>, Vec<_>) =
-            (plan.iter_mut()).partition(|it| damage::is_compacted(&it.original));
+            (plan.iter_mut()).partition(|topic| damage::is_compacted(&topic.original));
         if !whole.is_empty() {
-            let names = some_of(whole.iter().map(|it| &it.name));
+            let names = some_of(whole.iter().map(|topic| &topic.name));
             (self.observer).notice(&format!(
                 "--since does not apply to compacted topics: {names}"
             ));
         }
-        let partitions: Vec<_> = cut.iter().flat_map(|it| it.partitions()).collect();
-        let reads =
-            (partitions.iter()).map(|(place, it)| archive.first_since(*place, &it.manifest, since));
+        let partitions: Vec<_> = cut.iter().flat_map(|topic| topic.partitions()).collect();
+        let reads = (partitions.iter()).map(|(partition_key, point)| {
+            archive.first_since(*partition_key, &point.manifest, since)
+        });
         let mut starts = read_all(reads, self.observer).await?.into_iter();
         for topic in &mut cut {
             topic.since = Some(since);
@@ -428,7 +446,11 @@ impl Restore<'_> {
                 point.manifest.start_at(start?);
             }
         }
-        let empty = some_of(cut.iter().filter(|it| it.offsets() == 0).map(|it| &it.name));
+        let empty = some_of(
+            cut.iter()
+                .filter(|topic| topic.offsets() == 0)
+                .map(|topic| &topic.name),
+        );
         if !empty.is_empty() {
             let since = rfc3339(asked.since);
             (self.observer).warning(&format!(

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_client::Connection;
 use chronik_protocol::{BatchIter, empty_batch};
-use chronik_remote::{ArchiveError, Cause, Damage, Manifest, Piece, Place, Reading};
+use chronik_remote::{ArchiveError, Cause, Damage, Manifest, PartitionKey, Piece, Reading};
 use chronik_types::Offset;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -43,7 +43,7 @@ pub(super) type Topics<'a> = [(&'a PlannedTopic, Arc<TopicCopy>)];
 /// A partition of the target, and what it gets.
 pub(super) struct Job<'a> {
     pub(super) partition: Partition,
-    pub(super) place: Place,
+    pub(super) partition_key: PartitionKey,
     pub(super) manifest: &'a Manifest,
     /// The name of its topic in the backup.
     original: &'a str,
@@ -65,7 +65,7 @@ impl Job<'_> {
         let left = self
             .manifest
             .entries()
-            .filter(|it| it.end.get() > self.end.get());
+            .filter(|entry| entry.end.get() > self.end.get());
         left.map(|entry| entry.bytes).sum()
     }
 }
@@ -89,7 +89,9 @@ pub(super) fn reads_ahead(
 /// The offset after the last batch.
 pub(super) fn end_of(batches: &Bytes) -> Offset {
     let last = BatchIter::new(batches).map_while(Result::ok).last();
-    last.map_or(Offset::ZERO, |(_, it)| Offset::new(it.next_offset()))
+    last.map_or(Offset::ZERO, |(_, header)| {
+        Offset::new(header.next_offset())
+    })
 }
 
 pub(super) fn jobs<'a>(topics: &Topics<'a>) -> Vec<Job<'a>> {
@@ -98,12 +100,12 @@ pub(super) fn jobs<'a>(topics: &Topics<'a>) -> Vec<Job<'a>> {
         let original = planned.original.name.as_str();
         partitions
             .zip(planned.partitions())
-            .map(move |(partition, (place, point))| Job {
+            .map(move |(partition, (partition_key, point))| Job {
                 original,
                 damage: RefCell::default(),
                 damage_end: Cell::new(None),
                 partition,
-                place,
+                partition_key,
                 manifest: &point.manifest,
                 end: Cell::new(0),
             })
@@ -138,7 +140,8 @@ struct Pipeline<'a> {
 impl Pipeline<'_> {
     /// `end` is the offset after the batches.
     async fn send(&mut self, batches: Bytes, end: i64) -> Result<(), Fault> {
-        let (bytes, log_start) = (batches.len(), self.job.manifest.log_start.get());
+        let bytes = batches.len();
+        let log_start = self.job.manifest.log_start.get();
         let import = Import {
             expected_end: std::mem::replace(&mut self.sent_end, end),
             log_start,
@@ -168,7 +171,8 @@ impl Restore<'_> {
         &self,
         topics: &Topics<'_>,
     ) -> (u64, BTreeMap<String, String>) {
-        let (jobs, bytes) = (jobs(topics), Cell::new(0));
+        let jobs = jobs(topics);
+        let bytes = Cell::new(0);
         let waiting = Cell::new(None);
         tokio::select! {
             failed = self.import_all(&jobs, &bytes, &waiting) => (bytes.get(), failed),
@@ -209,8 +213,10 @@ impl Restore<'_> {
         bytes: &Cell<u64>,
         waiting: &Cell<Option<(usize, String)>>,
     ) -> BTreeMap<String, String> {
-        let (target, mut pending) = (&self.target, jobs.iter().collect::<Vec<_>>());
-        let (mut failed, mut progressed) = (BTreeMap::new(), target.clock.now());
+        let target = &self.target;
+        let mut pending = jobs.iter().collect::<Vec<_>>();
+        let mut failed = BTreeMap::new();
+        let mut progressed = target.clock.now();
         while !pending.is_empty() {
             let before = bytes.get();
             let partitions: Vec<_> = pending.iter().map(|job| job.partition.clone()).collect();
@@ -230,8 +236,15 @@ impl Restore<'_> {
                 .zip(probed)
                 .map(|(job, probed)| async move {
                     let imported = async {
-                        self.import_partition(job, probed?, bytes, reads(job.bytes_left()))
-                            .await
+                        let (found, connection) = probed?;
+                        self.import_partition(
+                            job,
+                            found,
+                            connection,
+                            bytes,
+                            reads(job.bytes_left()),
+                        )
+                        .await
                     };
                     let fault = imported.await.err();
                     self.report_damage(job);
@@ -267,17 +280,21 @@ impl Restore<'_> {
 
     fn report_damage(&self, job: &Job<'_>) {
         let found = job.damage.take().into_iter();
-        self.report(found.map(|it| damage::of_records(job.original, job.place.1, it)));
+        self.report(
+            found.map(|damaged| damage::of_records(job.original, job.partition_key.1, damaged)),
+        );
     }
 
     async fn import_partition(
         &self,
         job: &Job<'_>,
-        (found, connection): (Imported, Connection),
+        found: Imported,
+        connection: Connection,
         bytes: &Cell<u64>,
         reads_at_once: usize,
     ) -> Result<(), Fault> {
-        let (archive, manifest) = (&self.backup.archive, job.manifest);
+        let archive = &self.backup.archive;
+        let manifest = job.manifest;
         let mut pipeline = Pipeline {
             job,
             connection,
@@ -287,7 +304,8 @@ impl Restore<'_> {
             sent: VecDeque::new(),
         };
         let from = Offset::new(found.end).max(manifest.log_start);
-        let (mut joined, mut end) = (Vec::<Bytes>::new(), found.end);
+        let mut joined = Vec::<Bytes>::new();
+        let mut end = found.end;
         let reading = Reading {
             from,
             ahead: reads_at_once,
@@ -295,7 +313,7 @@ impl Restore<'_> {
         };
         let request_bytes = (reads_at_once * REQUEST_BYTES_PER_READ).max(REQUEST_BYTES_MIN);
         let mut sent_at = self.target.clock.now();
-        let mut pieces = archive.read_records(job.place, manifest, reading);
+        let mut pieces = archive.read_records(job.partition_key, manifest, reading);
         while let Some(piece) = pieces.try_next().await? {
             let batches = match piece {
                 Piece::Batches(batches) => batches,
@@ -320,7 +338,7 @@ impl Restore<'_> {
             };
             self.report_damage(job);
             let headers = BatchIter::new(&batches).map_while(Result::ok);
-            let mut new = headers.filter(|(_, it)| it.next_offset() > end.max(from.get()));
+            let mut new = headers.filter(|(_, header)| header.next_offset() > end.max(from.get()));
             let Some(first) = new.next() else { continue };
             end = new.last().unwrap_or(first).1.next_offset();
             joined.push(batches.slice(first.0..));

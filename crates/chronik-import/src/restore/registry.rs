@@ -30,16 +30,14 @@ fn unreadable(error: BatchError) -> Error {
 impl Restore<'_> {
     /// Follows the promotion, so every run repeats it, unless the topic says who owns it.
     pub(super) async fn hand_over_schemas(&self) -> Result<(), Error> {
-        let (client, topic, owned) = (
-            &self.target.client,
-            registry_topic::TOPIC.to_owned(),
-            registry_topic::OWNED,
-        );
+        let client = &self.target.client;
+        let topic = registry_topic::TOPIC.to_owned();
+        let owned = registry_topic::OWNED;
         let configs = client
             .configs_of_topics(std::slice::from_ref(&topic), Some(&[owned]))
             .await;
         if (configs.map_err(Error::Target)?.iter().flatten())
-            .any(|it| it.source == ConfigSource::Topic)
+            .any(|entry| entry.source == ConfigSource::Topic)
         {
             return Ok(());
         }
@@ -63,23 +61,26 @@ impl Restore<'_> {
             return Ok(());
         };
         let partitions = Partition::all_of(std::slice::from_ref(copy));
-        let (Some((place, point)), [_]) = (planned.partitions().next(), &partitions[..]) else {
+        let (Some((partition_key, point)), [_]) = (planned.partitions().next(), &partitions[..])
+        else {
             return Ok(());
         };
-        let (archive, manifest, mut state) =
-            (&self.backup.archive, &point.manifest, State::default());
+        let archive = &self.backup.archive;
+        let manifest = &point.manifest;
+        let mut state = State::default();
         let reading = Reading {
             from: Offset::ZERO,
             ahead: READS_AHEAD,
             on_damage: self.backup.on_damage,
         };
-        let mut pieces = archive.read_records(place, manifest, reading);
+        let mut pieces = archive.read_records(partition_key, manifest, reading);
         while let Some(piece) = pieces.try_next().await? {
             if let Piece::Batches(batches) = piece {
                 replay(&mut state, &batches).map_err(unreadable)?;
             }
         }
-        let (end, now) = (manifest.end().get(), self.target.clock.wall().as_millis());
+        let end = manifest.end().get();
+        let now = self.target.clock.wall().as_millis();
         let mut batch = BatchBuilder::new(Codec::None).base_offset(end);
         let records = state.skip_ids(SKIPPED_IDS);
         for record in &records {

@@ -1,7 +1,7 @@
 //! Warns of records that retention will delete as soon as their topic is restored.
 
 use chronik_controller::topic_config::list;
-use chronik_remote::{Entry, Manifest, Place};
+use chronik_remote::{Entry, Manifest, PartitionKey};
 use chronik_types::Offset;
 use futures_util::{StreamExt, stream};
 
@@ -13,7 +13,9 @@ const PARTITIONS_AT_ONCE: usize = 8;
 
 impl Restore<'_> {
     pub(super) async fn warn_of_retention(&self, plan: &[PlannedTopic], options: &RestoreOptions) {
-        let topics = plan.iter().filter(|it| it.state != TargetState::Restored);
+        let topics = plan
+            .iter()
+            .filter(|topic| topic.state != TargetState::Restored);
         let checks =
             topics.map(|topic| async move { (topic, self.expired_bytes(topic, options).await) });
         let mut checks = stream::iter(checks).buffered(SMALL_READS_AT_ONCE / PARTITIONS_AT_ONCE);
@@ -30,12 +32,12 @@ impl Restore<'_> {
 
     async fn expired_bytes(&self, topic: &PlannedTopic, options: &RestoreOptions) -> u64 {
         let now = self.target.clock.wall().as_millis();
-        let replaced = |name| options.configs.get(name).map(|it| it.trim());
+        let replaced = |name| options.configs.get(name).map(|value| value.trim());
         let begun = |name| {
             topic
                 .retention
                 .iter()
-                .find(|it| it.name == name)?
+                .find(|entry| entry.name == name)?
                 .value
                 .as_deref()
         };
@@ -44,38 +46,46 @@ impl Restore<'_> {
                 .or_else(|| begun(name))
                 .or_else(|| topic.original.setting(name))
         };
-        if !setting("cleanup.policy").is_some_and(|it| list(it).any(|it| it == "delete")) {
+        if !setting("cleanup.policy")
+            .is_some_and(|policy| list(policy).any(|item| item == "delete"))
+        {
             return 0;
         }
         let limit = |name| {
             setting(name)
-                .and_then(|it| it.parse().ok())
+                .and_then(|value| value.parse().ok())
                 .unwrap_or(u64::MAX)
         };
-        let (oldest, size_max) = (
-            now.saturating_sub_unsigned(limit("retention.ms")),
-            limit("retention.bytes"),
-        );
-        let partitions = topic.partitions().map(|(place, point)| async move {
+        let oldest = now.saturating_sub_unsigned(limit("retention.ms"));
+        let size_max = limit("retention.bytes");
+        let partitions = topic.partitions().map(|(partition_key, point)| async move {
             let excess = point.manifest.bytes().saturating_sub(size_max);
-            excess.max(self.bytes_before(place, &point.manifest, oldest).await)
+            excess.max(
+                self.bytes_before(partition_key, &point.manifest, oldest)
+                    .await,
+            )
         });
         let expired = stream::iter(partitions).buffer_unordered(PARTITIONS_AT_ONCE);
         expired.fold(0, async |sum, bytes| sum + bytes).await
     }
 
     /// Of the leading chunks whose records are all older than `time`.
-    async fn bytes_before(&self, place: Place, manifest: &Manifest, time: i64) -> u64 {
-        let is_old = |it: &&Entry| (0..time).contains(&it.max_timestamp.as_millis());
+    async fn bytes_before(
+        &self,
+        partition_key: PartitionKey,
+        manifest: &Manifest,
+        time: i64,
+    ) -> u64 {
+        let is_old = |entry: &&Entry| (0..time).contains(&entry.max_timestamp.as_millis());
         let old = |entries: &mut dyn Iterator<Item = &Entry>| -> u64 {
-            entries.take_while(is_old).map(|it| it.bytes).sum()
+            entries.take_while(is_old).map(|entry| entry.bytes).sum()
         };
         let mixed = Manifest {
             pages: Vec::from_iter(
                 manifest
                     .pages
                     .iter()
-                    .find(|it| time > 0 && !is_old(it))
+                    .find(|entry| time > 0 && !is_old(entry))
                     .copied(),
             ),
             ..Manifest::default()
@@ -84,7 +94,7 @@ impl Restore<'_> {
         let chunks = self
             .backup
             .archive
-            .chunks(place, &mixed, Offset::ZERO)
+            .chunks(partition_key, &mixed, Offset::ZERO)
             .await;
         old(&mut manifest.entries()) + old(&mut chunks.iter().flatten())
     }

@@ -35,7 +35,8 @@ impl Restore<'_> {
         let image = MetadataImage::decode(&self.backup.catalog.image).map_err(|error| {
             Error::Failed(format!("cannot read the backup's users and ACLs: {error}. --no-security restores without them"))
         })?;
-        let (client, mut plan) = (&self.target.client, SecurityPlan::default());
+        let client = &self.target.client;
+        let mut plan = SecurityPlan::default();
         // Earlier releases stored these, and the target refuses them.
         let (invalid, valid): (Vec<_>, Vec<_>) =
             image.acls().iter().partition(|acl| acl.has_invalid_host());
@@ -62,8 +63,9 @@ impl Restore<'_> {
         let users: BTreeSet<_> = users.map(|(name, _)| name.to_owned()).collect_btree();
         if !users.is_empty() {
             let existing = client.users().await.map_err(Error::Target)?;
-            let (kept, absent): (Vec<_>, _) =
-                users.into_iter().partition(|it| existing.contains_key(it));
+            let (kept, absent): (Vec<_>, _) = users
+                .into_iter()
+                .partition(|user| existing.contains_key(user));
             if !kept.is_empty() {
                 (self.observer).notice(&format!(
                     "these users exist, and keep their passwords: {}",
@@ -133,7 +135,7 @@ impl Restore<'_> {
         let users: Vec<_> = plan
             .users
             .iter()
-            .filter(|it| !existing.contains_key(*it))
+            .filter(|user| !existing.contains_key(*user))
             .collect();
         for users in users.chunks(ITEMS_PER_REQUEST) {
             // A request takes one credential of a user.

@@ -37,7 +37,7 @@ pub(super) fn topics(
     observer: &dyn Observer,
 ) -> Result<Vec<CatalogTopic>, Unclear> {
     let is_included = |topic: &&CatalogTopic| !selection.is_excluded(&topic.name);
-    for finding in selection.findings(backup.catalog.topics.iter().map(|it| &it.name)) {
+    for finding in selection.findings(backup.catalog.topics.iter().map(|topic| &topic.name)) {
         observer.warning(&finding.to_string());
     }
     let mut chosen = Vec::new();
@@ -77,12 +77,19 @@ fn all<'a>(
     state: impl Fn(&CatalogTopic) -> TargetState,
     observer: &dyn Observer,
 ) -> Vec<&'a CatalogTopic> {
-    let (mut chosen, rest): (Vec<_>, Vec<_>) = topics
+    let (mut chosen, rest): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| {
+        state(topic) != TargetState::Absent && !topic.is_expired(backup.horizon)
+    });
+    let taken: BTreeSet<_> = chosen
+        .iter()
+        .map(|topic| topic.name.as_str())
+        .collect_btree();
+    let mut opted_out = Vec::new();
+    let mut deleted = Vec::new();
+    for topic in rest
         .into_iter()
-        .partition(|it| state(it) != TargetState::Absent && !it.is_expired(backup.horizon));
-    let taken: BTreeSet<_> = chosen.iter().map(|it| it.name.as_str()).collect_btree();
-    let (mut opted_out, mut deleted) = (Vec::new(), Vec::new());
-    for topic in rest.into_iter().filter(|it| !it.is_expired(backup.horizon)) {
+        .filter(|topic| !topic.is_expired(backup.horizon))
+    {
         if topic.deleted.is_some() || taken.contains(&*topic.name) {
             deleted.push(topic);
         } else if has_opted_out(topic) {
@@ -92,7 +99,8 @@ fn all<'a>(
         }
     }
     if !opted_out.is_empty() {
-        let (setting, names) = (backup::ENABLED, some_of(opted_out));
+        let setting = backup::ENABLED;
+        let names = some_of(opted_out);
         observer.warning(&format!(
             "not restored, because of {setting}=false: {names}"
         ));
@@ -101,7 +109,7 @@ fn all<'a>(
         let names = some_of(
             deleted
                 .iter()
-                .map(|it| format!("{} (id {})", it.name, it.id)),
+                .map(|topic| format!("{} (id {})", topic.name, topic.id)),
         );
         observer.warning(&format!(
             "not restored, because they were deleted within the restore window, or an earlier restore has taken their name: {names}. `chronik remote list` shows all, and an id restores one"
@@ -119,18 +127,26 @@ fn named<'a>(
     observer: &dyn Observer,
 ) -> Result<&'a CatalogTopic, Unclear> {
     let topics = &backup.catalog.topics;
-    let named: Vec<_> = topics.iter().filter(|it| is_named(it, name)).collect();
-    if let Some(begun) = named.iter().find(|it| state(it) != TargetState::Absent) {
+    let named: Vec<_> = topics
+        .iter()
+        .filter(|topic| is_named(topic, name))
+        .collect();
+    if let Some(begun) = named
+        .iter()
+        .find(|topic| state(topic) != TargetState::Absent)
+    {
         return Ok(begun);
     }
     let (expired, within): (Vec<_>, Vec<_>) =
-        (named.into_iter()).partition(|it| it.is_expired(backup.horizon));
-    let existing = within.iter().find(|it| it.deleted.is_none());
+        (named.into_iter()).partition(|topic| topic.is_expired(backup.horizon));
+    let existing = within.iter().find(|topic| topic.deleted.is_none());
     match (&within[..], existing.filter(|_| backup.at.is_some())) {
         // The check of the window says why it cannot be restored.
-        ([], _) => (expired.into_iter().max_by_key(|it| it.deleted)).ok_or_else(|| {
-            let restorable = topics.iter().filter(|it| !it.is_expired(backup.horizon));
-            let names = some_of(restorable.map(|it| &it.name));
+        ([], _) => (expired.into_iter().max_by_key(|topic| topic.deleted)).ok_or_else(|| {
+            let restorable = topics
+                .iter()
+                .filter(|topic| !topic.is_expired(backup.horizon));
+            let names = some_of(restorable.map(|topic| &topic.name));
             Unclear::Failed(format!("the backup has no topic {name}; it has: {names}"))
         }),
         ([only], _) => Ok(only),
@@ -138,8 +154,8 @@ fn named<'a>(
             let ids = some_of(
                 within
                     .iter()
-                    .filter(|it| it.deleted.is_some())
-                    .map(|it| it.id),
+                    .filter(|topic| topic.deleted.is_some())
+                    .map(|topic| topic.id),
             );
             observer.warning(&format!(
                 "the backup also has an earlier topic {name}, which was deleted or lost; its id selects it: {ids}"

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use chronik_io::store::Store;
 use chronik_records::time::rfc3339;
 use chronik_remote::{
-    Archive, ArchiveError, Backup, CatalogTopic, Choice, OnDamage, PartitionPoint, Place, clusters,
+    Archive, ArchiveError, Backup, CatalogTopic, Choice, OnDamage, PartitionKey, PartitionPoint,
+    clusters,
 };
 use chronik_types::words::some_of;
 use chronik_types::{ClusterId, PartitionId, Timestamp, Uuid};
@@ -40,10 +41,8 @@ pub struct Source {
 
 impl Source {
     pub(super) async fn open(&self, store: &Store, id: ClusterId) -> Result<Backup, Error> {
-        let (archive, at) = (
-            Archive::new(store, id, Arc::default()),
-            self.at.map(|it| it.time),
-        );
+        let archive = Archive::new(store, id, Arc::default());
+        let at = self.at.map(|moment| moment.time);
         if let Some(backup) = Backup::open(archive.clone(), at, self.on_damage).await? {
             return Ok(backup);
         }
@@ -66,7 +65,8 @@ impl Source {
         {
             return Ok(vec![id]);
         }
-        let (url, all) = (store.url.to_string(), clusters(store).await?);
+        let url = store.url.to_string();
+        let all = clusters(store).await?;
         let parent = url.rsplit_once('/');
         let parent = parent.filter(|(_, last)| last.parse::<Uuid>().is_ok());
         let text = match (all.is_empty(), parent, named) {
@@ -108,7 +108,11 @@ async fn describe(store: &Store, clusters: Vec<ClusterId>, own: Option<&str>) ->
         let facts = match Backup::open(archive, None, OnDamage::Skip).await {
             Ok(Some(backup)) => {
                 let topics = backup.catalog.topics.iter();
-                let names = some_of(topics.filter(|it| it.deleted.is_none()).map(|it| &it.name));
+                let names = some_of(
+                    topics
+                        .filter(|topic| topic.deleted.is_none())
+                        .map(|topic| &topic.name),
+                );
                 let written = rfc3339(backup.written.as_millis());
                 format!("last written {written}; topics: {names}")
             }
@@ -135,19 +139,19 @@ pub(super) async fn own_topics(
         OnDamage::Fail,
     );
     let topics = backup.await.ok()??.catalog.topics;
-    Some(topics.into_iter().map(|it| it.name).collect())
+    Some(topics.into_iter().map(|topic| topic.name).collect())
 }
 
-pub(super) fn places(topic: &CatalogTopic) -> impl Iterator<Item = Place> + use<> {
+pub(super) fn partition_keys(topic: &CatalogTopic) -> impl Iterator<Item = PartitionKey> + use<> {
     let id = topic.id;
     (0..topic.partitions).map(move |number| (id, PartitionId::new(number)))
 }
 
 /// The partitions have every record that was committed before this time; 0 if that was never so.
 pub(super) fn covered<'a>(points: impl IntoIterator<Item = &'a PartitionPoint>) -> Timestamp {
-    let known = points.into_iter().filter(|it| it.is_known);
+    let known = points.into_iter().filter(|point| point.is_known);
     known
-        .map(|it| it.manifest.covered)
+        .map(|point| point.manifest.covered)
         .min()
         .unwrap_or_default()
 }
@@ -158,7 +162,8 @@ pub(super) async fn read_all<T, F: Future<Output = Result<T, ArchiveError>>>(
     observer: &dyn Observer,
 ) -> Result<Vec<Result<T, ArchiveError>>, ArchiveError> {
     let reads = reads.into_iter().enumerate();
-    let (total, mut results) = (reads.len(), Vec::new());
+    let total = reads.len();
+    let mut results = Vec::new();
     let reads = stream::iter(reads).map(|(at, read)| async move { (at, read.await) });
     let mut reads = reads.buffer_unordered(SMALL_READS_AT_ONCE);
     while let Some((at, result)) = reads.next().await {
@@ -180,9 +185,15 @@ pub(super) async fn newest_points(
     topics: &[CatalogTopic],
     observer: &dyn Observer,
 ) -> Result<Vec<Vec<Result<PartitionPoint, ArchiveError>>>, ArchiveError> {
-    let all: Vec<_> = topics.iter().flat_map(places).collect();
-    let reads = (all.into_iter()).map(|place| backup.partition(place, Choice::default()));
+    let all: Vec<_> = topics.iter().flat_map(partition_keys).collect();
+    let reads =
+        (all.into_iter()).map(|partition_key| backup.partition(partition_key, Choice::default()));
     let mut points = read_all(reads, observer).await?.into_iter();
-    let of_topic = |topic| points.by_ref().take(places(topic).count()).collect();
+    let of_topic = |topic| {
+        points
+            .by_ref()
+            .take(partition_keys(topic).count())
+            .collect()
+    };
     Ok(topics.iter().map(of_topic).collect())
 }

@@ -69,7 +69,8 @@ impl Careful {
 
 impl ObjectStore for Careful {
     fn get(&self, key: &str, range: Range<u64>) -> IoFuture<Bytes> {
-        let (this, key) = (self.clone(), key.to_owned());
+        let this = self.clone();
+        let key = key.to_owned();
         let cluster = key.split('/').next().unwrap_or_default().to_owned();
         let get = move |store: &dyn ObjectStore| store.get(&key, range.clone());
         Box::pin(async move {

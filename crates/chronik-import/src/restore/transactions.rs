@@ -36,10 +36,15 @@ fn key(job: &Job<'_>) -> (String, PartitionId) {
 impl Restore<'_> {
     /// A manifest can end inside a transaction whose outcome was known. Its marker follows the last record.
     pub(super) async fn end_transactions(&self, topics: &Topics<'_>) -> Result<(), Error> {
-        let (jobs, target) = (jobs(topics), &self.target);
+        let jobs = jobs(topics);
+        let target = &self.target;
         let partitions: Vec<_> = jobs.iter().map(|job| job.partition.clone()).collect();
         let bounds = target.bounds(&partitions).await?;
-        let open: Vec<_> = (jobs.iter().zip(bounds).filter(|(_, it)| it.stable < it.end)).collect();
+        let open: Vec<_> = (jobs
+            .iter()
+            .zip(bounds)
+            .filter(|(_, bounds)| bounds.stable < bounds.end))
+        .collect();
         if open.is_empty() {
             return Ok(());
         }
@@ -62,7 +67,7 @@ impl Restore<'_> {
         match partitions
             .iter()
             .zip(bounds)
-            .find(|(_, it)| it.stable < it.end)
+            .find(|(_, bounds)| bounds.stable < bounds.end)
         {
             Some((partition, _)) => Err(Error::Failed(format!(
                 "{partition} still has an open transaction; run the command again"
@@ -83,7 +88,7 @@ impl Restore<'_> {
         let producers = described.remove(&key(job)).unwrap_or_default();
         let mut open = self.outcomes(job, producers).await?;
         // One that is aborted beyond the gap still gets its own marker, so it can do without.
-        open.sort_by_key(|it| match it.aborted_at {
+        open.sort_by_key(|transaction| match transaction.aborted_at {
             Some(at) if at.get() <= gap.end => (0, at),
             None => (1, Offset::ZERO),
             Some(at) => (2, at),
@@ -122,12 +127,12 @@ impl Restore<'_> {
         let archive = &self.backup.archive;
         let start = start.max(job.manifest.log_start);
         let Some(chunk) = archive
-            .find_chunk_at(job.place, job.manifest, start)
+            .find_chunk_at(job.partition_key, job.manifest, start)
             .await?
         else {
             return Ok(None);
         };
-        let index = archive.chunk_index(job.place, &chunk).await?;
+        let index = archive.chunk_index(job.partition_key, &chunk).await?;
         let aborted = index.aborted().entries().iter().find(|entry| {
             entry.producer_id.get() | ProducerId::IMPORTED_BIT == producer.get()
                 && (entry.first_offset..entry.last_offset).contains(&start)

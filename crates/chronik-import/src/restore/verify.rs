@@ -11,8 +11,8 @@ use chronik_io::Clock;
 use chronik_io::store::Store;
 use chronik_records::time::rfc3339;
 use chronik_remote::{
-    ArchiveError, Backup, CatalogTopic, Choice, Damage, Folder, Manifest, OnDamage, PartitionPoint,
-    Piece, Place, Reading,
+    ArchiveError, Backup, CatalogTopic, Choice, Damage, Folder, Manifest, OnDamage, PartitionKey,
+    PartitionPoint, Piece, Reading,
 };
 use chronik_types::words::some_of;
 use chronik_types::{ClusterId, Offset, Timestamp};
@@ -21,7 +21,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use super::damage::{self, DamagedObject};
 use super::records::reads_ahead;
 use super::select::{has_opted_out, is_named};
-use super::source::{Moment, Source, covered, newest_points, places};
+use super::source::{Moment, Source, covered, newest_points, partition_keys};
 use super::store::careful;
 use crate::error::Error;
 use crate::observer::Observer;
@@ -79,8 +79,8 @@ struct Verifier<'a> {
     observer: &'a dyn Observer,
     clock: &'a Clock,
     throttle: Option<RefCell<Throttle>>,
-    /// The bytes that were read, and those that the manifests so far name.
-    bytes: (Cell<u64>, Cell<u64>),
+    checked_bytes: Cell<u64>,
+    total_bytes: Cell<u64>,
     result: RefCell<Verified>,
     unmatched: RefCell<BTreeSet<String>>,
 }
@@ -97,15 +97,15 @@ pub async fn verify_backups(
         at: options.at,
         on_damage: OnDamage::Skip,
     };
-    let (store, throttle) = (&careful(store, clock), |rate| {
-        Throttle::new(rate, clock.now())
-    });
+    let store = &careful(store, clock);
+    let throttle = |rate| Throttle::new(rate, clock.now());
     let verifier = Verifier {
         options,
         observer,
         clock,
         throttle: options.rate.map(throttle).map(RefCell::new),
-        bytes: Default::default(),
+        checked_bytes: Cell::new(0),
+        total_bytes: Cell::new(0),
         result: RefCell::default(),
         unmatched: RefCell::new(options.names.clone()),
     };
@@ -118,7 +118,8 @@ pub async fn verify_backups(
         let errors = &mut verifier.result.borrow_mut().errors;
         errors.extend(checked.err().map(|error| error.to_string()));
     }
-    let (mut result, unmatched) = (verifier.result.take(), verifier.unmatched.take());
+    let mut result = verifier.result.take();
+    let unmatched = verifier.unmatched.take();
     if !unmatched.is_empty() && result.errors.is_empty() {
         result.errors.push(format!(
             "the backup has no topic {}; `chronik remote list` shows its topics",
@@ -132,7 +133,8 @@ impl Verifier<'_> {
     async fn show_progress(&self) {
         loop {
             tokio::time::sleep(PROGRESS_INTERVAL).await;
-            let (done, total) = (self.bytes.0.get(), self.bytes.1.get());
+            let done = self.checked_bytes.get();
+            let total = self.total_bytes.get();
             if total > 0 {
                 self.observer.checking(done, total.max(done));
             }
@@ -147,18 +149,21 @@ impl Verifier<'_> {
     }
 
     fn select(&self, backup: &Backup) -> Vec<CatalogTopic> {
-        let (mut topics, names) = (backup.catalog.topics.clone(), &self.options.names);
+        let mut topics = backup.catalog.topics.clone();
+        let names = &self.options.names;
         topics.retain(|topic| {
             !topic.is_expired(backup.horizon)
                 && (names.is_empty() || names.iter().any(|name| is_named(topic, name)))
         });
         topics.sort_by(|a, b| a.name.cmp(&b.name));
-        (self.unmatched.borrow_mut()).retain(|name| topics.iter().all(|it| !is_named(it, name)));
+        (self.unmatched.borrow_mut())
+            .retain(|name| topics.iter().all(|topic| !is_named(topic, name)));
         topics
     }
 
     async fn check_cluster(&self, mut backup: Backup) -> Result<(), Error> {
-        let (topics, cluster) = (self.select(&backup), backup.archive.cluster());
+        let topics = self.select(&backup);
+        let cluster = backup.archive.cluster();
         if topics.is_empty() && !self.options.names.is_empty() {
             return Ok(());
         }
@@ -166,18 +171,25 @@ impl Verifier<'_> {
         let backup = &backup;
         self.report(damage::of_cluster(backup));
         let points = newest_points(backup, &topics, self.observer).await?;
-        let points = points.into_iter().map(|it| it.into_iter().collect());
+        let points = points
+            .into_iter()
+            .map(|points| points.into_iter().collect());
         let points = points.collect::<Result<Vec<Vec<_>>, _>>()?;
         self.warn_of_gaps(backup, &topics, &points);
-        let sizes = points.iter().flatten().map(|it| it.manifest.bytes());
-        self.bytes.1.set(self.bytes.1.get() + sizes.sum::<u64>());
+        let sizes = points.iter().flatten().map(|point| point.manifest.bytes());
+        self.total_bytes
+            .set(self.total_bytes.get() + sizes.sum::<u64>());
         let times: Vec<_> = points.iter().map(covered).collect();
         self.check_groups(backup, &topics, &times).await?;
 
         let mut verified = Vec::new();
         let mut jobs = Vec::new();
         for ((topic, points), covered) in topics.iter().zip(points).zip(times) {
-            jobs.extend(places(topic).zip(points).map(|it| (verified.len(), it)));
+            jobs.extend(
+                partition_keys(topic)
+                    .zip(points)
+                    .map(|job| (verified.len(), job)),
+            );
             verified.push(VerifiedTopic {
                 cluster,
                 topic: topic.clone(),
@@ -189,11 +201,12 @@ impl Verifier<'_> {
         let by_rate = self.options.rate.map_or(u64::MAX, |rate| rate / READ_BYTES);
         let by_rate = usize::try_from(by_rate.max(1)).unwrap_or(usize::MAX);
         let sizes = jobs.iter().map(|(_, (_, point))| point.manifest.bytes());
-        let (at_once, topics) = (PARTITIONS_AT_ONCE.min(by_rate), &topics);
+        let at_once = PARTITIONS_AT_ONCE.min(by_rate);
+        let topics = &topics;
         let reads = reads_ahead(sizes.collect::<Vec<_>>().into_iter(), at_once);
-        let checks = stream::iter(jobs).map(|(at, (place, point))| async move {
+        let checks = stream::iter(jobs).map(|(at, (partition_key, point))| async move {
             let ahead = reads(point.manifest.bytes()).min(by_rate / at_once);
-            let checked = self.check_partition(backup, (&topics[at], place), point, ahead);
+            let checked = self.check_partition(backup, &topics[at], partition_key, point, ahead);
             checked.await.map(|checked| (at, checked))
         });
         let mut checks = checks.buffer_unordered(at_once);
@@ -213,7 +226,8 @@ impl Verifier<'_> {
         topics: &[CatalogTopic],
         points: &[Vec<PartitionPoint>],
     ) {
-        let (cluster, absent) = (backup.archive.cluster(), some_of(backup.absent_nodes()));
+        let cluster = backup.archive.cluster();
+        let absent = some_of(backup.absent_nodes());
         if !absent.is_empty() && !topics.is_empty() {
             let text = format!(
                 "the store has nothing of node {absent} of cluster {cluster}, so its partitions cannot be checked"
@@ -226,9 +240,10 @@ impl Verifier<'_> {
                 "the backup of cluster {cluster}, last written {written}, has no topics"
             ));
         }
-        let (mut opted_out, mut unfinished) = (Vec::new(), Vec::new());
-        let is_whole = |it: &PartitionPoint| {
-            it.manifest.covered > Timestamp::default() || !it.damaged.is_empty()
+        let mut opted_out = Vec::new();
+        let mut unfinished = Vec::new();
+        let is_whole = |point: &PartitionPoint| {
+            point.manifest.covered > Timestamp::default() || !point.damaged.is_empty()
         };
         for (topic, points) in topics.iter().zip(points) {
             if has_opted_out(topic) {
@@ -260,10 +275,10 @@ impl Verifier<'_> {
         let existing = topics
             .iter()
             .zip(covered)
-            .filter(|it| it.0.deleted.is_none());
+            .filter(|pair| pair.0.deleted.is_none());
         let times = existing
-            .map(|it| *it.1)
-            .filter(|it| *it > Timestamp::default());
+            .map(|pair| *pair.1)
+            .filter(|time| *time > Timestamp::default());
         let mut times = vec![times.clone().min(), times.max()];
         times.dedup();
         let mut damaged = Vec::new();
@@ -291,12 +306,14 @@ impl Verifier<'_> {
     async fn check_partition(
         &self,
         backup: &Backup,
-        (topic, place): (&CatalogTopic, Place),
+        topic: &CatalogTopic,
+        partition_key: PartitionKey,
         mut point: PartitionPoint,
         ahead: usize,
     ) -> Result<(u64, Vec<DamagedObject>), ArchiveError> {
         loop {
-            let (mut bytes, mut damaged) = (0, Vec::new());
+            let mut bytes = 0;
+            let mut damaged = Vec::new();
             for number in 0..=point.earlier.len() {
                 let choice = Choice {
                     generation: Some(number),
@@ -304,18 +321,21 @@ impl Verifier<'_> {
                 };
                 let point = match number {
                     0 => &point,
-                    _ => &backup.partition(place, choice).await?,
+                    _ => &backup.partition(partition_key, choice).await?,
                 };
-                let (read, lost) = self.read(backup, place, &point.manifest, ahead).await?;
+                let (read, lost) = self
+                    .read(backup, partition_key, &point.manifest, ahead)
+                    .await?;
                 bytes += read;
-                let mut found = damage::of_manifests(&topic.name, place.1, point);
+                let mut found = damage::of_manifests(&topic.name, partition_key.1, point);
                 found.extend(
-                    (lost.into_iter()).map(|it| damage::of_records(&topic.name, place.1, it)),
+                    (lost.into_iter())
+                        .map(|damaged| damage::of_records(&topic.name, partition_key.1, damaged)),
                 );
                 found.retain(|new| {
                     damaged
                         .iter()
-                        .all(|it: &DamagedObject| it.error != new.error)
+                        .all(|object: &DamagedObject| object.error != new.error)
                 });
                 damaged.extend(found);
             }
@@ -325,16 +345,21 @@ impl Verifier<'_> {
             };
             let horizon = archive.horizon().await?;
             if topic.is_expired(horizon) || backup.at.is_some_and(|at| at < horizon) {
-                let (name, id) = (&topic.name, place.1);
+                let name = &topic.name;
+                let id = partition_key.1;
                 (self.observer).warning(&format!(
                     "{name}-{id} has left the restore window meanwhile, and is not checked"
                 ));
                 return Ok((bytes, Vec::new()));
             }
-            if !point.damaged.is_empty() || archive.has(Folder::Manifests(place), version).await? {
+            if !point.damaged.is_empty()
+                || archive
+                    .has(Folder::Manifests(partition_key), version)
+                    .await?
+            {
                 return Ok((bytes, damaged));
             }
-            let present = backup.partition(place, Choice::default()).await?;
+            let present = backup.partition(partition_key, Choice::default()).await?;
             if present == point {
                 return Ok((bytes, damaged));
             }
@@ -345,17 +370,21 @@ impl Verifier<'_> {
     async fn read(
         &self,
         backup: &Backup,
-        place: Place,
+        partition_key: PartitionKey,
         manifest: &Manifest,
         ahead: usize,
     ) -> Result<(u64, Vec<Damage>), ArchiveError> {
-        let (mut bytes, mut lost, mut failures) = (0, Vec::new(), 0);
+        let mut bytes = 0;
+        let mut lost = Vec::new();
+        let mut failures = 0;
         let mut reading = Reading {
             from: Offset::ZERO,
             ahead,
             on_damage: OnDamage::Skip,
         };
-        let mut pieces = backup.archive.read_records(place, manifest, reading);
+        let mut pieces = backup
+            .archive
+            .read_records(partition_key, manifest, reading);
         while let Some(piece) = pieces.next().await {
             match piece {
                 Ok(Piece::Batches(batches)) => {
@@ -372,7 +401,9 @@ impl Verifier<'_> {
                 Err(_) => {
                     failures += 1;
                     tokio::time::sleep(RETRY_WAIT).await;
-                    pieces = backup.archive.read_records(place, manifest, reading);
+                    pieces = backup
+                        .archive
+                        .read_records(partition_key, manifest, reading);
                 }
             }
         }
@@ -380,7 +411,8 @@ impl Verifier<'_> {
     }
 
     async fn count(&self, bytes: usize) {
-        self.bytes.0.set(self.bytes.0.get() + bytes as u64);
+        self.checked_bytes
+            .set(self.checked_bytes.get() + bytes as u64);
         if let Some(throttle) = &self.throttle {
             throttle.borrow_mut().add(self.clock.now(), bytes);
             let opens_at = throttle.borrow().opens_at();

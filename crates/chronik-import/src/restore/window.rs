@@ -6,7 +6,7 @@ use chronik_records::time::rfc3339;
 use chronik_remote::{CatalogTopic, Cause};
 use chronik_types::{CollectBTree, Timestamp};
 
-use super::{PlannedTopic, Restore};
+use super::{DamagedObject, PlannedTopic, Restore};
 use crate::error::Error;
 
 const SETTING: &str = "chronik.remote.restore.window.ms";
@@ -45,10 +45,10 @@ impl Restore<'_> {
         failed: &mut BTreeMap<String, String>,
     ) -> Result<(), Error> {
         let damaged = self.damaged();
-        let hit = damaged.iter().filter(|it| it.error.cause == Cause::Missing);
-        let hit: BTreeSet<_> = hit
-            .filter_map(|it| Some(&it.partition.as_ref()?.0))
-            .collect_btree();
+        let hit = damaged
+            .iter()
+            .filter(|object| object.error.cause == Cause::Missing);
+        let hit: BTreeSet<_> = hit.filter_map(DamagedObject::topic).collect_btree();
         if hit.is_empty() && failed.is_empty() {
             return Ok(());
         }
@@ -63,11 +63,11 @@ impl Restore<'_> {
         );
         let overtaken = plan
             .iter()
-            .filter(|it| time < horizon || it.original.is_expired(horizon));
+            .filter(|topic| time < horizon || topic.original.is_expired(horizon));
         if overtaken.clone().next().is_some() {
             self.observer.warning(&text);
         }
-        for topic in overtaken.filter(|it| hit.contains(&it.original.name)) {
+        for topic in overtaken.filter(|topic| hit.contains(&topic.original.name)) {
             failed
                 .entry(topic.name.clone())
                 .or_insert_with(|| text.clone());

@@ -29,10 +29,16 @@ struct LastRecord {
     key: Vec<u8>,
 }
 
+/// A partition on one side.
+pub(super) struct Log<'a> {
+    pub(super) endpoint: &'a Endpoint,
+    pub(super) bounds: Bounds,
+}
+
 pub(super) struct Comparison<'a> {
     pub(super) partition: &'a Partition,
-    pub(super) source: (&'a Endpoint, Bounds),
-    pub(super) target: (&'a Endpoint, Bounds),
+    pub(super) source: Log<'a>,
+    pub(super) target: Log<'a>,
     /// The offsets that both sides hold.
     pub(super) range: Range<i64>,
     /// The offsets below it are equal, so that a restart need not read them again.
@@ -45,11 +51,14 @@ impl Comparison<'_> {
     pub(super) async fn by_offset(self) -> Result<Found, ReadError> {
         let range = self.range.start.max(*self.equal_below)..self.range.end;
         let reader = |side| Reader::new(side, self.partition, ReadUncommitted, range.clone());
-        let (mut source, mut target) = (reader(self.source.0), reader(self.target.0));
+        let mut source = reader(self.source.endpoint);
+        let mut target = reader(self.target.endpoint);
         loop {
             let (original, copy) = tokio::join!(biased; source.next_batch(), target.next_batch());
-            let (original, copy) = (original?, copy?);
-            let is_verbatim = (original.as_ref().zip(copy.as_ref())).is_some_and(is_verbatim);
+            let original = original?;
+            let copy = copy?;
+            let is_verbatim =
+                (original.as_ref().zip(copy.as_ref())).is_some_and(|(a, b)| is_verbatim(a, b));
             if !is_verbatim {
                 let originals = original.as_ref().map(|batch| source.records_of(batch));
                 let copies = copy.as_ref().map(|batch| target.records_of(batch));
@@ -72,14 +81,18 @@ impl Comparison<'_> {
 
     /// Compares the committed records by each key's last value.
     pub(super) async fn by_key(mut self) -> Result<Found, ReadError> {
-        let (source, target) = (self.source.1, self.target.1);
+        let source = self.source.bounds;
+        let target = self.target.bounds;
         self.range.end = self.range.end.min(source.stable).min(target.stable);
         *self.records = 0;
         let reader = |side| Reader::new(side, self.partition, ReadCommitted, self.range.clone());
-        let (mut source, mut target) = (reader(self.source.0), reader(self.target.0));
-        let (mut original, mut copy) = (source.next_record().await?, target.next_record().await?);
+        let mut source = reader(self.source.endpoint);
+        let mut target = reader(self.target.endpoint);
+        let mut original = source.next_record().await?;
+        let mut copy = target.next_record().await?;
         let mut unsettled = BTreeSet::new();
-        let offset = |record: &Option<Record>| record.as_ref().map_or(i64::MAX, |it| it.offset);
+        let offset =
+            |record: &Option<Record>| record.as_ref().map_or(i64::MAX, |record| record.offset);
         while original.is_some() || copy.is_some() {
             let order = offset(&original).cmp(&offset(&copy));
             let first = if order.is_le() { &original } else { &copy };
@@ -109,18 +122,21 @@ impl Comparison<'_> {
     }
 
     async fn last_values(&self, keys: &BTreeSet<u128>) -> Result<Found, ReadError> {
-        let (source, _) = self.last_records(self.source, keys).await?;
-        let (target, compacted_end) = self.last_records(self.target, keys).await?;
+        let (source, _) = self.last_records(self.source.endpoint, keys).await?;
+        let (target, compacted_end) = self.last_records(self.target.endpoint, keys).await?;
         // After a promotion, the target may have deleted a key and removed the tombstone too.
         let may_have_deleted = self.partition.topic.is_promoted() && compacted_end > self.range.end;
         let differences = keys.iter().filter_map(|key| {
-            let (original, copy) = (source.get(key), target.get(key));
+            let original = source.get(key);
+            let copy = target.get(key);
             // A later record, which the other side cannot have, may have replaced the value.
             if (original.into_iter().chain(copy)).any(|last| last.offset >= self.range.end) {
                 return None;
             }
-            let value =
-                |last: Option<&LastRecord>| last.filter(|it| it.has_value).map(|it| it.offset);
+            let value = |last: Option<&LastRecord>| {
+                last.filter(|record| record.has_value)
+                    .map(|record| record.offset)
+            };
             let (offset, what) = match (value(original), value(copy)) {
                 (Some(a), Some(b)) if a != b => (a.min(b), "has another last value"),
                 (Some(offset), None) if !may_have_deleted => (offset, "is missing at the target"),
@@ -138,7 +154,7 @@ impl Comparison<'_> {
     /// Each key's last record up to a side's present end, and where that side's last gap ends.
     async fn last_records(
         &self,
-        (side, _): (&Endpoint, Bounds),
+        side: &Endpoint,
         keys: &BTreeSet<u128>,
     ) -> Result<(BTreeMap<u128, LastRecord>, i64), ReadError> {
         let bounds = side.bounds(std::slice::from_ref(self.partition)).await;
@@ -170,17 +186,17 @@ fn digest(key: &[u8]) -> u128 {
 }
 
 /// Whether the batches differ at most in their producer and leader epoch.
-fn is_verbatim((a, b): (&Batch, &Batch)) -> bool {
-    let fields = |it: &BatchHeader| {
-        let times = (it.base_timestamp, it.max_timestamp);
-        (it.base_offset, it.count, it.attributes, times)
+fn is_verbatim(a: &Batch, b: &Batch) -> bool {
+    let fields = |header: &BatchHeader| {
+        let times = (header.base_timestamp, header.max_timestamp);
+        (header.base_offset, header.count, header.attributes, times)
     };
     fields(&a.header) == fields(&b.header)
         && a.bytes[BatchHeader::SIZE..] == b.bytes[BatchHeader::SIZE..]
 }
 
 fn other_kind(a: &Batch, b: &Batch) -> Found {
-    let kind = |it: &BatchHeader| (it.is_transactional(), it.is_control());
+    let kind = |header: &BatchHeader| (header.is_transactional(), header.is_control());
     let what = "the record is transactional, or a marker, on one side only";
     (kind(&a.header) != kind(&b.header)).then(|| (a.header.base_offset, what.to_owned()))
 }

@@ -21,7 +21,7 @@ use crate::read_ahead::{READ_AHEAD_BYTES, ReadAhead};
 
 /// Bytes in a journal file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Place {
+pub(crate) struct JournalRange {
     /// Index into [`Scanned::live`].
     pub(crate) file: usize,
     pub(crate) position: u64,
@@ -31,11 +31,23 @@ pub(crate) struct Place {
 /// A numbered operation, its payload left where it is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Operation {
-    Append { base_offset: Offset, batches: Place },
-    Truncate { to: Offset },
-    Reset { start: Offset },
-    LogStart { start: Offset },
-    Epoch { epoch: LeaderEpoch, start: Offset },
+    Append {
+        base_offset: Offset,
+        batches: JournalRange,
+    },
+    Truncate {
+        to: Offset,
+    },
+    Reset {
+        start: Offset,
+    },
+    LogStart {
+        start: Offset,
+    },
+    Epoch {
+        epoch: LeaderEpoch,
+        start: Offset,
+    },
 }
 
 /// What the journal says of one partition.
@@ -127,7 +139,7 @@ impl Scanned {
     }
 
     /// The bytes of a place.
-    pub(crate) fn fetch(&self, place: Place) -> Result<Bytes, FileError> {
+    pub(crate) fn fetch(&self, place: JournalRange) -> Result<Bytes, FileError> {
         let file = &self.live[place.file].1;
         read_up_to(&*file.file, place.position, place.bytes)
             .map_err(|e| FileError::new("read", &file.path, e))
@@ -297,7 +309,7 @@ impl Scanned {
                 batches,
             } => Operation::Append {
                 base_offset,
-                batches: Place {
+                batches: JournalRange {
                     file,
                     position: batches_at,
                     bytes: batches.len(),

@@ -11,7 +11,7 @@ use chronik_types::{Durability, LeaderEpoch, Offset, Timestamp};
 use super::compact::shows_compaction;
 use super::segment::Segment;
 use super::{Gate, OWNER_FILE, PartitionLog, State};
-use crate::batch::{Batches, Header, Place, headers};
+use crate::batch::{Assignment, Batches, Header, headers};
 use crate::config::TimestampType;
 use crate::error::{AppendError, FileError, unless_out_of_space};
 use crate::index::open_if_there;
@@ -137,7 +137,7 @@ impl PartitionLog {
             });
         }
         let base_offset = state.log_end;
-        let place = Place {
+        let place = Assignment {
             base_offset,
             leader_epoch,
             stamp: stamped.then(|| now.as_millis()),

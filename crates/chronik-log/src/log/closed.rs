@@ -7,7 +7,7 @@ use super::State;
 use super::recover::Versions;
 use super::segment::Segment;
 
-/// See the module's documentation.
+/// A summary of a log's closed segments.
 #[derive(Debug, Default)]
 pub(super) struct ClosedSegments {
     versions: Option<Versions>,

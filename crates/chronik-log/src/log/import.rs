@@ -14,7 +14,7 @@ use chronik_types::{
 
 use super::compact::shows_compaction;
 use super::{Appended, PartitionLog, State};
-use crate::batch::{Batches, Header, Place, headers};
+use crate::batch::{Assignment, Batches, Header, headers};
 use crate::error::AppendError;
 
 /// Half of what a segment's index reaches.
@@ -143,7 +143,7 @@ impl PartitionLog {
         import: &AppendImported,
         batch: &Bytes,
     ) -> Result<(), AppendError> {
-        let place = Place {
+        let place = Assignment {
             base_offset: state.log_end,
             leader_epoch: import.leader_epoch,
             stamp: None,

@@ -71,7 +71,7 @@ pub(super) struct Mark {
 }
 
 /// What is known under the lock about where to look.
-struct Place {
+struct ReadPosition {
     file: Arc<dyn File>,
     path: PathBuf,
     base: Offset,
@@ -266,7 +266,7 @@ impl PartitionLog {
         }
     }
 
-    fn find(&self, from: Offset, upto: Offset) -> Result<Option<Place>, ReadError> {
+    fn find(&self, from: Offset, upto: Offset) -> Result<Option<ReadPosition>, ReadError> {
         let mut state = self.lock();
         state.check_readable(from)?;
         if from >= upto.min(state.log_end) {
@@ -290,7 +290,7 @@ impl PartitionLog {
             (_, Some(entry)) => Start::Behind(u64::from(entry.position)),
             (_, None) => Start::Indexed(segment.offsets.written_part()),
         };
-        Ok(Some(Place {
+        Ok(Some(ReadPosition {
             file: segment.file_to_read(&self.shared)?,
             path: segment.path.clone(),
             base: segment.base,
@@ -305,7 +305,7 @@ impl PartitionLog {
     /// `None` if the segment has no record at or after `from`.
     fn read_segment(
         &self,
-        place: Place,
+        place: ReadPosition,
         from: Offset,
         wanted: Wanted,
     ) -> Result<Option<Found>, Missed> {
@@ -389,7 +389,7 @@ impl PartitionLog {
     }
 }
 
-impl Place {
+impl ReadPosition {
     fn read(&self, position: u64, want: u64, may_wait: bool) -> Result<Bytes, Missed> {
         let want = want.min(self.size - position);
         let want = usize::try_from(want).unwrap_or(usize::MAX);

@@ -33,7 +33,7 @@ use crate::batch::{Batches, headers};
 use crate::config::LogConfig;
 use crate::error::{FileError, unless_out_of_space};
 use crate::journal::record::{Record, RecoveryPoint, State as JournalState};
-use crate::journal::scan::{Operation, Place, Traced};
+use crate::journal::scan::{JournalRange, Operation, Traced};
 use crate::producers::Producers;
 
 /// A smaller segment has no index entry with the default `index.interval.bytes`.
@@ -109,7 +109,7 @@ impl fmt::Display for Loss {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Surviving {
     pub(crate) base_offset: Offset,
-    pub(crate) batches: Place,
+    pub(crate) batches: JournalRange,
     /// Batches from here on were truncated away.
     pub(crate) upto: Option<Offset>,
 }
@@ -234,7 +234,7 @@ impl PartitionLog {
         shared: Arc<Shared>,
         key: PartitionKey,
         found: &Found,
-        fetch: &dyn Fn(Place) -> Result<Bytes, FileError>,
+        fetch: &dyn Fn(JournalRange) -> Result<Bytes, FileError>,
         keep: &mut dyn FnMut(u64, Record) -> Result<(), FileError>,
     ) -> Result<Self, Failed> {
         let class = found.state.class;
@@ -348,7 +348,7 @@ impl PartitionLog {
         &self,
         state: &mut State,
         append: &Surviving,
-        fetch: &dyn Fn(Place) -> Result<Bytes, FileError>,
+        fetch: &dyn Fn(JournalRange) -> Result<Bytes, FileError>,
         keep: &mut dyn FnMut(u64, Record) -> Result<(), FileError>,
         now: Timestamp,
     ) -> Result<(), Failed> {

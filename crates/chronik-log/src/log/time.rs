@@ -120,7 +120,7 @@ impl Search<'_> {
         &mut self,
         bases: Range<Offset>,
         is_wanted: impl Fn((i64, Offset)) -> bool,
-    ) -> Result<Option<Place>, FileError> {
+    ) -> Result<Option<SegmentView>, FileError> {
         let shared = &*self.log.shared;
         self.state(|state| {
             let segment = state.segments.iter_mut().find(|segment| {
@@ -129,7 +129,7 @@ impl Search<'_> {
             let Some(segment) = segment else {
                 return Ok(None);
             };
-            Ok(Some(Place {
+            Ok(Some(SegmentView {
                 base: segment.base,
                 scan: segment.scan(shared)?,
                 offsets: segment.offsets.clone(),
@@ -177,14 +177,14 @@ impl Search<'_> {
 }
 
 /// A segment as it was under the lock.
-struct Place {
+struct SegmentView {
     base: Offset,
     scan: SegmentScan,
     offsets: Index<OffsetEntry>,
     times: Index<TimeEntry>,
 }
 
-impl Place {
+impl SegmentView {
     /// The last time entry for which `holds`, which must hold for a prefix of them, and a position
     /// from which its batch and all behind it are found. What lies before is older than the entry.
     fn last_time(

@@ -54,7 +54,7 @@ pub(super) enum Checked {
     Damaged(Damage),
 }
 
-/// See the module's documentation.
+/// A check of one segment's batches.
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) file: Arc<dyn File>,

@@ -62,7 +62,7 @@ struct Busy {
     last_seen: Instant,
 }
 
-/// See the module's documentation.
+/// The state that decides when writeback is deferred.
 #[derive(Debug)]
 pub(super) struct BurstPolicy {
     bytes_per_second: u64,

@@ -125,7 +125,7 @@ struct Load {
     stay: Option<Stay>,
 }
 
-/// See the module's documentation.
+/// The choice between the journal and syncs of segments.
 #[derive(Debug)]
 pub(super) struct Chooser {
     /// `chronik.journal.bypass.bytes`.

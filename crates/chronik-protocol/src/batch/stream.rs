@@ -34,7 +34,7 @@ pub fn read_demand(batch: &[u8]) -> CodecDemand {
     }
 }
 
-/// See the module's documentation.
+/// A reader of one batch's records.
 pub(super) struct RecordStream<'a> {
     pub(super) header: BatchHeader,
     pub(super) codec: Codec,

@@ -18,7 +18,7 @@ const ZSTD_CAPPED_LEVEL: i32 = 9;
 const ZSTD_WINDOW_LOG: u32 = 21;
 const ZSTD_TABLE_LOG: u32 = 20;
 
-/// See the module's documentation.
+/// Compresses one batch's records in pieces.
 pub(crate) struct Compressor {
     encoder: Encoder,
     /// Input that the encoder has not seen yet; less than `BLOCK_BYTES`.

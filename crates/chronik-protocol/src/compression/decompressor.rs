@@ -23,7 +23,7 @@ const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// Three bytes of a snappy block yield at most 64, so a higher declared ratio is malformed.
 const SNAPPY_RATIO_MAX: usize = 22;
 
-/// See the module's documentation.
+/// Decompresses one batch's records in chunks.
 pub(crate) struct Decompressor<'a> {
     stream: Stream<'a>,
     limits: CodecLimits,

@@ -28,7 +28,7 @@ const NOT_COMPRESSED: u32 = 1 << 31;
 /// A block does not declare its decompressed size, so its buffer is a multiple of its length.
 const GROWTH: usize = 8;
 
-/// See the module's documentation.
+/// A reader of one LZ4 frame.
 pub(super) struct Lz4Frame<'a> {
     rest: &'a [u8],
     block_max: usize,

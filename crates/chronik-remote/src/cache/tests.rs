@@ -7,9 +7,13 @@ use super::*;
 const MIB: u64 = 1 << 20;
 
 fn key(partition: i32, offset: i64) -> PartKey {
-    let place = (TopicId::new(Uuid::default()), PartitionId::new(partition));
-    let (since, offset) = (LeaderEpoch::new(0), Offset::new(offset));
-    let stream = Stream { place, since };
+    let partition_key = (TopicId::new(Uuid::default()), PartitionId::new(partition));
+    let since = LeaderEpoch::new(0);
+    let offset = Offset::new(offset);
+    let stream = Stream {
+        partition_key,
+        since,
+    };
     PartKey { stream, offset }
 }
 
@@ -35,7 +39,8 @@ fn demand(cache: &mut Cache<()>, key: PartKey, now: Instant) -> bool {
 
 #[test]
 fn only_a_sequential_reader_has_parts_loaded_ahead() {
-    let (mut cache, end) = (Cache::new(8 * MIB), Offset::new(25));
+    let mut cache = Cache::new(8 * MIB);
+    let end = Offset::new(25);
     assert!(demand(&mut cache, key(0, 0), at(0)));
     assert!(matches!(cache.look_up(key(0, 9), at(0)), Lookup::Ready(..)));
     let reads = [false; 3].map(|is_finished| cache.on_read(key(0, 0), is_finished));
@@ -110,10 +115,8 @@ fn a_fetch_waits_for_a_load_only_while_that_is_young() {
 fn loads_that_hang_leave_the_pool_to_other_partitions() {
     let mut cache = Cache::new(64 * MIB);
     for partition in 0..80 {
-        let (key, now) = (
-            key(partition, 0),
-            at(if partition < 64 { 0 } else { 1_000 }),
-        );
+        let key = key(partition, 0);
+        let now = at(if partition < 64 { 0 } else { 1_000 });
         assert!(matches!(cache.look_up(key, now), Lookup::Begun(_)));
         assert!(cache.admit(key, Offset::new(10), MIB, now));
     }
@@ -128,10 +131,8 @@ fn loads_that_hang_leave_the_pool_to_other_partitions() {
 fn hundreds_of_loads_that_hang_one_after_another_leave_memory_for_the_next() {
     let mut cache = Cache::<()>::new(64 * MIB);
     for partition in 0..250 {
-        let (key, now) = (
-            key(partition, 0),
-            at(u64::from(partition.unsigned_abs()) * 1_100),
-        );
+        let key = key(partition, 0);
+        let now = at(u64::from(partition.unsigned_abs()) * 1_100);
         assert!(matches!(cache.look_up(key, now), Lookup::Begun(_)));
         assert!(
             cache.admit(key, Offset::new(10), cache.part_bytes(now), now),

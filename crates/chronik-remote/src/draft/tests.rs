@@ -51,7 +51,7 @@ fn resume(log: &LogView, epochs: &[(i32, i64)]) -> Resumed {
     };
     let stored = published(&LogView::default());
     let version = Version::after(None, 2, NOW, 7);
-    Draft::resume((version, stored.manifest()), log, epoch_at, NOW)
+    Draft::resume(version, stored.manifest(), log, epoch_at, NOW)
 }
 
 #[test]
@@ -205,7 +205,9 @@ fn tiered() -> Draft {
 
 fn ranges(draft: &Draft) -> Vec<(i64, i64)> {
     let entries = draft.manifest().entries();
-    entries.map(|it| (it.base.get(), it.end.get())).collect()
+    entries
+        .map(|entry| (entry.base.get(), entry.end.get()))
+        .collect()
 }
 
 #[test]
@@ -228,7 +230,8 @@ fn a_tiered_manifest_keeps_what_the_log_evicts_but_not_what_it_deleted_before() 
 #[test]
 fn a_new_generation_keeps_the_evicted_part_of_a_chunk_also_within_a_page() {
     for is_paged in [false, true] {
-        let (mut stored, page) = (tiered(), Page(vec![chunk(0, 10, 1), chunk(10, 20, 2)]));
+        let mut stored = tiered();
+        let page = Page(vec![chunk(0, 10, 1), chunk(10, 20, 2)]);
         if is_paged {
             stored.on_page_stored(page.entry(1).unwrap());
         }
@@ -248,7 +251,8 @@ fn a_new_generation_keeps_the_evicted_part_of_a_chunk_also_within_a_page() {
 
 #[test]
 fn retention_takes_whole_chunks_by_age_and_size_also_within_the_first_page() {
-    let (mut draft, page) = (tiered(), Page(vec![chunk(0, 10, 1), chunk(10, 20, 2)]));
+    let mut draft = tiered();
+    let page = Page(vec![chunk(0, 10, 1), chunk(10, 20, 2)]);
     draft.on_page_stored(page.entry(1).unwrap());
     let untimed = Entry {
         max_timestamp: Timestamp::from_millis(-1),

@@ -94,7 +94,8 @@ fn nothing_goes_without_the_leadership_or_after_the_store_has_changed() {
 fn a_missing_chunk_stops_the_eviction_there_and_is_uploaded_again() {
     let mut evictor = Evictor::new(30);
     let check = evictor.ripe_check();
-    let (mut findings, second) = (present(&check), check.chunks(Vec::new())[1]);
+    let mut findings = present(&check);
+    let second = check.chunks(Vec::new())[1];
     findings.chunks.as_mut().unwrap()[1] = Finding::Missing(second);
     assert_eq!(evictor.finish(&check, findings), Some(10));
     assert_eq!(
@@ -122,7 +123,8 @@ fn a_replica_without_the_store_keeps_the_records_but_not_the_deleted_ones() {
         let check = evictor.ripe_check();
         assert_eq!(evictor.finish(&check, blocked()), None);
     }
-    let (view, start) = (&mut evictor.leader.view, Offset::new(4));
+    let view = &mut evictor.leader.view;
+    let start = Offset::new(4);
     (view.trim_wanted, view.pending_trim) = (start, Some(start));
     let check = evictor.next_check().unwrap();
     assert_eq!(evictor.finish(&check, blocked()), None);
@@ -134,7 +136,8 @@ fn a_replica_without_the_store_keeps_the_records_but_not_the_deleted_ones() {
 #[test]
 fn a_trickle_of_due_records_soon_gets_only_one_manifest_per_interval() {
     let manifests_in_four_minutes = |due_bytes| {
-        let (mut evictor, mut manifests) = (Evictor::new(1), 0);
+        let mut evictor = Evictor::new(1);
+        let mut manifests = 0;
         evictor.due_bytes = due_bytes;
         for end in 2..242 {
             evictor.leader.append_to(end);

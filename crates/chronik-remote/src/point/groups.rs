@@ -31,7 +31,8 @@ impl Backup {
         let shards = listed.into_iter().map(PartitionId::new);
         let shards: BTreeSet<_> = shards.chain(self.snapshots.keys().copied()).collect_btree();
         let reads = stream::iter(shards).map(|shard| self.offsets_of(shard, covered));
-        let (mut reads, mut all) = (reads.buffered(REQUESTS_AT_ONCE), Offsets::default());
+        let mut reads = reads.buffered(REQUESTS_AT_ONCE);
+        let mut all = Offsets::default();
         while let Some(offsets) = reads.try_next().await? {
             all.groups.extend(offsets.groups);
             all.are_too_new |= offsets.are_too_new;
@@ -45,7 +46,8 @@ impl Backup {
         shard: PartitionId,
         covered: Timestamp,
     ) -> Result<Offsets, ArchiveError> {
-        let (folder, mut offsets) = (Folder::Groups(shard), Offsets::default());
+        let folder = Folder::Groups(shard);
+        let mut offsets = Offsets::default();
         let mut versions = self.versions(folder).await?;
         // A former coordinator's index may name one that was swept.
         let named = self.snapshots.get(&shard).copied();
@@ -53,7 +55,10 @@ impl Backup {
         let damaged = &mut offsets.damaged;
         let read = self.newest_intact(folder, versions.clone(), damaged);
         let mut snapshot: Snapshot = read.await?.unwrap_or_default();
-        let later = versions.iter().rev().take_while(|it| it.time > covered);
+        let later = versions
+            .iter()
+            .rev()
+            .take_while(|version| version.time > covered);
         if let Some(&first_later) = later.last() {
             let mut previous = snapshot.previous;
             if Some(&first_later) != versions.last() || !damaged.is_empty() {
@@ -67,7 +72,7 @@ impl Backup {
                 }
             }
             if let Some(previous) = previous {
-                versions.retain(|it| *it < previous);
+                versions.retain(|version| *version < previous);
                 let earlier = match self.archive.get(folder, previous).await {
                     Err(error) if error.cause == Cause::Missing && covered < self.horizon => {
                         offsets.are_too_new = true;
@@ -95,9 +100,13 @@ fn merged(mut earlier: Snapshot, later: Snapshot) -> Snapshot {
         let before = groups.remove(&group.name);
         group
             .positions
-            .extend(before.into_iter().flat_map(|it| it.positions));
-        group.positions.sort_by_key(|it| (it.place, it.offset));
-        group.positions.dedup_by_key(|it| it.place);
+            .extend(before.into_iter().flat_map(|group| group.positions));
+        group
+            .positions
+            .sort_by_key(|position| (position.partition_key, position.offset));
+        group
+            .positions
+            .dedup_by_key(|position| position.partition_key);
         groups.insert(group.name.clone(), group);
     }
     earlier.groups.extend(groups.into_values());

@@ -209,14 +209,13 @@ mod tests {
 
     #[test]
     fn a_sweep_is_due_an_interval_after_the_election_and_then_once_something_can_have_expired() {
-        let (upload, mut schedule) = (
-            Leader::idle().upload,
-            SweepSchedule::new(INTERVAL, second(0)),
-        );
+        let upload = Leader::idle().upload;
+        let mut schedule = SweepSchedule::new(INTERVAL, second(0));
         assert!(!schedule.begin(&upload, second(299), time(10)));
         assert!(schedule.begin(&upload, second(300), time(10)));
         assert!(!schedule.begin(&upload, second(900), time(10)));
-        let (horizon, next) = (time(10), time(30));
+        let horizon = time(10);
+        let next = time(30);
         schedule.on_ended(second(900), Ok(SweepEnd::Done { horizon, next }));
         let due = [10, 20, 30].map(|horizon| schedule.begin(&upload, second(1_200), time(horizon)));
         assert_eq!(due, [false, false, true]);
@@ -234,7 +233,8 @@ mod tests {
 
     #[test]
     fn only_a_confirmed_leader_with_a_manifest_of_its_own_deletes() {
-        let (mut upload, epoch) = (Leader::idle().upload, Some(LeaderEpoch::new(3)));
+        let mut upload = Leader::idle().upload;
+        let epoch = Some(LeaderEpoch::new(3));
         let none = Claim::default();
         assert_eq!(
             found(4).decide(&mut upload, &none, epoch),

@@ -116,10 +116,8 @@ async fn only_what_no_manifest_of_the_window_names_is_garbage() {
 #[tokio::test]
 async fn a_restore_of_the_horizon_finds_its_index_and_offsets_and_an_earlier_one_is_refused() {
     let (_dir, archive) = archive().await;
-    let (node, shard) = (
-        Folder::Node(chronik_types::NodeId::new(1)),
-        Folder::Groups(PartitionId::new(0)),
-    );
+    let node = Folder::Node(chronik_types::NodeId::new(1));
+    let shard = Folder::Groups(PartitionId::new(0));
     let at = |sequence: u8| version(sequence.into(), i64::from(sequence) * 10);
     for sequence in 1..=8 {
         let index = NodeIndex {
@@ -128,7 +126,8 @@ async fn a_restore_of_the_horizon_finds_its_index_and_offsets_and_an_earlier_one
             ..NodeIndex::default()
         };
         archive.put(node, at(sequence), &index).await.unwrap();
-        let (previous, groups) = (Some(at(sequence - 1)), vec![group("g", sequence.into())]);
+        let previous = Some(at(sequence - 1));
+        let groups = vec![group("g", sequence.into())];
         archive
             .put(shard, at(sequence), &Snapshot { previous, groups })
             .await
@@ -168,7 +167,8 @@ async fn the_mark_of_a_clock_that_was_far_ahead_is_replaced_by_the_present() {
 
 #[test]
 fn a_topic_that_may_be_merely_missing_never_expires() {
-    let (image, stored) = (MetadataImage::default(), BTreeSet::from([PLACE.0.get()]));
+    let image = MetadataImage::default();
+    let stored = BTreeSet::from([PLACE.0.get()]);
     let catalog = |image, deleted| Catalog {
         topics: vec![CatalogTopic {
             deleted,
@@ -178,10 +178,10 @@ fn a_topic_that_may_be_merely_missing_never_expires() {
         ..Catalog::default()
     };
     let next = |catalog: Catalog, stored: &BTreeSet<_>| {
-        let departed = catalog.departed(&image, stored, (time(90), time(50)));
+        let departed = catalog.departed(&image, stored, time(90), time(50));
         departed
             .iter()
-            .map(|it| it.deleted.unwrap())
+            .map(|topic| topic.deleted.unwrap())
             .collect::<Vec<_>>()
     };
     assert_eq!(next(catalog(image.encode(), None), &stored), [time(90)]);

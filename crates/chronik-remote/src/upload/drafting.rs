@@ -87,7 +87,8 @@ impl Upload {
 
     /// Drops what the log has deleted, and begins anew where the chunks differ too much from the log.
     fn follow_log(&mut self, view: &PartitionView) {
-        let (draft, log) = (self.state.draft_mut(), &view.log);
+        let draft = self.state.draft_mut();
+        let log = &view.log;
         if view.tiering != TieringState::Active {
             draft.set_tiered(false, log);
         }
@@ -109,7 +110,8 @@ impl Upload {
     /// The records are uploaded as in a first backup, so the status and a restore say that it is not finished, and a
     /// new leader continues it.
     fn repair(&mut self, view: &PartitionView, damaged: Entry) {
-        let (draft, log) = (self.state.draft_mut(), &view.log);
+        let draft = self.state.draft_mut();
+        let log = &view.log;
         let mut offset = damaged.base;
         if draft.manifest().may_have_evicted {
             offset = offset.max(draft.manifest().log_start);
@@ -161,7 +163,8 @@ impl Upload {
         self.wants_manifest |= has_goal || self.goals.first().is_some_and(is_reachable);
         let has_read = self.progress.has_read;
         // A goal that was sampled after the last read needs another.
-        let has_reachable_goals = (self.goals.iter()).all(|it| is_reached(it) || !is_reachable(it));
+        let has_reachable_goals =
+            (self.goals.iter()).all(|goal| is_reached(goal) || !is_reachable(goal));
         let is_done = position >= view.last_stable_offset
             || (has_read && self.progress.is_at_end && has_reachable_goals);
         let is_due = is_done || has_goal || (has_read && self.may_publish_part);
@@ -188,7 +191,8 @@ impl Upload {
     /// The store's greatest manifest has the draft's records.
     pub(super) fn on_current(&mut self, covers: Option<Timestamp>, is_done: bool) {
         self.end = self.state.draft_mut().position();
-        let (end, goals) = (self.end, self.goals.len());
+        let end = self.end;
+        let goals = self.goals.len();
         // A goal that was sampled meanwhile is covered by the next decision.
         let covered = covers.or(self.covered);
         (self.goals).retain(|goal| goal.offset > end || Some(goal.time) > covered);

@@ -51,17 +51,22 @@ impl Replacement {
 impl Upload {
     /// Ends a replacement that is complete or of no use, and begins one if the chunks differ too much from the log.
     pub(super) fn replace_if_due(&mut self, view: &PartitionView) {
-        let (draft, log) = (self.state.draft_mut(), &view.log);
+        let draft = self.state.draft_mut();
+        let log = &view.log;
         let start = draft.manifest().log_start;
-        (self.replacement).take_if(|it| it.last.end <= start || it.draft.is_stale(log));
+        (self.replacement).take_if(|replacement| {
+            replacement.last.end <= start || replacement.draft.is_stale(log)
+        });
         if (self
             .replacement
-            .take_if(|it| it.backoff.failures() >= FAILURES_MAX))
+            .take_if(|replacement| replacement.backoff.failures() >= FAILURES_MAX))
         .is_some()
         {
             self.replaces_from = view.now + self.settings.interval;
         }
-        if let Some(done) = self.replacement.take_if(|it| it.is_complete())
+        if let Some(done) = self
+            .replacement
+            .take_if(|replacement| replacement.is_complete())
             && draft.splice(done.draft, &done.last)
         {
             self.claim.unpublished.extend(done.unpublished);
@@ -99,7 +104,10 @@ impl Upload {
 
     /// The backup needs the tombstones and markers from this offset on.
     pub(super) fn removal_hold(&self) -> Offset {
-        let replacing = self.replacement.as_ref().map(|it| &it.draft);
+        let replacing = self
+            .replacement
+            .as_ref()
+            .map(|replacement| &replacement.draft);
         let drafts = self.state.draft().into_iter().chain(replacing);
         drafts.map(Draft::position).min().unwrap_or_default()
     }
@@ -111,7 +119,8 @@ impl Upload {
         if replacement.is_running || is_paused || view.obstacle.is_some() {
             return None;
         }
-        let (draft, upto) = (&mut replacement.draft, replacement.last.end);
+        let draft = &mut replacement.draft;
+        let upto = replacement.last.end;
         draft.trim(view.log.start);
         if draft.position() >= upto || draft.is_stale(&view.log) {
             return None;
@@ -137,7 +146,11 @@ impl Upload {
         id: u64,
         outcome: Result<Outcome, Failure>,
     ) {
-        let Some(replacement) = self.replacement.as_mut().filter(|it| it.id == id) else {
+        let Some(replacement) = self
+            .replacement
+            .as_mut()
+            .filter(|replacement| replacement.id == id)
+        else {
             return;
         };
         replacement.is_running = false;

@@ -30,7 +30,8 @@ impl Upload {
                 }));
             }
             State::Stored(manifest, end) if *end != Some(view.log.end) || view.log.awaits_trim => {
-                let (manifest, is_first) = (Arc::clone(manifest), end.is_none());
+                let manifest = Arc::clone(manifest);
+                let is_first = end.is_none();
                 self.compare(manifest, is_first, view, epoch_at);
             }
             State::Stored(..) | State::Cutting(..) | State::Drafting(_) => {}
@@ -46,7 +47,7 @@ impl Upload {
         epoch_at: impl Fn(Offset) -> Option<LeaderEpoch>,
     ) {
         let version = self.newest.expect("the manifest was read or stored");
-        let resumed = Draft::resume((version, &manifest), &view.log, epoch_at, view.wall);
+        let resumed = Draft::resume(version, &manifest, &view.log, epoch_at, view.wall);
         self.effects.push(Effect::Newest(Arc::clone(&manifest)));
         if is_first && !matches!(resumed, Resumed::Continued(_)) {
             self.effects.push(Effect::Longer(manifest.end()));

@@ -74,7 +74,8 @@ impl Leader {
     }
 
     pub(crate) fn append_to(&mut self, end: i64) {
-        let (view, end) = (&mut self.view, Offset::new(end));
+        let view = &mut self.view;
+        let end = Offset::new(end);
         view.log.bytes += (end.get() - view.log.end.get()).cast_unsigned() * OFFSET_BYTES;
         (view.log.end, view.high_watermark, view.last_stable_offset) = (end, end, end);
     }
@@ -200,7 +201,8 @@ fn records_behind_an_open_transaction_follow_as_soon_as_it_ends() {
 
 #[test]
 fn a_refused_chunk_is_tried_again_in_a_small_size_after_growing_pauses() {
-    let (mut leader, mut attempts) = (Leader::idle(), Vec::new());
+    let mut leader = Leader::idle();
+    let mut attempts = Vec::new();
     leader.append_to(15);
     leader.upload.observe(&leader.view, true);
     for at in 0..30 {

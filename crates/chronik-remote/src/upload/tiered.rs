@@ -58,7 +58,7 @@ impl Upload {
             State::Unread | State::Corrupt(_) | State::Cutting(..) => return true,
         };
         let is_flagged = draft.manifest().may_have_evicted;
-        let published = self.published.as_ref().map(|it| &it.manifest);
+        let published = self.published.as_ref().map(|published| &published.manifest);
         match view.tiering {
             TieringState::Off => is_flagged || self.is_stored_flagged,
             TieringState::Enabled => is_flagged || self.is_stored_flagged || self.newest.is_none(),
@@ -82,7 +82,8 @@ impl Upload {
 
     /// Applies the topic's mark, DeleteRecords and retention to the draft. Retention may need a page first.
     pub(super) fn follow_tiering(&mut self, view: &PartitionView) -> Result<Option<Step>, String> {
-        let (draft, log) = (self.state.draft_mut(), &view.log);
+        let draft = self.state.draft_mut();
+        let log = &view.log;
         if view.tiering != TieringState::Off && self.newest.is_none() {
             draft.touch();
         }
@@ -98,7 +99,8 @@ impl Upload {
             draft.touch();
         }
         if draft.position() < log.start {
-            let (lost, last) = (draft.position(), log.start.plus(-1));
+            let lost = draft.position();
+            let last = log.start.plus(-1);
             self.start_over(view);
             return Err(format!(
                 "the store lacks the evicted offsets {lost} to {last}. {}",

@@ -14,7 +14,7 @@ use chronik_protocol::generated::alter_configs_response::{
     AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
-use super::config_changes::{Change, Place, carry_out, refused_twice, twice};
+use super::config_changes::{Change, ResourceKey, carry_out, refused_twice, twice};
 use super::config_resource::{Resource, authorize, invalid, resource};
 use super::{Access, Context, Handled, Handler, message};
 
@@ -29,7 +29,7 @@ impl Handler for AlterConfigs {
         context: Context,
         request: AlterConfigsRequest,
     ) -> Handled<AlterConfigsResponse> {
-        let place = |one: &AlterConfigsResource| -> Place {
+        let place = |one: &AlterConfigsResource| -> ResourceKey {
             (one.resource_type, one.resource_name.clone())
         };
         let twice = twice(request.resources.iter().map(place));

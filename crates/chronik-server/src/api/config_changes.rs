@@ -27,10 +27,10 @@ pub(super) enum Change {
 }
 
 /// The type and name of a resource as they came.
-pub(super) type Place = (i8, Str);
+pub(super) type ResourceKey = (i8, Str);
 
 /// The places that a request names more than once.
-pub(super) fn twice(places: impl Iterator<Item = Place>) -> BTreeSet<Place> {
+pub(super) fn twice(places: impl Iterator<Item = ResourceKey>) -> BTreeSet<ResourceKey> {
     let mut seen = BTreeSet::new();
     places
         .filter(|place| !seen.insert(place.clone()))

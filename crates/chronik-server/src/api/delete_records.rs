@@ -93,10 +93,10 @@ impl Handler for DeleteRecords {
 }
 
 /// A partition as the client names it.
-type Place = (Str, i32);
+type NamedPartition = (Str, i32);
 
 /// What is asked of each partition: of one that is named twice the last offset counts, as in Kafka.
-fn by_partition(topics: Vec<DeleteRecordsTopic>) -> BTreeMap<Place, i64> {
+fn by_partition(topics: Vec<DeleteRecordsTopic>) -> BTreeMap<NamedPartition, i64> {
     let partitions = topics.into_iter().flat_map(|topic| {
         let name = topic.name;
         let partitions = topic.partitions.into_iter();
@@ -114,13 +114,13 @@ struct Deletion {
 }
 
 /// What has become of a partition so far.
-type Begun = (Place, Result<Deletion, ErrorCode>);
+type Begun = (NamedPartition, Result<Deletion, ErrorCode>);
 
 /// Moves a partition's start, and waits for nothing.
 fn begin(
     context: &Context,
     image: &MetadataImage,
-    (topic, number): &Place,
+    (topic, number): &NamedPartition,
     offset: i64,
 ) -> Result<Deletion, ErrorCode> {
     let node = &context.node;

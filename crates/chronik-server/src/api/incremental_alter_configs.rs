@@ -16,7 +16,7 @@ use chronik_protocol::generated::incremental_alter_configs_response::{
     AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
 };
 
-use super::config_changes::{Change, Place, carry_out, refused_twice, twice};
+use super::config_changes::{Change, ResourceKey, carry_out, refused_twice, twice};
 use super::config_resource::{Resource, authorize, invalid, resource};
 use super::{Access, Context, Handled, Handler, message};
 use crate::telemetry::log_levels::validate_levels;
@@ -33,7 +33,7 @@ impl Handler for IncrementalAlterConfigs {
         context: Context,
         request: IncrementalAlterConfigsRequest,
     ) -> Handled<IncrementalAlterConfigsResponse> {
-        let place = |one: &AlterConfigsResource| -> Place {
+        let place = |one: &AlterConfigsResource| -> ResourceKey {
             (one.resource_type, one.resource_name.clone())
         };
         let twice = twice(request.resources.iter().map(place));

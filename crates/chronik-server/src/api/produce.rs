@@ -36,7 +36,7 @@ use crate::replica::validator::{Allowance, AppendRequest, Rejected};
 use verification::{Batch, Verified};
 
 /// The index of a topic in the request, and of a partition in that topic.
-type Place = (usize, usize);
+type RequestIndex = (usize, usize);
 
 pub(super) struct Produce;
 
@@ -205,7 +205,7 @@ struct Writer<'a> {
     hints: BTreeSet<NodeId>,
     waiting: Vec<Waiting>,
     /// The refusals that a newer image may change.
-    refused: Vec<Place>,
+    refused: Vec<RequestIndex>,
     /// Whether this node leads what it believes to lead, as far as anybody knows.
     is_current: bool,
 }
@@ -258,7 +258,7 @@ impl Writer<'_> {
     fn transactional_batches<'t, 'i>(
         &self,
         topics: &'t [TopicProduceData],
-        places: impl Iterator<Item = (Place, Result<&'i TopicImage, ErrorCode>)>,
+        places: impl Iterator<Item = (RequestIndex, Result<&'i TopicImage, ErrorCode>)>,
     ) -> Vec<Batch<'t>> {
         if !matches!(self.transactional_id, Ok(Some(_))) || self.acks.is_none() {
             return Vec::new();
@@ -300,7 +300,7 @@ impl Writer<'_> {
     async fn partition(
         &mut self,
         found: Result<&TopicImage, ErrorCode>,
-        place: Place,
+        place: RequestIndex,
         topic: &TopicProduceData,
     ) -> PartitionProduceResponse {
         let node = &*self.context.node;
@@ -338,7 +338,7 @@ impl Writer<'_> {
     async fn append(
         &mut self,
         topic: TopicId,
-        (topic_index, partition_index): Place,
+        (topic_index, partition_index): RequestIndex,
         data: &PartitionProduceData,
         sequenced: Option<SequencedBatch>,
     ) -> PartitionProduceResponse {

@@ -24,7 +24,7 @@ const EXPIRY: Duration = Duration::from_secs(30);
 /// About 3 MiB. Beyond it the oldest refusal is forgotten.
 const ENTRIES_MAX: usize = 16_384;
 
-/// See the module's documentation.
+/// The latest retriable refusals, by producer and partition.
 #[derive(Debug, Default)]
 pub(crate) struct RefusedBatches(Mutex<State>);
 

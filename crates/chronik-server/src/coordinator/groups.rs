@@ -27,7 +27,7 @@ use super::shard::failed;
 use crate::replica::manager::ReplicaManager;
 use crate::resources::request_budget::RequestReservation;
 
-/// See the module's documentation.
+/// The group coordinator's adapter to the runtime.
 pub(crate) struct GroupCoordinator {
     runtime: CoordinatorRuntime<GroupShard>,
     /// One page for people at a time: each is a copy of what it shows.

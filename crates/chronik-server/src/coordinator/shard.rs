@@ -67,7 +67,7 @@ pub(super) enum Command<S: ServedShard> {
     Look(Box<dyn FnOnce(&S) + Send>),
 }
 
-/// See the module's documentation.
+/// The owner of one shard's state.
 pub(super) struct ShardTask<S: ServedShard> {
     env: Env,
     partition: Arc<Partition>,

@@ -29,7 +29,7 @@ use super::CoordinatorRuntime;
 use super::served_shard::{ServedShard, ShardEvent};
 use crate::replica::manager::ReplicaManager;
 
-/// See the module's documentation.
+/// The transaction coordinator's adapter to the runtime.
 pub(crate) struct TransactionCoordinator {
     runtime: CoordinatorRuntime<TransactionShard>,
     pub(crate) metrics: TransactionMetrics,

@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 /// A timer that is so late tells that this process did not run.
 pub(crate) const PAUSE: Duration = Duration::from_secs(1);
 
-/// See the module's documentation.
+/// The controller's sessions with the brokers.
 pub(crate) struct BrokerSessions {
     timing: SessionTiming,
     /// Without a word for so long, this process has not run. At most half a session: a shorter pause,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use chronik_io::{Env, Exit, ExitCode};
 use chronik_types::Instant;
 
-/// See the module's documentation.
+/// The refusal of a process whose node id is in use.
 pub(crate) struct Duplicate {
     env: Env,
     /// `initial.broker.registration.timeout.ms`

@@ -23,7 +23,7 @@ const RESPONSE_MAX: Duration = Duration::from_secs(2);
 /// Between two attempts while the controller does not respond.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// See the module's documentation.
+/// The sender of one broker's heartbeats.
 pub(crate) struct HeartbeatSender {
     clock: Clock,
     raft: RaftNode,

@@ -15,7 +15,7 @@ const TIME_MAX: Duration = Duration::from_millis(500);
 /// For how long nobody waits once it has taken longer.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// See the module's documentation.
+/// The shared wait until this node has applied all committed metadata.
 pub(crate) struct ReadBarrier {
     clock: Clock,
     last: Mutex<Last>,

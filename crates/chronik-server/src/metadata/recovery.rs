@@ -33,7 +33,7 @@ const LEADER_SILENCE: Duration = Duration::from_secs(1);
 /// How long a survivor stays reserved for one node's recovery.
 const RESERVED_FOR: Duration = Duration::from_secs(15);
 
-/// See the module's documentation.
+/// A survivor's recovery of the metadata quorum.
 pub(crate) struct Recovery {
     clock: Clock,
     raft: RaftNode,

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::broker::Broker;
 pub use crate::replica::partition::Replica;
 
-/// See the module's documentation. Cheap to clone.
+/// A view of a running node's state. Cheap to clone.
 #[derive(Clone)]
 pub struct Inspector {
     node: Weak<Broker>,

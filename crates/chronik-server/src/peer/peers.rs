@@ -49,7 +49,7 @@ impl Caller {
     }
 }
 
-/// See the module's documentation.
+/// The connections to the other nodes.
 pub(crate) struct Peers {
     caller: Caller,
     links: Mutex<Links>,

@@ -14,7 +14,7 @@ use chronik_types::{CollectBTree, Instant, NodeId};
 /// An election takes less, where there can be one.
 const LATELY: Duration = Duration::from_secs(2);
 
-/// See the module's documentation.
+/// The nodes whose connections have just ended or been refused.
 pub(super) struct Reachability {
     clock: Clock,
     /// Nodes whose connection has ended and did not come back, and when.

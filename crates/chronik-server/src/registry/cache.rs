@@ -15,7 +15,7 @@ use crate::coordinator::registry::interface::{PayloadSchema, RecordPart, SchemaI
 /// What an entry takes besides its schema.
 const ENTRY_BYTES: usize = 256;
 
-/// See the module's documentation.
+/// The schema ids that validation has accepted.
 pub(super) struct SchemaCache {
     generation: Option<Generation>,
     /// When the generation was last compared with the leader's, or that was tried.

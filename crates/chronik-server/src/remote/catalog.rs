@@ -47,7 +47,8 @@ struct Written {
 
 /// Runs until it is aborted.
 pub(super) async fn run(context: &Context) {
-    let (mut ticks, mut writer) = (context.subscribe(), CatalogWriter::new(context, 0));
+    let mut ticks = context.subscribe();
+    let mut writer = CatalogWriter::new(context, 0);
     loop {
         let tick = ticks.next().await;
         if context.remote.facts.lock().store_id.is_none() {
@@ -67,9 +68,11 @@ pub(super) async fn run(context: &Context) {
 }
 
 fn partition_counts(image: &MetadataImage) -> BTreeMap<TopicId, usize> {
-    let topics = image.topics().filter(|it| image.is_backed_up(&it.name));
+    let topics = image
+        .topics()
+        .filter(|topic| image.is_backed_up(&topic.name));
     topics
-        .map(|it| (it.id, it.partition_count()))
+        .map(|topic| (topic.id, topic.partition_count()))
         .collect_btree()
 }
 
@@ -103,7 +106,8 @@ impl CatalogWriter {
     }
 
     async fn write_if_due(&mut self, context: &Context, tick: Tick) -> Result<(), ArchiveError> {
-        let (image, is_round) = (context.node.image(), self.round != Some(tick.round));
+        let image = context.node.image();
+        let is_round = self.round != Some(tick.round);
         let is_due = match &self.written {
             None => true,
             Some(written) if is_round => {
@@ -123,7 +127,8 @@ impl CatalogWriter {
 
     /// Returns false if this node is no longer the controller.
     async fn write(&mut self, context: &Context) -> Result<bool, ArchiveError> {
-        let (archive, node) = (&context.archive, context.node.clone());
+        let archive = &context.archive;
+        let node = context.node.clone();
         let versions = hedged(|| archive.versions(Folder::Catalog)).await?;
         let mut before = newest(archive, &versions).await?;
         let stored = hedged(|| archive.topics()).await?;
@@ -132,7 +137,11 @@ impl CatalogWriter {
             return Ok(false);
         }
         let image = node.image();
-        let known: BTreeSet<_> = before.topics.iter().map(|it| it.id.get()).collect_btree();
+        let known: BTreeSet<_> = before
+            .topics
+            .iter()
+            .map(|topic| topic.id.get())
+            .collect_btree();
         let unknown = stored.difference(&known).copied().map(TopicId::new);
         let unknown = unknown.filter(|id| image.topic_by_id(*id).is_none());
         let lists: Vec<_> = unknown.map(|id| unnamed(context, id)).collect();
@@ -147,17 +156,21 @@ impl CatalogWriter {
                 .or_else(|| self.unrecorded.get(&topic.id).copied());
         }
         let version = context.next_version(versions.last().copied(), LeaderEpoch::new(0));
-        let horizon = context.horizon().map(|it| it.time).unwrap_or_default();
-        let (applied, counts) = (image.applied(), partition_counts(&image));
+        let horizon = context
+            .horizon()
+            .map(|horizon| horizon.time)
+            .unwrap_or_default();
+        let applied = image.applied();
+        let counts = partition_counts(&image);
         let catalog = task::blocking(move || {
-            let departed = before.departed(&image, &stored, (version.time, horizon));
+            let departed = before.departed(&image, &stored, version.time, horizon);
             catalog(&image, &node.config, departed)
         })
         .await;
         let deleted = catalog
             .topics
             .iter()
-            .filter_map(|it| Some((it.id, it.deleted?)));
+            .filter_map(|topic| Some((topic.id, topic.deleted?)));
         self.unrecorded = deleted.collect_btree();
         archive.put(Folder::Catalog, version, &catalog).await?;
         self.unrecorded.clear();
@@ -165,7 +178,11 @@ impl CatalogWriter {
             version,
             applied,
             at: context.now(),
-            known: catalog.topics.iter().map(|it| it.id.get()).collect_btree(),
+            known: catalog
+                .topics
+                .iter()
+                .map(|topic| topic.id.get())
+                .collect_btree(),
             counts,
         });
         Ok(true)
@@ -187,10 +204,8 @@ async fn newest(archive: &Archive, versions: &BTreeSet<Version>) -> Result<Catal
 pub(super) async fn restorable_topics(
     archive: &Archive,
 ) -> Result<Vec<CatalogTopic>, ArchiveError> {
-    let (versions, horizon) = (
-        hedged(|| archive.versions(Folder::Catalog)),
-        hedged(|| archive.horizon()),
-    );
+    let versions = hedged(|| archive.versions(Folder::Catalog));
+    let horizon = hedged(|| archive.horizon());
     let (versions, horizon) = tokio::try_join!(biased; versions, horizon)?;
     let mut topics = newest(archive, &versions).await?.topics;
     topics.retain(|topic| !topic.is_expired(horizon));
@@ -200,17 +215,15 @@ pub(super) async fn restorable_topics(
 /// Whether a late write has left a greater catalog, or objects of a topic that this one lacks.
 async fn is_superseded(context: &Context, written: &Written) -> Result<bool, ArchiveError> {
     let archive = &context.archive;
-    let (versions, topics) = (
-        hedged(|| archive.versions(Folder::Catalog)),
-        hedged(|| archive.topics()),
-    );
+    let versions = hedged(|| archive.versions(Folder::Catalog));
+    let topics = hedged(|| archive.topics());
     let (versions, topics) = tokio::try_join!(biased; versions, topics)?;
     Ok(versions.last() != Some(&written.version) || !topics.is_subset(&written.known))
 }
 
 async fn unnamed(context: &Context, id: TopicId) -> Result<CatalogTopic, ArchiveError> {
     let last = context.archive.partitions(id).await?.pop();
-    let partitions = last.map_or(0, |it| it.get().clamp(0, PARTITIONS_MAX) + 1);
+    let partitions = last.map_or(0, |last| last.get().clamp(0, PARTITIONS_MAX) + 1);
     Ok(CatalogTopic::unnamed(id, partitions))
 }
 
@@ -236,12 +249,17 @@ fn describe(image: &MetadataImage, config: &NodeConfig, topic: &TopicImage) -> C
         })
     });
     // A partition that is being moved has more.
-    let replicas = topic.partitions().map(|(_, it)| it.replicas.len()).min();
+    let replicas = topic
+        .partitions()
+        .map(|(_, partition)| partition.replicas.len())
+        .min();
     CatalogTopic {
         id: topic.id,
         name: topic.name.to_string(),
         partitions: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
-        replication_factor: replicas.and_then(|it| it.try_into().ok()).unwrap_or(1),
+        replication_factor: replicas
+            .and_then(|count| count.try_into().ok())
+            .unwrap_or(1),
         deleted: None,
         settings: settings.collect(),
     }

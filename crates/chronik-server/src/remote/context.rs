@@ -112,7 +112,8 @@ impl Context {
 
     /// `None` while nothing may be deleted.
     pub(super) fn horizon(&self) -> Option<Horizon> {
-        let (config, image) = (&self.node.config, &*self.node.image());
+        let config = &self.node.config;
+        let image = &*self.node.image();
         let window = BrokerSettings { image, config }.restore_window()?;
         Some(Horizon::new(self.node.env.clock.trusted_wall()?, window))
     }

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_remote::{
-    ArchiveError, Entry, EvictionCheck, EvictionView, Finding, Findings, PartitionView, Place,
-    StoreIds, TieringState,
+    ArchiveError, Entry, EvictionCheck, EvictionView, Finding, Findings, PartitionKey,
+    PartitionView, StoreIds, TieringState,
 };
 use chronik_types::NodeId;
 use futures_util::future::{join_all, try_join_all};
@@ -34,7 +34,7 @@ pub(super) fn log_failure(error: &str) {
     tracing::warn!(event = "remote_eviction_failed", %error, "cannot evict the records of tiered topics; retrying");
 }
 
-fn replicas(context: &Context, (topic, id): Place) -> Vec<NodeId> {
+fn replicas(context: &Context, (topic, id): PartitionKey) -> Vec<NodeId> {
     let image = context.node.image();
     let state = image
         .topic_by_id(topic)
@@ -58,7 +58,7 @@ pub(super) fn next_check(
     let filling = context.remote.facts.lock().filling.clone();
     let is_short_of_space = view.log.bytes >= PRESSURE_BYTES_MIN
         && !filling.is_empty()
-        && (replicas(context, led.place()).iter()).any(|node| filling.contains(node));
+        && (replicas(context, led.partition_key()).iter()).any(|node| filling.contains(node));
     // Without a trusted clock no record is too old.
     let evictable =
         (led.partition).evictable(view.trusted_wall.unwrap_or_default(), is_short_of_space);
@@ -81,7 +81,8 @@ pub(super) fn next_check(
 pub(super) async fn run(context: &Context, checks: Vec<(Arc<Led>, EvictionCheck)>) {
     let archive = &context.archive;
     let listed = async {
-        let (ids, nodes) = (hedged(|| archive.store_ids()), hedged(|| archive.nodes()));
+        let ids = hedged(|| archive.store_ids());
+        let nodes = hedged(|| archive.nodes());
         let (ids, nodes) = tokio::try_join!(biased; ids, nodes)?;
         Ok::<_, ArchiveError>(Store { ids, nodes })
     };
@@ -124,20 +125,26 @@ async fn find_chunks(
     if !check.needs_chunks() {
         return Ok(Vec::new());
     }
-    let (archive, place) = (&context.archive, led.place());
-    if let Some(node) = (replicas(context, place).iter()).find(|node| !store.nodes.contains(node)) {
+    let archive = &context.archive;
+    let partition_key = led.partition_key();
+    if let Some(node) =
+        (replicas(context, partition_key).iter()).find(|node| !store.nodes.contains(node))
+    {
         return Ok(vec![Finding::Unknown(format!(
             "its replica on node {node} has written nothing to this store; give all nodes the same chronik.remote.url"
         ))]);
     }
-    let find = async move |chunk: Entry| match archive.has_chunk(place, &chunk).await {
+    let find = async move |chunk: Entry| match archive.has_chunk(partition_key, &chunk).await {
         Ok(true) => Finding::Present(chunk),
         Ok(false) => Finding::Missing(chunk),
         Err(error) => Finding::Unknown(error.to_string()),
     };
     let requests = async {
         let pages = check.pages();
-        let reads: Vec<_> = pages.iter().map(|page| archive.page(place, page)).collect();
+        let reads: Vec<_> = pages
+            .iter()
+            .map(|page| archive.page(partition_key, page))
+            .collect();
         match try_join_all(reads).await {
             Ok(pages) => {
                 let finds: Vec<_> = check

@@ -107,8 +107,10 @@ impl<'a> Flush<'a> {
 
     /// `is_patient` waits also for a store that neither fails nor takes objects.
     async fn wait(mut self, limit: Duration, is_patient: bool) -> Result<(), Unflushed> {
-        let (remote, clock) = (self.remote, &self.remote.node.env.clock);
-        let (deadline, mut progress) = (clock.now() + limit, None);
+        let remote = self.remote;
+        let clock = &self.remote.node.env.clock;
+        let deadline = clock.now() + limit;
+        let mut progress = None;
         while let Some(outstanding) = self.outstanding() {
             if progress.is_none() {
                 remote.facts.lock().is_round_requested = true;
@@ -117,10 +119,8 @@ impl<'a> Flush<'a> {
             let stored = remote.requests.stored.load(Relaxed);
             progress = progress.filter(|(before, _)| *before == stored);
             let (_, since) = *progress.get_or_insert_with(|| (stored, clock.now()));
-            let (is_silent, is_late) = (
-                clock.now().since(since) >= SILENCE_MAX,
-                clock.now() >= deadline,
-            );
+            let is_silent = clock.now().since(since) >= SILENCE_MAX;
+            let is_late = clock.now() >= deadline;
             if is_silent || is_late {
                 match remote.errors().upload {
                     Some(error) if is_silent => return Err(Unflushed::Failed(error)),

@@ -18,7 +18,8 @@ struct IndexWriter {
 
 /// Runs until it is aborted.
 pub(super) async fn run(context: &Context) {
-    let (mut ticks, mut writer) = (context.subscribe(), IndexWriter::default());
+    let mut ticks = context.subscribe();
+    let mut writer = IndexWriter::default();
     loop {
         let store_changes = ticks.next().await.store_changes;
         if writer.store_changes != store_changes {
@@ -39,7 +40,7 @@ pub(super) async fn run(context: &Context) {
         };
         let mut partitions = Vec::new();
         led.retain(|led| {
-            let indexed = led.lock().upload.indexed(led.place(), sampled);
+            let indexed = led.lock().upload.indexed(led.partition_key(), sampled);
             partitions.extend(indexed);
             // One that has a manifest and no time yet is not complete.
             indexed.is_some_and(|entry| entry.covered != Some(Timestamp::default()))
@@ -65,7 +66,8 @@ impl IndexWriter {
         sampled: Timestamp,
         partitions: Vec<IndexedPartition>,
     ) -> Result<(), ArchiveError> {
-        let (archive, folder) = (&context.archive, Folder::Node(context.node.config.node_id));
+        let archive = &context.archive;
+        let folder = Folder::Node(context.node.config.node_id);
         let (catalog, lists) = {
             let facts = context.remote.facts.lock();
             let snapshots = facts.snapshots.iter().map(|(id, version)| (*id, *version));

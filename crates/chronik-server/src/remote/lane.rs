@@ -72,7 +72,8 @@ impl Slot {
 
     /// Makes requests, and then frees the slot.
     pub(super) async fn hold<T>(self, requests: impl Future<Output = T>) -> T {
-        let (mut requests, weight) = (Box::pin(requests), self.active.num_permits());
+        let mut requests = Box::pin(requests);
+        let weight = self.active.num_permits();
         let moved = async {
             tokio::time::sleep(self.patience).await;
             let weight = u32::try_from(weight).unwrap_or(u32::MAX);
@@ -99,11 +100,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn requests_that_hang_free_their_slots_until_the_second_pool_is_full() {
-        let (active, stalled, second) = (2, 3, Duration::from_secs(1));
-        let (lane, began) = (
-            Lane::new(Limits { active, stalled }, second),
-            Instant::now(),
-        );
+        let active = 2;
+        let stalled = 3;
+        let second = Duration::from_secs(1);
+        let lane = Lane::new(Limits { active, stalled }, second);
+        let began = Instant::now();
         let mut jobs = Jobs::default();
         for _ in 0..4 {
             jobs.start(lane.run(pending()));

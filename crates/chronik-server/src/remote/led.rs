@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_remote::{
-    Eviction, LogView, PartitionView, Place, SweepSchedule, TieringState, Upload,
+    Eviction, LogView, PartitionKey, PartitionView, SweepSchedule, TieringState, Upload,
 };
 use chronik_types::{LeaderEpoch, Offset};
 
@@ -32,7 +32,8 @@ pub(super) struct Machines {
 impl Led {
     /// `None` unless this node leads the partition, and backs it up.
     pub(super) fn new(context: &Context, partition: Arc<Partition>) -> Option<Self> {
-        let (since, settings) = (partition.led_since()?, context.settings);
+        let since = partition.led_since()?;
+        let settings = context.settings;
         let view = view(context, &partition, since)?;
         let machines = Machines {
             upload: Upload::new(settings, &view),
@@ -48,7 +49,7 @@ impl Led {
         })
     }
 
-    pub(super) fn place(&self) -> Place {
+    pub(super) fn partition_key(&self) -> PartitionKey {
         self.partition.key()
     }
 
@@ -92,11 +93,13 @@ fn view(context: &Context, partition: &Partition, since: LeaderEpoch) -> Option<
     let tiering = partition.tiering();
     let store = tiering.and_then(|tiering| tiering.store);
     // Before the positions: a sample has every record that was committed until its time.
-    let (wall, positions) = (context.wall(), partition.positions(None).ok());
+    let wall = context.wall();
+    let positions = partition.positions(None).ok();
     if partition.led_since() != Some(since) || !partition.is_backed_up() {
         return None;
     }
-    let (offsets, compacted) = (partition.log_offsets(), partition.compacted());
+    let offsets = partition.log_offsets();
+    let compacted = partition.compacted();
     let (trim_wanted, pending_trim) = match store {
         Some(_) => (partition.trim_wanted(), partition.unapplied_trim()),
         None => (Offset::ZERO, None),

@@ -55,11 +55,10 @@ fn digest(groups: &[GroupOffsets]) -> u64 {
 
 impl OffsetsWriter {
     fn follow_coordinators(&mut self, context: &Context) {
-        let (node, image) = (&context.node, context.node.image());
-        let (topic, mut before) = (
-            image.topic(CONSUMER_OFFSETS),
-            std::mem::take(&mut self.shards),
-        );
+        let node = &context.node;
+        let image = context.node.image();
+        let topic = image.topic(CONSUMER_OFFSETS);
+        let mut before = std::mem::take(&mut self.shards);
         for id in node.groups.shards() {
             let state = topic.and_then(|topic| topic.partition(id));
             let Some(state) = state.filter(|state| state.leader == Some(node.config.node_id))
@@ -88,7 +87,8 @@ impl OffsetsWriter {
     pub(super) async fn read_due(&mut self, context: &Context, round: Timestamp) -> Vec<Write> {
         self.round = round;
         self.follow_coordinators(context);
-        let (node, mut writes) = (&context.node, Vec::new());
+        let node = &context.node;
+        let mut writes = Vec::new();
         for (id, shard) in &self.shards {
             let is_due = |shard: &Shard| {
                 shard.round != Some(round)
@@ -102,7 +102,11 @@ impl OffsetsWriter {
             let mut state = shard.lock();
             let unreadable = state.unreadable.take();
             match read {
-                Ok(groups) if state.stored.is_some_and(|it| it.digest == digest(&groups)) => {
+                Ok(groups)
+                    if state
+                        .stored
+                        .is_some_and(|stored| stored.digest == digest(&groups)) =>
+                {
                     state.round = Some(round);
                 }
                 Ok(groups) => {
@@ -128,7 +132,9 @@ impl OffsetsWriter {
 
     /// Gives the status and the index what is stored.
     pub(super) fn report(&self, context: &Context) {
-        let (mut round, mut error, mut snapshots) = (Some(self.round), None, Vec::new());
+        let mut round = Some(self.round);
+        let mut error = None;
+        let mut snapshots = Vec::new();
         for (id, shard) in &self.shards {
             let shard = shard.lock();
             round = round.min(shard.round);
@@ -141,7 +147,7 @@ impl OffsetsWriter {
             snapshots.extend(
                 shard
                     .stored
-                    .and_then(|it| it.version)
+                    .and_then(|stored| stored.version)
                     .map(|version| (*id, version)),
             );
         }
@@ -159,7 +165,8 @@ impl OffsetsWriter {
 
 impl Write {
     pub(super) async fn run(self, context: &Context) {
-        let (shard, round) = (Arc::clone(&self.shard), self.round);
+        let shard = Arc::clone(&self.shard);
+        let round = self.round;
         let written = context.requests.run(self.write(context)).await;
         let mut shard = shard.lock();
         // A write that fails may have stored the object.
@@ -169,7 +176,8 @@ impl Write {
     }
 
     async fn write(self, context: &Context) -> Result<Stored, ArchiveError> {
-        let (folder, digest) = (Folder::Groups(self.id), digest(&self.groups));
+        let folder = Folder::Groups(self.id);
+        let digest = digest(&self.groups);
         let (known, epoch) = {
             let shard = self.shard.lock();
             (shard.stored, shard.epoch)
@@ -181,7 +189,8 @@ impl Write {
         if digest == before.digest {
             return Ok(before);
         }
-        let (previous, groups) = (before.version, self.groups);
+        let previous = before.version;
+        let groups = self.groups;
         let mut version = context.next_version(previous, epoch);
         // The coordinator's state counts even if a recovery has lowered the leader epoch.
         version.epoch = version

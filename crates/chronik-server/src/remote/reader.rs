@@ -17,7 +17,7 @@ use chronik_io::sync::Mutex;
 use chronik_log::AbortedTransaction;
 use chronik_protocol::BatchIter;
 use chronik_remote::{
-    Cache, ChunkIndex, Lookup, PARTS_AHEAD, PartKey, Place, READ_STALLS_AFTER, ReadProblem,
+    Cache, ChunkIndex, Lookup, PARTS_AHEAD, PartKey, PartitionKey, READ_STALLS_AFTER, ReadProblem,
     ReadProblems, Stream,
 };
 use chronik_types::{ErrorCode, Instant, IsolationLevel, Offset};
@@ -49,7 +49,7 @@ pub(super) struct Reader {
     loads: Lane,
     searches: Lane,
     /// Limits the searches of each partition that has one.
-    searching: Mutex<BTreeMap<Place, Arc<Semaphore>>>,
+    searching: Mutex<BTreeMap<PartitionKey, Arc<Semaphore>>>,
     /// `remote.log.manager.fetch.max.bytes.per.second`. Loads also get their memory in the order of its turns.
     pub(super) pace: Pace,
     problems: Mutex<ReadProblems>,
@@ -137,7 +137,8 @@ impl Remote {
         if let Some(read) = self.read_evicted(partition, &mut request, positions)? {
             return Ok(read);
         }
-        let (node, from) = (&self.node, request.from);
+        let node = &self.node;
+        let from = request.from;
         let mut records = partition.read(request, positions, &node.cold_reads).await?;
         // A copy stays in memory until the client has read it, and a file region does not.
         if !request.is_copied && node.budgets.replies.used() > node.budgets.replies.total() / 2 {
@@ -164,7 +165,8 @@ impl Remote {
         request: &mut ReadRequest,
         positions: Positions,
     ) -> Result<Option<Read>, ErrorCode> {
-        let (reader, place) = (&self.reader, partition.key());
+        let reader = &self.reader;
+        let partition_key = partition.key();
         while positions.is_evicted(request.from) {
             let since = partition
                 .led_since()
@@ -177,7 +179,10 @@ impl Remote {
                 return Err(ErrorCode::KafkaStorageError);
             }
             let wanted = PartKey {
-                stream: Stream { place, since },
+                stream: Stream {
+                    partition_key,
+                    since,
+                },
                 offset: request.from,
             };
             // The other partitions of a fetch do not wait for one that is known to fail.
@@ -235,7 +240,8 @@ impl Remote {
     }
 
     fn note_problem(&self, partition: &Partition, problem: ReadProblem) {
-        let (problem, now) = (named(partition, problem), self.node.env.clock.now());
+        let problem = named(partition, problem);
+        let now = self.node.env.clock.now();
         let error = problem.text.clone();
         if self
             .reader
@@ -260,17 +266,19 @@ impl Remote {
 
     /// Frees unused parts, and repeats the reads that have failed.
     pub(super) fn maintain_reader<'a>(&'a self, jobs: &Jobs<'a>) {
-        let (reader, now) = (&self.reader, self.node.env.clock.now());
+        let reader = &self.reader;
+        let now = self.node.env.clock.now();
         reader.cache.lock().expire(now);
         (reader.searching.lock()).retain(|_, turns| Arc::strong_count(turns) > 1);
-        let partition = |(topic, id): Place| self.node.replicas.get(topic, id).ok();
+        let partition = |(topic, id): PartitionKey| self.node.replicas.get(topic, id).ok();
         let mut problems = reader.problems.lock();
-        problems.retain(|place, offset| {
-            let positions = partition(place).and_then(|partition| partition.positions(None).ok());
+        problems.retain(|partition_key, offset| {
+            let positions =
+                partition(partition_key).and_then(|partition| partition.positions(None).ok());
             positions.is_some_and(|positions| positions.is_evicted(offset))
         });
-        for (place, problem) in problems.begin_checks(now) {
-            let partition = partition(place);
+        for (partition_key, problem) in problems.begin_checks(now) {
+            let partition = partition(partition_key);
             jobs.start(async move {
                 let result = match &partition {
                     Some(partition) => {
@@ -281,7 +289,7 @@ impl Remote {
                 };
                 (reader.problems.lock()).on_checked(
                     self.node.env.clock.now(),
-                    place,
+                    partition_key,
                     &problem,
                     result,
                 );

@@ -140,8 +140,10 @@ impl Remote {
 
     /// `None` without `chronik.remote.url`.
     pub(crate) fn status(&self, image: &MetadataImage) -> Option<NodeBackup> {
-        let (node, url) = (&self.node, &self.store.as_ref()?.url);
-        let (config, now) = (&node.config, node.env.clock.latest_wall());
+        let node = &self.node;
+        let url = &self.store.as_ref()?.url;
+        let config = &node.config;
+        let now = node.env.clock.latest_wall();
         let age = |time: Timestamp| now.as_millis().saturating_sub(time.as_millis()).max(0);
         let interval_ms = i64::try_from(config.upload_interval.as_millis()).unwrap_or(0);
         let window = BrokerSettings { image, config }.restore_window();
@@ -156,7 +158,9 @@ impl Remote {
             url: url.to_string().into(),
             store_id: store_id.unwrap_or_default(),
             interval_ms,
-            window_ms: window.map_or(-1, |it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX)),
+            window_ms: window.map_or(-1, |window| {
+                i64::try_from(window.as_millis()).unwrap_or(i64::MAX)
+            }),
             partitions: i32::try_from(partitions.len()).unwrap_or(i32::MAX),
             round_age_ms: round.map_or(-1, age),
             error: self.error(image).map(Str::from),
@@ -164,10 +168,8 @@ impl Remote {
         };
         let mut incomplete = self.uncataloged(image);
         for partition in &partitions {
-            let (start, high_watermark) = (
-                partition.log_offsets().log_start,
-                partition.high_watermark(),
-            );
+            let start = partition.log_offsets().log_start;
+            let high_watermark = partition.high_watermark();
             let led = self.led.lock().get(&partition.key()).cloned();
             let led = led.filter(|led| partition.led_since() == Some(led.since));
             let coverage = led.map(|led| led.lock().upload.coverage(now));

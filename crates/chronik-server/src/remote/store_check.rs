@@ -12,8 +12,10 @@ const SETTLE_MAX: Duration = Duration::from_secs(1);
 
 /// Runs until it is aborted. Nothing is uploaded before its first success.
 pub(super) async fn run(context: &Context) {
-    let (mut ticks, facts) = (context.subscribe(), &context.remote.facts);
-    let (mut backoff, mut checked) = (Backoff::for_interval(context.settings.interval), None);
+    let mut ticks = context.subscribe();
+    let facts = &context.remote.facts;
+    let mut backoff = Backoff::for_interval(context.settings.interval);
+    let mut checked = None;
     loop {
         let tick = ticks.next().await;
         if checked == Some(tick) || backoff.is_paused(context.now()) {
@@ -30,7 +32,8 @@ pub(super) async fn run(context: &Context) {
 }
 
 async fn check(context: &Context) -> Result<(), ArchiveError> {
-    let (archive, remote) = (&context.archive, &context.remote);
+    let archive = &context.archive;
+    let remote = &context.remote;
     let read_ids = || hedged(|| archive.ensure_id(context.node.env.rng.uuid()));
     let mut stored = remote.all_led();
     stored.retain(|led| led.lock().upload.has_manifest());
@@ -38,7 +41,7 @@ async fn check(context: &Context) -> Result<(), ArchiveError> {
     let known = remote.facts.lock().store_id;
     if known.is_some_and(|id| ids.check(id).is_ok()) {
         // An idle partition would not notice that its topic's objects were removed.
-        stored.retain(|led| !topics.contains(&led.place().0.get()));
+        stored.retain(|led| !topics.contains(&led.partition_key().0.get()));
         stored
             .iter()
             .for_each(|led| led.lock().upload.forget_store());

@@ -34,11 +34,14 @@ struct Unmarked {
 
 /// Runs until it is aborted. The uploads report a store that fails.
 pub(super) async fn run(context: &Context) {
-    let (mut ticks, mut jobs) = (context.subscribe(), Jobs::default());
-    let (mut unmarked, mut applied) = (BTreeMap::<TopicId, Arc<Mutex<Unmarked>>>::new(), None);
+    let mut ticks = context.subscribe();
+    let mut jobs = Jobs::default();
+    let mut unmarked = BTreeMap::<TopicId, Arc<Mutex<Unmarked>>>::new();
+    let mut applied = None;
     loop {
         jobs.run_during(ticks.next()).await;
-        let (image, store) = (context.node.image(), context.remote.facts.lock().store_id);
+        let image = context.node.image();
+        let store = context.remote.facts.lock().store_id;
         let Some(store) = store.filter(|_| context.is_controller()) else {
             (unmarked, applied) = (BTreeMap::new(), None);
             continue;
@@ -72,7 +75,8 @@ pub(super) async fn run(context: &Context) {
 }
 
 async fn check(context: &Context, id: TopicId, state: Arc<Mutex<Unmarked>>, store: Uuid) {
-    let (image, mut ready) = (context.node.image(), state.lock().ready);
+    let image = context.node.image();
+    let mut ready = state.lock().ready;
     if let Some(topic) = image.topic_by_id(id) {
         ready += context
             .requests

@@ -45,9 +45,12 @@ pub(crate) async fn run(remote: Arc<Remote>) {
 }
 
 async fn supervise(context: &Context) {
-    let (remote, settings) = (&context.remote, context.settings);
-    let (mut jobs, mut offsets) = (Jobs::default(), OffsetsWriter::default());
-    let (mut tick, mut reported) = (Tick::default(), Reported::default());
+    let remote = &context.remote;
+    let settings = context.settings;
+    let mut jobs = Jobs::default();
+    let mut offsets = OffsetsWriter::default();
+    let mut tick = Tick::default();
+    let mut reported = Reported::default();
     loop {
         follow_settings(context);
         remote.maintain_reader(&jobs);
@@ -64,7 +67,8 @@ async fn supervise(context: &Context) {
             context.rounds.lock().restart();
         }
         if has_id {
-            let (began, wall) = (context.now(), context.wall());
+            let began = context.now();
+            let wall = context.wall();
             let is_round = context.rounds.lock().begin(wall);
             if is_round {
                 tick.round = wall;
@@ -80,7 +84,8 @@ async fn supervise(context: &Context) {
                     jobs.run_during(clock.sleep_until(began + settings.margin()))
                         .await;
                 }
-                let (began, sampled) = (wall, context.wall());
+                let began = wall;
+                let sampled = context.wall();
                 (context.rounds.lock()).on_sampled(context.now(), Round { began, sampled });
             }
             check_partitions(context, &jobs, is_round);
@@ -95,7 +100,8 @@ async fn supervise(context: &Context) {
 }
 
 fn follow_settings(context: &Context) {
-    let (config, image) = (&context.node.config, &*context.node.image());
+    let config = &context.node.config;
+    let image = &*context.node.image();
     let [uploads, downloads] = BrokerSettings { image, config }.tiering_rates();
     context.pace.set_rate(uploads);
     context.remote.reader.pace.set_rate(downloads);
@@ -125,11 +131,11 @@ fn follow_leaders(context: &Context) -> Vec<Arc<Led>> {
             }
         });
     let led: Vec<_> = led.collect();
-    let present = led.iter().map(|led| (led.place(), Arc::clone(led)));
+    let present = led.iter().map(|led| (led.partition_key(), Arc::clone(led)));
     let present: BTreeMap<_, _> = present.collect_btree();
-    for (place, former) in &known {
+    for (partition_key, former) in &known {
         if !present
-            .get(place)
+            .get(partition_key)
             .is_some_and(|led| Arc::ptr_eq(led, former))
         {
             former.retire();
@@ -140,8 +146,10 @@ fn follow_leaders(context: &Context) -> Vec<Arc<Led>> {
 }
 
 fn check_partitions<'a>(context: &'a Context, jobs: &Jobs<'a>, is_round: bool) {
-    let (horizon, scanned) = (sweep::marked_horizon(context), context.wall());
-    let (mut refused, mut evictions) = (Vec::new(), Vec::new());
+    let horizon = sweep::marked_horizon(context);
+    let scanned = context.wall();
+    let mut refused = Vec::new();
+    let mut evictions = Vec::new();
     for led in follow_leaders(context) {
         led.update(context, |machines, view| {
             machines.upload.observe(view, is_round);

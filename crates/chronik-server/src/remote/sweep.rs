@@ -9,7 +9,7 @@ use std::future::ready;
 use std::sync::Arc;
 
 use chronik_remote::{
-    ArchiveError, Backoff, Horizon, PageListing, Place, Sweep, SweepDecision, SweepEnd,
+    ArchiveError, Backoff, Horizon, PageListing, PartitionKey, Sweep, SweepDecision, SweepEnd,
     repeated_error, sweep_backoff,
 };
 use chronik_types::{Instant, Timestamp, TopicId};
@@ -30,7 +30,8 @@ pub(super) fn log_failure(error: &str) {
 
 /// The horizon by which this node may delete now: its mark is stored, or refused.
 pub(super) fn marked_horizon(context: &Context) -> Option<Horizon> {
-    let (horizon, time) = (context.horizon()?, context.remote.facts.lock().marked?);
+    let horizon = context.horizon()?;
+    let time = context.remote.facts.lock().marked?;
     (time <= horizon.time).then_some(Horizon { time, ..horizon })
 }
 
@@ -61,7 +62,8 @@ impl PerHorizon {
         due: (Timestamp, u64),
         work: impl Future<Output = Result<(), ArchiveError>>,
     ) -> bool {
-        let (now, recoveries) = (context.now(), context.remote.facts.lock().recoveries);
+        let now = context.now();
+        let recoveries = context.remote.facts.lock().recoveries;
         let has_recovered = std::mem::replace(&mut self.recoveries, recoveries) != recoveries;
         let is_paused = now < self.not_before || self.backoff.is_paused(now);
         if self.done == Some(due) || (is_paused && !(has_recovered && self.backoff.failures() > 0))
@@ -85,13 +87,15 @@ pub(super) async fn run(context: &Context) {
 }
 
 async fn mark(context: &Context) {
-    let (mut ticks, interval) = (context.subscribe(), context.settings.interval);
+    let mut ticks = context.subscribe();
+    let interval = context.settings.interval;
     let mut marks = PerHorizon::new(context, Backoff::new(interval, interval));
     loop {
         let tick = ticks.next().await;
         let horizon = context.horizon();
         if let Some(horizon) = horizon {
-            let (has_failed, mut is_refused) = (marks.backoff.failures() > 0, false);
+            let has_failed = marks.backoff.failures() > 0;
+            let mut is_refused = false;
             let put = async {
                 let stored = context.archive.mark(horizon.time, context.suffix()).await;
                 is_refused =
@@ -110,7 +114,8 @@ async fn mark(context: &Context) {
 
 async fn sweep_cluster(context: &Context) {
     let backoff = sweep_backoff(context.settings.interval);
-    let (mut ticks, mut sweeps) = (context.subscribe(), PerHorizon::new(context, backoff));
+    let mut ticks = context.subscribe();
+    let mut sweeps = PerHorizon::new(context, backoff);
     loop {
         let tick = ticks.next().await;
         let horizon = marked_horizon(context).filter(|_| context.is_controller());
@@ -172,9 +177,9 @@ async fn delete_topic(
 async fn delete_partition(
     context: &Context,
     sweep: &Sweep,
-    place: Place,
+    partition_key: PartitionKey,
 ) -> Result<(), ArchiveError> {
-    let pages = sweep.list_pages(place).await?;
+    let pages = sweep.list_pages(partition_key).await?;
     let _large = turn_if_large(context, &pages).await;
     sweep.delete_partition(pages).await
 }
@@ -201,9 +206,10 @@ async fn examine_and_delete(
     led: &Led,
     horizon: Horizon,
 ) -> Result<SweepEnd, ArchiveError> {
-    let (node, place) = (&context.node, led.place());
+    let node = &context.node;
+    let partition_key = led.partition_key();
     let sweep = Sweep::after_mark(&context.archive, horizon);
-    let pages = context.sweeps.run(sweep.list_pages(place)).await?;
+    let pages = context.sweeps.run(sweep.list_pages(partition_key)).await?;
     let _large = turn_if_large(context, &pages).await;
     let slot = context.sweeps.enter(1).await;
     // The window may have become longer while it waited.
@@ -214,13 +220,14 @@ async fn examine_and_delete(
     let sweep = Sweep::after_mark(&context.archive, present);
     let examined = slot.hold(async {
         let mut listing = sweep.list(pages).await?;
-        let (claim, claimed) = (led.lock().upload.claim(), context.now());
+        let claim = led.lock().upload.claim();
+        let claimed = context.now();
         if led.partition.store().is_some() {
             listing.evicted_end = led.partition.log_offsets().log_start;
         }
         let mut found = sweep.examine(listing, &claim).await?;
         if led.lock().upload.cannot_store_manifest() {
-            sweep.spare_unnamed(place, &mut found).await?;
+            sweep.spare_unnamed(partition_key, &mut found).await?;
         }
         Ok::<_, ArchiveError>((found, claim, claimed))
     });
@@ -242,8 +249,8 @@ async fn examine_and_delete(
         }
     }
     let deleted = async {
-        sweep.delete(place, &found.garbage).await?;
-        sweep.clean(place, false).await
+        sweep.delete(partition_key, &found.garbage).await?;
+        sweep.clean(partition_key, false).await
     };
     context.sweeps.run(deleted).await?;
     Ok(found.lost.map_or(done, |offset| {

@@ -62,7 +62,8 @@ fn next_main_step(
 
 /// Runs steps for as long as each is followed by another. Each waits for its own slot, so partitions take turns.
 async fn run(context: &Context, led: Arc<Led>, first: (Track, Step)) {
-    let (led, mut next) = (&*led, Some(first));
+    let led = &*led;
+    let mut next = Some(first);
     while let Some((track, step)) = next {
         let job = Job {
             context,
@@ -120,11 +121,14 @@ fn failed(error: ArchiveError) -> Failure {
 
 impl Job<'_> {
     async fn perform(self, step: Step) -> Result<Outcome, Failure> {
-        let (requests, archive) = (&self.context.requests, &self.context.archive);
+        let requests = &self.context.requests;
+        let archive = &self.context.archive;
         match step {
             Step::ReadManifest => requests.run(self.read_manifest()).await,
             Step::ReadPage(entry) => {
-                let page = requests.run(archive.page(self.led.place(), &entry)).await;
+                let page = requests
+                    .run(archive.page(self.led.partition_key(), &entry))
+                    .await;
                 page.map(Outcome::Page).map_err(failed)
             }
             Step::StoreChunks(plan) => Box::pin(self.store_chunks(plan)).await,
@@ -156,7 +160,8 @@ impl Job<'_> {
     }
 
     async fn read_manifest(self) -> Result<Outcome, Failure> {
-        let (archive, folder) = (&self.context.archive, Folder::Manifests(self.led.place()));
+        let archive = &self.context.archive;
+        let folder = Folder::Manifests(self.led.partition_key());
         let versions = archive.versions(folder).await.map_err(failed)?;
         let Some(&newest) = versions.last() else {
             return Ok(Outcome::Manifest(None));
@@ -206,12 +211,13 @@ impl Job<'_> {
         let put = self
             .context
             .archive
-            .put_page(self.led.place(), &page, suffix);
+            .put_page(self.led.partition_key(), &page, suffix);
         put.await.map(Outcome::Stored).map_err(failed)
     }
 
     async fn publish(self, publication: Publication) -> Result<Outcome, Failure> {
-        let (archive, folder) = (&self.context.archive, Folder::Manifests(self.led.place()));
+        let archive = &self.context.archive;
+        let folder = Folder::Manifests(self.led.partition_key());
         if let Some(previous) = publication.previous
             && !archive.has(folder, previous).await.map_err(failed)?
         {

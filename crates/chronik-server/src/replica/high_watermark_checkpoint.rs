@@ -44,7 +44,7 @@ const FILE_BYTES_MAX: usize = 128 << 20;
 /// Up to where a log is committed (exclusive), and the epoch of the record before.
 type Known = (Offset, LeaderEpoch);
 
-/// See the module's documentation.
+/// The checkpoint of this node's high watermarks.
 pub(crate) struct HighWatermarks {
     env: Env,
     path: PathBuf,

@@ -34,7 +34,7 @@ use crate::replica::replication::throttle::ThrottleLists;
 use crate::replica::replication::{Replication, TopicIdPartition};
 use crate::telemetry::topic_metrics::Traffic;
 
-/// See the module's documentation.
+/// The replicas on this node.
 pub(crate) struct ReplicaManager {
     node: NodeId,
     logs: LogManager,

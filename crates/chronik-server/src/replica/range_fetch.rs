@@ -29,7 +29,7 @@ use crate::replica::replication::TopicIdPartition;
 /// Bytes of a response, but for its first batch. Small, because heartbeats share the connection.
 const RESPONSE_BYTES: usize = 256 << 10;
 
-/// See the module's documentation.
+/// A request for a range of another replica's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct RangeFetch {
     pub(crate) partition: TopicIdPartition,

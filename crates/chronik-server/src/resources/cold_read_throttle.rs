@@ -19,7 +19,7 @@ const BYTES_PER_PROCESSOR: u64 = 40_000_000;
 /// How long after the last write reads may go on at full speed.
 const QUIET: Duration = Duration::from_millis(100);
 
-/// See the module's documentation.
+/// The rate and the turns that cold reads share.
 pub(crate) struct ColdReadThrottle {
     turns: Semaphore,
     pace: Pace,

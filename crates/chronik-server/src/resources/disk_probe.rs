@@ -13,7 +13,7 @@ use chronik_io::{Env, WaitCause, task};
 
 const FILE_NAME: &str = "disk-probe";
 
-/// See the module's documentation.
+/// A test write to a directory.
 pub(crate) struct DiskProbe {
     env: Env,
     path: PathBuf,

@@ -82,7 +82,7 @@ fn signed(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-/// See the module's documentation.
+/// The free space of the data directory, and its reserve.
 pub(crate) struct DiskSpace {
     env: Env,
     path: PathBuf,

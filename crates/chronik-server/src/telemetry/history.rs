@@ -16,7 +16,7 @@ pub(crate) use self::traffic::{TrafficCounters, TrafficHistory};
 /// How long a sample is kept.
 const SPAN: Duration = Duration::from_secs(3600);
 
-/// See the module's documentation.
+/// The samples behind the console's charts.
 #[derive(Default)]
 pub(crate) struct History {
     pub(crate) traffic: Mutex<TrafficHistory>,

@@ -10,7 +10,7 @@ use prometheus_client::metrics::MetricType;
 
 use super::scrape::Scrape;
 
-/// See the module's documentation.
+/// The counters of ISR changes and leader elections.
 #[derive(Debug, Default)]
 pub(crate) struct PartitionChanges(Mutex<Counts>);
 

@@ -13,7 +13,7 @@ use prometheus_client::registry::Registry;
 /// The prefix of every metric name.
 pub(super) const PREFIX: &str = "chronik";
 
-/// See the module's documentation.
+/// The metric families of one scrape.
 #[derive(Debug, Default)]
 pub(crate) struct Scrape(Vec<Family>);
 

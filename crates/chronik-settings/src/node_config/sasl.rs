@@ -69,7 +69,7 @@ impl Mechanism {
     }
 }
 
-/// See the module's documentation.
+/// A node's checked settings for logins.
 #[derive(Clone, Default)]
 pub struct SaslConfig {
     /// The listeners with SASL, by name.

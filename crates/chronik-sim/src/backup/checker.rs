@@ -15,7 +15,7 @@ use chronik_controller::MetadataImage;
 use chronik_io::Rng;
 use chronik_remote::{
     Archive, ArchiveError, Backup, Catalog, CatalogTopic, Choice, Entry, Folder, Manifest,
-    OnDamage, Place, Version,
+    OnDamage, PartitionKey, Version,
 };
 use chronik_server::Replica;
 use chronik_types::{ClusterId, CollectBTree, Offset, PartitionId, Timestamp, TopicId};
@@ -68,7 +68,7 @@ pub(crate) struct Checker {
     horizon: Timestamp,
     /// The earliest time of deletion that any catalog has, also a refused one.
     deleted: BTreeMap<TopicId, Timestamp>,
-    partitions: BTreeMap<Place, Partition>,
+    partitions: BTreeMap<PartitionKey, Partition>,
     next_restore: Duration,
     /// One fault would otherwise be reported in every step.
     has_failed: bool,
@@ -170,7 +170,7 @@ impl Checker {
             }
             (["topics", topic, number, _, name], _) => {
                 let topic = TopicId::new(topic.parse().map_err(|_| "it names no topic")?);
-                let place = (
+                let partition_key = (
                     topic,
                     PartitionId::new(number.parse().map_err(|_| "it names no partition")?),
                 );
@@ -180,13 +180,14 @@ impl Checker {
                     .deleted
                     .get(&topic)
                     .is_some_and(|at| *at < self.horizon);
-                let partition = self.partitions.entry(place).or_default();
+                let partition = self.partitions.entry(partition_key).or_default();
                 match is_stored {
                     true => partition.stored.insert(suffix),
                     false => partition.stored.remove(&suffix),
                 };
                 if let (true, Ok(version)) = (is_stored, version) {
-                    at_once(partition.add(&all, place, version)).map_err(|it| it.to_string())?;
+                    at_once(partition.add(&all, partition_key, version))
+                        .map_err(|it| it.to_string())?;
                 }
                 if !is_expired && (version.is_ok() || !is_stored) {
                     partition.check_reach(self.horizon, (!is_stored).then_some(suffix))?;
@@ -213,8 +214,8 @@ impl Checker {
         backup.horizon = self.horizon;
         backup.recall(&topics).await?;
         for topic in topics {
-            for place in (0..topic.partitions).map(|id| (topic.id, PartitionId::new(id))) {
-                let point = backup.partition(place, Choice::default()).await?;
+            for partition_key in (0..topic.partitions).map(|id| (topic.id, PartitionId::new(id))) {
+                let point = backup.partition(partition_key, Choice::default()).await?;
                 if topic.deleted.is_none() && point.manifest.covered > Timestamp::default() {
                     covered = covered.min(point.manifest.covered);
                 }
@@ -224,14 +225,18 @@ impl Checker {
     }
 
     /// The greatest manifest of a partition.
-    pub(crate) fn newest(&self, place: Place) -> Option<&Manifest> {
-        let (_, newest) = self.partitions.get(&place)?.manifests.last_key_value()?;
+    pub(crate) fn newest(&self, partition_key: PartitionKey) -> Option<&Manifest> {
+        let (_, newest) = self
+            .partitions
+            .get(&partition_key)?
+            .manifests
+            .last_key_value()?;
         Some(&newest.manifest)
     }
 
     /// The version of a partition's greatest manifest, and the number of its objects that no manifest names.
-    pub(crate) fn unpublished(&self, place: Place) -> Option<(Version, usize)> {
-        let partition = self.partitions.get(&place)?;
+    pub(crate) fn unpublished(&self, partition_key: PartitionKey) -> Option<(Version, usize)> {
+        let partition = self.partitions.get(&partition_key)?;
         let (newest, _) = partition.manifests.last_key_value()?;
         let is_named = |suffix: &&u64| {
             (partition.manifests.values().rev()).any(|landed| landed.reach.contains(suffix))
@@ -250,14 +255,14 @@ impl Checker {
     pub(crate) fn unfinished(
         &self,
         image: &MetadataImage,
-        leaders: &BTreeMap<Place, Replica>,
+        leaders: &BTreeMap<PartitionKey, Replica>,
     ) -> Option<String> {
-        for (place, partition) in &self.partitions {
+        for (partition_key, partition) in &self.partitions {
             let newest = partition.manifests.last_key_value().map(|(_, it)| it);
             let mut reach = &BTreeSet::new();
-            if image.topic_by_id(place.0).is_some() {
-                let Some(log) = leaders.get(place).map(|it| it.log.offsets()) else {
-                    return Some(format!("{place:?} has no leader"));
+            if image.topic_by_id(partition_key.0).is_some() {
+                let Some(log) = leaders.get(partition_key).map(|it| it.log.offsets()) else {
+                    return Some(format!("{partition_key:?} has no leader"));
                 };
                 let stored = newest.map(|it| (it.manifest.log_start, it.manifest.end()));
                 let (start, end) = stored.unwrap_or_default();
@@ -271,15 +276,15 @@ impl Checker {
                     || end < log.log_end
                 {
                     return Some(format!(
-                        "{place:?} has {log:?}, and its backup {start} to {end}"
+                        "{partition_key:?} has {log:?}, and its backup {start} to {end}"
                     ));
                 }
                 reach = newest.map_or(reach, |it| &it.reach);
-            } else if self.deleted.get(&place.0) == Some(&CatalogTopic::LOST) {
+            } else if self.deleted.get(&partition_key.0) == Some(&CatalogTopic::LOST) {
                 continue;
             }
             if let Some(orphan) = partition.stored.difference(reach).next() {
-                return Some(format!("{place:?} has an orphan, {orphan:016x}"));
+                return Some(format!("{partition_key:?} has an orphan, {orphan:016x}"));
             }
         }
         let mut expired = BTreeMap::<String, usize>::new();
@@ -299,23 +304,32 @@ impl Checker {
     }
 
     /// Reads every manifest that was ever in force, once [`Self::unfinished`] has nothing.
-    pub(crate) fn finish(&mut self, watch: &Watch, leaders: &BTreeMap<Place, Replica>) {
+    pub(crate) fn finish(&mut self, watch: &Watch, leaders: &BTreeMap<PartitionKey, Replica>) {
         let Some((_, all)) = self.archives.clone() else {
             return self.report(Err("the store is empty".to_owned()));
         };
-        for (place, partition) in std::mem::take(&mut self.partitions) {
-            let (is_clean, leader) = (!watch.was_led_uncleanly(place), leaders.get(&place));
-            if leader.is_some() && self.deleted.contains_key(&place.0) {
-                self.report(Err(format!("a catalog records {place:?} as deleted")));
+        for (partition_key, partition) in std::mem::take(&mut self.partitions) {
+            let (is_clean, leader) = (
+                !watch.was_led_uncleanly(partition_key),
+                leaders.get(&partition_key),
+            );
+            if leader.is_some() && self.deleted.contains_key(&partition_key.0) {
+                self.report(Err(format!(
+                    "a catalog records {partition_key:?} as deleted"
+                )));
             }
-            let checked = at_once(partition.check_contents(&all, place, is_clean, leader));
-            self.report(checked.map_err(|text| format!("{place:?}: {text}")));
+            let checked = at_once(partition.check_contents(&all, partition_key, is_clean, leader));
+            self.report(checked.map_err(|text| format!("{partition_key:?}: {text}")));
         }
     }
 
     /// Whether the newest manifest or one of its generations reaches the end of this chunk in its epoch.
-    pub(crate) fn has_history_of(&self, place: Place, last: &Entry) -> bool {
-        let Some((partition, newest)) = self.partitions.get(&place).zip(self.newest(place)) else {
+    pub(crate) fn has_history_of(&self, partition_key: PartitionKey, last: &Entry) -> bool {
+        let Some((partition, newest)) = self
+            .partitions
+            .get(&partition_key)
+            .zip(self.newest(partition_key))
+        else {
             return false;
         };
         let earlier = newest
@@ -346,11 +360,11 @@ impl Partition {
     async fn add(
         &mut self,
         all: &Archive,
-        place: Place,
+        partition_key: PartitionKey,
         version: Version,
     ) -> Result<(), ArchiveError> {
-        let manifest: Manifest = all.get(Folder::Manifests(place), version).await?;
-        let chunks = all.chunks(place, &manifest, Offset::ZERO).await?;
+        let manifest: Manifest = all.get(Folder::Manifests(partition_key), version).await?;
+        let chunks = all.chunks(partition_key, &manifest, Offset::ZERO).await?;
         let entries = manifest.pages.iter().chain(&chunks).map(|it| it.suffix);
         let mut reach: BTreeSet<_> = entries.chain([version.suffix]).collect_btree();
         for generation in manifest.earlier.iter().map(|it| it.manifest) {
@@ -393,7 +407,7 @@ impl Partition {
     async fn check_contents(
         &self,
         all: &Archive,
-        place: Place,
+        partition_key: PartitionKey,
         is_clean: bool,
         leader: Option<&Replica>,
     ) -> Result<(), String> {
@@ -401,7 +415,7 @@ impl Partition {
         let visible = is_clean.then(|| committed.visible());
         for entry in self.manifests.values().flat_map(|it| &it.chunks) {
             if let btree_map::Entry::Vacant(vacant) = chunks.entry(entry.suffix) {
-                let chunk = read_chunk(all, place, entry)
+                let chunk = read_chunk(all, partition_key, entry)
                     .await
                     .map_err(|it| it.to_string())?;
                 let checked = committed.check(&chunk, visible.as_deref());
@@ -453,8 +467,12 @@ impl Partition {
     }
 }
 
-async fn read_chunk(all: &Archive, place: Place, entry: &Entry) -> Result<Chunk, ArchiveError> {
-    let mut reader = all.open_chunk(place, entry, Offset::ZERO).await?;
+async fn read_chunk(
+    all: &Archive,
+    partition_key: PartitionKey,
+    entry: &Entry,
+) -> Result<Chunk, ArchiveError> {
+    let mut reader = all.open_chunk(partition_key, entry, Offset::ZERO).await?;
     let mut chunk = Chunk {
         rows: Vec::new(),
         aborted: reader.aborted().entries().to_vec(),

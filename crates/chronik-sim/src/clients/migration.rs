@@ -233,7 +233,12 @@ impl MigrationClients {
             };
             let ended = timeout(millis(rng, 20, 5_000), Box::pin(copy)).await;
             self.note(&format!("the copy has crashed: {}", ended.is_err()));
-            for (topic, id, reason) in run.into_iter().flat_map(|run| run.report().stopped) {
+            for chronik_import::StoppedPartition {
+                topic,
+                partition: id,
+                reason,
+            } in run.into_iter().flat_map(|run| run.report().stopped)
+            {
                 self.violation(&format!("the copy of {topic}-{id} has stopped: {reason}"));
             }
             sleep(millis(rng, 20, 500)).await;

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_remote::{Place, Version};
+use chronik_remote::{PartitionKey, Version};
 use chronik_server::Replica;
 use chronik_types::{CollectBTree, Offset, PartitionId};
 use tracing::Level;
@@ -21,7 +21,7 @@ use super::schedule::{Schedule, Shape};
 use super::{FOUNDERS, Kind, is_whole, replicas, transactions};
 use crate::backup::{Checker, Period, SimStore};
 use crate::clients::{BackupClients, DEPOSED, LOSSY, TieringClients};
-use crate::machine::{Plan, Variant, place};
+use crate::machine::{Plan, Variant, partition_key};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
 use crate::trouble::{coin, millis};
@@ -108,7 +108,7 @@ fn depose_leader(
         let (topic, id) = (world.watch.newest()?.topic(DEPOSED)?, PartitionId::new(0));
         Some(((topic.id, id), topic.partition(id)?.clone()))
     };
-    let leader = |world: &World<'_>| state(world)?.1.leader.map(place);
+    let leader = |world: &World<'_>| state(world)?.1.leader.map(partition_key);
     world.until("the deposed topic is not tiered", |world| {
         let newest = state(world).and_then(|(key, _)| world.backup.as_ref()?.newest(key));
         newest.is_some_and(|manifest| manifest.may_have_evicted) && is_whole(world)
@@ -178,11 +178,14 @@ fn lose_records(
         !is_tiered || (!own.any(has_all) && is_whole(world))
     })?;
     let (lossy, before) = state(world).expect("it is backed up");
-    let leader = before.leader.map(place).expect("the cluster is whole");
+    let leader = before
+        .leader
+        .map(partition_key)
+        .expect("the cluster is whole");
     let follower = before
         .replicas
         .iter()
-        .map(|node| place(*node))
+        .map(|node| partition_key(*node))
         .find(|at| *at != leader);
     let follower = follower.expect("it has two replicas");
     let kept = leaders(world)
@@ -198,7 +201,7 @@ fn lose_records(
     clients.set_writing(coin(&world.rng));
     world.start_node_after(follower, Duration::ZERO);
     world.until("there is no unclean election", |world| {
-        state(world).is_some_and(|(_, now)| now.leader.map(place) == Some(follower))
+        state(world).is_some_and(|(_, now)| now.leader.map(partition_key) == Some(follower))
     })?;
     world.start_node_after(leader, millis(&world.rng, 0, 1_000));
     world.run_for(millis(&world.rng, 0, 1_500))?;
@@ -226,7 +229,7 @@ fn lose_records(
     Ok(())
 }
 
-fn leaders(world: &World<'_>) -> BTreeMap<Place, Replica> {
+fn leaders(world: &World<'_>) -> BTreeMap<PartitionKey, Replica> {
     let all = replicas(world).into_iter().flatten();
     let led = all.filter(|it| it.status.is_some_and(|status| status.leads));
     led.map(|it| ((it.log.key().topic_id, it.log.key().partition), it))

@@ -39,10 +39,10 @@ pub(super) fn check(entries: &[Entry], found: &mut Vec<Anomaly>) {
     }
 }
 
-type Place<'a> = (&'a str, &'a TopicPartition);
+type GroupPartition<'a> = (&'a str, &'a TopicPartition);
 
 /// From the first place of a group on.
-fn places_of<'a>(group: &'a str) -> impl std::ops::RangeBounds<Place<'a>> {
+fn places_of<'a>(group: &'a str) -> impl std::ops::RangeBounds<GroupPartition<'a>> {
     const FIRST: &TopicPartition = &TopicPartition {
         topic: String::new(),
         partition: 0,
@@ -91,7 +91,7 @@ struct Lives<'a> {
 /// The history, indexed for the rules.
 #[derive(Default)]
 struct Facts<'a> {
-    offsets: BTreeMap<Place<'a>, Offsets>,
+    offsets: BTreeMap<GroupPartition<'a>, Offsets>,
     owned: BTreeMap<&'a str, Vec<Owned<'a>>>,
     lives: Vec<Lives<'a>>,
 }
@@ -173,7 +173,7 @@ impl<'a> Facts<'a> {
 }
 
 /// What an answer says was committed, and nothing later than what was known before (I9).
-fn check_committed_offsets(place: Place<'_>, told: &Offsets, found: &mut Vec<Anomaly>) {
+fn check_committed_offsets(place: GroupPartition<'_>, told: &Offsets, found: &mut Vec<Anomaly>) {
     let (group, at) = place;
     let commits = told.commits.iter();
     let lowering: Vec<&Told> = commits.filter(|c| c.reset || !c.certain).collect();

@@ -15,7 +15,7 @@ const RATE_WINDOW: Duration = Duration::from_secs(15);
 
 const OUTRUN: &str = "the moves are not catching up with the producers; raise chronik.moves.bytes.per.second, or lower chronik.moves.concurrent.max";
 
-/// See the module's documentation.
+/// What the polls of an operation have shown so far.
 #[derive(Debug)]
 pub(super) struct Progress {
     /// Every move of the operation that was planned or seen, also those that have ended.

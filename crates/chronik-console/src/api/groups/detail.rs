@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use chronik_client::lag::{self, Progress};
+use chronik_client::lag::{self, NamedPartition, Progress};
 use chronik_client::{
     DescribedGroup, Fetcher, FetcherOptions, GroupMember, PartitionRange, Start, Stop,
 };
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::{keep_existing, log_bounds, share, topic_names};
 use crate::api::{Call, Outcome};
-use crate::cluster::{BATCH_MEMORY_MAX, HEADERS_MAX, Place, Position, Unavailable, node_at};
+use crate::cluster::{BATCH_MEMORY_MAX, HEADERS_MAX, Position, Unavailable, node_at};
 use crate::error::ApiError;
 
 /// The lag in time is found for this many partitions, those with the most lag.
@@ -25,7 +25,7 @@ const TIMED_OFFSETS: i64 = 8;
 
 /// A partition that the group has committed an offset for, or that a member owns.
 struct Row<'a> {
-    place: Place,
+    partition_key: NamedPartition,
     committed: Option<Offset>,
     start: Option<i64>,
     end: Option<i64>,
@@ -61,11 +61,11 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
     let now = call.clock.wall().as_millis();
     let partitions = rows.iter().map(|row| {
         let waited = times
-            .get(&row.place)
+            .get(&row.partition_key)
             .map(|time| now.saturating_sub(*time).max(0));
         json!({
-            "topic": row.place.0,
-            "partition": row.place.1.get(),
+            "topic": row.partition_key.0,
+            "partition": row.partition_key.1.get(),
             "committed_offset": row.committed.map(Offset::get),
             "log_start_offset": row.start,
             "high_watermark": row.end,
@@ -109,9 +109,9 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
     }))
 }
 
-fn row<'a>(progress: Progress<'a>, stable: &BTreeMap<Place, i64>) -> Row<'a> {
+fn row<'a>(progress: Progress<'a>, stable: &BTreeMap<NamedPartition, i64>) -> Row<'a> {
     let (committed, end) = (progress.committed, progress.end().map(Offset::get));
-    let held_at = stable.get(&progress.place).copied();
+    let held_at = stable.get(&progress.partition_key).copied();
     let held_at = held_at.filter(|stable| Some(*stable) < end);
     Row {
         // The last committed record may be followed by its marker.
@@ -119,7 +119,7 @@ fn row<'a>(progress: Progress<'a>, stable: &BTreeMap<Place, i64>) -> Row<'a> {
             .is_some_and(|(held, at)| (held - 1..=held).contains(&at.get())),
         lag: progress.unread(),
         start: progress.bounds.and_then(|log| log.start).map(Offset::get),
-        place: progress.place,
+        partition_key: progress.partition_key,
         committed,
         end,
         members: progress.members,
@@ -127,24 +127,28 @@ fn row<'a>(progress: Progress<'a>, stable: &BTreeMap<Place, i64>) -> Row<'a> {
 }
 
 /// The timestamp of the first unread record of lagging partitions that the user may read.
-async fn oldest_unread(call: &Call, rows: &[Row<'_>]) -> Result<BTreeMap<Place, i64>, ApiError> {
+async fn oldest_unread(
+    call: &Call,
+    rows: &[Row<'_>],
+) -> Result<BTreeMap<NamedPartition, i64>, ApiError> {
     let mut lagging: Vec<_> = rows.iter().filter(|row| row.lag > Some(0)).collect();
     lagging.sort_by_key(|row| std::cmp::Reverse(row.lag));
     lagging.truncate(TIMED_PARTITIONS_MAX);
     let names: BTreeSet<_> = lagging
         .iter()
-        .map(|row| row.place.0.clone())
+        .map(|row| row.partition_key.0.clone())
         .collect_btree();
     let operations = call.cluster.topic_operations(&names).await?;
     let mut ranges = Vec::new();
     for row in lagging {
-        let may_read = (operations.get(&row.place.0)).is_some_and(|all| all.contains(&"READ"));
+        let may_read =
+            (operations.get(&row.partition_key.0)).is_some_and(|all| all.contains(&"READ"));
         // A share group's lag leaves out finished records, so it does not give the position.
         let next = row.committed.map(Offset::get).max(row.start);
         if let Some((next, end)) = next.zip(row.end).filter(|_| may_read) {
             ranges.push(PartitionRange {
-                topic: row.place.0.clone(),
-                partition: row.place.1,
+                topic: row.partition_key.0.clone(),
+                partition: row.partition_key.1,
                 start: Start::Offset(Offset::new(next)),
                 stop: Stop::Offset(Offset::new(end.min(next + TIMED_OFFSETS))),
             });
@@ -162,9 +166,9 @@ async fn oldest_unread(call: &Call, rows: &[Row<'_>]) -> Result<BTreeMap<Place, 
     let mut times = BTreeMap::new();
     let read = async {
         while let Ok(Some(record)) = fetcher.next().await {
-            let place = (record.topic.to_string(), record.partition);
+            let partition_key = (record.topic.to_string(), record.partition);
             times
-                .entry(place)
+                .entry(partition_key)
                 .or_insert_with(|| record.timestamp.as_millis());
         }
     };
@@ -244,15 +248,15 @@ fn findings(group: &DescribedGroup, rows: &[Row<'_>]) -> Vec<Value> {
     ];
     for (cause, text, applies) in checks {
         let mut affected = rows.iter().filter(|row| applies(row));
-        if let Some(Row { place, .. }) = affected.next() {
+        if let Some(Row { partition_key, .. }) = affected.next() {
             let others = match affected.count() {
                 0 => String::new(),
                 count => format!(" and {}", counted(count, "other partition")),
             };
             find(
                 cause,
-                format!("{}-{}{others}: {text}.", place.0, place.1),
-                Some(&place.0),
+                format!("{}-{}{others}: {text}.", partition_key.0, partition_key.1),
+                Some(&partition_key.0),
             );
         }
     }
@@ -286,7 +290,7 @@ mod tests {
                 events: None,
             };
             let mut row = Row {
-                place: ("t".to_owned(), PartitionId::new(0)),
+                partition_key: ("t".to_owned(), PartitionId::new(0)),
                 committed: Some(Offset::new(5)),
                 start: Some(0),
                 end: Some(9),

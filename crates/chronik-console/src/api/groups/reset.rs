@@ -88,8 +88,8 @@ pub(in crate::api) async fn set_offsets(call: &Call) -> Outcome {
         if item.offset < 0 {
             return Err(ApiError::invalid("an offset cannot be negative"));
         }
-        let place = (item.topic, PartitionId::new(item.partition));
-        offsets.insert(place, Offset::new(item.offset));
+        let partition_key = (item.topic, PartitionId::new(item.partition));
+        offsets.insert(partition_key, Offset::new(item.offset));
     }
     match call.cluster.client.set_group_offsets(&name, &offsets).await {
         Ok(()) => Ok(json!({})),

@@ -24,7 +24,7 @@ const LINKS_TIMEOUT: Duration = Duration::from_secs(2);
 const NO_REGISTRY: &str =
     "the bytes may begin with a schema id, but no schema registry is configured";
 
-/// See the module's documentation.
+/// The schemas that one scan has needed so far.
 pub(super) struct ScanDecoder {
     /// `None` without a registry.
     decoder: Option<(Decoder, Arc<Limited>)>,

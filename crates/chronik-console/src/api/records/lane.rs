@@ -82,7 +82,7 @@ impl Found {
     }
 }
 
-/// See the module's documentation.
+/// The offsets that a scan has read and has left in one partition.
 pub(super) struct Lane {
     pub(super) partition: PartitionId,
     direction: Direction,

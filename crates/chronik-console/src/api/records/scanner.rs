@@ -38,7 +38,7 @@ pub(super) const RECORD_OVERHEAD_BYTES: usize = 32;
 /// Other tasks of the node get the thread after this many bytes.
 const YIELD_BYTES: usize = 128 << 10;
 
-/// See the module's documentation.
+/// One scan of a topic's partitions.
 pub(super) struct Scanner<'a> {
     call: &'a Call,
     request: &'a Scan,

@@ -10,8 +10,9 @@ use serde::Serialize;
 use super::retention::Cause;
 use crate::api::Call;
 use crate::api::topics::{Sizes, leader_bytes, sizes};
-use crate::cluster::{Place, Position, Topics, Unavailable};
+use crate::cluster::{Position, Topics, Unavailable};
 use crate::error::ApiError;
+use chronik_client::lag::NamedPartition;
 
 /// The records that one topic loses for one cause.
 #[derive(Serialize)]
@@ -24,7 +25,7 @@ pub(super) struct Deletion {
     uncounted_partitions: usize,
 }
 
-type Offsets = BTreeMap<Place, i64>;
+type Offsets = BTreeMap<NamedPartition, i64>;
 
 /// Leaves out what deletes nothing now. The largest deletion is the first.
 pub(super) async fn count(

@@ -47,7 +47,9 @@ fn import(expected_end: i64, log_start: i64, batches: &Bytes) -> Option<Import> 
 
 #[test]
 fn a_resumed_copy_compares_its_last_batch_and_drops_a_partial_one() {
-    let (tail, next, cut) = (batch(3, &["a", "b"]), batch(5, &["c"]), batch(6, &["d"]));
+    let tail = batch(3, &["a", "b"]);
+    let next = batch(5, &["c"]);
+    let cut = batch(6, &["d"]);
     let mut cursor = located((0, 7), (0, 5), Some(&tail)).unwrap();
     assert_eq!((cursor.fetch_offset(), cursor.lag()), (4, 2));
     let response = fetched(&[&tail, &next, &cut[..40]], 1, 7);
@@ -80,7 +82,8 @@ fn another_history_at_the_source_stops_the_partition_before_anything_changes() {
 
 #[test]
 fn retention_that_overtakes_the_copy_is_reported_once_but_a_trimmed_topic_is_not() {
-    let (tail, first) = (batch(4, &["a"]), batch(19, &["b", "c"]));
+    let tail = batch(4, &["a"]);
+    let first = batch(19, &["b", "c"]);
     let response = fetched(&[&first], 20, 21);
     let mut cursor = located((20, 21), (0, 5), Some(&tail)).unwrap();
     assert_eq!(cursor.fetch_offset(), 20);

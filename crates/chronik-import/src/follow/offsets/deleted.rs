@@ -47,7 +47,7 @@ impl Offsets {
         failures: &mut Failures,
     ) -> Result<(), Error> {
         let Migration { source, target, .. } = migration;
-        let is_idle = |name: &String| existing.get(name).is_some_and(|it| !has_members(it));
+        let is_idle = |name: &String| existing.get(name).is_some_and(|group| !has_members(group));
         self.vanished
             .retain(|name, commits| !commits.is_empty() && is_idle(name));
         let groups: Vec<_> = self
@@ -70,7 +70,7 @@ impl Offsets {
         };
         let kept = for_each(
             &source.client,
-            groups.iter().map(|it| it.group.clone()),
+            groups.iter().map(|group| group.group.clone()),
             read,
         )
         .await;
@@ -96,14 +96,14 @@ impl Offsets {
                 }
             };
             let mut gone = self.vanished[&name].clone();
-            gone.retain(|place, copied| {
-                !kept.contains_key(place) && here.get(place) == Some(copied)
+            gone.retain(|partition_key, copied| {
+                !kept.contains_key(partition_key) && here.get(partition_key) == Some(copied)
             });
             match delete(&target.client, &existing[&name], &gone).await {
                 // What the source still has is remembered, so that a later deletion is noticed.
                 Ok(()) => {
                     let mut rest = self.vanished.remove(&name).unwrap_or_default();
-                    rest.retain(|place, _| kept.contains_key(place));
+                    rest.retain(|partition_key, _| kept.contains_key(partition_key));
                     self.seen.entry(name).or_default().extend(rest);
                 }
                 Err(error) => failures.add(target, &name, &error),
@@ -115,9 +115,13 @@ impl Offsets {
 
 /// The group goes too once it has no offsets.
 async fn delete(client: &Client, group: &ListedGroup, gone: &Commits) -> Result<(), ClientError> {
-    let (name, places) = (&group.group, gone.keys().collect::<Vec<_>>());
-    for places in places.chunk_by(|a, b| a.0 == b.0) {
-        let (topic, ids): (_, Vec<_>) = (&places[0].0, places.iter().map(|it| it.1).collect());
+    let name = &group.group;
+    let partition_keys = gone.keys().collect::<Vec<_>>();
+    for partition_keys in partition_keys.chunk_by(|a, b| a.0 == b.0) {
+        let (topic, ids): (_, Vec<_>) = (
+            &partition_keys[0].0,
+            partition_keys.iter().map(|key| key.1).collect(),
+        );
         match group.is_share_group() {
             true => client.delete_share_group_offsets(name, topic).await?,
             false => client.delete_group_offsets(name, topic, &ids).await?,

@@ -24,7 +24,7 @@ fn checksum(group: &str) -> String {
 
 fn parse(value: &str) -> BTreeSet<&str> {
     let checksums = value.strip_prefix("1;").into_iter();
-    checksums.flat_map(|it| it.split(';')).collect_btree()
+    checksums.flat_map(|list| list.split(';')).collect_btree()
 }
 
 impl Offsets {
@@ -38,31 +38,32 @@ impl Offsets {
         if self.recorded.is_some() {
             return Ok(BTreeMap::new());
         }
-        let recorded = topics.iter().filter(|it| !it.copied_groups.is_empty());
+        let recorded = topics.iter().filter(|copy| !copy.copied_groups.is_empty());
         let by_topic: BTreeMap<_, _> = recorded
             .clone()
-            .map(|it| (it.name.as_str(), parse(&it.copied_groups)))
+            .map(|copy| (copy.name.as_str(), parse(&copy.copied_groups)))
             .collect_btree();
         let mut groups = Vec::new();
         if !by_topic.is_empty() {
             groups = target.client.list_groups().await.map_err(Error::Target)?;
-            groups.retain(|it| it.protocol_type.is_empty());
+            groups.retain(|group| group.protocol_type.is_empty());
         }
         let names: BTreeSet<_> = by_topic.keys().copied().collect_btree();
         for (name, commits) in target.client.commits_of(&groups, &names, false).await {
-            let (mut commits, checksum) = (commits.unwrap_or_default(), checksum(&name));
+            let mut commits = commits.unwrap_or_default();
+            let checksum = checksum(&name);
             commits.retain(|(topic, _), _| by_topic[topic.as_str()].contains(checksum.as_str()));
             self.vanished
                 .extend((!commits.is_empty()).then_some((name, commits)));
         }
         self.recorded = Some(
             recorded
-                .map(|it| (it.name.clone(), it.copied_groups.clone()))
+                .map(|copy| (copy.name.clone(), copy.copied_groups.clone()))
                 .collect_btree(),
         );
         Ok(groups
             .into_iter()
-            .map(|it| (it.group.clone(), it))
+            .map(|group| (group.group.clone(), group))
             .collect_btree())
     }
 
@@ -78,10 +79,11 @@ impl Offsets {
         // A target that has recorded no settings is too old for this.
         let values = topics
             .iter()
-            .filter(|it| it.followed.is_some())
+            .filter(|copy| copy.followed.is_some())
             .filter_map(|topic| {
                 let checksums = by_topic.get(topic.name.as_str())?.iter().take(GROUPS_MAX);
-                let value = checksums.fold("1".to_owned(), |value, it| value + ";" + it);
+                let value =
+                    checksums.fold("1".to_owned(), |value, checksum| value + ";" + checksum);
                 (recorded.get(&topic.name) != Some(&value)).then(|| (topic.name.clone(), value))
             });
         for values in values.collect::<Vec<_>>().chunks(TOPICS_PER_REQUEST) {

@@ -24,7 +24,7 @@ const FREE: Slot = Slot {
     offset: -1,
 };
 
-/// See the module's documentation.
+/// The last offset of each key, for one compaction.
 #[derive(Debug)]
 pub(super) struct OffsetMap {
     slots: Vec<Slot>,

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use chronik_io::fs::{File, read_up_to};
 use chronik_types::Offset;
 
-use super::{Mark, Place, Start};
+use super::{Mark, ReadPosition, Start};
 use crate::batch::{HEADER_BYTES, Header};
 use crate::log::{PartitionLog, State};
 use crate::shared::regions::Ticket;
@@ -157,7 +157,7 @@ impl State {
     }
 }
 
-impl Place {
+impl ReadPosition {
     /// Position and length of what can be lent, and the offset behind it.
     fn measure(
         &self,

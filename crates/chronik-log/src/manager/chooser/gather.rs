@@ -22,7 +22,7 @@ const TRIAL_PART: i64 = 128;
 const CREDIT_TO_TRY: i64 = 2;
 const CREDIT_MAX: i64 = 16;
 
-/// See the module's documentation.
+/// The wait of a group commit for more appends.
 #[derive(Debug, Default)]
 pub(in crate::manager) struct Gather {
     /// The greater of the last two values of `under_way`, because a client may wait for both of its groups.

@@ -12,7 +12,7 @@ use crate::{Budget, Invalid};
 
 /// A keyword that evaluates a part of a value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Place<'a> {
+enum Evaluator<'a> {
     Property(&'a str),
     Pattern(&'a str),
     OtherProperties,
@@ -21,7 +21,7 @@ enum Place<'a> {
     OtherItems,
 }
 
-impl Place<'_> {
+impl Evaluator<'_> {
     const fn is_of_array(self) -> bool {
         matches!(self, Self::Item(_) | Self::Contained | Self::OtherItems)
     }
@@ -41,9 +41,9 @@ const GUARDS_MAX: usize = 12;
 /// What a subschema evaluates, each place with its schemas.
 #[derive(Default)]
 struct Evaluated<'a> {
-    own: BTreeMap<Place<'a>, Vec<Id>>,
+    own: BTreeMap<Evaluator<'a>, Vec<Id>>,
     /// By the subschemas for the same value.
-    below: BTreeMap<Place<'a>, Vec<(Id, Vec<Guard<'a>>)>>,
+    below: BTreeMap<Evaluator<'a>, Vec<(Id, Vec<Guard<'a>>)>>,
 }
 
 impl<'a> Comparison<'a> {
@@ -71,9 +71,11 @@ impl<'a> Comparison<'a> {
             }
             if !is_kept {
                 let what = match place {
-                    Place::Property(name) | Place::Pattern(name) => quote(name),
-                    Place::OtherProperties => "further properties".to_owned(),
-                    Place::Item(_) | Place::Contained | Place::OtherItems => "items".to_owned(),
+                    Evaluator::Property(name) | Evaluator::Pattern(name) => quote(name),
+                    Evaluator::OtherProperties => "further properties".to_owned(),
+                    Evaluator::Item(_) | Evaluator::Contained | Evaluator::OtherItems => {
+                        "items".to_owned()
+                    }
                 };
                 let keyword = ["unevaluatedProperties", "unevaluatedItems"][kind];
                 let message = format!(
@@ -89,13 +91,13 @@ impl<'a> Comparison<'a> {
     fn evaluates(
         &mut self,
         reads: &Evaluated<'a>,
-        (place, written): (Place<'a>, Id),
+        (place, written): (Evaluator<'a>, Id),
         given: &[Guard<'a>],
     ) -> Result<bool, Invalid> {
         let others = if place.is_of_array() {
-            Place::OtherItems
+            Evaluator::OtherItems
         } else {
-            Place::OtherProperties
+            Evaluator::OtherProperties
         };
         for place in [place, others] {
             let own = reads
@@ -107,7 +109,7 @@ impl<'a> Comparison<'a> {
             let below = reads.below.get(&place).into_iter().flatten();
             for (read, needed) in own.chain(below.map(|(id, guards)| (*id, &guards[..]))) {
                 // `contains` evaluates only the items that match it.
-                let mut holds = place != Place::Contained || self.accepts(read, written)?;
+                let mut holds = place != Evaluator::Contained || self.accepts(read, written)?;
                 for guard in needed {
                     holds = holds && self.follows(*guard, given)?;
                 }
@@ -134,8 +136,8 @@ impl<'a> Comparison<'a> {
         Ok(false)
     }
 
-    fn may_overlap(&mut self, one: Place<'a>, other: Place<'a>) -> Result<bool, Invalid> {
-        use Place::{Item, Pattern, Property};
+    fn may_overlap(&mut self, one: Evaluator<'a>, other: Evaluator<'a>) -> Result<bool, Invalid> {
+        use Evaluator::{Item, Pattern, Property};
         match (one, other) {
             (Property(name), Pattern(text)) | (Pattern(text), Property(name)) => {
                 self.is_match(text, name)
@@ -204,7 +206,7 @@ impl<'a> Evaluated<'a> {
 }
 
 /// What one node evaluates. The `unevaluated` keywords count only below the subschema that is compared.
-fn places(shape: &Shape, is_own: bool) -> Vec<(Place<'_>, Id)> {
+fn places(shape: &Shape, is_own: bool) -> Vec<(Evaluator<'_>, Id)> {
     let mut places = Vec::new();
     match shape {
         Shape::Object(objects) => {
@@ -212,26 +214,26 @@ fn places(shape: &Shape, is_own: bool) -> Vec<(Place<'_>, Id)> {
                 objects
                     .properties
                     .iter()
-                    .map(|(name, id)| (Place::Property(name), *id)),
+                    .map(|(name, id)| (Evaluator::Property(name), *id)),
             );
             places.extend(
                 objects
                     .patterns
                     .iter()
-                    .map(|(text, id)| (Place::Pattern(text), *id)),
+                    .map(|(text, id)| (Evaluator::Pattern(text), *id)),
             );
             let unevaluated = objects.unevaluated.filter(|_| !is_own);
             places.extend(
                 objects
                     .additional
                     .or(unevaluated)
-                    .map(|id| (Place::OtherProperties, id)),
+                    .map(|id| (Evaluator::OtherProperties, id)),
             );
         }
         Shape::Array(arrays) => {
             let tuple = arrays.tuple.iter().flatten().enumerate();
-            places.extend(tuple.map(|(index, id)| (Place::Item(index), *id)));
-            places.extend(arrays.contains.map(|id| (Place::Contained, id)));
+            places.extend(tuple.map(|(index, id)| (Evaluator::Item(index), *id)));
+            places.extend(arrays.contains.map(|id| (Evaluator::Contained, id)));
             let additional = arrays.additional.filter(|_| arrays.tuple.is_some());
             let unevaluated = arrays.unevaluated.filter(|_| !is_own);
             places.extend(
@@ -239,7 +241,7 @@ fn places(shape: &Shape, is_own: bool) -> Vec<(Place<'_>, Id)> {
                     .items
                     .or(additional)
                     .or(unevaluated)
-                    .map(|id| (Place::OtherItems, id)),
+                    .map(|id| (Evaluator::OtherItems, id)),
             );
         }
         _ => {}

@@ -16,16 +16,16 @@ use chronik_types::{
 };
 use chronik_variants::BrokenVariant;
 
-use super::Place;
+use super::RequestIndex;
 use crate::api::Context;
 use crate::replica::error_code::Failure;
 use crate::replica::validator::Rejected;
 
 /// A batch for a topic that the client may write to.
-pub(super) type Batch<'a> = (Place, TopicId, &'a PartitionProduceData);
+pub(super) type Batch<'a> = (RequestIndex, TopicId, &'a PartitionProduceData);
 
 /// The guard or the refusal of each batch. Batches that need neither have no entry.
-pub(super) type Verified = BTreeMap<Place, Result<VerificationGuard, Rejected>>;
+pub(super) type Verified = BTreeMap<RequestIndex, Result<VerificationGuard, Rejected>>;
 
 /// The transactional id, if the request has one and any transactional batch. It needs WRITE.
 pub(super) fn authorized_id<'r>(

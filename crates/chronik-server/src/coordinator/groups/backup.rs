@@ -34,7 +34,7 @@ fn group(shard: &GroupShard, id: &str, image: &MetadataImage) -> Option<GroupOff
                 .topic(&topic)
                 .filter(|it| image.is_backed_up(&it.name))?;
             Some(Position {
-                place: (committed.topic_id.unwrap_or(topic.id), id),
+                partition_key: (committed.topic_id.unwrap_or(topic.id), id),
                 offset: committed.offset,
                 metadata: committed.metadata.unwrap_or_default().into(),
             })

@@ -14,7 +14,7 @@ pub(super) const PIPELINE_BYTES: usize = 8 << 20;
 /// Responses are joined until they have this size.
 const JOINED_BYTES: usize = 16 << 10;
 
-/// See the module's documentation.
+/// The pending responses of one connection.
 pub(super) struct Pipeline {
     /// Each with the size of its request.
     pending: VecDeque<(PendingAnswer, usize)>,

@@ -24,7 +24,9 @@ struct Pressure {
 
 /// Polls the nodes while this one leads a tiered partition. Runs until it is aborted.
 pub(in crate::remote) async fn run(context: &Context) {
-    let (node, mut ticks, mut pressure) = (&context.node, context.subscribe(), Pressure::default());
+    let node = &context.node;
+    let mut ticks = context.subscribe();
+    let mut pressure = Pressure::default();
     loop {
         ticks.next().await;
         let now = context.now();
@@ -52,7 +54,7 @@ pub(in crate::remote) async fn run(context: &Context) {
 impl Pressure {
     fn on_disks(&mut self, disks: &BTreeMap<NodeId, Disk>, now: Instant) {
         let elapsed = self.polled_at.replace(now).map(|at| now.since(at));
-        let seconds = elapsed.map_or(1, |it| it.as_secs().max(1));
+        let seconds = elapsed.map_or(1, |elapsed| elapsed.as_secs().max(1));
         let is_filling = |(node, disk): &(&NodeId, &Disk)| {
             let before = self.usable.get(node).copied().unwrap_or(0);
             let rate = before.saturating_sub(disk.usable) / seconds;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use chronik_io::sync::Mutex;
-use chronik_remote::{Archive, ArchiveError, ChunkIndex, Entry, Manifest, Page, Place};
+use chronik_remote::{Archive, ArchiveError, ChunkIndex, Entry, Manifest, Page, PartitionKey};
 use chronik_types::Offset;
 
 /// The footers or the pages that are kept, in their stored bytes.
@@ -22,7 +22,7 @@ pub(super) struct Lists {
 pub(super) struct Objects<'a> {
     pub(super) archive: &'a Archive,
     pub(super) lists: &'a Lists,
-    pub(super) place: Place,
+    pub(super) partition_key: PartitionKey,
 }
 
 impl Objects<'_> {
@@ -31,7 +31,7 @@ impl Objects<'_> {
         if let Some(page) = known {
             return Ok(page);
         }
-        let page = self.archive.page(self.place, entry).await?;
+        let page = self.archive.page(self.partition_key, entry).await?;
         Ok(self.lists.pages.lock().insert(*entry, page, PAGE_BYTES))
     }
 
@@ -40,7 +40,7 @@ impl Objects<'_> {
         if let Some(index) = known {
             return Ok(index);
         }
-        let index = self.archive.chunk_index(self.place, chunk).await?;
+        let index = self.archive.chunk_index(self.partition_key, chunk).await?;
         let bytes = u64::from(chunk.footer_bytes).max(1 << 10);
         Ok(self.lists.indexes.lock().insert(*chunk, index, bytes))
     }

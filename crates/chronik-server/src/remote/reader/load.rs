@@ -72,7 +72,7 @@ impl Remote {
         Ok(Objects {
             archive: self.archive_for(offset)?,
             lists: &self.reader.lists,
-            place: partition.key(),
+            partition_key: partition.key(),
         })
     }
 
@@ -82,7 +82,8 @@ impl Remote {
         from: PartKey,
         count: u64,
     ) {
-        let (end, now) = (partition.log_offsets().log_start, self.node.env.clock.now());
+        let end = partition.log_offsets().log_start;
+        let now = self.node.env.clock.now();
         let begun = self.reader.cache.lock().begin_ahead(from, count, end, now);
         if let Some((key, left)) = begun {
             self.spawn_load(partition, key, left);
@@ -96,9 +97,11 @@ impl Remote {
         key: PartKey,
         ahead: u64,
     ) {
-        let (remote, partition) = (Arc::clone(self), Arc::clone(partition));
+        let remote = Arc::clone(self);
+        let partition = Arc::clone(partition);
         task::spawn(async move {
-            let (cache, clock) = (&remote.reader.cache, &remote.node.env.clock);
+            let cache = &remote.reader.cache;
+            let clock = &remote.node.env.clock;
             match Box::pin(remote.load(&partition, key, ahead)).await {
                 Ok(Some(loaded)) => cache.lock().on_loaded(key, loaded, clock.now()),
                 Ok(None) => cache.lock().remove(key),
@@ -145,7 +148,9 @@ impl Remote {
         key: PartKey,
         ahead: u64,
     ) -> Result<Option<Loaded>, ReadProblem> {
-        let (reader, clock, throttle) = (&self.reader, &self.node.env.clock, &self.node.cold_reads);
+        let reader = &self.reader;
+        let clock = &self.node.env.clock;
+        let throttle = &self.node.cold_reads;
         let found = self.patiently(partition, key, self.find_index(partition, key.offset));
         let Some(index) = found.await? else {
             return Ok(None);
@@ -212,10 +217,8 @@ impl Remote {
         partition: &Partition,
         from: Offset,
     ) -> Result<Option<Arc<ChunkIndex>>, ReadProblem> {
-        let (manifest, objects) = (
-            self.load_manifest(partition, from).await?,
-            self.objects(partition, from)?,
-        );
+        let manifest = self.load_manifest(partition, from).await?;
+        let objects = self.objects(partition, from)?;
         if !manifest.may_have_evicted || from < manifest.log_start {
             return Ok(None);
         }
@@ -238,7 +241,8 @@ impl Remote {
         if let Some(known) = partition.manifest() {
             return Ok(known);
         }
-        let (archive, since) = (self.archive_for(offset)?, partition.led_since());
+        let archive = self.archive_for(offset)?;
+        let since = partition.led_since();
         let (ids, newest) =
             tokio::join!(biased; archive.store_ids(), archive.newest_manifest(partition.key()));
         let ids = ids.map_err(|error| outage(offset, error))?;

@@ -83,7 +83,8 @@ impl Remote {
         if let Some(known) = partition.manifest() {
             return Ok(known);
         }
-        let (remote, own) = (Arc::clone(self), Arc::clone(partition));
+        let remote = Arc::clone(self);
+        let own = Arc::clone(partition);
         let last = partition.log_offsets().log_start.plus(-1);
         let load = async move { remote.load_manifest(&own, last).await };
         Box::pin(self.ask_store(partition, last, deadline, load)).await
@@ -134,7 +135,8 @@ impl Remote {
                 greatest.unwrap_or_default().max(Timestamp::default())
             }
         };
-        let (start, has_all) = (evicted.start, manifest.end() >= evicted.end);
+        let start = evicted.start;
+        let has_all = manifest.end() >= evicted.end;
         let search = Search {
             manifest,
             evicted,
@@ -148,7 +150,8 @@ impl Remote {
         {
             return Ok(local);
         }
-        let (remote, own) = (Arc::clone(self), Arc::clone(partition));
+        let remote = Arc::clone(self);
+        let own = Arc::clone(partition);
         let search = async move { remote.search_chunks(&own, search).await };
         Ok(Box::pin(self.ask_store(partition, start, deadline, search))
             .await?
@@ -160,7 +163,8 @@ impl Remote {
         partition: &Partition,
         search: Search,
     ) -> Result<Option<Found>, ReadProblem> {
-        let (mut from, end) = (search.evicted.start, search.evicted.end);
+        let mut from = search.evicted.start;
+        let end = search.evicted.end;
         let objects = self.objects(partition, from)?;
         loop {
             let mut candidates = search.manifest.entries();

@@ -58,7 +58,8 @@ impl<'a> Job<'a> {
     }
 
     async fn permits(self, bytes: u64, is_backlog: bool) -> Permits<'a> {
-        let (context, weight) = (self.context, self.weight(bytes));
+        let context = self.context;
+        let weight = self.weight(bytes);
         let (backlog, slot) = match (weight > SMALL_WEIGHT, is_backlog) {
             (false, _) => (None, context.requests.enter(1).await),
             (true, false) => (None, context.chunks.enter(weight).await),
@@ -94,7 +95,8 @@ impl<'a> Job<'a> {
     }
 
     pub(super) async fn store_chunks(self, mut plan: ChunkPlan) -> Result<Outcome, Failure> {
-        let (context, pace) = (self.context, &self.context.pace);
+        let context = self.context;
+        let pace = &self.context.pace;
         if self.rate().is_none() {
             return self
                 .read_and_store(plan, CHUNKS_AT_ONCE)
@@ -141,7 +143,8 @@ impl<'a> Job<'a> {
         if context.gate.lock().is_closed(context.stored()) {
             plan.chunk_bytes = plan.chunk_bytes.min(context.settings.sizes.probe_bytes());
         }
-        let (time, positions) = (context.wall(), self.led.positions());
+        let time = context.wall();
+        let positions = self.led.positions();
         let positions = positions.ok_or(Failure::Overtaken)?;
         let upto = *plan.upto.get_or_insert_with(|| stable_end(positions));
         let offset = positions.high_watermark;
@@ -194,14 +197,18 @@ impl<'a> Job<'a> {
         // Once another node leads, the log may have been truncated during the read.
         self.led.positions().ok_or(Failure::Overtaken)?;
         self.protect(chunk.suffix());
-        let put = self.context.archive.put_chunk(self.led.place(), chunk);
+        let put = self
+            .context
+            .archive
+            .put_chunk(self.led.partition_key(), chunk);
         put.await
             .map_err(|error| Failure::Refused(error.to_string()))
     }
 
     /// The batches come from the store, because compaction may have changed the log since.
     pub(super) async fn merge(self, run: Vec<Entry>, start: Offset) -> Result<Outcome, Failure> {
-        let (context, pace) = (self.context, &self.context.pace);
+        let context = self.context;
+        let pace = &self.context.pace;
         let bytes = run.iter().map(|chunk| chunk.bytes).sum();
         if self.rate().is_some() {
             // Under a rate limit, new records come first.
@@ -215,9 +222,10 @@ impl<'a> Job<'a> {
         }
         let permits = self.unless_overtaken(self.permits(bytes, false)).await?;
         let merge = async {
-            let merged = context
-                .archive
-                .merge(self.led.place(), &run, start, context.suffix());
+            let merged =
+                context
+                    .archive
+                    .merge(self.led.partition_key(), &run, start, context.suffix());
             match merged.await {
                 Ok(chunk) => self.put_chunk(chunk).await.map(Outcome::Stored),
                 Err((chunk, error)) => Err(match error.cause {
@@ -257,9 +265,11 @@ impl Source<'_> {
 
     /// Reads until the chunk is full or the plan's end is reached, and advances the plan's position.
     async fn read_chunk(&mut self) -> Result<ChunkBuilder, Failure> {
-        let (context, partition, plan) =
-            (self.job.context, &self.job.led.partition, &mut self.plan);
-        let (clock, throttle) = (&context.node.env.clock, &context.node.cold_reads);
+        let context = self.job.context;
+        let partition = &self.job.led.partition;
+        let plan = &mut self.plan;
+        let clock = &context.node.env.clock;
+        let throttle = &context.node.cold_reads;
         let read_bytes =
             (context.settings.sizes.chunk_bytes / READS_PER_CHUNK).min(plan.chunk_bytes);
         let read_bytes = usize::try_from(read_bytes).unwrap_or(usize::MAX);

@@ -103,10 +103,14 @@ impl Partition {
 
     /// The start that the next confirmed manifest must have, if a deletion or retention waits for one.
     pub(crate) fn unapplied_trim(&self) -> Option<Offset> {
-        let (log_start, committed) = (self.log.offsets().log_start, self.high_watermark());
+        let log_start = self.log.offsets().log_start;
+        let committed = self.high_watermark();
         let remote = &self.lock().remote;
-        let stored = remote.manifest.as_ref().filter(|it| it.may_have_evicted);
-        let stored = stored.map_or(Offset::ZERO, |it| it.log_start);
+        let stored = remote
+            .manifest
+            .as_ref()
+            .filter(|manifest| manifest.may_have_evicted);
+        let stored = stored.map_or(Offset::ZERO, |manifest| manifest.log_start);
         (remote.trim_wanted > remote.trimmed || stored.min(committed) > log_start)
             .then(|| remote.trim_wanted.max(stored))
     }
@@ -170,10 +174,8 @@ impl Partition {
         let (Some(due), Ok(positions)) = (self.evictable(now, false), self.positions(None)) else {
             return false;
         };
-        let (stable, disk) = (
-            positions.stable.last_stable_offset,
-            &self.replication.disk_space,
-        );
+        let stable = positions.stable.last_stable_offset;
+        let disk = &self.replication.disk_space;
         let is_filling = |space: Space| disk.usable(space) < filling_margin(space.total);
         self.log.bytes_within(Offset::ZERO..due.min(stable))
             > self.log.config().segment_bytes + IMPORT_SLACK_BYTES

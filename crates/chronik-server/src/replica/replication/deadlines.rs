@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use super::TopicIdPartition;
 
-/// See the module's documentation.
+/// The next timeout of each partition.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     queue: Mutex<BTreeSet<(Instant, TopicIdPartition)>>,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use chronik_io::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-/// See the module's documentation.
+/// The indexes that one task has to check.
 #[derive(Debug)]
 pub(crate) struct DirtySet<K> {
     set: Mutex<BTreeSet<K>>,

@@ -14,7 +14,7 @@ use super::TopicIdPartition;
 
 pub(crate) type Waiting = BTreeMap<TopicIdPartition, IsrProposal>;
 
-/// See the module's documentation.
+/// The ISR changes that wait to be sent.
 #[derive(Debug, Default)]
 pub(crate) struct Proposals {
     waiting: Mutex<Waiting>,

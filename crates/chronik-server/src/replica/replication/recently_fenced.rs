@@ -13,7 +13,7 @@ use chronik_types::{BrokerEpoch, Instant, NodeId};
 /// a second after it lost the leader, where it knew nobody else by then: so a second would be too short.
 const STILL_TOLD: Duration = Duration::from_millis(1200);
 
-/// See the module's documentation.
+/// The brokers that were fenced a moment ago.
 #[derive(Debug, Default)]
 pub(super) struct RecentlyFenced(BTreeMap<NodeId, Instant>);
 

@@ -16,7 +16,7 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Bytes decompressed on a worker thread before its other connections get a turn.
 const YIELD_BYTES: usize = 64 << 10;
 
-/// See the module's documentation.
+/// What one Produce request may still use for validation.
 #[derive(Debug)]
 pub(crate) struct Allowance {
     /// Record errors that may still be listed.

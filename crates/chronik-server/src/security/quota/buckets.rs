@@ -22,7 +22,7 @@ pub(super) trait Key: Ord + Clone {
     fn heap_bytes(&self) -> usize;
 }
 
-/// See the module's documentation.
+/// The usage of one quota, by client.
 pub(super) struct Buckets<K, V> {
     young: BTreeMap<K, Bucket<V>>,
     old: BTreeMap<K, Bucket<V>>,

@@ -19,7 +19,7 @@ const NAME_BYTES_MAX: usize = 600;
 /// for days under a tiny quota. Kafka closes it as idle after the same time.
 const MUTE_MAX: Duration = Duration::from_secs(600);
 
-/// See the module's documentation.
+/// The quotas that apply to one request.
 pub(crate) struct RequestQuota {
     quotas: Arc<Quotas>,
     user: Arc<str>,

@@ -16,7 +16,7 @@ pub(crate) struct Login {
     pub(crate) is_reauthentication: bool,
 }
 
-/// See the module's documentation.
+/// The counters of logins.
 #[derive(Default)]
 pub(crate) struct LoginMetrics {
     logins: Mutex<BTreeMap<Login, u64>>,

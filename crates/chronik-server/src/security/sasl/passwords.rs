@@ -29,7 +29,7 @@ const BUSY: Failure = Failure::Unavailable(Unavailable::TooManyPasswordChecks);
 
 type Candidate = (ScramMechanism, ScramCredential);
 
-/// See the module's documentation.
+/// The checker of passwords against SCRAM credentials.
 pub(crate) struct PasswordChecker {
     clock: Clock,
     /// Locked during a derivation; holds the time before which the next one must not begin.

@@ -14,7 +14,7 @@ const SAMPLES_MAX: usize = 120;
 const NAME_BYTES_MAX: usize = 255;
 const TOPICS_MAX: usize = 100;
 
-/// See the module's documentation.
+/// The samples of groups' lag and offsets.
 #[derive(Default)]
 pub(crate) struct GroupHistory(BTreeMap<String, Series>);
 

@@ -21,7 +21,7 @@ use crate::node::BINARY;
 pub(super) const TOPIC: &str = "load";
 const PARTITIONS: i32 = 3;
 
-/// See the module's documentation.
+/// Producers and consumers that run during a test's faults.
 pub(super) struct Load {
     workload: Workload,
     stop: watch::Sender<bool>,

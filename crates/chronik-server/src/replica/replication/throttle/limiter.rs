@@ -26,7 +26,7 @@ const UNITS_PER_BYTE: u128 = 1_000_000_000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Ticket(u128);
 
-/// See the module's documentation.
+/// The token bucket of one replication throttle.
 #[derive(Debug, Default)]
 pub(super) struct RateLimiter {
     /// Bytes per second; `None` is unlimited, and 0 lets nothing pass.

@@ -13,7 +13,7 @@ const TURN_STREAMS_MAX: usize = 64;
 /// A stream's throttles, and its number in the order of arrival.
 type Position = (ThrottleSet, u64);
 
-/// See the module's documentation. A stream is known by its index on the connection.
+/// The throttled streams that wait for their turn. A stream is known by its index on the connection.
 #[derive(Debug, Default)]
 pub(crate) struct ThrottledQueue {
     streams: BTreeMap<Position, u32>,
