@@ -18,6 +18,7 @@ mod format;
 mod given;
 mod group;
 mod health;
+mod json;
 mod kubernetes;
 mod load_test;
 mod log;

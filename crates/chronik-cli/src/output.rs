@@ -120,11 +120,14 @@ pub(crate) fn result(args: &ArgMatches, json: &impl serde::Serialize, text: &str
 /// As [`result`], with a line for each warning, or the key `warnings`.
 pub(crate) fn result_with_warnings(
     args: &ArgMatches,
-    mut json: serde_json::Value,
+    result_json: impl serde::Serialize,
     text: &str,
     warnings: &[String],
 ) -> Outcome {
-    json["warnings"] = json!(warnings);
+    let json = crate::json::WithWarnings {
+        result: result_json,
+        warnings,
+    };
     let lines = std::iter::once(text).chain(warnings.iter().map(String::as_str));
     result(args, &json, &lines.collect::<Vec<_>>().join("\n"))
 }

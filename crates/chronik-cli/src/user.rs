@@ -9,14 +9,13 @@ use std::num::NonZeroU32;
 use chronik_client::{Client, ScramCredentials, ScramMechanism, Secret};
 use chronik_types::ErrorCode;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use serde_json::{Value, json};
 
 use super::cluster::{self, explain};
 use super::connection::secret;
 use super::output::{self, printable, table};
 use super::{Failure, Outcome};
 use crate::args::{flag, option, value};
-use crate::{failure, usage};
+use crate::{failure, json, usage};
 
 const PASSWORD_VARIABLE: &str = "CHRONIK_NEW_PASSWORD";
 const ITERATIONS: i32 = 4096;
@@ -201,7 +200,7 @@ impl User {
 
     fn report(&self, args: &ArgMatches, is_changed: bool, text: &str) -> Outcome {
         let mut user = to_json(&self.name, &self.credentials);
-        user["changed"] = json!(is_changed);
+        user.changed = Some(is_changed);
         output::result(args, &user, text)
     }
 }
@@ -292,11 +291,18 @@ async fn list(args: &ArgMatches) -> Outcome {
     output::result(args, &users.collect::<Vec<_>>(), &text)
 }
 
-fn to_json(name: &str, credentials: &ScramCredentials) -> Value {
-    let credentials = credentials.iter().map(
-        |(mechanism, iterations)| json!({ "mechanism": mechanism.name(), "iterations": iterations }),
-    );
-    json!({ "user": name, "credentials": credentials.collect::<Vec<_>>() })
+fn to_json<'a>(name: &'a str, credentials: &ScramCredentials) -> json::User<'a> {
+    let credentials = credentials
+        .iter()
+        .map(|(mechanism, iterations)| json::Credential {
+            mechanism: mechanism.name(),
+            iterations: *iterations,
+        });
+    json::User {
+        user: name,
+        credentials: credentials.collect(),
+        changed: None,
+    }
 }
 
 fn new_password(args: &ArgMatches, user: &str) -> Result<Secret, Failure> {

@@ -15,6 +15,7 @@ mod error;
 mod fake;
 mod fetcher;
 pub mod health;
+pub mod json;
 pub mod lag;
 mod membership;
 mod metadata;

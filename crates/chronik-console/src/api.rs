@@ -4,6 +4,7 @@
 //! Keeps I14: request bodies, concurrent requests and their time are limited.
 
 mod backup;
+mod bodies;
 mod client_metrics;
 mod groups;
 mod history;

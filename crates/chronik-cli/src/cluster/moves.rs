@@ -5,7 +5,7 @@ use chronik_client::health::moved_bytes;
 use chronik_client::{Client, ClientOptions, IfMissing, MoveProgress, Operation, Operations};
 use chronik_types::{NodeId, PartitionId};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::super::Outcome;
 use super::super::connection::Target;
@@ -14,6 +14,7 @@ use super::operate::plan::{counted, move_cells, page};
 use super::operate::{self, Goal, Mode, Waiter, json_flag, move_options, wait_options};
 use super::{address, connect_to, explain_existing};
 use crate::args::flag;
+use crate::json;
 
 pub(super) fn commands() -> [Command; 3] {
     let rebalance = Command::new("rebalance")
@@ -136,7 +137,7 @@ async fn list(client: &Client, as_json: bool) -> Outcome {
     moves.sort_by_key(|progress| (progress.stall.is_none(), !progress.started));
     let mut out = Output::new();
     match as_json {
-        true => out.json(&json(&operations))?,
+        true => out.json(&to_json(&operations))?,
         false => out.line(&text(&operations))?,
     }
     out.flush()
@@ -198,26 +199,20 @@ fn text(operations: &Operations) -> String {
     lines.join("\n")
 }
 
-fn json(operations: &Operations) -> Value {
-    let moves = operations.moves.iter().map(|progress| {
-        let mut value = progress.planned.json();
-        value["cause"] = json!(progress.cause);
-        value["started"] = json!(progress.started);
-        value["copied_bytes"] = json!(progress.copied_bytes);
-        value["stall"] = json!(progress.stall);
-        value
-    });
+fn to_json(operations: &Operations) -> json::Moves<'_> {
     let leaving = operations.nodes.iter().filter(|(_, n)| n.is_leaving());
-    let leaving = leaving.map(
-        |(id, node)| json!({ "node": id.get(), "replicas": node.replicas, "stall": node.stall }),
-    );
+    let leaving = leaving.map(|(id, node)| json::DrainingNode {
+        node: id.get(),
+        replicas: node.replicas,
+        stall: node.stall.as_deref(),
+    });
     let (copied, total) = moved_bytes(&operations.moves);
-    json!({
-        "moves": moves.collect::<Vec<_>>(),
-        "bytes": total,
-        "copied_bytes": copied,
-        "draining_nodes": leaving.collect::<Vec<_>>(),
-        "bytes_per_second_max": operations.move_bytes_per_second,
-        "concurrent_moves_max": operations.concurrent_moves_max,
-    })
+    json::Moves {
+        moves: operations.moves.iter().map(MoveProgress::json).collect(),
+        bytes: total,
+        copied_bytes: copied,
+        draining_nodes: leaving.collect(),
+        bytes_per_second_max: operations.move_bytes_per_second,
+        concurrent_moves_max: operations.concurrent_moves_max,
+    }
 }

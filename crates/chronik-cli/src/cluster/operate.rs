@@ -14,13 +14,13 @@ use chronik_client::{Client, ClientError, Operation, Plan};
 use chronik_io::ExitCode;
 use chronik_types::{ErrorCode, NodeId};
 use clap::{Arg, ArgMatches, value_parser};
-use serde_json::json;
 
 use super::super::output::Output;
 use super::super::time::parse_duration;
 use super::super::{Failure, Outcome};
 use super::words;
 use crate::args::flag;
+use crate::json;
 pub(super) use goal::Goal;
 pub(super) use wait::Waiter;
 
@@ -111,14 +111,15 @@ pub(crate) async fn run(
         (None, None) => Ok(()),
     };
     if as_json {
-        let mut report = plan.json();
-        report["operation"] = json!(name(operation));
-        report["node"] = json!(operation.node().map(NodeId::get));
-        report["dry_run"] = json!(dry_run);
-        report["accepted"] = json!(plan.refusal.is_none());
-        report["complete"] = json!(has_waited.then_some(outcome.is_ok()));
-        report["error"] = json!(outcome.as_ref().err().map(|failure| &failure.message));
-        out.json(&report)?;
+        out.json(&json::Operation {
+            plan: plan.json(),
+            operation: name(operation),
+            node: operation.node().map(NodeId::get),
+            dry_run,
+            accepted: plan.refusal.is_none(),
+            complete: has_waited.then_some(outcome.is_ok()),
+            error: outcome.as_ref().err().map(|failure| &failure.message),
+        })?;
         out.flush()?;
     }
     outcome

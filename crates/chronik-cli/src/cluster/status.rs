@@ -12,7 +12,6 @@ use chronik_client::{Client, ClientError, ClientOptions, ConnectionOptions, Node
 use chronik_io::{Clock, ExitCode};
 use chronik_types::words::span;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use serde_json::json;
 use tokio::signal::unix::SignalKind;
 use tokio::time::Instant;
 
@@ -22,6 +21,7 @@ use super::super::output::{Output, size, table};
 use super::super::time::parse_duration;
 use super::super::{Failure, Outcome};
 use super::{address, explain_at, moves, partitions, words};
+use crate::json;
 use crate::time::rfc3339;
 
 /// Between two looks of `--watch`.
@@ -146,12 +146,20 @@ async fn show(mut looker: Looker<'_>) -> Outcome {
             out.bytes(CLEAR)?;
         }
         if as_json {
-            let mut told = match look {
-                Ok(seen) => seen.0.json(),
-                Err(failure) => json!({ "healthy": false, "problems": [failure.message] }),
-            };
-            told["time"] = json!(now);
-            out.json(&told)?;
+            let time = now.as_str();
+            match look {
+                Ok(seen) => out.json(&json::Watched {
+                    status: seen.0.json(),
+                    time,
+                })?,
+                Err(failure) => {
+                    let status = json::Unreachable {
+                        healthy: false,
+                        problems: [&failure.message],
+                    };
+                    out.json(&json::Watched { status, time })?;
+                }
+            }
         } else {
             let text = look.map_or_else(|failure| failure.message, |seen| seen.text());
             out.line(&format!("{now}\n{text}\n"))?;

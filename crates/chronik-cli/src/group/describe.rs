@@ -10,11 +10,11 @@ use chronik_client::{Client, DescribedGroup, GroupEvent, GroupMember, ShareDeliv
 use chronik_io::ExitCode;
 use chronik_types::{CollectBTree, Offset};
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use serde_json::{Value, json};
 
 use super::super::output::{Output, printable, table};
 use super::super::{Failure, Outcome, cluster};
 use super::{ANSWER_MAX, json_flag, missing, name};
+use crate::json;
 use crate::time::rfc3339;
 use cluster::explain;
 
@@ -108,16 +108,8 @@ fn events(described: &DescribedGroup) -> Result<&[GroupEvent], Failure> {
     })
 }
 
-fn as_json(described: &DescribedGroup, shown: &Shown<'_>) -> Value {
-    let mut page = json!({
-        "group": described.group,
-        "state": described.state,
-        "protocol_type": described.protocol_type,
-        "type": described.group_type,
-        "protocol": described.protocol,
-        "coordinator": described.coordinator,
-    });
-    if let Some(delivery) = &shown.delivery {
+fn as_json<'a>(described: &'a DescribedGroup, shown: &'a Shown<'_>) -> json::Group<'a> {
+    let sharing = shown.delivery.as_ref().map(|delivery| {
         let findings = |is_problem| {
             Vec::from_iter(
                 delivery
@@ -125,50 +117,56 @@ fn as_json(described: &DescribedGroup, shown: &Shown<'_>) -> Value {
                     .filter(|_| delivery.is_dropping == is_problem),
             )
         };
-        (page["problems"], page["warnings"]) = (findings(true).into(), findings(false).into());
-        page["delivery"] = json!({
-            "delivered": delivery.delivered,
-            "redelivered": delivery.redelivered,
-            "dead_letters_written": delivery.letters_written,
-            "dead_letters_dropped": delivery.letters_dropped,
-        });
+        json::Sharing {
+            problems: findings(true),
+            warnings: findings(false),
+            delivery: json::Delivery {
+                delivered: delivery.delivered,
+                redelivered: delivery.redelivered,
+                dead_letters_written: delivery.letters_written,
+                dead_letters_dropped: delivery.letters_dropped,
+            },
+        }
+    });
+    let member = |member: &'a GroupMember| json::Member {
+        id: &member.id,
+        instance: member.instance.as_deref(),
+        client_id: &member.client_id,
+        host: &member.host,
+    };
+    let partition = |row: &'a Progress<'_>| json::GroupPartition {
+        topic: &row.partition_key.0,
+        partition: row.partition_key.1.get(),
+        offset: row.committed.map(Offset::get),
+        end: row.end().map(Offset::get),
+        lag: row.lag(),
+        member: row.members.first().map(|member| &member.id),
+        members: member_ids(row),
+    };
+    let event = |event: &'a GroupEvent| json::GroupEvent {
+        at_ms: event.at.as_millis(),
+        generation: event.generation,
+        what: &event.what,
+    };
+    json::Group {
+        group: &described.group,
+        state: &described.state,
+        protocol_type: &described.protocol_type,
+        group_type: &described.group_type,
+        protocol: &described.protocol,
+        coordinator: &described.coordinator,
+        sharing,
+        members: shown
+            .members
+            .map(|members| members.iter().map(member).collect()),
+        partitions: shown
+            .rows
+            .as_ref()
+            .map(|rows| rows.iter().map(partition).collect()),
+        events: shown
+            .events
+            .map(|events| events.iter().map(event).collect()),
     }
-    if let Some(members) = shown.members {
-        let members = members.iter().map(|member| {
-            json!({
-                "id": member.id,
-                "instance": member.instance,
-                "client_id": member.client_id,
-                "host": member.host,
-            })
-        });
-        page["members"] = members.collect::<Vec<_>>().into();
-    }
-    if let Some(rows) = &shown.rows {
-        let rows = rows.iter().map(|row| {
-            json!({
-                "topic": row.partition_key.0,
-                "partition": row.partition_key.1.get(),
-                "offset": row.committed.map(Offset::get),
-                "end": row.end().map(Offset::get),
-                "lag": row.lag(),
-                "member": row.members.first().map(|member| &member.id),
-                "members": member_ids(row),
-            })
-        });
-        page["partitions"] = rows.collect::<Vec<_>>().into();
-    }
-    if let Some(events) = shown.events {
-        let events = events.iter().map(|event| {
-            json!({
-                "at_ms": event.at.as_millis(),
-                "generation": event.generation,
-                "what": event.what,
-            })
-        });
-        page["events"] = events.collect::<Vec<_>>().into();
-    }
-    page
 }
 
 fn print(out: &mut Output, described: &DescribedGroup, shown: &Shown<'_>) -> Outcome {

@@ -3,13 +3,13 @@
 use chronik_registry_client::{Definition, Deleted, Registry, Version, diff};
 use chronik_schema::wire::SchemaId;
 use clap::{ArgMatches, Command};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{connect, subject_arg, version_option, warn_of_import_mode};
 use crate::args::{flag, option};
 use crate::connection::registry::explain;
 use crate::output::{self, note, printable, table};
-use crate::{Failure, Outcome};
+use crate::{Failure, Outcome, json};
 
 pub(super) fn list_command() -> Command {
     Command::new("list")
@@ -146,25 +146,38 @@ pub(super) async fn get(args: &ArgMatches) -> Outcome {
             SchemaId::Id(id) => (Some(*id), None),
             SchemaId::Guid(_) => (None, Some(id.to_string())),
         };
-        let json = json!({ "subject": subject, "version": null, "id": id, "guid": guid });
-        return print(args, json, &definition);
+        let name = json::SchemaName {
+            subject: subject.as_deref(),
+            version: None,
+            id,
+            guid,
+        };
+        return print(args, name, &definition);
     }
     let number = args.get_one::<Option<i32>>("version").copied().flatten();
     let found = registry
         .version(subject, number, deleted(args))
         .await
         .map_err(explain)?;
-    let json = json!({ "subject": found.subject, "version": found.version, "id": found.id, "guid": found.guid });
-    print(args, json, &found.definition)
+    let name = json::SchemaName {
+        subject: Some(&found.subject),
+        version: Some(found.version),
+        id: Some(found.id),
+        guid: found.guid,
+    };
+    print(args, name, &found.definition)
 }
 
 /// The text is the schema alone, so that it can be saved as a file.
-fn print(args: &ArgMatches, mut json: Value, definition: &Definition) -> Outcome {
-    json["type"] = definition.type_name().into();
-    json["schema"] = definition.schema.as_str().into();
-    json["references"] = json!(definition.references);
-    json["metadata"] = json!(definition.metadata);
-    json["rule_set"] = json!(definition.rule_set);
+fn print(args: &ArgMatches, name: json::SchemaName<'_>, definition: &Definition) -> Outcome {
+    let json = json::Schema {
+        name,
+        type_name: definition.type_name(),
+        schema: &definition.schema,
+        references: &definition.references,
+        metadata: definition.metadata.as_ref(),
+        rule_set: definition.rule_set.as_ref(),
+    };
     for reference in definition
         .references
         .iter()

@@ -39,7 +39,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let unchecked = found.unchecked.iter();
     let unchecked = unchecked.map(|(topic, id)| json!({ "topic": topic, "partition": id.get() }));
     let as_json = json!({
-        "transactions": shown.iter().copied().map(OpenTransaction::json).collect::<Value>(),
+        "transactions": shown.iter().copied().map(OpenTransaction::json).collect::<Vec<_>>(),
         "unchecked": unchecked.collect::<Value>(),
     });
     let text = match (shown.len(), found.open.len()) {

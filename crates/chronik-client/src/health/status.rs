@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use chronik_types::NodeId;
-use serde_json::{Value, json};
 
 use super::{Ailing, Health, Levels, Node, Overview, Voters};
-use crate::{DrainState, MoveProgress, NodeState, OpenTransaction};
+use crate::{DrainState, MoveProgress, NodeState, OpenTransaction, json};
 
 /// The role of the metadata quorum's leader.
 pub const CONTROLLER: &str = "controller";
@@ -54,7 +53,7 @@ impl Status {
     }
 
     /// The output of `chronik cluster status --json`.
-    pub fn json(&self) -> Value {
+    pub fn json(&self) -> json::Status<'_> {
         let quorum = self.overview.quorum.as_ref().ok();
         let voters = Voters::of(&self.overview);
         let operations = self.overview.operations.as_ref();
@@ -62,73 +61,78 @@ impl Status {
         let moving = operations.map(|operations| {
             let (copied, total) = moved_bytes(&operations.moves);
             let stalled = operations.moves.iter().filter(|m| m.stall.is_some());
-            json!({
-                "count": operations.moves.len(),
-                "stalled": stalled.count(),
-                "bytes": total,
-                "copied_bytes": copied,
-            })
+            json::Moves {
+                count: operations.moves.len(),
+                stalled: stalled.count(),
+                bytes: total,
+                copied_bytes: copied,
+            }
         });
-        let metadata = quorum.map(|quorum| {
-            json!({
-                "controller": quorum.leader.get(),
-                "epoch": quorum.epoch.get(),
-                "high_watermark": quorum.high_watermark.get(),
-                "voters": voters.map(|voters| voters.count),
-                "failures_tolerated": voters.map(Voters::failures_tolerated),
-            })
+        let metadata = quorum.map(|quorum| json::Quorum {
+            controller: quorum.leader.get(),
+            epoch: quorum.epoch.get(),
+            high_watermark: quorum.high_watermark.get(),
+            voters: voters.map(|voters| voters.count),
+            failures_tolerated: voters.map(Voters::failures_tolerated),
         });
         let nodes = self.overview.nodes.iter();
         let nodes: Vec<_> = nodes.map(|(id, node)| self.node_json(*id, node)).collect();
         let topics = self.overview.topics.values();
         let (internal_topics, internal_partitions) = self.topic_counts(true);
-        json!({
-            "cluster_id": self.overview.cluster_id,
-            "healthy": self.health.is_good(),
-            "problems": self.health.problems,
-            "warnings": self.health.warnings,
-            "notes": self.health.remarks,
-            "metadata": metadata,
-            "feature_level": levels.as_ref().map(|levels| levels.finalised),
-            "upgrade_pending": levels.as_ref().map(|levels| levels.pending().is_some()),
-            "moves": moving,
-            "nodes": nodes,
-            "topics": self.overview.topics.len(),
-            "partitions": topics.map(|topic| topic.partitions.len()).sum::<usize>(),
-            "internal_topics": internal_topics,
-            "internal_partitions": internal_partitions,
-            "open_transactions": self.overview.transactions.iter().map(OpenTransaction::json).collect::<Value>(),
-            "unhealthy_partitions": self.health.partitions.iter().map(Ailing::json).collect::<Vec<_>>(),
-        })
+        json::Status {
+            cluster_id: &self.overview.cluster_id,
+            healthy: self.health.is_good(),
+            problems: &self.health.problems,
+            warnings: &self.health.warnings,
+            notes: &self.health.remarks,
+            metadata,
+            feature_level: levels.as_ref().map(|levels| levels.finalised),
+            upgrade_pending: levels.as_ref().map(|levels| levels.pending().is_some()),
+            moves: moving,
+            nodes,
+            topics: self.overview.topics.len(),
+            partitions: topics.map(|topic| topic.partitions.len()).sum(),
+            internal_topics,
+            internal_partitions,
+            open_transactions: self
+                .overview
+                .transactions
+                .iter()
+                .map(OpenTransaction::json)
+                .collect(),
+            unhealthy_partitions: self.health.partitions.iter().map(Ailing::json).collect(),
+        }
     }
 
-    fn node_json(&self, id: NodeId, node: &Node) -> Value {
+    fn node_json<'a>(&'a self, id: NodeId, node: &'a Node) -> json::Node<'a> {
         let millis = |ago: Duration| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
         let (registered, replica) = (node.registered.as_ref(), node.replica.as_ref());
         let image = node.image.as_ref().and_then(|image| image.as_ref().ok());
         let state = self.overview.state_of(id);
         let directory = replica.and_then(|replica| replica.directory);
-        json!({
-            "node": id.get(),
-            "address": registered.map(|node| &node.addr),
-            "rack": registered.and_then(|node| node.rack.as_ref()),
-            "state": self.state(node),
-            "role": self.role(id, node),
-            "directory_id": directory.map(|id| id.to_string()),
-            "metadata_behind": self.overview.behind(id),
-            "heard_ms_ago": replica.and_then(|replica| replica.heard_ago).map(millis),
-            "caught_up_ms_ago": replica.and_then(|replica| replica.caught_up_ago).map(millis),
-            "controller_contact_ms_ago": image.and_then(|image| image.contact_ago).map(millis),
-            "clock_ahead_ms": self.overview.clock_of(id).map(|(ahead, _)| ahead),
-            "disk_total_bytes": node.disk.map(|disk| disk.total),
-            "disk_usable_bytes": node.disk.map(|disk| disk.usable),
-            "version": state.and_then(|state| state.version.as_ref()),
-            "feature_level_max": state.and_then(|state| state.feature_level_max),
-            "maintenance": state.map(|state| state.maintenance),
-            "drain": state.and_then(drain),
-            "replicas": state.map(|state| state.replicas),
-            "leaders": state.map(|state| state.leaders),
-        })
+        json::Node {
+            node: id.get(),
+            address: registered.map(|node| &node.addr),
+            rack: registered.and_then(|node| node.rack.as_ref()),
+            state: self.state(node),
+            role: self.role(id, node),
+            directory_id: directory.map(|id| id.to_string()),
+            metadata_behind: self.overview.behind(id),
+            heard_ms_ago: replica.and_then(|replica| replica.heard_ago).map(millis),
+            caught_up_ms_ago: replica
+                .and_then(|replica| replica.caught_up_ago)
+                .map(millis),
+            controller_contact_ms_ago: image.and_then(|image| image.contact_ago).map(millis),
+            clock_ahead_ms: self.overview.clock_of(id).map(|(ahead, _)| ahead),
+            disk_total_bytes: node.disk.map(|disk| disk.total),
+            disk_usable_bytes: node.disk.map(|disk| disk.usable),
+            version: state.and_then(|state| state.version.as_ref()),
+            feature_level_max: state.and_then(|state| state.feature_level_max),
+            maintenance: state.map(|state| state.maintenance),
+            drain: state.and_then(drain),
+            replicas: state.map(|state| state.replicas),
+            leaders: state.map(|state| state.leaders),
+        }
     }
 }
 
@@ -150,21 +154,24 @@ pub fn moved_bytes(moves: &[MoveProgress]) -> (u64, u64) {
 
 impl Ailing {
     /// An item of `unhealthy_partitions`.
-    pub fn json(&self) -> Value {
+    pub fn json(&self) -> json::UnhealthyPartition<'_> {
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect::<Vec<_>>();
         let missing = self.missing.iter();
-        let missing = missing.map(|(id, why)| json!({ "node": id.get(), "why": why }));
-        json!({
-            "topic": self.topic,
-            "partition": self.partition.get(),
-            "state": self.state.to_string(),
-            "leader": self.known.leader.map(NodeId::get),
-            "replicas": ids(&self.known.replicas),
-            "isr": ids(&self.known.isr),
-            "eligible_leaders": ids(&self.known.elr),
-            "min_isr": self.known.min_isr,
-            "missing": missing.collect::<Vec<_>>(),
-            "command": self.command,
-        })
+        let missing = missing.map(|(id, why)| json::MissingReplica {
+            node: id.get(),
+            why,
+        });
+        json::UnhealthyPartition {
+            topic: &self.topic,
+            partition: self.partition.get(),
+            state: self.state.to_string(),
+            leader: self.known.leader.map(NodeId::get),
+            replicas: ids(&self.known.replicas),
+            isr: ids(&self.known.isr),
+            eligible_leaders: ids(&self.known.elr),
+            min_isr: self.known.min_isr,
+            missing: missing.collect(),
+            command: self.command.as_deref(),
+        }
     }
 }

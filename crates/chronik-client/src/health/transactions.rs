@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use chronik_types::Timestamp;
 use chronik_types::words::span;
-use serde_json::{Value, json};
 
 use super::Overview;
-use crate::OpenTransaction;
+use crate::{OpenTransaction, json};
 
 /// A transaction that has been open for this long is worth a note.
 const LONG: Duration = Duration::from_secs(10);
@@ -72,19 +71,19 @@ fn others(count: usize) -> String {
 
 impl OpenTransaction {
     /// The JSON form of `chronik txn find-hanging` and `chronik cluster status`.
-    pub fn json(&self) -> Value {
-        json!({
-            "topic": self.topic,
-            "partition": self.partition.get(),
-            "start_offset": self.start_offset.get(),
-            "holds_last_stable_offset": self.holds_last_stable_offset,
-            "producer_id": self.producer.identity.id.get(),
-            "producer_epoch": self.producer.identity.epoch.get(),
-            "last_timestamp_ms": self.producer.last_timestamp.map(Timestamp::as_millis),
-            "transactional_id": self.transactional_id,
-            "started_ms": self.started.map(Timestamp::as_millis),
-            "hanging": self.hanging.is_some(),
-            "reason": self.hanging.map(|reason| reason.to_string()),
-        })
+    pub fn json(&self) -> json::OpenTransaction<'_> {
+        json::OpenTransaction {
+            topic: &self.topic,
+            partition: self.partition.get(),
+            start_offset: self.start_offset.get(),
+            holds_last_stable_offset: self.holds_last_stable_offset,
+            producer_id: self.producer.identity.id.get(),
+            producer_epoch: self.producer.identity.epoch.get(),
+            last_timestamp_ms: self.producer.last_timestamp.map(Timestamp::as_millis),
+            transactional_id: self.transactional_id.as_deref(),
+            started_ms: self.started.map(Timestamp::as_millis),
+            hanging: self.hanging.is_some(),
+            reason: self.hanging.map(|reason| reason.to_string()),
+        }
     }
 }

@@ -6,7 +6,7 @@ use chronik_types::NodeId;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Call, Outcome};
+use super::{Call, Outcome, bodies, respond};
 use crate::cluster::Unavailable;
 use crate::node::Report;
 
@@ -21,20 +21,25 @@ struct Intervals {
 pub(super) async fn traffic(call: &Call) -> Outcome {
     let mut unavailable = Unavailable::default();
     let reports = (call.cluster).reports(Report::TrafficHistory, &mut unavailable);
-    let mut page = sum_traffic(reports.await?);
-    page["unavailable"] = unavailable.json();
-    Ok(page)
+    let reports = reports.await?;
+    respond(sum_traffic(reports, unavailable))
 }
 
 /// Adds the nodes' intervals by position, which aligns them to within one interval.
-fn sum_traffic(reports: BTreeMap<NodeId, Value>) -> Value {
+fn sum_traffic(
+    reports: BTreeMap<NodeId, Value>,
+    unavailable: Unavailable,
+) -> bodies::TrafficHistory {
     let (mut sums, mut nodes, mut interval_ms) = (Vec::<Vec<u64>>::new(), Vec::new(), 0);
     for (node, report) in reports {
         let Ok(report) = serde_json::from_value::<Intervals>(report) else {
             continue;
         };
         interval_ms = report.interval_ms;
-        nodes.push(json!({ "node": node.get(), "intervals": report.items.len() }));
+        nodes.push(bodies::NodeHistory {
+            node: node.get(),
+            intervals: report.items.len(),
+        });
         sums.resize(sums.len().max(report.items.len()), vec![0; 3]);
         for (sum, item) in sums.iter_mut().zip(report.items) {
             sum.resize(sum.len().max(item.len()), 0);
@@ -43,15 +48,18 @@ fn sum_traffic(reports: BTreeMap<NodeId, Value>) -> Value {
             }
         }
     }
-    let items = sums.iter().map(|sum| {
-        json!({
-            "produced_bytes": sum[0],
-            "fetched_bytes": sum[1],
-            "produced_records": sum[2],
-            "produce_latency": sum[3..],
-        })
+    let items = sums.iter().map(|sum| bodies::Interval {
+        produced_bytes: sum[0],
+        fetched_bytes: sum[1],
+        produced_records: sum[2],
+        produce_latency: sum[3..].to_vec(),
     });
-    json!({ "interval_ms": interval_ms, "items": items.collect::<Value>(), "nodes": nodes })
+    bodies::TrafficHistory {
+        interval_ms,
+        items: items.collect(),
+        nodes,
+        unavailable,
+    }
 }
 
 /// Every node gets the request, because a former coordinator has the earlier samples.
@@ -73,10 +81,11 @@ mod tests {
     #[test]
     fn a_node_with_a_shorter_history_adds_to_the_newest_intervals() {
         let report = |items: Value| json!({ "interval_ms": 10_000, "items": items });
-        let page = sum_traffic(BTreeMap::from([
+        let reports = BTreeMap::from([
             (NodeId::new(1), report(json!([[1, 2, 3]]))),
             (NodeId::new(2), report(json!([[9, 9, 9, 4, 5], [7, 0, 0]]))),
-        ]));
+        ]);
+        let page = json!(sum_traffic(reports, Unavailable::default()));
         let expected = json!([
             { "produced_bytes": 10, "fetched_bytes": 11, "produced_records": 12, "produce_latency": [4, 5] },
             { "produced_bytes": 7, "fetched_bytes": 0, "produced_records": 0, "produce_latency": [] },

@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 use chronik_client::{Operation, Operations, Plan, ReplicatedTopic};
 use chronik_types::{ErrorCode, NodeId, PartitionId};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::{Call, Outcome};
+use super::{Call, Outcome, bodies, respond};
 use crate::cluster::describe_error;
 use crate::error::ApiError;
 
@@ -60,14 +59,13 @@ pub(super) async fn preview(call: &Call) -> Outcome {
     if let Some(refusal) = plan.refusal.take_if(|refusal| refusal.code() == denied) {
         return Err(refusal.into());
     }
-    let is_possible = plan.refusal.is_none();
-    let mut page = plan_json(plan);
-    if let (Operation::Maintenance(node, is_on), true) = (operation, is_possible) {
+    let mut maintenance = None;
+    if let (Operation::Maintenance(node, is_on), None) = (operation, &plan.refusal) {
         let operations = client.describe_operations(false).await?;
         let topics = client.describe_replicas(None).await?;
-        page["maintenance"] = maintenance_effect(node, is_on, &operations, &topics);
+        maintenance = Some(maintenance_effect(node, is_on, &operations, &topics));
     }
-    Ok(page)
+    respond_with(&plan, maintenance)
 }
 
 pub(super) async fn submit(call: &Call) -> Outcome {
@@ -75,21 +73,21 @@ pub(super) async fn submit(call: &Call) -> Outcome {
     let mut plan = call.cluster.client.operate(&operation, false).await?;
     match plan.refusal.take() {
         Some(refusal) => Err(refusal.into()),
-        None => Ok(plan_json(plan)),
+        None => respond_with(&plan, None),
     }
 }
 
-fn plan_json(mut plan: Plan) -> Value {
-    let (moves, unplaced) = (plan.moves.len(), plan.unplaced.len());
-    let bytes: u64 = plan.moves.iter().map(|planned| planned.bytes).sum();
-    plan.moves.truncate(LISTED_MAX);
-    plan.unplaced.truncate(LISTED_MAX);
-    let mut page = plan.json();
-    page["bytes"] = bytes.into();
-    page["move_count"] = moves.into();
-    page["unplaced_count"] = unplaced.into();
-    page["refusal"] = plan.refusal.as_ref().map(describe_error).into();
-    page
+fn respond_with(plan: &Plan, maintenance: Option<bodies::Maintenance>) -> Outcome {
+    let mut listed = plan.json();
+    listed.moves.truncate(LISTED_MAX);
+    listed.unplaced.truncate(LISTED_MAX);
+    respond(bodies::Operation {
+        plan: listed,
+        move_count: plan.moves.len(),
+        unplaced_count: plan.unplaced.len(),
+        refusal: plan.refusal.as_ref().map(describe_error),
+        maintenance,
+    })
 }
 
 /// The controller's plan has only moves of data, so the leaderships are counted here.
@@ -98,7 +96,7 @@ fn maintenance_effect(
     is_on: bool,
     operations: &Operations,
     topics: &BTreeMap<String, ReplicatedTopic>,
-) -> Value {
+) -> bodies::Maintenance {
     let state = |id: &NodeId| operations.nodes.get(id).filter(|state| !state.fenced);
     let can_lead = |id: &NodeId| *id != node && state(id).is_some_and(|state| !state.maintenance);
     let (mut moved, mut kept) = (0_usize, 0_usize);
@@ -119,15 +117,19 @@ fn maintenance_effect(
         kept += usize::from(is_affected && !moves);
     }
     let own = operations.nodes.get(&node).filter(|_| is_on);
-    json!({
-        "leaderships_moved": moved,
-        "leaderships_kept": kept,
-        "restart_blockers": own.map_or(&[][..], |state| &state.restart_blockers),
-    })
+    bodies::Maintenance {
+        leaderships_moved: moved,
+        leaderships_kept: kept,
+        restart_blockers: own
+            .map(|state| state.restart_blockers.clone())
+            .unwrap_or_default(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use chronik_client::{NodeState, ReplicatedPartition};
 
     use super::*;
@@ -181,7 +183,7 @@ mod tests {
         }
         let effect = |node, is_on| {
             let effect = maintenance_effect(NodeId::new(node), is_on, &operations, &topics);
-            json!([effect["leaderships_moved"], effect["leaderships_kept"]])
+            json!([effect.leaderships_moved, effect.leaderships_kept])
         };
         assert_eq!(effect(1, true), json!([2, 2]));
         assert_eq!(effect(2, false), json!([1, 1]));

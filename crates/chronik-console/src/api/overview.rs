@@ -6,7 +6,7 @@ use chronik_client::MoveProgress;
 use chronik_client::health::{Health, Overview, Status};
 use serde_json::{Value, json};
 
-use super::{Call, Outcome, node_ids};
+use super::{Call, Outcome, bodies, node_ids, respond};
 use crate::cluster::{Unavailable, describe_error};
 use crate::error::ApiError;
 use crate::node::Report;
@@ -52,21 +52,17 @@ pub(super) async fn cluster(call: &Call) -> Outcome {
     let moves = operations.map_or(&[][..], |operations| &operations.moves);
     let mut listed: Vec<_> = moves.iter().collect();
     listed.sort_by_key(|progress| !progress.started);
-    let mut page = status.json();
-    page["unhealthy_partition_count"] = unhealthy.into();
-    page["partition_causes"] = partition_causes;
-    page["move_list"] = listed.into_iter().take(LISTED_MAX).map(move_json).collect();
-    page["move_groups"] = causes::of_moves(moves);
-    Ok(page)
-}
-
-fn move_json(progress: &MoveProgress) -> Value {
-    let mut json = progress.planned.json();
-    json["copied_bytes"] = progress.copied_bytes.into();
-    json["cause"] = progress.cause.as_str().into();
-    json["started"] = progress.started.into();
-    json["stall"] = progress.stall.as_deref().into();
-    json
+    respond(bodies::Cluster {
+        status: status.json(),
+        unhealthy_partition_count: unhealthy,
+        partition_causes,
+        move_list: listed
+            .into_iter()
+            .take(LISTED_MAX)
+            .map(MoveProgress::json)
+            .collect(),
+        move_groups: causes::of_moves(moves),
+    })
 }
 
 pub(super) async fn traffic(call: &Call) -> Outcome {

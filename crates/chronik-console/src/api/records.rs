@@ -25,7 +25,7 @@ pub(super) use self::export::export;
 use self::lane::{Direction, Found, Lane};
 use self::part::Part;
 use self::scanner::Scanner;
-use super::{Call, Outcome};
+use super::{Call, Outcome, bodies, respond};
 use crate::cluster::{Position, Topics, Unavailable};
 use crate::error::ApiError;
 
@@ -70,13 +70,18 @@ pub(super) async fn scan(call: &Call) -> Outcome {
         return Err(ApiError::invalid("`full` needs the direction `forward`"));
     }
     let mut scanner = Scanner::for_list(call, &request).await?;
-    let records = scanner.run(false).await?.into_iter().map(Found::into_json);
+    let records = scanner
+        .run(false)
+        .await?
+        .into_iter()
+        .filter_map(Found::into_json);
     let mut records: Vec<_> = records.collect();
     decoding::add_links(call, &mut records).await;
-    let mut response = scanner.coverage();
-    response["records"] = records.into();
-    response["columns"] = scanner.columns.names().into();
-    Ok(response)
+    respond(bodies::Scan {
+        coverage: scanner.coverage(),
+        records,
+        columns: scanner.columns.names(),
+    })
 }
 
 /// The requested ranges within the partitions' bounds, and the number of the topic's partitions.

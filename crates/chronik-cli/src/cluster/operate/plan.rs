@@ -114,7 +114,7 @@ mod tests {
         assert_eq!(text.lines().count(), ROWS_MAX + 2);
         assert!(text.ends_with("\nand 5 more; --json lists all"), "{text}");
         assert_eq!(total(&plan.moves), "25 moves, 25.0 KiB to copy");
-        assert_eq!(plan.json()["moves"].as_array().unwrap().len(), 25);
+        assert_eq!(plan.json().moves.len(), 25);
         assert_eq!(moves_table(&[]), "");
     }
 }

@@ -10,8 +10,6 @@ use chronik_client::health::{Ailing, State};
 use chronik_types::NodeId;
 use serde_json::{Value, json};
 
-use super::move_json;
-
 const CAUSES_MAX: usize = 50;
 /// The most partitions, and the most topics, that a cause lists.
 const LISTED_MAX: usize = 100;
@@ -73,7 +71,7 @@ pub(super) fn of_partitions(partitions: &[Ailing]) -> Value {
             "count": members.len(),
             "topic_count": topics.len(),
             "topics": topics[..topics.len().min(LISTED_MAX)],
-            "partitions": listed.collect::<Value>(),
+            "partitions": listed.collect::<Vec<_>>(),
         })
     });
     causes.collect()
@@ -100,7 +98,7 @@ pub(super) fn of_moves(moves: &[MoveProgress]) -> Value {
             "count": members.len(),
             "bytes": members.iter().map(|m| m.planned.bytes).sum::<u64>(),
             "copied_bytes": copied.sum::<u64>(),
-            "moves": members.iter().take(LISTED_MAX).map(|m| move_json(m)).collect::<Value>(),
+            "moves": members.iter().take(LISTED_MAX).map(|progress| progress.json()).collect::<Vec<_>>(),
         })
     });
     groups.collect()

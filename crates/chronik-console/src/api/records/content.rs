@@ -6,8 +6,8 @@ use bytes::Bytes;
 use chronik_client::FetchedRecord;
 use chronik_records::{Columns, Decoded, Decoding, Decodings, Encoding, Encodings, Record};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
+use crate::api::bodies;
 use crate::error::ApiError;
 
 /// What a list shows of a key or a value, of a header, of a chosen field, and how many headers.
@@ -75,7 +75,11 @@ pub(super) fn memory(record: &FetchedRecord) -> usize {
 }
 
 /// A record as JSON, whole or as a preview, and the memory that this takes.
-pub(super) fn render(record: &Record<'_>, columns: &Columns, is_full: bool) -> (Value, usize) {
+pub(super) fn render(
+    record: &Record<'_>,
+    columns: &Columns,
+    is_full: bool,
+) -> (bodies::Record, usize) {
     let limit = |preview| if is_full { usize::MAX } else { preview };
     let mut is_truncated = record.headers.len() > limit(PREVIEW_HEADERS);
     let mut memory = OBJECT_BYTES * (1 + record.headers.len().min(limit(PREVIEW_HEADERS)));
@@ -102,36 +106,44 @@ pub(super) fn render(record: &Record<'_>, columns: &Columns, is_full: bool) -> (
             let key = part(Some(&header.key), Some(name), PREVIEW_HEADER_BYTES);
             let value = header.value.as_deref();
             let decoded = value.map(|bytes| Encoding::Auto.decode(bytes));
-            json!({ "key": key, "value": part(value, decoded, PREVIEW_HEADER_BYTES) })
+            bodies::Header {
+                key,
+                value: part(value, decoded, PREVIEW_HEADER_BYTES),
+            }
         })
         .collect();
-    let json = json!({
-        "partition": record.partition,
-        "offset": record.offset,
-        "timestamp_ms": record.timestamp_ms,
-        "key": key,
-        "value": value,
-        "headers": headers,
-        "fields": fields,
-        "truncated": is_truncated,
-    });
+    let json = bodies::Record {
+        partition: record.partition,
+        offset: record.offset,
+        timestamp_ms: record.timestamp_ms,
+        key,
+        value,
+        headers,
+        fields,
+        truncated: is_truncated,
+        transaction: None,
+    };
     (json, memory)
 }
 
 /// The first bytes, as text if all are UTF-8 and few are control characters, which take six bytes in JSON.
-fn payload(bytes: &[u8], decoded: &Decoded<'_>, bytes_max: usize) -> Value {
+fn payload(bytes: &[u8], decoded: &Decoded<'_>, bytes_max: usize) -> bodies::Payload {
     let end = bytes.len().min(bytes_max);
     let is_control = |byte: &&u8| **byte < b' ' && !byte.is_ascii_whitespace();
     let is_binary = bytes[..end].iter().filter(is_control).count() > end / 8;
-    let mut json = json!({ "size": bytes.len(), "format": decoded.name() });
+    let mut json = bodies::Payload {
+        size: bytes.len(),
+        format: decoded.name(),
+        ..bodies::Payload::default()
+    };
     match str::from_utf8(bytes) {
-        Ok(text) if !is_binary => json["text"] = beginning(text, bytes_max).into(),
-        Ok(_) | Err(_) => json["base64"] = STANDARD.encode(&bytes[..end]).into(),
+        Ok(text) if !is_binary => json.text = Some(beginning(text, bytes_max).into()),
+        Ok(_) | Err(_) => json.base64 = Some(STANDARD.encode(&bytes[..end])),
     }
     // As a string, because JavaScript would round a large integer.
     match decoded {
-        Decoded::Integer(_) | Decoded::Uuid(_) => json["decoded"] = decoded.text().into(),
-        Decoded::Json(text) => json["decoded"] = beginning(text, bytes_max).into(),
+        Decoded::Integer(_) | Decoded::Uuid(_) => json.decoded = Some(decoded.text().into()),
+        Decoded::Json(text) => json.decoded = Some(beginning(text, bytes_max).into()),
         Decoded::Text(_) | Decoded::Hex(_) => {}
     }
     json
@@ -143,27 +155,33 @@ fn beginning(text: &str, bytes_max: usize) -> &str {
 }
 
 /// Adds the schema, whose subject is found later, and why it did not decode the bytes.
-fn with_schema(mut json: Value, decoding: Option<&Decoding>) -> Value {
+fn with_schema(mut json: bodies::Payload, decoding: Option<&Decoding>) -> bodies::Payload {
     let Some(decoding) = decoding else {
         return json;
     };
     if let Some(format) = decoding.format {
-        json["schema"] =
-            json!({ "id": decoding.schema_id, "type": format, "subject": null, "version": null });
+        json.schema = Some(bodies::SchemaLink {
+            id: decoding.schema_id.clone(),
+            type_name: format,
+            subject: None,
+            version: None,
+        });
     }
     if let Err(reason) = &decoding.json {
-        json["undecoded"] = beginning(reason, PREVIEW_BYTES).into();
+        json.undecoded = Some(beginning(reason, PREVIEW_BYTES).into());
     }
     json
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn text_with_many_control_characters_is_base64() {
-        let payload = |bytes: &[u8]| payload(bytes, &Encoding::Auto.decode(bytes), 9);
+        let payload = |bytes: &[u8]| json!(payload(bytes, &Encoding::Auto.decode(bytes), 9));
         assert_eq!(
             payload(&[0; 3]),
             json!({ "size": 3, "format": "hex", "base64": "AAAA" })
@@ -180,16 +198,13 @@ mod tests {
             value: Some(value.as_bytes()),
             ..Record::default()
         };
-        let (preview, _) = render(&long, &Columns::default(), false);
+        let preview = json!(render(&long, &Columns::default(), false).0);
         assert_eq!(preview["value"]["text"], "€".repeat(PREVIEW_BYTES / 3));
         assert_eq!(
             preview["key"],
             json!({ "size": 4, "format": "integer", "decoded": "256", "base64": "AAABAA==" })
         );
         assert_eq!(preview["truncated"], true);
-        assert_eq!(
-            render(&long, &Columns::default(), true).0["truncated"],
-            false
-        );
+        assert!(!render(&long, &Columns::default(), true).0.truncated);
     }
 }

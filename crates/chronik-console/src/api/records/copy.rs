@@ -12,12 +12,11 @@ use chronik_client::{
 use chronik_protocol::Codec;
 use chronik_types::{ErrorCode, Instant, PartitionId};
 use serde::Deserialize;
-use serde_json::{Value, json};
 use tokio::time::{sleep, timeout_at};
 
 use super::scanner::Scanner;
 use super::{Scan, content};
-use crate::api::{Call, Outcome};
+use crate::api::{Call, Outcome, bodies, respond};
 use crate::error::ApiError;
 
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(6);
@@ -85,20 +84,20 @@ pub(in crate::api) async fn copy(call: &Call) -> Outcome {
     {
         return Err(last.error);
     }
-    let mut response = scanner.coverage();
-    response["sent"] = (records.len() - failed.len()).into();
-    response["skipped"] = (found.len() - records.len()).into();
-    let failed = failed.iter().map(|one| {
-        json!({
-            "partition": one.record.partition.get(),
-            "offset": one.record.offset.get(),
-            "error": one.error.message,
-            "maybe_written": one.maybe_written,
-            "rejected": one.is_rejected,
-        })
+    let sent = records.len() - failed.len();
+    let failed = failed.iter().map(|one| bodies::Failed {
+        partition: one.record.partition.get(),
+        offset: one.record.offset.get(),
+        error: &one.error.message,
+        maybe_written: one.maybe_written,
+        rejected: one.is_rejected,
     });
-    response["failed"] = failed.collect::<Value>();
-    Ok(response)
+    respond(bodies::Copied {
+        coverage: scanner.coverage(),
+        sent,
+        skipped: found.len() - records.len(),
+        failed: failed.collect(),
+    })
 }
 
 /// Returns the number of the target's partitions.

@@ -12,10 +12,10 @@ use chronik_io::sync::Mutex;
 use chronik_io::task::BoxFuture;
 use chronik_records::{Decoding, Decodings, Record};
 use chronik_registry_client::{Decoder, Registry, Request, Response, Transport, escape};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::timeout;
 
-use crate::api::Call;
+use crate::api::{Call, bodies};
 use crate::registry::Holder;
 
 /// Less than the time of a scan's round.
@@ -89,11 +89,11 @@ impl ScanDecoder {
     }
 
     /// The number of undecoded records with the first reason, or null.
-    pub(super) fn undecoded(&self) -> Value {
-        let reason = self.first_reason.as_ref();
-        reason
-            .map(|reason| json!({ "count": self.undecoded_count, "reason": reason }))
-            .into()
+    pub(super) fn undecoded(&self) -> Option<bodies::Undecoded<'_>> {
+        Some(bodies::Undecoded {
+            count: self.undecoded_count,
+            reason: self.first_reason.as_ref()?,
+        })
     }
 }
 
@@ -137,19 +137,19 @@ impl Transport for Limited {
 }
 
 /// Adds the subject and the version to the `schema` of each rendered key and value.
-pub(super) async fn add_links(call: &Call, records: &mut [Value]) {
+pub(super) async fn add_links(call: &Call, records: &mut [bodies::Record]) {
     let Ok(registry) = call.registry() else {
         return;
     };
     let add = async {
         let mut holders = BTreeMap::new();
-        for (record, part) in
-            (0..records.len()).flat_map(|index| [(index, "key"), (index, "value")])
-        {
-            let Some(schema) = records[record][part].get_mut("schema") else {
-                continue;
-            };
-            let key = (part, schema["id"].as_str().unwrap_or_default().to_owned());
+        let parts = records
+            .iter_mut()
+            .flat_map(|record| [("key", &mut record.key), ("value", &mut record.value)]);
+        let links =
+            parts.filter_map(|(part, payload)| Some((part, payload.as_mut()?.schema.as_mut()?)));
+        for (part, schema) in links.collect::<Vec<_>>() {
+            let key = (part, schema.id.clone());
             if !holders.contains_key(&key) {
                 let usual = format!("{}-{part}", call.topic);
                 holders.insert(
@@ -158,8 +158,8 @@ pub(super) async fn add_links(call: &Call, records: &mut [Value]) {
                 );
             }
             if let Some(Holder { subject, version }) = holders[&key].clone() {
-                schema["subject"] = subject.into();
-                schema["version"] = version.into();
+                schema.subject = Some(subject);
+                schema.version = Some(version);
             }
         }
     };

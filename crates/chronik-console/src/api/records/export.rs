@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::scanner::Scanner;
 use super::transactions::Transaction;
 use super::{Scan, content};
-use crate::api::{Call, Outcome};
+use crate::api::{Call, Outcome, bodies, respond};
 use crate::error::ApiError;
 
 /// Chosen fields repeat parts of a record, so its line of CSV can be much larger than it.
@@ -64,12 +64,11 @@ pub(in crate::api) async fn export(call: &Call) -> Outcome {
         }
         tokio::task::consume_budget().await;
     }
-    let mut response = scanner.coverage();
-    response["count"] = records.len().into();
-    response["skipped"] = (match_count - records.len()).into();
-    response["header"] = (format == Format::Csv)
-        .then(|| csv::header(&scanner.columns))
-        .into();
-    response["text"] = text.into();
-    Ok(response)
+    respond(bodies::Export {
+        coverage: scanner.coverage(),
+        count: records.len(),
+        skipped: match_count - records.len(),
+        header: (format == Format::Csv).then(|| csv::header(&scanner.columns)),
+        text,
+    })
 }

@@ -14,9 +14,9 @@ use chronik_client::FetchedRecord;
 use chronik_records::Decodings;
 use chronik_types::PartitionId;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::transactions::Transaction;
+use crate::api::bodies;
 
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[serde(rename_all = "lowercase")]
@@ -48,7 +48,7 @@ pub(super) struct Found {
 /// What a scan keeps of a match.
 pub(super) enum Kept {
     /// For a list.
-    Json(Value),
+    Json(Box<bodies::Record>),
     /// For an export or a copy.
     Record(FetchedRecord, Box<Decodings>),
 }
@@ -73,12 +73,12 @@ impl Found {
         (self.transaction).is_none_or(|state| state == Transaction::Committed)
     }
 
-    pub(super) fn into_json(self) -> Value {
-        let Kept::Json(mut json) = self.kept else {
-            return Value::Null;
+    pub(super) fn into_json(self) -> Option<bodies::Record> {
+        let Kept::Json(mut record) = self.kept else {
+            return None;
         };
-        json["transaction"] = self.transaction.map(Transaction::name).into();
-        json
+        record.transaction = self.transaction.map(Transaction::name);
+        Some(*record)
     }
 }
 
@@ -227,18 +227,16 @@ impl Lane {
         }
     }
 
-    pub(super) fn json(&self) -> Value {
-        let range = |range: Range<i64>| json!({ "start": range.start, "end": range.end });
+    pub(super) fn json(&self) -> bodies::ScannedPartition<'_> {
         let (scanned, remaining) = self.split();
-        let known = |value: Value| self.log.is_some().then_some(value);
-        json!({
-            "partition": self.partition.get(),
-            "log": self.log.clone().map(range),
-            "scanned": known(range(scanned)),
-            "remaining": known(range(remaining)),
-            "deleted": self.deleted,
-            "error": self.error,
-        })
+        bodies::ScannedPartition {
+            partition: self.partition.get(),
+            log: self.log.clone(),
+            scanned: self.log.is_some().then_some(scanned),
+            remaining: self.log.is_some().then_some(remaining),
+            deleted: self.deleted,
+            error: self.error.as_deref(),
+        }
     }
 }
 
@@ -313,7 +311,11 @@ mod tests {
                     let found = (offset % 3 == 0).then(|| Found {
                         offset,
                         rank,
-                        kept: Kept::Json(json!({ "at": [lane.partition.get(), offset] })),
+                        kept: Kept::Json(Box::new(bodies::Record {
+                            partition: lane.partition.get(),
+                            offset,
+                            ..Default::default()
+                        })),
                         transaction: None,
                         memory: 1,
                     });
@@ -324,7 +326,8 @@ mod tests {
             let page = merge(&mut lanes, limit);
             assert!(page.len() <= limit);
             seen.extend(page.into_iter().map(|v| {
-                serde_json::from_value::<(i64, i64)>(v.into_json()["at"].take()).unwrap()
+                let record = v.into_json().unwrap();
+                (i64::from(record.partition), record.offset)
             }));
             remaining = [0, 1, 2].map(|index| lanes[index].split().1);
         }
@@ -361,7 +364,7 @@ mod tests {
                 let found = Found {
                     offset,
                     rank: 0,
-                    kept: Kept::Json(Value::Null),
+                    kept: Kept::Json(Box::default()),
                     memory: 1,
                     transaction: (offset == 4).then_some(Transaction::Pending(7)),
                 };

@@ -10,13 +10,12 @@ use axum::http::StatusCode;
 use chronik_client::{ClientError, Fetcher, FetcherOptions, PartitionRange, Start, Stop};
 use chronik_records::{Columns, Encodings, Filter, Record, Search, SyntaxError};
 use chronik_types::{CollectBTree, ErrorCode, Instant, IsolationLevel, Offset, PartitionId};
-use serde_json::{Value, json};
 
 use super::decoding::ScanDecoder;
 use super::lane::{self, Direction, Found, Kept, Lane, Window};
 use super::transactions::{self, Transaction};
 use super::{Scan, content};
-use crate::api::Call;
+use crate::api::{Call, bodies};
 use crate::cluster::{BATCH_MEMORY_MAX, HEADERS_MAX, describe_error};
 use crate::error::ApiError;
 
@@ -136,7 +135,7 @@ impl<'a> Scanner<'a> {
         // A list says that its matches may be wrong, but a file or a copy would not.
         if self.keeps_records && uses_content && self.decoder.has_outage() {
             let undecoded = self.decoder.undecoded();
-            let reason = undecoded["reason"].as_str().unwrap_or_default();
+            let reason = undecoded.map_or("", |undecoded| undecoded.reason);
             return Err(ApiError::unavailable(format!(
                 "the records cannot be decoded now: {reason}"
             )));
@@ -157,18 +156,18 @@ impl<'a> Scanner<'a> {
     }
 
     /// The part of a response that says what was scanned.
-    pub(super) fn coverage(&self) -> Value {
-        json!({
-            "complete": self.lanes.iter().all(Lane::is_complete),
-            "partitions": self.lanes.iter().map(Lane::json).collect::<Value>(),
-            "partition_count": self.partition_count,
-            "read_records": self.scanned_records,
-            "read_bytes": self.scanned_bytes,
-            "window": self.next_window.min(i64::from(u32::MAX)),
-            "now_ms": self.now_ms,
-            "missing_fields": self.filter.missing_fields(),
-            "undecoded": self.decoder.undecoded(),
-        })
+    pub(super) fn coverage(&self) -> bodies::Coverage<'_> {
+        bodies::Coverage {
+            complete: self.lanes.iter().all(Lane::is_complete),
+            partitions: self.lanes.iter().map(Lane::json).collect(),
+            partition_count: self.partition_count,
+            read_records: self.scanned_records,
+            read_bytes: self.scanned_bytes,
+            window: self.next_window.min(i64::from(u32::MAX)),
+            now_ms: self.now_ms,
+            missing_fields: self.filter.missing_fields(),
+            undecoded: self.decoder.undecoded(),
+        }
     }
 
     const fn budget(&self) -> (Duration, usize) {
@@ -345,7 +344,7 @@ impl<'a> Scanner<'a> {
                     )
                 } else {
                     let (json, memory) = content::render(&view, &self.columns, self.request.full);
-                    (Kept::Json(json), memory)
+                    (Kept::Json(Box::new(json)), memory)
                 };
                 Found {
                     offset: view.offset,

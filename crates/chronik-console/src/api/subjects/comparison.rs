@@ -28,19 +28,18 @@ pub(in crate::api) async fn compare(call: &Call) -> Outcome {
     let messages = registry
         .check(&name, Some(from.version), &to.definition, false)
         .await;
-    let mut response = blocking(move || side_by_side(&from.definition, &to.definition)).await;
-    response["problems"] = messages.ok().as_deref().map(problems::json).into();
-    Ok(response)
+    let problems = messages.ok().as_deref().map(problems::json);
+    Ok(blocking(move || side_by_side(&from.definition, &to.definition, problems.as_ref())).await)
 }
 
-fn side_by_side(from: &Definition, to: &Definition) -> Value {
+fn side_by_side(from: &Definition, to: &Definition, problems: Option<&Value>) -> Value {
     let (from, to) = (text(from), text(to));
     let rows = rows(&diff::lines(&from, &to));
     let side =
         |side: Side<'_>| side.map(|(number, text)| json!({ "number": number, "text": text }));
     let listed = rows.iter().take(ROWS_MAX);
     let listed = listed.map(|row| json!({ "left": side(row.left), "right": side(row.right), "changed": row.is_changed }));
-    json!({ "rows": listed.collect::<Value>(), "left_out": rows.len().saturating_sub(ROWS_MAX) })
+    json!({ "rows": listed.collect::<Value>(), "left_out": rows.len().saturating_sub(ROWS_MAX), "problems": problems })
 }
 
 /// With the references, because two versions may differ only in them.

@@ -46,17 +46,16 @@ pub(in crate::api) async fn schema(call: &Call) -> Outcome {
             subject: qualify(&reference.subject, &found.subject),
             ..reference.clone()
         });
-    let mut response = json!({
-        "version": found.version,
-        "id": found.id,
-        "type": found.definition.type_name(),
-        "references": references.collect::<Vec<_>>(),
-        "referenced_by": referenced_by,
-    });
-    response["text"] = blocking(move || diff::pretty(&found.definition))
-        .await
-        .into();
-    Ok(response)
+    let definition = found.definition.clone();
+    let text = blocking(move || diff::pretty(&definition)).await;
+    Ok(json!({
+    "text": text,
+            "version": found.version,
+            "id": found.id,
+            "type": found.definition.type_name(),
+            "references": references.collect::<Vec<_>>(),
+            "referenced_by": referenced_by,
+    }))
 }
 
 /// The version in a query parameter, also a soft-deleted one; by default the latest.
