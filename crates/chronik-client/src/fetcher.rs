@@ -270,8 +270,8 @@ impl Fetcher {
             }
             let step = match self.launch().await {
                 Ok(()) => {
-                    let (partition_key, answer) = flight::first(&mut self.flights).await;
-                    let flight = self.flights.swap_remove(partition_key);
+                    let (index, answer) = flight::first(&mut self.flights).await;
+                    let flight = self.flights.swap_remove(index);
                     self.land(flight.keys, answer)
                 }
                 Err(error) => Err(error),

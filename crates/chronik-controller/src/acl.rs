@@ -265,22 +265,25 @@ impl Acl {
     /// Whether its host is empty, or has a slash and is no network. A cluster does not store such an ACL any more.
     #[must_use]
     pub fn has_invalid_host(&self) -> bool {
-        self.host.is_empty() || (self.host.contains('/') && Network::parse(&self.host).is_none())
+        is_invalid_host(&self.host)
     }
 
     /// Why it can apply to no request; `None` if it can.
     #[must_use]
     pub fn why_unmatchable(&self) -> Option<&'static str> {
         let is_wildcard = self.pattern_type == PatternType::Literal && self.name == WILDCARD;
+        let is_topic = self.resource_type == ResourceType::Topic && !is_wildcard;
+        let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         if Network::parse(&self.host).is_none() {
             Some("its host is not an IP address, a network or *")
         } else if !self.principal.starts_with("User:") {
             Some("every client's principal begins with User:")
-        } else if self.resource_type == ResourceType::Topic
-            && self.name.contains('*')
-            && !is_wildcard
-        {
+        } else if is_topic && self.name.contains('*') {
             Some("no topic has * in its name; use a prefix without it, or the literal name *")
+        } else if is_topic && !self.name.chars().all(is_legal) {
+            Some(
+                "a topic's name has only letters, digits and . _ -; give each topic an ACL of its own",
+            )
         } else {
             None
         }
@@ -293,6 +296,12 @@ impl Acl {
             PatternType::Prefixed => name.starts_with(&self.name),
         }
     }
+}
+
+/// Whether a host is empty, or has a slash and is no network.
+#[must_use]
+pub fn is_invalid_host(host: &str) -> bool {
+    host.is_empty() || (host.contains('/') && Network::parse(host).is_none())
 }
 
 impl fmt::Display for Acl {

@@ -11,7 +11,7 @@ use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{PartitionId, Timestamp};
 
 use crate::object::{
-    Object, PartitionKey, Version, read_place, read_time, write_place, write_time,
+    Object, PartitionKey, Version, read_partition_key, read_time, write_partition_key, write_time,
 };
 
 /// A partition that the node leads.
@@ -52,7 +52,7 @@ impl Object for NodeIndex {
             Version::write(w, *version);
         });
         w.list(self.partitions.iter(), |w, partition| {
-            write_place(w, partition.partition_key);
+            write_partition_key(w, partition.partition_key);
             w.option(partition.manifest, Version::write);
             w.option(partition.covered, write_time);
         });
@@ -66,7 +66,7 @@ impl Object for NodeIndex {
             groups: r.list(|r| Ok((PartitionId::new(r.i32()?), Version::read(r)?)))?,
             partitions: r.list(|r| {
                 Ok(IndexedPartition {
-                    partition_key: read_place(r)?,
+                    partition_key: read_partition_key(r)?,
                     manifest: r.option(Version::read)?,
                     covered: r.option(read_time)?,
                 })

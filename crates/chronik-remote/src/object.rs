@@ -178,11 +178,11 @@ pub(crate) fn read_time(r: &mut Reader<'_>) -> Result<Timestamp, DecodeError> {
     r.i64().map(Timestamp::from_millis)
 }
 
-pub(crate) fn write_place(w: &mut Writer, (topic, partition): PartitionKey) {
+pub(crate) fn write_partition_key(w: &mut Writer, (topic, partition): PartitionKey) {
     w.uuid(topic.get());
     w.i32(partition.get());
 }
 
-pub(crate) fn read_place(r: &mut Reader<'_>) -> Result<PartitionKey, DecodeError> {
+pub(crate) fn read_partition_key(r: &mut Reader<'_>) -> Result<PartitionKey, DecodeError> {
     Ok((TopicId::new(r.uuid()?), PartitionId::new(r.i32()?)))
 }

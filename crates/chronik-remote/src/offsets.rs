@@ -10,7 +10,7 @@
 use chronik_types::Offset;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 
-use crate::object::{Object, PartitionKey, Version, read_place, write_place};
+use crate::object::{Object, PartitionKey, Version, read_partition_key, write_partition_key};
 
 /// A committed offset, or the start offset of a share group.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -52,7 +52,7 @@ impl Object for Snapshot {
             w.str(&group.name);
             w.str(&group.group_type);
             w.list(group.positions.iter(), |w, position| {
-                write_place(w, position.partition_key);
+                write_partition_key(w, position.partition_key);
                 w.i64(position.offset.get());
                 w.str(&position.metadata);
             });
@@ -62,7 +62,7 @@ impl Object for Snapshot {
     fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let position = |r: &mut Reader<'_>| {
             Ok(Position {
-                partition_key: read_place(r)?,
+                partition_key: read_partition_key(r)?,
                 offset: Offset::new(r.i64()?),
                 metadata: r.str()?,
             })

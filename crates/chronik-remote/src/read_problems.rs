@@ -158,7 +158,7 @@ impl ReadProblems {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{PLACE, second};
+    use crate::tests::{PARTITION, second};
 
     fn problem(offset: i64, is_damage: bool) -> ReadProblem {
         ReadProblem {
@@ -173,16 +173,16 @@ mod tests {
     fn an_outage_ends_with_any_read_and_damage_only_with_a_read_of_its_records() {
         let mut problems = ReadProblems::default();
         let offsets = |from, to| Offset::new(from)..Offset::new(to);
-        assert!(problems.note(second(0), PLACE, problem(5, false)));
-        problems.on_read(PLACE, offsets(20, 30), 100);
+        assert!(problems.note(second(0), PARTITION, problem(5, false)));
+        problems.on_read(PARTITION, offsets(20, 30), 100);
         assert_eq!(problems.first(), None);
 
-        assert!(!problems.note(second(1), PLACE, problem(5, true)));
-        problems.note(second(2), PLACE, problem(25, false));
-        problems.on_read(PLACE, offsets(20, 30), 100);
-        problems.on_read(PLACE, offsets(5, 6), 10);
+        assert!(!problems.note(second(1), PARTITION, problem(5, true)));
+        problems.note(second(2), PARTITION, problem(25, false));
+        problems.on_read(PARTITION, offsets(20, 30), 100);
+        problems.on_read(PARTITION, offsets(5, 6), 10);
         assert_eq!(problems.first(), Some(("at 5", 1)));
-        problems.on_read(PLACE, offsets(0, 10), 100);
+        problems.on_read(PARTITION, offsets(0, 10), 100);
         assert_eq!(problems.first(), None);
     }
 
@@ -190,7 +190,7 @@ mod tests {
     fn a_problem_is_checked_again_until_its_cause_is_gone() {
         let mut problems = ReadProblems::default();
         let mut checks = Vec::new();
-        problems.note(second(0), PLACE, problem(5, false));
+        problems.note(second(0), PARTITION, problem(5, false));
         for at in 0..20 {
             for (partition_key, checked) in problems.begin_checks(second(at)) {
                 assert!(problems.begin_checks(second(at + 100)).is_empty());

@@ -16,7 +16,7 @@ use crate::chunk::{Block, Footer};
 use crate::horizon::Mark;
 use crate::object::{checksum, seal, unseal};
 
-pub(crate) const PLACE: PartitionKey =
+pub(crate) const PARTITION: PartitionKey =
     (TopicId::new(Uuid::from_bytes([7; 16])), PartitionId::new(2));
 
 pub(crate) const fn time(millis: i64) -> Timestamp {
@@ -53,7 +53,7 @@ pub(crate) fn group(name: &str, offset: i64) -> GroupOffsets {
         name: name.to_owned(),
         group_type: "consumer".to_owned(),
         positions: vec![Position {
-            partition_key: PLACE,
+            partition_key: PARTITION,
             offset: Offset::new(offset),
             metadata: "m".to_owned(),
         }],
@@ -111,7 +111,7 @@ fn stored_objects_of_format_1_are_read_and_damage_is_noticed() {
     let catalog = Catalog {
         nodes: vec![NodeId::new(1)],
         topics: vec![CatalogTopic {
-            id: PLACE.0,
+            id: PARTITION.0,
             name: "orders".to_owned(),
             partitions: 3,
             replication_factor: 2,
@@ -136,7 +136,7 @@ fn stored_objects_of_format_1_are_read_and_damage_is_noticed() {
         catalog: Some(version(2, 60)),
         groups: vec![(PartitionId::new(9), version(3, 70))],
         partitions: vec![IndexedPartition {
-            partition_key: PLACE,
+            partition_key: PARTITION,
             manifest: Some(version(4, 80)),
             covered: Some(time(90)),
         }],
@@ -193,10 +193,12 @@ async fn a_chunk_is_read_from_any_offset_and_each_block_is_checked() {
     for part in batches.chunks(10) {
         chunk.push(part.concat().into(), []);
     }
-    let entry = archive.put_chunk(PLACE, chunk).await.unwrap();
+    let entry = archive.put_chunk(PARTITION, chunk).await.unwrap();
     assert_eq!((entry.end.get(), entry.max_timestamp), (30, time(29)));
     let read = async |from| {
-        let mut reader = archive.open_chunk(PLACE, &entry, Offset::new(from)).await?;
+        let mut reader = archive
+            .open_chunk(PARTITION, &entry, Offset::new(from))
+            .await?;
         let mut bytes = Vec::new();
         while let Some(next) = reader.next().await? {
             bytes.extend(next);
@@ -207,7 +209,7 @@ async fn a_chunk_is_read_from_any_offset_and_each_block_is_checked() {
     assert!(read(24).await.unwrap() == batches[23..].concat());
     let end = Offset::new(25);
     let cut = archive
-        .chunk_index(PLACE, &Entry { end, ..entry })
+        .chunk_index(PARTITION, &Entry { end, ..entry })
         .await
         .unwrap();
     let span = cut.span(Offset::new(24), 1 << 20);
@@ -215,7 +217,7 @@ async fn a_chunk_is_read_from_any_offset_and_each_block_is_checked() {
     assert!(archive.read_span(&cut, &span).await.unwrap() == batches[23..25].concat());
 
     let cluster = archive.cluster();
-    let topic = PLACE.0;
+    let topic = PARTITION.0;
     let key = format!("{cluster}/topics/{topic}/2/chunks/{}", entry.name());
     let mut stored = std::fs::read(dir.path().join(&key)).unwrap();
     // A base offset, which the batch's own CRC does not cover.
@@ -228,7 +230,7 @@ async fn a_chunk_is_read_from_any_offset_and_each_block_is_checked() {
 #[tokio::test]
 async fn a_manifest_that_an_index_names_is_never_replaced_by_an_older_one() {
     let (_dir, archive) = archive().await;
-    let folder = Folder::Manifests(PLACE);
+    let folder = Folder::Manifests(PARTITION);
     let manifest = Manifest::default();
     archive
         .put(folder, version(0, 10), &manifest)
@@ -236,7 +238,7 @@ async fn a_manifest_that_an_index_names_is_never_replaced_by_an_older_one() {
         .unwrap();
     let index = NodeIndex {
         partitions: vec![IndexedPartition {
-            partition_key: PLACE,
+            partition_key: PARTITION,
             manifest: Some(version(1, 20)),
             covered: None,
         }],
@@ -252,7 +254,7 @@ async fn a_manifest_that_an_index_names_is_never_replaced_by_an_older_one() {
     archive.put(node, version(1, 90), &idle).await.unwrap();
     let backup = open(&archive).await;
     let error = backup
-        .partition(PLACE, Choice::default())
+        .partition(PARTITION, Choice::default())
         .await
         .unwrap_err();
     assert!(error.cause == Cause::Missing && error.url.ends_with(&version(1, 20).to_string()));
@@ -260,7 +262,10 @@ async fn a_manifest_that_an_index_names_is_never_replaced_by_an_older_one() {
         .put(folder, version(1, 20), &manifest)
         .await
         .unwrap();
-    let point = backup.partition(PLACE, Choice::default()).await.unwrap();
+    let point = backup
+        .partition(PARTITION, Choice::default())
+        .await
+        .unwrap();
     assert_eq!(point.manifest.covered, time(90));
 }
 
@@ -297,7 +302,7 @@ async fn a_merged_chunk_has_each_abort_once_and_none_beyond_a_cut() {
     let put = async |base, words, footer: &[Aborted]| {
         let mut chunk = ChunkBuilder::new(Offset::new(base), base.cast_unsigned());
         chunk.push(batches(base, words), footer.iter().copied());
-        archive.put_chunk(PLACE, chunk).await.unwrap()
+        archive.put_chunk(PARTITION, chunk).await.unwrap()
     };
     // The second leader's log began at offset 1, and the third has lost the records from offset 5 on.
     let first = put(0, "1", &[aborted(1, 0, 2)]).await;
@@ -308,10 +313,10 @@ async fn a_merged_chunk_has_each_abort_once_and_none_beyond_a_cut() {
     };
     let last = put(5, "3 2 2c 3c 1c", &[]).await;
     let merged = archive
-        .merge(PLACE, &[first, cut, last], Offset::ZERO, 9)
+        .merge(PARTITION, &[first, cut, last], Offset::ZERO, 9)
         .await;
-    let merged = archive.put_chunk(PLACE, merged.unwrap()).await.unwrap();
-    let index = archive.chunk_index(PLACE, &merged).await.unwrap();
+    let merged = archive.put_chunk(PARTITION, merged.unwrap()).await.unwrap();
+    let index = archive.chunk_index(PARTITION, &merged).await.unwrap();
     assert_eq!(
         index.aborted().entries(),
         [aborted(1, 0, 2), aborted(2, 4, 5)]

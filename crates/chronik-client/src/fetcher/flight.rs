@@ -42,9 +42,9 @@ impl fmt::Debug for Flight {
 /// The first of these to be answered. Dropping it loses nothing.
 pub(super) async fn first(flights: &mut [Flight]) -> (usize, Answer) {
     poll_fn(|cx| {
-        for (partition_key, flight) in flights.iter_mut().enumerate() {
+        for (index, flight) in flights.iter_mut().enumerate() {
             if let Poll::Ready(answer) = flight.answer.as_mut().poll(cx) {
-                return Poll::Ready((partition_key, answer));
+                return Poll::Ready((index, answer));
             }
         }
         Poll::Pending

@@ -34,7 +34,7 @@ fn batch(offset: i64, codec: Codec, values: std::ops::Range<i64>) -> Bytes {
 /// 100 records in batches of 10, the value of each its offset.
 async fn hundred(partitions: usize) -> Fake {
     let fake = Fake::start(&[("t", partitions)]).await;
-    for (partition_key, log) in fake
+    for (index, log) in fake
         .lock()
         .logs
         .get_mut("t")
@@ -42,7 +42,7 @@ async fn hundred(partitions: usize) -> Fake {
         .iter_mut()
         .enumerate()
     {
-        let codec = Codec::ALL[partition_key % Codec::ALL.len()];
+        let codec = Codec::ALL[index % Codec::ALL.len()];
         *log = (0..10)
             .map(|n| batch(n * 10, codec, n * 10..n * 10 + 10))
             .collect();

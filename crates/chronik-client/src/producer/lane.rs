@@ -335,10 +335,9 @@ impl Lane {
     async fn recover(&mut self, error: &ClientError) {
         tracing::debug!(topic = %self.topic, partition = %self.partition, %error, "sending again");
         let mut left = VecDeque::new();
-        for (partition_key, mut flight) in std::mem::take(&mut self.window).into_iter().enumerate()
-        {
+        for (index, mut flight) in std::mem::take(&mut self.window).into_iter().enumerate() {
             // The answer of the first is what brought us here.
-            let answer = match partition_key {
+            let answer = match index {
                 0 => Err(error.clone()),
                 _ => (&mut flight.answer).await,
             };
@@ -364,9 +363,9 @@ impl Lane {
 impl Flight {
     fn deliver(self, first: Delivered) {
         let offsets = first.offset.map(Offset::get);
-        for (partition_key, one) in (0_i64..).zip(self.waiting) {
+        for (index, one) in (0_i64..).zip(self.waiting) {
             let delivered = Delivered {
-                offset: offsets.map(|base| Offset::new(base + partition_key)),
+                offset: offsets.map(|base| Offset::new(base + index)),
                 ..first
             };
             // Whoever dropped the delivery does not want to know.

@@ -24,8 +24,8 @@ fn murmur2(data: &[u8]) -> u32 {
         hash = hash.wrapping_mul(M) ^ k;
     }
     if !rest.is_empty() {
-        for (partition_key, byte) in rest.iter().enumerate() {
-            hash ^= u32::from(*byte) << (8 * partition_key);
+        for (index, byte) in rest.iter().enumerate() {
+            hash ^= u32::from(*byte) << (8 * index);
         }
         hash = hash.wrapping_mul(M);
     }

@@ -111,9 +111,9 @@ async fn an_idempotent_producer_writes_once_and_in_order_through_any_retriable_f
         Fault::AnswerLost,
     ];
     for fault in faults {
-        for partition_key in 0..6 {
+        for index in 0..6 {
             let fake = Fake::start(&[("t", 1)]).await;
-            let mut plan = vec![Fault::Nothing; partition_key];
+            let mut plan = vec![Fault::Nothing; index];
             plan.extend([fault, fault]);
             fake.fail(ApiKey::Produce, plan);
             let producer = Producer::new(client(&fake).await, options()).await.unwrap();
@@ -121,13 +121,9 @@ async fn an_idempotent_producer_writes_once_and_in_order_through_any_retriable_f
             assert_eq!(
                 offsets(&results),
                 (0..20).collect::<Vec<_>>(),
-                "{fault:?} {partition_key}"
+                "{fault:?} {index}"
             );
-            assert_eq!(
-                fake.values("t", 0),
-                numbers(20),
-                "{fault:?} {partition_key}"
-            );
+            assert_eq!(fake.values("t", 0), numbers(20), "{fault:?} {index}");
         }
     }
 }

@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn an_argument_that_does_not_belong_to_the_operation_is_refused() {
-        let parse = |body: Value| {
+        let parse = |body: serde_json::Value| {
             let request: Request = serde_json::from_value(body).unwrap();
             request.into_operation().ok()
         };

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::{Client, ClientError, QuotaEntity, QuotaLimits};
-use chronik_controller::acl::Permission;
+use chronik_controller::acl::{Permission, is_invalid_host};
 use chronik_types::words::{counted, some_of};
 use chronik_types::{AclBinding, CollectBTree, ErrorCode};
 
@@ -57,6 +57,15 @@ fn describe(acl: &AclBinding) -> String {
     format!("{} on {}", acl.principal, acl.name)
 }
 
+/// Whether the target refuses a host that has no effect at the source either. Kafka also reads networks with
+/// brackets, a zone or leading zeros.
+fn matches_no_client(host: &str) -> bool {
+    let has_leading_zero = |part: &str| part.len() > 1 && part.starts_with('0');
+    is_invalid_host(host)
+        && !host.contains(['[', '%', '+'])
+        && !host.split(['.', '/']).any(has_leading_zero)
+}
+
 async fn copy_acls(
     migration: &Migration<'_>,
     known: &BTreeSet<AclBinding>,
@@ -82,8 +91,15 @@ async fn copy_acls(
         ));
     }
     let new = acls.difference(known).filter(|acl| !existing.contains(acl));
+    let (void, new): (Vec<_>, Vec<_>) = new.partition(|acl| matches_no_client(&acl.host));
+    if !void.is_empty() {
+        warnings.add(format!(
+            "not copied, because their hosts are invalid and match no client: the ACLs of {}",
+            some_of(void.into_iter().map(describe))
+        ));
+    }
     let is_deny = |acl: &AclBinding| acl.permission == Permission::Deny.code();
-    let (denies, allows): (Vec<_>, Vec<_>) = new.cloned().partition(is_deny);
+    let (denies, allows): (Vec<_>, Vec<_>) = new.into_iter().cloned().partition(is_deny);
     if let Some((acl, error)) = create(target, &denies).await?.first() {
         return Err(Error::Failed(format!(
             "the target refuses the ACL that denies {acl} ({error}), so no ACL that allows something is copied"
@@ -163,4 +179,19 @@ async fn copy_quotas(
         (migration.observer).notice(&format!("copied {}", counted(copied, "quota")));
     }
     Ok(quotas)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_host_that_kafka_cannot_read_either_is_left_out() {
+        for host in ["", "127.0.0/8", "127.0.0.0/33", "::1/129"] {
+            assert!(matches_no_client(host), "{host}");
+        }
+        for host in ["*", "10.0.0.0/8", "010.0.0.0/8", "[::1]/64", "fe80::1%1/64"] {
+            assert!(!matches_no_client(host), "{host}");
+        }
+    }
 }

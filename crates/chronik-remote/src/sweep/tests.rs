@@ -7,7 +7,7 @@ use chronik_protocol::empty_batch;
 use chronik_types::CollectBTree;
 
 use super::*;
-use crate::tests::{PLACE, archive, group, open, time, version};
+use crate::tests::{PARTITION, archive, group, open, time, version};
 use crate::{Backup, CatalogTopic, ChunkBuilder, Generation, Page, Snapshot};
 
 async fn sweep(archive: &Archive, horizon: i64) -> Sweep {
@@ -20,13 +20,13 @@ async fn sweep(archive: &Archive, horizon: i64) -> Sweep {
 async fn chunk(archive: &Archive, offset: u8) -> Entry {
     let mut chunk = ChunkBuilder::new(Offset::new(offset.into()), offset.into());
     chunk.push(empty_batch(offset.into()), []);
-    archive.put_chunk(PLACE, chunk).await.unwrap()
+    archive.put_chunk(PARTITION, chunk).await.unwrap()
 }
 
 async fn examine(sweep: &Sweep, own: Option<Version>, unpublished: &[u64]) -> PartitionSweep {
     let unpublished = unpublished.iter().copied().collect_btree();
     let listing = sweep
-        .list(sweep.list_pages(PLACE).await.unwrap())
+        .list(sweep.list_pages(PARTITION).await.unwrap())
         .await
         .unwrap();
     sweep
@@ -58,7 +58,7 @@ async fn only_what_no_manifest_of_the_window_names_is_garbage() {
         chunks.push(chunk(&archive, offset).await);
     }
     let page = Page(chunks[1..4].to_vec());
-    let page = archive.put_page(PLACE, &page, 9).await.unwrap();
+    let page = archive.put_page(PARTITION, &page, 9).await.unwrap();
     let lost = Manifest {
         chunks: vec![chunks[0]],
         ..Manifest::default()
@@ -79,7 +79,7 @@ async fn only_what_no_manifest_of_the_window_names_is_garbage() {
     for (sequence, manifest) in (0_u8..).zip(&manifests) {
         let version = version(sequence.into(), i64::from(sequence + 1) * 10);
         archive
-            .put(Folder::Manifests(PLACE), version, manifest)
+            .put(Folder::Manifests(PARTITION), version, manifest)
             .await
             .unwrap();
     }
@@ -99,7 +99,7 @@ async fn only_what_no_manifest_of_the_window_names_is_garbage() {
     let sweep = sweep(&archive, 40).await;
     let partition = dir
         .path()
-        .join(format!("{}/topics/{}/2", archive.cluster(), PLACE.0));
+        .join(format!("{}/topics/{}/2", archive.cluster(), PARTITION.0));
     std::fs::remove_file(partition.join(format!("chunks/{}", chunks[3].name()))).unwrap();
     let found = examine(&sweep, own, &[]).await;
     assert_eq!(found.damage, Some(chunks[3]));
@@ -107,7 +107,7 @@ async fn only_what_no_manifest_of_the_window_names_is_garbage() {
 
     std::fs::write(partition.join("chunks/cut.partial"), "").unwrap();
     sweep
-        .delete_partition(sweep.list_pages(PLACE).await.unwrap())
+        .delete_partition(sweep.list_pages(PARTITION).await.unwrap())
         .await
         .unwrap();
     assert!(archive.topics().await.unwrap().is_empty());
@@ -168,11 +168,11 @@ async fn the_mark_of_a_clock_that_was_far_ahead_is_replaced_by_the_present() {
 #[test]
 fn a_topic_that_may_be_merely_missing_never_expires() {
     let image = MetadataImage::default();
-    let stored = BTreeSet::from([PLACE.0.get()]);
+    let stored = BTreeSet::from([PARTITION.0.get()]);
     let catalog = |image, deleted| Catalog {
         topics: vec![CatalogTopic {
             deleted,
-            ..CatalogTopic::unnamed(PLACE.0, 1)
+            ..CatalogTopic::unnamed(PARTITION.0, 1)
         }],
         image,
         ..Catalog::default()

@@ -182,7 +182,9 @@ fn full_chunks_go_up_between_rounds_and_an_idle_partition_makes_no_request() {
     assert_eq!(leader.round(), "chunk 10..13, manifest 0..13");
     assert!(leader.upload.claim().unpublished.is_empty());
     assert_eq!(leader.round(), "");
-    let indexed = leader.upload.indexed(crate::tests::PLACE, leader.view.wall);
+    let indexed = leader
+        .upload
+        .indexed(crate::tests::PARTITION, leader.view.wall);
     assert_eq!(indexed.unwrap().covered, None);
 }
 

@@ -113,16 +113,16 @@ impl Reader<'_> {
     ) -> Result<ClusterSettings, InvalidSetting> {
         let listed = parse_voters(self.text(VOTERS)).map_err(|why| self.invalid(VOTERS, &why))?;
         let join = self.endpoints(JOIN)?;
-        let has_place = !self.text(LISTENER).is_empty();
+        let has_listener = !self.text(LISTENER).is_empty();
         let place = match listed.iter().find(|voter| voter.node_id == node_id) {
-            Some(own) => self.listed_place(&own.endpoint)?,
-            None if listed.is_empty() || has_place => self.own_place()?,
+            Some(own) => self.listed_addresses(&own.endpoint)?,
+            None if listed.is_empty() || has_listener => self.own_addresses()?,
             None => return Err(self.not_listed(node_id, &listed)),
         };
         let opened_for = match (listed.len(), join.is_empty()) {
             (2.., _) => Some(VOTERS),
             (_, false) => Some(JOIN),
-            _ => Some(LISTENER).filter(|_| has_place),
+            _ => Some(LISTENER).filter(|_| has_listener),
         };
         let secret_file = self.secret_file(has_secret, opened_for, &place.internal)?;
         let others = listed.iter().map(|voter| &voter.endpoint).chain(&join);
@@ -187,7 +187,7 @@ impl Reader<'_> {
     }
 
     /// Where a node listens that is in no list.
-    fn own_place(&self) -> Result<InternalAddresses, InvalidSetting> {
+    fn own_addresses(&self) -> Result<InternalAddresses, InvalidSetting> {
         let given = self.endpoints(LISTENER)?.pop();
         let internal = given.map_or_else(|| Endpoint::parse(INTERNAL_DEFAULT), Ok);
         let internal = internal.map_err(|error| self.invalid(LISTENER, &error.to_string()))?;
@@ -200,7 +200,7 @@ impl Reader<'_> {
     }
 
     /// Where a node listens that is in the list as `own`.
-    fn listed_place(&self, own: &Endpoint) -> Result<InternalAddresses, InvalidSetting> {
+    fn listed_addresses(&self, own: &Endpoint) -> Result<InternalAddresses, InvalidSetting> {
         let given = self.endpoints(LISTENER)?.pop();
         let told = self.endpoints(ADVERTISED)?.pop();
         if let Some(told) = told.as_ref().filter(|told| told.address() != own.address()) {

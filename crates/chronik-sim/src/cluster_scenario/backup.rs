@@ -21,7 +21,7 @@ use super::schedule::{Schedule, Shape};
 use super::{FOUNDERS, Kind, is_whole, replicas, transactions};
 use crate::backup::{Checker, Period, SimStore};
 use crate::clients::{BackupClients, DEPOSED, LOSSY, TieringClients};
-use crate::machine::{Plan, Variant, partition_key};
+use crate::machine::{Plan, Variant, place};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
 use crate::trouble::{coin, millis};
@@ -108,7 +108,7 @@ fn depose_leader(
         let (topic, id) = (world.watch.newest()?.topic(DEPOSED)?, PartitionId::new(0));
         Some(((topic.id, id), topic.partition(id)?.clone()))
     };
-    let leader = |world: &World<'_>| state(world)?.1.leader.map(partition_key);
+    let leader = |world: &World<'_>| state(world)?.1.leader.map(place);
     world.until("the deposed topic is not tiered", |world| {
         let newest = state(world).and_then(|(key, _)| world.backup.as_ref()?.newest(key));
         newest.is_some_and(|manifest| manifest.may_have_evicted) && is_whole(world)
@@ -178,14 +178,11 @@ fn lose_records(
         !is_tiered || (!own.any(has_all) && is_whole(world))
     })?;
     let (lossy, before) = state(world).expect("it is backed up");
-    let leader = before
-        .leader
-        .map(partition_key)
-        .expect("the cluster is whole");
+    let leader = before.leader.map(place).expect("the cluster is whole");
     let follower = before
         .replicas
         .iter()
-        .map(|node| partition_key(*node))
+        .map(|node| place(*node))
         .find(|at| *at != leader);
     let follower = follower.expect("it has two replicas");
     let kept = leaders(world)
@@ -201,7 +198,7 @@ fn lose_records(
     clients.set_writing(coin(&world.rng));
     world.start_node_after(follower, Duration::ZERO);
     world.until("there is no unclean election", |world| {
-        state(world).is_some_and(|(_, now)| now.leader.map(partition_key) == Some(follower))
+        state(world).is_some_and(|(_, now)| now.leader.map(place) == Some(follower))
     })?;
     world.start_node_after(leader, millis(&world.rng, 0, 1_000));
     world.run_for(millis(&world.rng, 0, 1_500))?;

@@ -49,12 +49,12 @@ pub(in crate::api) async fn schema(call: &Call) -> Outcome {
     let definition = found.definition.clone();
     let text = blocking(move || diff::pretty(&definition)).await;
     Ok(json!({
-    "text": text,
-            "version": found.version,
-            "id": found.id,
-            "type": found.definition.type_name(),
-            "references": references.collect::<Vec<_>>(),
-            "referenced_by": referenced_by,
+        "text": text,
+        "version": found.version,
+        "id": found.id,
+        "type": found.definition.type_name(),
+        "references": references.collect::<Vec<_>>(),
+        "referenced_by": referenced_by,
     }))
 }
 

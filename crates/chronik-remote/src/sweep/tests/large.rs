@@ -123,12 +123,12 @@ async fn a_sweep_of_15_tib_keeps_16_bytes_per_chunk_and_reads_its_pages_side_by_
     let archive = Archive::new(&store, ClusterId::new(Uuid::ZERO), Arc::default());
     let (time, now, began) = (time(10), time(100), tokio::time::Instant::now());
     let sweep = Sweep::after_mark(&archive, Horizon { time, now });
-    let pages = sweep.list_pages(PLACE).await.unwrap();
+    let pages = sweep.list_pages(PARTITION).await.unwrap();
     assert!(pages.is_large());
     let listing = sweep.list(pages).await.unwrap();
     assert!(listing.chunks.capacity() * size_of::<Name>() <= 17 << 20);
     let found = sweep.examine(listing, &Claim::default()).await.unwrap();
-    sweep.delete(PLACE, &found.garbage).await.unwrap();
+    sweep.delete(PARTITION, &found.garbage).await.unwrap();
     assert_eq!((found.damage, found.lost), (None, None));
     assert_eq!(requests.deletes.load(Relaxed), 1_015);
     assert_eq!(requests.running_max.load(Relaxed), REQUESTS_AT_ONCE);
