@@ -78,6 +78,7 @@ pub(crate) fn of_request(error: &object_store::Error, access: &Access) -> io::Er
     let (kind, advice) = match error {
         _ if lacks_bucket => (io::ErrorKind::Other, "; create the bucket"),
         object_store::Error::NotFound { .. } => (io::ErrorKind::NotFound, ""),
+        object_store::Error::AlreadyExists { .. } => (io::ErrorKind::AlreadyExists, ""),
         _ if cause.starts_with("403")
             && access.variables.contains_key("AWS_SSE_CUSTOMER_KEY_BASE64") =>
         {

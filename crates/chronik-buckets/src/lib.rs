@@ -22,7 +22,7 @@ use chronik_io::store::{Bucket, ObjectStore, Store, StoreUrl, Visitor};
 use chronik_io::sync::Mutex;
 use futures_util::TryStreamExt;
 use object_store::path::Path;
-use object_store::{GetOptions, ObjectStoreExt};
+use object_store::{GetOptions, ObjectStoreExt, PutMode};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -53,6 +53,15 @@ pub fn open(url: &StoreUrl, access: Access) -> Store {
                 thread: OnceLock::new(),
             }),
         },
+    }
+}
+
+/// As [`open`] for files that other programs read.
+#[must_use]
+pub fn open_shared(url: &StoreUrl, access: Access) -> Store {
+    match url {
+        StoreUrl::Directory(path) => Store::shared_directory(path.clone()),
+        StoreUrl::Bucket(_) => open(url, access),
     }
 }
 
@@ -128,7 +137,8 @@ impl BucketStore {
             let result = chronik_io::task::isolated(attempt)
                 .await
                 .unwrap_or_else(failed);
-            if (result.as_ref()).is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
+            let answers = [io::ErrorKind::NotFound, io::ErrorKind::AlreadyExists];
+            if (result.as_ref()).is_err_and(|error| !answers.contains(&error.kind())) {
                 // Once for all its requests, or each would run `credential_process`.
                 shared
                     .client
@@ -152,6 +162,14 @@ impl ObjectStore for BucketStore {
                 .put(&path, parts.into_iter().collect())
                 .await
                 .map(drop)
+        })
+    }
+
+    fn create(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
+        self.run(key, async move |client, path| {
+            let created =
+                client.put_opts(&path, parts.into_iter().collect(), PutMode::Create.into());
+            created.await.map(drop)
         })
     }
 

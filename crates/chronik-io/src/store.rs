@@ -23,6 +23,11 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
     /// Stores the concatenated parts durably. A reader sees all of them, or no object. After an error the
     /// object may still appear.
     fn put(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()>;
+    /// As [`Self::put`], but fails with `AlreadyExists` if the key has an object, which may be this call's own. Of
+    /// concurrent calls at most one succeeds, unless the store ignores the condition.
+    fn create(&self, _key: &str, _parts: Vec<Bytes>) -> IoFuture<()> {
+        Box::pin(async { Err(std::io::ErrorKind::Unsupported.into()) })
+    }
     /// The bytes of `range` that the object has. A missing object is `NotFound`.
     fn get(&self, key: &str, range: Range<u64>) -> IoFuture<Bytes>;
     /// The next part of each key that begins with `prefix` and a `/`, in any order.
@@ -54,11 +59,21 @@ pub struct Store {
 }
 
 impl Store {
-    /// The store in a directory, which its first object creates.
+    /// The store in a directory, which its first object creates. Only the process's user can read it.
     #[must_use]
     pub fn directory(path: PathBuf) -> Self {
         Self {
             objects: Arc::new(directory::Directory::new(path.clone())),
+            url: StoreUrl::Directory(path),
+        }
+    }
+
+    /// As [`Self::directory`] for files that other programs read: the umask gives their permissions. Several
+    /// processes may write one key.
+    #[must_use]
+    pub fn shared_directory(path: PathBuf) -> Self {
+        Self {
+            objects: Arc::new(directory::Directory::shared(path.clone())),
             url: StoreUrl::Directory(path),
         }
     }

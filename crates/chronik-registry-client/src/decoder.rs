@@ -100,13 +100,7 @@ impl Decoder {
             Part::Key => format!("{}-key", key.topic),
             Part::Value => format!("{}-value", key.topic),
         };
-        let (definition, mut subject) = self.registry.schema(key.id, &usual).await?;
-        if matches!(key.id, SchemaId::Guid(_)) && !definition.references.is_empty() {
-            let contexts = self.registry.contexts_of(key.id).await?;
-            subject = contexts.first().map(|context| format!(":{context}:"));
-        }
-        let subject = subject.unwrap_or(usual);
-        self.registry.parse_sized(&subject, &definition).await
+        self.registry.schema_of_record(key.id, &usual).await
     }
 }
 

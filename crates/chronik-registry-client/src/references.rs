@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use chronik_io::task::blocking;
+use chronik_schema::wire::SchemaId;
 use chronik_schema::{IMPORT_BYTES_MAX, IMPORTS_MAX, Import, Schema};
 
 use crate::{Definition, Deleted, Registry, RegistryError, qualify};
@@ -17,8 +18,24 @@ impl Registry {
         Ok(self.parse_sized(subject, definition).await?.0)
     }
 
+    /// Fetches and parses the schema that a record names, and also returns the size of its texts. `usual` is the
+    /// subject of the topic's keys or values, which selects the context.
+    pub async fn schema_of_record(
+        &self,
+        id: SchemaId,
+        usual: &str,
+    ) -> Result<(Schema, usize), RegistryError> {
+        let (definition, mut subject) = self.schema(id, usual).await?;
+        if matches!(id, SchemaId::Guid(_)) && !definition.references.is_empty() {
+            let contexts = self.contexts_of(id).await?;
+            subject = contexts.first().map(|context| format!(":{context}:"));
+        }
+        self.parse_sized(subject.as_deref().unwrap_or(usual), &definition)
+            .await
+    }
+
     /// Also returns the size of all texts.
-    pub(crate) async fn parse_sized(
+    async fn parse_sized(
         &self,
         subject: &str,
         definition: &Definition,

@@ -3,6 +3,7 @@
 //! Absent: reading a payload with another schema than its writer's, and container files.
 
 mod binary;
+mod columns;
 mod compatibility;
 mod decode;
 mod default;
@@ -18,8 +19,9 @@ mod tests;
 mod time;
 mod union;
 
+use crate::columns::Walk;
 use crate::json::Json;
-use crate::{Budget, Import, Incompatibility, Invalid};
+use crate::{Budget, ColumnType, Import, Incompatibility, Invalid};
 use equality::Annotations;
 use model::{Id, Types};
 use print::Style;
@@ -75,6 +77,10 @@ impl Parsed {
 
     pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
         decode::decode(&self.types, self.root, payload)
+    }
+
+    pub(crate) fn column_type(&self, walk: &mut Walk) -> ColumnType {
+        columns::column_type(&self.types, self.root, walk)
     }
 
     pub(crate) fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {

@@ -4,6 +4,7 @@
 //! compatibility rules and the validator both start from that graph. Absent: meta-schemas and custom
 //! vocabularies; a keyword is checked for its type only, as Confluent's server does.
 
+mod columns;
 mod compatibility;
 mod constants;
 mod instance;
@@ -22,8 +23,9 @@ mod validator;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
+use crate::columns::Walk;
 use crate::json::Json;
-use crate::{Import, Incompatibility, Invalid, Schema};
+use crate::{ColumnType, Import, Incompatibility, Invalid, Schema};
 use compatibility::Policy;
 use model::Graph;
 use resolve::Resolver;
@@ -74,6 +76,10 @@ impl Parsed {
     /// Any JSON is shown, also if it does not conform to the schema.
     pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
         Ok(Json::parse(instance::text(payload)?)?.to_string())
+    }
+
+    pub(crate) fn column_type(&self, walk: &mut Walk) -> ColumnType {
+        columns::column_type(&self.graph, model::ROOT, walk)
     }
 
     pub(crate) fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {

@@ -5,6 +5,7 @@
 //! Absent: I/O. No import or `$ref` is read from a file or the network.
 
 mod avro;
+mod columns;
 mod decimal;
 mod incompatibility;
 mod invalid;
@@ -15,6 +16,7 @@ mod payload;
 mod protobuf;
 pub mod wire;
 
+pub use columns::ColumnType;
 pub use incompatibility::Incompatibility;
 pub use invalid::Invalid;
 pub(crate) use limits::Budget;

@@ -27,8 +27,9 @@ use std::sync::OnceLock;
 use self::model::{File, ImportKind};
 use self::normalize::{CustomOptions, Entries};
 use self::payload::{Codec, Layout};
+use crate::columns::Walk;
 use crate::json::Json;
-use crate::{Import, Incompatibility, Invalid};
+use crate::{ColumnType, Import, Incompatibility, Invalid};
 
 pub(crate) struct Parsed {
     /// Linked, with names and order as they were written.
@@ -75,6 +76,18 @@ impl Parsed {
 
     pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
         self.codec()?.decode(payload)
+    }
+
+    pub(crate) fn message_of(&self, payload: &[u8]) -> Result<usize, Invalid> {
+        Ok(self.codec()?.shown(payload)?.0)
+    }
+
+    pub(crate) fn column_type(
+        &self,
+        message: usize,
+        walk: &mut Walk,
+    ) -> Result<ColumnType, Invalid> {
+        self.codec()?.column_type(message, walk)
     }
 
     pub(crate) fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {

@@ -47,6 +47,20 @@ const ALLOWED: &[(&str, &[&str])] = &[
             VARIANTS,
         ],
     ),
+    ("chronik-iceberg", &[]),
+    // No path to the server: it reads topics as a client.
+    (
+        "chronik-tables",
+        &[
+            "chronik-types",
+            "chronik-protocol",
+            "chronik-io",
+            "chronik-client",
+            "chronik-iceberg",
+            "chronik-schema",
+            "chronik-registry-client",
+        ],
+    ),
     ("chronik-tls", &["chronik-io"]),
     ("chronik-http", &["chronik-io"]),
     (
@@ -227,6 +241,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("openraft", &["chronik-raft"]),
     ("turmoil", &["chronik-io", "chronik-sim"]),
     ("object_store", &["chronik-buckets"]),
+    ("parquet", &["chronik-iceberg"]),
     ("axum", &["chronik-server", "chronik-console"]),
     ("prost", &["chronik-console", "chronik-schema"]),
 ];
@@ -242,6 +257,7 @@ const PURE: &[&str] = &[
     "chronik-records",
     "chronik-schema",
     "chronik-registry",
+    "chronik-iceberg",
 ];
 const IMPURE: &[&str] = &[
     "tokio",

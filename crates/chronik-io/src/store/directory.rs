@@ -1,4 +1,4 @@
-//! A store in a directory, which only the process's user can read.
+//! A store in a directory.
 //!
 //! Each request runs on a thread of its own, so a mount that hangs takes no thread of a pool. One without a response
 //! fails after a time, and its thread goes on. Such threads are limited, and the callers bound the other requests.
@@ -17,10 +17,14 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::{ObjectStore, Visitor};
+use crate::Rng;
 use crate::fs::IoFuture;
 
 /// The extension of an object while it is being written.
 const PARTIAL: &str = "partial";
+/// Of directories. Files have the same without the permission to execute.
+const PRIVATE_MODE: u32 = 0o700;
+const SHARED_MODE: u32 = 0o777;
 /// A partial file that has not changed for this long has no writer.
 const ABANDONED: Duration = Duration::from_secs(3_600);
 /// A request fails after this long, and a write after the time that it needs at this rate too.
@@ -92,14 +96,24 @@ pub(super) struct Directory {
     /// A root that has existed is not created again, because its volume may be unmounted.
     has_existed: Arc<AtomicBool>,
     given_up: Arc<Semaphore>,
+    /// Present if other programs read the files. It gives each writer of a key a partial file of its own.
+    shared: Option<Rng>,
 }
 
 impl Directory {
+    pub(super) fn shared(root: PathBuf) -> Self {
+        Self {
+            shared: Some(Rng::from_entropy()),
+            ..Self::new(root)
+        }
+    }
+
     pub(super) fn new(root: PathBuf) -> Self {
         Self {
             root,
             has_existed: Arc::default(),
             given_up: Arc::new(Semaphore::new(GIVEN_UP_BYTES_MAX as usize)),
+            shared: None,
         }
     }
 
@@ -146,25 +160,46 @@ impl Directory {
             }
         })
     }
-}
 
-impl ObjectStore for Directory {
-    fn put(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
+    /// `publish` gives the whole file its name.
+    fn store(
+        &self,
+        key: &str,
+        parts: Vec<Bytes>,
+        publish: fn(&Path, &Path) -> io::Result<()>,
+    ) -> IoFuture<()> {
         let (root, has_existed) = (self.root.clone(), Arc::clone(&self.has_existed));
         let limit = Limit::of_write(parts.iter().map(Bytes::len).sum());
+        let (mode, extension) = match &self.shared {
+            Some(rng) => (SHARED_MODE, format!("{:016x}.{PARTIAL}", rng.next_u64())),
+            None => (PRIVATE_MODE, PARTIAL.to_owned()),
+        };
         self.run(key, limit, move |path| {
-            let (parent, partial) = (parent(path)?, path.with_extension(PARTIAL));
+            let (parent, partial) = (parent(path)?, path.with_extension(extension));
             let has_root = has_existed.load(Relaxed);
-            create_dirs(parent, has_root.then_some(&*root))?;
-            if !has_root {
+            create_dirs(parent, has_root.then_some(&*root), mode)?;
+            if !has_root && mode == PRIVATE_MODE {
                 tracing::warn!(event = "remote_directory_created", path = %root.display(), "the backup's directory did not exist and was created; check chronik.remote.url, and that its volume is mounted");
             }
-            let written = write(&partial, &parts).and_then(|()| fs::rename(&partial, path));
+            let written = write(&partial, &parts, mode).and_then(|()| publish(&partial, path));
             if written.is_err() {
                 // On a full volume each attempt would otherwise leave a file.
                 let _ = fs::remove_file(&partial);
             }
             written.and_then(|()| sync_dir(parent))
+        })
+    }
+}
+
+impl ObjectStore for Directory {
+    fn put(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
+        self.store(key, parts, |partial, path| fs::rename(partial, path))
+    }
+
+    /// Unlike a rename, a hard link fails if its name exists, also over NFS.
+    fn create(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
+        self.store(key, parts, |partial, path| {
+            fs::hard_link(partial, path).and_then(|()| fs::remove_file(partial))
         })
     }
 
@@ -246,23 +281,23 @@ fn parent(path: &Path) -> io::Result<&Path> {
 }
 
 /// Never creates `kept`, which may have been removed since it was checked.
-fn create_dirs(dir: &Path, kept: Option<&Path>) -> io::Result<()> {
+fn create_dirs(dir: &Path, kept: Option<&Path>, mode: u32) -> io::Result<()> {
     if Some(dir) == kept || dir.try_exists()? {
         return Ok(());
     }
-    create_dirs(parent(dir)?, kept)?;
-    match DirBuilder::new().mode(0o700).create(dir) {
+    create_dirs(parent(dir)?, kept, mode)?;
+    match DirBuilder::new().mode(mode).create(dir) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
         Ok(()) | Err(_) => sync_dir(parent(dir)?),
     }
 }
 
-fn write(path: &Path, parts: &[Bytes]) -> io::Result<()> {
+fn write(path: &Path, parts: &[Bytes], mode: u32) -> io::Result<()> {
     let mut options = File::options();
     let file = options
         .write(true)
         .create_new(true)
-        .mode(0o600)
+        .mode(mode & 0o666)
         .open(path)?;
     #[cfg(target_os = "linux")]
     let written = crate::fs::write_blocks(&file, parts)?;
@@ -314,6 +349,32 @@ mod tests {
         assert!(tokio::time::timeout(SCAN_MAX, &mut second).await.is_err());
         drop(release);
         assert_eq!(second.await.unwrap_err().kind(), ErrorKind::TimedOut);
+    }
+
+    #[tokio::test]
+    async fn one_of_several_writers_creates_a_shared_object_with_the_usual_permissions() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Directory::shared(dir.path().to_owned());
+        let create = |byte| store.create("t/v1.json", vec![vec![byte; 100_000].into()]);
+        let mut created = Vec::new();
+        for (byte, call) in (0..8).map(|byte| (byte, create(byte))).collect::<Vec<_>>() {
+            match call.await {
+                Ok(()) => created.push(vec![byte; 100_000]),
+                Err(error) => assert_eq!(error.kind(), ErrorKind::AlreadyExists),
+            }
+        }
+        assert!(created == [store.get("t/v1.json", 0..u64::MAX).await.unwrap()]);
+        assert_eq!(fs::read_dir(dir.path().join("t")).unwrap().count(), 1);
+        fs::write(dir.path().join("usual"), "").unwrap();
+        let mode = |name| {
+            dir.path()
+                .join(name)
+                .metadata()
+                .unwrap()
+                .permissions()
+                .mode()
+        };
+        assert_eq!(mode("t/v1.json"), mode("usual"));
     }
 
     #[tokio::test]

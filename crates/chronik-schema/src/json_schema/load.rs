@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::model::{
-    Arrays, Bound, Combinator, Graph, Id, Node, Numbers, Objects, Range, Shape, Strings, Values,
+    Arrays, Bound, Combinator, Graph, Id, Node, Numbers, Objects, Range, Shape, Strings,
+    TimeFormat, Values,
 };
 use super::pattern;
 use super::resolve::{Draft, Located, Resolver};
@@ -236,8 +237,13 @@ impl<'a> Loader<'a> {
     }
 
     fn strings(&self, is_typed: bool) -> Result<Strings, Invalid> {
-        self.text("format")?;
+        let format = match self.text("format")? {
+            Some("date") => Some(TimeFormat::Date),
+            Some("date-time") => Some(TimeFormat::DateTime),
+            _ => None,
+        };
         Ok(Strings {
+            format,
             is_typed,
             length: self.counts("minLength", "maxLength")?,
             pattern: self

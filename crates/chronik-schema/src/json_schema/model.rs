@@ -2,7 +2,7 @@
 //!
 //! A subschema with keywords of several kinds, such as `type` and `enum`, is a conjunction of one node
 //! per kind, and a list of types is a disjunction. Confluent's compatibility rules are defined on that
-//! form. Absent: annotations, `format` among them.
+//! form. Absent: annotations, but for the `format` of dates and times.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -123,6 +123,14 @@ pub(super) struct Strings {
     pub(super) is_typed: bool,
     pub(super) length: Range,
     pub(super) pattern: Option<String>,
+    /// The `format`, if it is one that has a column type. It constrains nothing.
+    pub(super) format: Option<TimeFormat>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum TimeFormat {
+    Date,
+    DateTime,
 }
 
 pub(super) struct Numbers {

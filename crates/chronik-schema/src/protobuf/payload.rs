@@ -7,6 +7,7 @@
 //!
 //! The first index selects a message of the file, and each further one a message nested in it.
 
+mod columns;
 mod fault;
 mod from_json;
 mod layout;
@@ -20,8 +21,9 @@ mod well_known;
 
 pub(super) use self::layout::Layout;
 use super::model::{File, Message, Type};
-use crate::Invalid;
+use crate::columns::Walk;
 use crate::json::Json;
+use crate::{ColumnType, Invalid};
 
 /// How deep messages may be nested in a record, as in Google's libraries.
 const NESTING_MAX: usize = 100;
@@ -44,10 +46,25 @@ impl Codec<'_> {
         })
     }
 
-    pub(super) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
+    /// The message that [`Self::decode`] shows, as [`Self::validated`] returns it.
+    pub(super) fn shown<'p>(&self, payload: &'p [u8]) -> Result<(usize, &'p [u8]), Invalid> {
         let validated = self.validated(payload);
-        let (message, body) =
-            validated.or_else(|cause| self.validated_without_indexes(payload).ok_or(cause))?;
+        validated.or_else(|cause| self.validated_without_indexes(payload).ok_or(cause))
+    }
+
+    pub(super) fn column_type(
+        &self,
+        message: usize,
+        walk: &mut Walk,
+    ) -> Result<ColumnType, Invalid> {
+        match message < self.layout.messages.len() {
+            true => Ok(columns::of_message(self.layout, message, walk)),
+            false => Err(Invalid::new("the schema has no such message")),
+        }
+    }
+
+    pub(super) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
+        let (message, body) = self.shown(payload)?;
         let json = to_json::write(self.layout, message, body);
         json.map_err(|fault| fault.in_message(&self.layout.messages[message].name))
     }

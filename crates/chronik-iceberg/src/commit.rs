@@ -1,0 +1,219 @@
+//! Derives a table's next version, and the files that it needs.
+//!
+//! Small files share one manifest, which each commit writes again. Full ones are never rewritten, and have
+//! manifests of a bounded size. So a commit's cost does not grow with the table, but for its manifest list.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::data_file::DataFile;
+use crate::manifest::{self, Entry, Listed, SMALL_FILE_BYTES, Status};
+use crate::{Metadata, Snapshot, names};
+
+const FULL_MANIFEST_ENTRIES_MAX: i64 = 1_000;
+
+/// The manifests of the current snapshot, as far as a commit needs them.
+#[derive(Clone, Debug, Default)]
+pub struct Current {
+    pub manifests: Vec<Listed>,
+    /// The live entries of [`Current::small_manifest`], from the oldest records to the newest.
+    pub small_files: Vec<Entry>,
+    /// Those of [`Current::open_manifest`]. Only a commit that adds a full file needs them.
+    pub open_files: Vec<Entry>,
+}
+
+/// A data file to add.
+#[derive(Debug)]
+pub struct Change {
+    pub file: DataFile,
+    /// The positions in [`Current::small_files`] of the files whose rows it has. Empty for new rows.
+    pub replaces: std::ops::Range<usize>,
+}
+
+/// A version that is not stored yet.
+#[derive(Debug)]
+pub struct Commit {
+    /// To store first, each with its key below the table's location.
+    pub files: Vec<(String, Bytes)>,
+    pub metadata: Metadata,
+}
+
+impl Current {
+    pub fn small_manifest(manifests: &[Listed]) -> Option<&Listed> {
+        manifests.iter().find(|one| one.has_small_files())
+    }
+
+    /// The manifest of full files that has room for another.
+    pub fn open_manifest(manifests: &[Listed]) -> Option<&Listed> {
+        let mut full = manifests.iter().filter(|one| !one.has_small_files());
+        full.find(|one| one.live_files() < FULL_MANIFEST_ENTRIES_MAX)
+    }
+}
+
+impl Change {
+    pub fn is_full(&self) -> bool {
+        self.file.bytes.len() as i64 >= SMALL_FILE_BYTES
+    }
+}
+
+impl Commit {
+    /// The next version with the rows of `base`.
+    pub fn new(mut base: Metadata, now_ms: i64) -> Self {
+        base.version += 1;
+        base.last_updated_ms = now_ms.max(base.last_updated_ms.saturating_add(1));
+        Self {
+            files: Vec::new(),
+            metadata: base,
+        }
+    }
+
+    /// The next version with a new snapshot. `random` makes its id and its files' names unique.
+    pub fn with_change(
+        base: Metadata,
+        current: Current,
+        change: Change,
+        now_ms: i64,
+        random: u64,
+    ) -> Self {
+        let mut next = NextSnapshot {
+            commit: Self::new(base, now_ms),
+            random,
+        };
+        let is_full = change.is_full();
+        let added = Entry {
+            status: Status::Added,
+            snapshot_id: next.id(),
+            sequence_number: next.sequence_number(),
+            bytes: change.file.bytes.len() as i64,
+            statistics: change.file.statistics,
+            path: next.add_file(names::DATA, names::DATA_FILE, change.file.bytes),
+        };
+        let Current {
+            mut manifests,
+            mut small_files,
+            mut open_files,
+        } = current;
+        for entry in small_files.iter_mut().chain(&mut open_files) {
+            entry.status = Status::Existing;
+        }
+        let replaced = &mut small_files[change.replaces.clone()];
+        for entry in &mut *replaced {
+            (entry.status, entry.snapshot_id) = (Status::Deleted, next.id());
+        }
+        let summary = summary(next.commit.metadata.snapshot(), &added, replaced);
+        let is_replace = !replaced.is_empty();
+        if is_full {
+            let open = Current::open_manifest(&manifests).cloned();
+            let expected = open.as_ref().map_or(0, Listed::live_files);
+            assert_eq!(open_files.len() as i64, expected);
+            manifests.retain(|one| Some(one) != open.as_ref());
+            open_files.push(added);
+            manifests.push(next.add_manifest(names::FULL_MANIFEST, &open_files));
+        } else if is_replace {
+            small_files.insert(change.replaces.end, added);
+        } else {
+            small_files.push(added);
+        }
+        if is_replace || !is_full {
+            manifests.retain(|one| !one.has_small_files());
+            manifests.push(next.add_manifest(names::SMALL_MANIFEST, &small_files));
+        }
+        next.finish(&manifests, summary)
+    }
+}
+
+struct NextSnapshot {
+    commit: Commit,
+    random: u64,
+}
+
+impl NextSnapshot {
+    /// Positive, and exact in the readers that parse JSON numbers as doubles.
+    fn id(&self) -> i64 {
+        (self.random >> 11).cast_signed().max(1)
+    }
+
+    fn sequence_number(&self) -> i64 {
+        let parent = self.commit.metadata.snapshot();
+        parent.map_or(0, |parent| parent.sequence_number) + 1
+    }
+
+    /// Returns its URL.
+    fn add_file(&mut self, folder: &str, ending: &str, bytes: Bytes) -> String {
+        let metadata = &self.commit.metadata;
+        let key = names::file(folder, metadata.version, self.random, ending);
+        let url = format!("{}/{key}", metadata.location());
+        self.commit.files.push((key, bytes));
+        url
+    }
+
+    fn add_manifest(&mut self, ending: &str, entries: &[Entry]) -> Listed {
+        let bytes = manifest::encode(self.commit.metadata.schema(), entries);
+        let statuses = [Status::Added, Status::Existing, Status::Deleted];
+        let with = |status| entries.iter().filter(move |entry| entry.status == status);
+        let live = entries.iter().filter(|entry| entry.is_live());
+        let oldest = live.map(|entry| entry.sequence_number).min();
+        Listed {
+            bytes: bytes.len() as i64,
+            sequence_number: self.sequence_number(),
+            min_sequence_number: oldest.unwrap_or_else(|| self.sequence_number()),
+            snapshot_id: self.id(),
+            files: statuses.map(|status| with(status).map(|_| 1).sum()),
+            rows: statuses.map(|status| with(status).map(|entry| entry.statistics.rows).sum()),
+            path: self.add_file(names::MANIFESTS, ending, bytes),
+        }
+    }
+
+    fn finish(mut self, manifests: &[Listed], summary: BTreeMap<String, String>) -> Commit {
+        let list = manifest::encode_list(manifests);
+        let manifest_list = self.add_file(names::MANIFESTS, names::MANIFEST_LIST, list);
+        let metadata = &self.commit.metadata;
+        let snapshot = Snapshot {
+            snapshot_id: self.id(),
+            parent_snapshot_id: metadata.snapshot().map(|parent| parent.snapshot_id),
+            sequence_number: self.sequence_number(),
+            timestamp_ms: metadata.last_updated_ms,
+            manifest_list,
+            summary,
+            schema_id: metadata.schema().id,
+        };
+        self.commit.metadata.snapshots.push(snapshot);
+        self.commit
+    }
+}
+
+/// Readers answer `count(*)` from the totals.
+fn summary(
+    parent: Option<&Snapshot>,
+    added: &Entry,
+    replaced: &[Entry],
+) -> BTreeMap<String, String> {
+    let operation = match replaced {
+        [] => "append",
+        _ => "replace",
+    };
+    let mut summary = BTreeMap::from([("operation".to_owned(), operation.to_owned())]);
+    let mut count = |subject: &str, verb: &str, of: fn(&Entry) -> i64| {
+        let (total, removed) = (
+            format!("total-{subject}"),
+            replaced.iter().map(of).sum::<i64>(),
+        );
+        let after = parent.map_or(0, |parent| parent.count(&total)) + of(added) - removed;
+        summary.insert(total, after.to_string());
+        summary.insert(format!("added-{subject}"), of(added).to_string());
+        if removed > 0 {
+            summary.insert(format!("{verb}-{subject}"), removed.to_string());
+        }
+    };
+    count("records", "deleted", |entry| entry.statistics.rows);
+    count("data-files", "deleted", |_| 1);
+    count("files-size", "removed", |entry| entry.bytes);
+    for subject in ["delete-files", "position-deletes", "equality-deletes"] {
+        summary.insert(format!("total-{subject}"), "0".to_owned());
+    }
+    summary
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,188 @@
+//! One version of a table: its `metadata.json`.
+//!
+//! Keeps: a version's number is its last sequence number or greater, and times never go back.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::{Invalid, Schema};
+
+/// The property with the version's number, which shows a file that was copied or that another program has derived.
+const VERSION: &str = "chronik.version";
+/// The property with the version of what Chronik adds to Iceberg's format: names, properties and Avro schemas.
+const FORMAT: &str = "chronik.format";
+const FORMAT_WRITTEN: &str = "1";
+/// Iceberg's ids of partition fields begin after it.
+const NO_PARTITION_ID: i32 = 999;
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Metadata {
+    /// The N of `v<N>.metadata.json`; 0 for a table that is not stored yet.
+    #[serde(skip)]
+    pub(crate) version: u64,
+    table_uuid: String,
+    location: String,
+    pub(crate) last_updated_ms: i64,
+    /// The last one is the current one.
+    schemas: Vec<Schema>,
+    pub properties: BTreeMap<String, String>,
+    /// The last one is the current one.
+    pub(crate) snapshots: Vec<Snapshot>,
+}
+
+/// The rows of a table at one time.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Snapshot {
+    pub snapshot_id: i64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent_snapshot_id: Option<i64>,
+    pub sequence_number: i64,
+    pub timestamp_ms: i64,
+    /// An absolute URL.
+    pub manifest_list: String,
+    pub summary: BTreeMap<String, String>,
+    pub schema_id: i32,
+}
+
+impl Snapshot {
+    /// A number in the summary, such as `total-records`; 0 if it has none.
+    pub fn count(&self, name: &str) -> i64 {
+        let count = self.summary.get(name).and_then(|text| text.parse().ok());
+        count.unwrap_or(0)
+    }
+}
+
+impl Metadata {
+    /// A table before its first commit. `location` has no `/` at its end.
+    pub fn new(location: &str, uuid: [u8; 16], schema: Schema) -> Self {
+        let mut table_uuid = format!("{:032x}", u128::from_be_bytes(uuid));
+        for position in [8, 13, 18, 23] {
+            table_uuid.insert(position, '-');
+        }
+        Self {
+            version: 0,
+            table_uuid,
+            location: location.to_owned(),
+            last_updated_ms: 0,
+            schemas: vec![schema],
+            properties: BTreeMap::new(),
+            snapshots: Vec::new(),
+        }
+    }
+
+    /// Reads the file of a version.
+    pub fn decode(bytes: &[u8], version: u64) -> Result<Self, Invalid> {
+        let mut metadata: Self = serde_json::from_slice(bytes).map_err(Invalid::new)?;
+        let format = metadata.properties.remove(FORMAT);
+        if format
+            .as_ref()
+            .is_some_and(|format| format != FORMAT_WRITTEN)
+        {
+            return Err(Invalid::new("a later release has written it; upgrade"));
+        }
+        let is_ours = format.is_some()
+            && metadata.properties.remove(VERSION) == Some(version.to_string())
+            && !metadata.schemas.is_empty();
+        match is_ours {
+            true => Ok(Self {
+                version,
+                ..metadata
+            }),
+            false => Err(Invalid::new("another program has written or renamed it")),
+        }
+    }
+
+    /// Adds the members that Iceberg requires, all of which follow from the others.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut file = serde_json::to_value(self).expect("metadata has only text as keys");
+        file["properties"][FORMAT] = FORMAT_WRITTEN.into();
+        file["properties"][VERSION] = self.version.to_string().into();
+        let log = self.snapshots.iter().map(|snapshot| {
+            json!({"snapshot-id": snapshot.snapshot_id, "timestamp-ms": snapshot.timestamp_ms})
+        });
+        let current = self.snapshot();
+        let derived: [(&str, Value); 12] = [
+            ("format-version", 2.into()),
+            (
+                "last-sequence-number",
+                current.map_or(0, |one| one.sequence_number).into(),
+            ),
+            ("last-column-id", self.schema().last_column_id().into()),
+            ("current-schema-id", self.schema().id.into()),
+            ("default-spec-id", 0.into()),
+            ("partition-specs", json!([{"spec-id": 0, "fields": []}])),
+            ("last-partition-id", NO_PARTITION_ID.into()),
+            ("default-sort-order-id", 0.into()),
+            ("sort-orders", json!([{"order-id": 0, "fields": []}])),
+            (
+                "current-snapshot-id",
+                current.map_or(-1, |one| one.snapshot_id).into(),
+            ),
+            ("snapshot-log", log.collect()),
+            ("metadata-log", json!([])),
+        ];
+        for (name, value) in derived {
+            file[name] = value;
+        }
+        file["refs"] = match current {
+            Some(one) => json!({"main": {"snapshot-id": one.snapshot_id, "type": "branch"}}),
+            None => json!({}),
+        };
+        file.to_string().into_bytes()
+    }
+
+    pub const fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// The URL that all its paths begin with.
+    pub fn location(&self) -> &str {
+        &self.location
+    }
+
+    pub const fn last_updated_ms(&self) -> i64 {
+        self.last_updated_ms
+    }
+
+    pub fn schema(&self) -> &Schema {
+        self.schemas.last().expect("a table has a schema")
+    }
+
+    /// The current snapshot.
+    pub fn snapshot(&self) -> Option<&Snapshot> {
+        self.snapshots.last()
+    }
+
+    /// From the oldest to the current one.
+    pub fn snapshots(&self) -> &[Snapshot] {
+        &self.snapshots
+    }
+
+    pub fn rows(&self) -> i64 {
+        self.snapshot().map_or(0, |one| one.count("total-records"))
+    }
+
+    /// Makes a schema the current one. It must have all columns of the former one.
+    pub fn add_schema(&mut self, mut schema: Schema) {
+        schema.id = self.schema().id + 1;
+        self.schemas.push(schema);
+    }
+
+    /// Removes the snapshots that were superseded at or before a time, and the schemas that only they used. A
+    /// snapshot's own age does not count, or a query of a quiet table would lose its files. Returns how many.
+    pub fn expire_snapshots(&mut self, superseded_ms: i64) -> usize {
+        let successors = self.snapshots.iter().skip(1);
+        let expired = successors
+            .take_while(|successor| successor.timestamp_ms <= superseded_ms)
+            .count();
+        self.snapshots.drain(..expired);
+        let current = self.schema().id;
+        let oldest = self.snapshots.first().map_or(current, |one| one.schema_id);
+        self.schemas.retain(|one| one.id >= oldest.min(current));
+        expired
+    }
+}

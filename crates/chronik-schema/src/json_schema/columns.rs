@@ -1,0 +1,109 @@
+//! The column types of a JSON Schema's subschemas.
+
+use indexmap::IndexMap;
+
+use super::model::{Graph, Id, Shape, TimeFormat, Values};
+use crate::ColumnType;
+use crate::columns::Walk;
+use crate::json::Json;
+
+pub(super) fn column_type(graph: &Graph, id: Id, walk: &mut Walk) -> ColumnType {
+    unless_null(graph, id, walk).unwrap_or(ColumnType::Json)
+}
+
+/// `None` for a subschema that allows only null.
+fn unless_null(graph: &Graph, id: Id, walk: &mut Walk) -> Option<ColumnType> {
+    let id = graph.target(id);
+    let node = &graph.nodes[id];
+    let expanded = walk.visit(id, |walk| {
+        Some(match &node.shape {
+            Shape::Null => return None,
+            Shape::Boolean => ColumnType::Boolean,
+            Shape::String(strings) if strings.is_typed => match strings.format {
+                Some(TimeFormat::Date) => ColumnType::Date,
+                Some(TimeFormat::DateTime) => ColumnType::Timestamp {
+                    is_utc: true,
+                    fraction_digits: 3,
+                },
+                None => ColumnType::Text,
+            },
+            Shape::Number(numbers) if numbers.is_typed && numbers.is_integer => ColumnType::Long,
+            Shape::Number(numbers) if numbers.is_typed => ColumnType::Double,
+            Shape::Array(arrays) => match arrays.items {
+                Some(id) => {
+                    walk.nested(|walk| ColumnType::List(column_type(graph, id, walk).into()))
+                }
+                None => ColumnType::Json,
+            },
+            Shape::Object(objects) => walk.nested(|walk| {
+                let fields = objects.properties.iter();
+                let fields = fields.map(|(name, id)| (name.clone(), column_type(graph, *id, walk)));
+                ColumnType::record(fields.collect())
+            }),
+            Shape::Enum(values) | Shape::Const(values) => of_constants(values)?,
+            Shape::Combined(combinator, parts) => {
+                let parts = parts.iter().filter_map(|id| unless_null(graph, *id, walk));
+                match combinator.needs_all() {
+                    true => of_all(parts.collect())?,
+                    false => parts.reduce(of_either)?,
+                }
+            }
+            Shape::String(_)
+            | Shape::Number(_)
+            | Shape::Any
+            | Shape::Literal(_)
+            | Shape::Reference(_)
+            | Shape::Not(_)
+            | Shape::Conditional(_) => ColumnType::Json,
+        })
+    });
+    let column = expanded.unwrap_or(Some(ColumnType::Json))?;
+    // Connect's converter writes the name of a logical type as the title.
+    let named = node.label.as_deref().and_then(ColumnType::of_connect_name);
+    let is_suitable = matches!(column, ColumnType::Long | ColumnType::Text);
+    Some(named.filter(|_| is_suitable).unwrap_or(column))
+}
+
+fn of_constants(values: &Values) -> Option<ColumnType> {
+    let of_value = |value: &Json| match value {
+        Json::Null => None,
+        Json::Bool(_) => Some(ColumnType::Boolean),
+        Json::Number(text) if text.parse::<i64>().is_ok() => Some(ColumnType::Long),
+        Json::Number(_) => Some(ColumnType::Double),
+        Json::String(_) => Some(ColumnType::Text),
+        Json::Array(_) | Json::Object(_) => Some(ColumnType::Json),
+    };
+    values.values().filter_map(of_value).reduce(of_either)
+}
+
+fn of_either(one: ColumnType, other: ColumnType) -> ColumnType {
+    let is_number = |of: &ColumnType| matches!(of, ColumnType::Long | ColumnType::Double);
+    match one == other {
+        true => one,
+        false if is_number(&one) && is_number(&other) => ColumnType::Double,
+        false => ColumnType::Json,
+    }
+}
+
+/// The properties of all parts, or else the first part that has a type.
+fn of_all(parts: Vec<ColumnType>) -> Option<ColumnType> {
+    let (mut fields, mut first) = (IndexMap::new(), None);
+    for part in parts {
+        let ColumnType::Record(more) = part else {
+            first = first
+                .filter(|first| *first != ColumnType::Json)
+                .or(Some(part));
+            continue;
+        };
+        for (name, column) in more {
+            let known = fields.entry(name).or_insert(ColumnType::Json);
+            if *known == ColumnType::Json {
+                *known = column;
+            }
+        }
+    }
+    match fields.is_empty() {
+        true => first,
+        false => Some(ColumnType::Record(fields.into_iter().collect())),
+    }
+}

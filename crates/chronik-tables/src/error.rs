@@ -1,0 +1,76 @@
+//! Why a table does not advance. Every cause is tried again, because an operator may have removed it.
+
+use std::time::Duration;
+use std::{fmt, io};
+
+use chronik_client::ClientError;
+use chronik_iceberg::Invalid;
+use chronik_registry_client::RegistryError;
+use chronik_types::TopicId;
+
+#[derive(Debug)]
+pub enum Error {
+    /// A request to the store has failed; the text says which.
+    Store(String, io::Error),
+    /// The store lets two writers create the same object.
+    NoConditionalWrites,
+    /// Another writer has committed first.
+    Conflict,
+    /// The file with this key cannot be used.
+    Unreadable(String, Invalid),
+    /// The table's files name this other location.
+    Moved(String),
+    /// The table holds the rows of the topic with this id.
+    OtherTopic(TopicId),
+    /// The table has this other mode.
+    OtherMode(String),
+    /// The topic's name now belongs to another id.
+    TopicReplaced,
+    Cluster(ClientError),
+    Registry(RegistryError),
+    /// No record has come for this long.
+    Silent(Duration),
+    /// A defect of the writer.
+    Internal(String),
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Store(request, error) => write!(f, "cannot {request}: {error}"),
+            Self::NoConditionalWrites => f.write_str(
+                "the store ignores conditional writes (If-None-Match), without which a table could lose rows",
+            ),
+            Self::Conflict => f.write_str("another writer has committed first"),
+            Self::Unreadable(key, cause) => write!(f, "cannot use {key}: {cause}"),
+            Self::Moved(location) => write!(
+                f,
+                "the table was written at {location:?}, and its files name each other by that URL"
+            ),
+            Self::OtherTopic(id) => {
+                write!(f, "the table holds another topic of this name, with the id {id}")
+            }
+            Self::OtherMode(mode) => write!(f, "the table has the mode {mode:?}"),
+            Self::TopicReplaced => f.write_str("the topic was deleted and created again"),
+            Self::Cluster(error) => write!(f, "cannot read the topic: {error}"),
+            Self::Registry(error) => write!(f, "cannot look up a schema: {error}"),
+            Self::Silent(time) => write!(f, "the topic's leaders have sent no record for {time:?}"),
+            Self::Internal(cause) => write!(f, "internal error: {cause}"),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl From<ClientError> for Error {
+    fn from(error: ClientError) -> Self {
+        Self::Cluster(error)
+    }
+}
+
+/// Only for the rows that the writer has built itself.
+impl From<Invalid> for Error {
+    fn from(cause: Invalid) -> Self {
+        Self::Internal(cause.to_string())
+    }
+}

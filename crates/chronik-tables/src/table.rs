@@ -1,0 +1,230 @@
+//! A table in its store: reading the newest version, and committing the next.
+//!
+//! Keeps: a version is created only if it is absent, after all its files. A failed commit deletes nothing, because
+//! it may still take effect. Every commit begins with [`Table::load`] and not with a remembered version: once a sweep
+//! has deleted an old version, a paused writer can create it again, and that one is not part of the table.
+
+mod sweep;
+#[cfg(test)]
+mod tests;
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_iceberg::manifest::{self, Entry, Listed};
+use chronik_iceberg::{Change, Commit, Current, Invalid, Metadata, Snapshot, names};
+use chronik_io::Rng;
+use chronik_io::store::{ObjectStore, Store, StoreUrl};
+use futures_util::future::try_join_all;
+
+use crate::{Error, rows};
+
+/// The newest versions that a sweep keeps, for the readers that have just read the hint.
+const VERSIONS_KEPT: u64 = 20;
+/// A writer that is overtaken this often leaves the hint to the other one.
+const HINT_ATTEMPTS: usize = 3;
+
+pub(crate) struct Table {
+    objects: Arc<dyn ObjectStore>,
+    /// The topic's name, which is the table's folder in the store.
+    name: String,
+    location: String,
+    rng: Rng,
+    versions_kept: u64,
+}
+
+impl Table {
+    pub(crate) fn new(store: &Store, name: &str, rng: Rng) -> Self {
+        let root = match &store.url {
+            // Iceberg's readers do not decode percent signs.
+            StoreUrl::Directory(path) => format!("file://{}", path.display()),
+            StoreUrl::Bucket(_) => store.url.to_string(),
+        };
+        Self {
+            objects: Arc::clone(&store.objects),
+            name: name.to_owned(),
+            location: format!("{root}/{name}"),
+            rng,
+            versions_kept: VERSIONS_KEPT,
+        }
+    }
+
+    /// Fails if the store lets an object be created twice. A sweep removes the probe if this does not.
+    pub(crate) async fn probe(&self) -> Result<(), Error> {
+        let key = self.key(&names::probe(self.rng.next_u64()));
+        let create = || {
+            self.objects
+                .create(&key, vec![Bytes::from_static(b"probe")])
+        };
+        let has_created = async || match create().await {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
+            created => created.map(|()| true).map_err(failed("create", &key)),
+        };
+        // The first request may meet its own repetition.
+        has_created().await?;
+        let is_unconditional = has_created().await?;
+        let deleted = self.objects.delete(&key).await;
+        match is_unconditional {
+            true => Err(Error::NoConditionalWrites),
+            false => deleted.map_err(failed("delete", &key)),
+        }
+    }
+
+    /// The newest version; version 0 if there is none.
+    pub(crate) async fn load(&self) -> Result<Metadata, Error> {
+        let Some(version) = self.versions().await?.into_iter().max() else {
+            let uuid = *self.rng.uuid().as_bytes();
+            return Ok(Metadata::new(&self.location, uuid, rows::first_schema()));
+        };
+        let decode = |bytes: &[u8]| Metadata::decode(bytes, version);
+        let metadata = self.read(&names::metadata(version), decode).await?;
+        match metadata.location() == self.location {
+            true => Ok(metadata),
+            false => Err(Error::Moved(metadata.location().to_owned())),
+        }
+    }
+
+    /// The manifests of the current snapshot, and its small files.
+    pub(crate) async fn current(&self, metadata: &Metadata) -> Result<Current, Error> {
+        let Some(snapshot) = metadata.snapshot() else {
+            return Ok(Current::default());
+        };
+        let manifests = self.manifests(snapshot).await?;
+        Ok(Current {
+            small_files: self.live_files(Current::small_manifest(&manifests)).await?,
+            open_files: Vec::new(),
+            manifests,
+        })
+    }
+
+    /// Commits a data file on top of `base`, of which `current` is.
+    pub(crate) async fn commit_change(
+        &self,
+        base: Metadata,
+        mut current: Current,
+        change: Change,
+        now_ms: i64,
+    ) -> Result<Metadata, Error> {
+        if change.is_full() {
+            let open = Current::open_manifest(&current.manifests);
+            current.open_files = self.live_files(open).await?;
+        }
+        let random = self.rng.next_u64();
+        self.commit(Commit::with_change(base, current, change, now_ms, random))
+            .await
+    }
+
+    pub(crate) async fn commit(&self, commit: Commit) -> Result<Metadata, Error> {
+        let Commit { files, metadata } = commit;
+        try_join_all(files.into_iter().map(|(key, bytes)| self.put(key, bytes))).await?;
+        let key = self.key(&names::metadata(metadata.version()));
+        match (self.objects.create(&key, vec![metadata.encode().into()])).await {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => return Err(Error::Conflict),
+            created => created.map_err(failed("create", &key))?,
+        }
+        match self.write_hint(metadata.version()).await? == metadata.version() {
+            true => Ok(metadata),
+            false => Err(Error::Conflict),
+        }
+    }
+
+    /// Corrects the hint after a writer has crashed before it, or after its request has arrived late.
+    pub(crate) async fn repair_hint(&self, version: u64) -> Result<(), Error> {
+        match self.get(names::HINT).await {
+            Ok(hint) if hint == version.to_string() => Ok(()),
+            Err(Error::Store(request, error)) if error.kind() != ErrorKind::NotFound => {
+                Err(Error::Store(request, error))
+            }
+            Ok(_) | Err(_) => self.write_hint(version).await.map(drop),
+        }
+    }
+
+    /// Returns the newest version, which a writer that has been paused must not hide behind its own.
+    async fn write_hint(&self, mut version: u64) -> Result<u64, Error> {
+        for _ in 0..HINT_ATTEMPTS {
+            let hint = version.to_string().into();
+            self.put(names::HINT.to_owned(), hint).await?;
+            match self.versions().await?.into_iter().max() {
+                Some(newest) if newest > version => version = newest,
+                Some(_) | None => break,
+            }
+        }
+        Ok(version)
+    }
+
+    pub(crate) async fn data_file(&self, entry: &Entry) -> Result<Bytes, Error> {
+        let key = key_of(names::DATA, &entry.path);
+        let bytes = self.get(&key).await?;
+        match bytes.len() as i64 == entry.bytes {
+            true => Ok(bytes),
+            false => Err(Error::Unreadable(
+                self.key(&key),
+                Invalid::new("its size has changed"),
+            )),
+        }
+    }
+
+    async fn versions(&self) -> Result<Vec<u64>, Error> {
+        let folder = self.key(names::METADATA);
+        let listed = self.objects.list(&folder).await;
+        let names = listed.map_err(failed("list", &folder))?;
+        let versions = names.iter().map(|name| names::version_of_metadata(name));
+        Ok(versions.flatten().collect())
+    }
+
+    async fn manifests(&self, snapshot: &Snapshot) -> Result<Vec<Listed>, Error> {
+        let key = key_of(names::MANIFESTS, &snapshot.manifest_list);
+        self.read(&key, manifest::decode_list).await
+    }
+
+    async fn live_files(&self, manifest: Option<&Listed>) -> Result<Vec<Entry>, Error> {
+        let Some(listed) = manifest else {
+            return Ok(Vec::new());
+        };
+        let decode = |bytes: &[u8]| {
+            let mut entries = manifest::decode(bytes)?;
+            entries.retain(Entry::is_live);
+            match entries.len() as i64 == listed.live_files() {
+                true => Ok(entries),
+                false => Err(Invalid::new("it differs from its manifest list")),
+            }
+        };
+        let key = key_of(names::MANIFESTS, &listed.path);
+        self.read(&key, decode).await
+    }
+
+    async fn read<T>(
+        &self,
+        key: &str,
+        decode: impl FnOnce(&[u8]) -> Result<T, Invalid>,
+    ) -> Result<T, Error> {
+        let bytes = self.get(key).await?;
+        decode(&bytes).map_err(|cause| Error::Unreadable(self.key(key), cause))
+    }
+
+    async fn get(&self, key: &str) -> Result<Bytes, Error> {
+        let key = self.key(key);
+        let bytes = self.objects.get(&key, 0..u64::MAX).await;
+        bytes.map_err(failed("read", &key))
+    }
+
+    async fn put(&self, key: String, bytes: Bytes) -> Result<(), Error> {
+        let key = self.key(&key);
+        let stored = self.objects.put(&key, vec![bytes]).await;
+        stored.map_err(failed("write", &key))
+    }
+
+    fn key(&self, below: &str) -> String {
+        format!("{}/{below}", self.name)
+    }
+}
+
+/// Only the name counts, so that a damaged path leads nowhere outside the table.
+fn key_of(folder: &str, path: &str) -> String {
+    format!("{folder}/{}", names::file_name(path))
+}
+
+fn failed<'a>(verb: &'a str, key: &'a str) -> impl FnOnce(std::io::Error) -> Error + 'a {
+    move |error| Error::Store(format!("{verb} {key}"), error)
+}

@@ -1,0 +1,96 @@
+//! Deletes the files that the newest version does not reach, and old versions.
+//!
+//! Keeps: only files that are numbered up to that version are deleted. Every later version derives from it, so none
+//! can reach them. Names of others stay, and so does everything if a manifest cannot be read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_iceberg::{Metadata, names};
+use chronik_io::sync::Mutex;
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::{Table, failed};
+use crate::Error;
+
+const REQUESTS_AT_ONCE: usize = 8;
+
+impl Table {
+    /// `newest` comes from [`Table::load`]. Returns the number of deleted objects.
+    pub(crate) async fn sweep(&self, newest: &Metadata) -> Result<usize, Error> {
+        let version = newest.version();
+        let versions = self.versions().await?;
+        // If it has aged since it was listed, it may have been deleted, and created again by a paused writer.
+        if versions.iter().max() != Some(&version) {
+            return Err(Error::Conflict);
+        }
+        self.repair_hint(version).await?;
+        let reached = Arc::new(self.reached(newest).await?);
+        let old = versions.into_iter();
+        let old = old.filter(|old| old + self.versions_kept <= version);
+        let mut keys: Vec<_> = old.map(names::metadata).collect();
+        for folder in [names::MANIFESTS, names::DATA] {
+            keys.extend(self.orphans(folder, version, &reached).await?);
+        }
+        let count = keys.len();
+        let delete = async |key: String| {
+            let key = self.key(&key);
+            let deleted = self.objects.delete(&key).await;
+            deleted.map_err(failed("delete", &key))
+        };
+        let deletions = stream::iter(keys.into_iter().map(delete));
+        (deletions.buffer_unordered(REQUESTS_AT_ONCE))
+            .try_collect::<()>()
+            .await?;
+        for folder in [names::METADATA, names::MANIFESTS, names::DATA] {
+            let folder = self.key(folder);
+            let cleaned = self.objects.clean(&folder, false).await;
+            cleaned.map_err(failed("clean", &folder))?;
+        }
+        Ok(count)
+    }
+
+    /// The names of the files of all snapshots.
+    async fn reached(&self, metadata: &Metadata) -> Result<BTreeSet<String>, Error> {
+        let name = |path: &str| names::file_name(path).to_owned();
+        let snapshots = metadata.snapshots();
+        let lists = snapshots.iter().map(|one| name(&one.manifest_list));
+        let mut reached: BTreeSet<_> = lists.collect();
+
+        let lists: Vec<_> = snapshots.iter().map(|one| self.manifests(one)).collect();
+        let mut lists = stream::iter(lists).buffer_unordered(REQUESTS_AT_ONCE);
+        let mut manifests = BTreeMap::new();
+        while let Some(list) = lists.try_next().await? {
+            manifests.extend(list.into_iter().map(|one| (name(&one.path), one)));
+        }
+        reached.extend(manifests.keys().cloned());
+
+        let files = manifests.values().map(|one| self.live_files(Some(one)));
+        let files: Vec<_> = files.collect();
+        let mut files = stream::iter(files).buffer_unordered(REQUESTS_AT_ONCE);
+        while let Some(entries) = files.try_next().await? {
+            reached.extend(entries.iter().map(|entry| name(&entry.path)));
+        }
+        Ok(reached)
+    }
+
+    async fn orphans(
+        &self,
+        folder: &'static str,
+        version: u64,
+        reached: &Arc<BTreeSet<String>>,
+    ) -> Result<Vec<String>, Error> {
+        let (orphans, reached) = (Arc::new(Mutex::new(Vec::new())), Arc::clone(reached));
+        let found = Arc::clone(&orphans);
+        let visit = move |name: &str| {
+            let is_settled = names::version_of_file(name).is_some_and(|own| own <= version);
+            if is_settled && !reached.contains(name) {
+                found.lock().push(format!("{folder}/{name}"));
+            }
+        };
+        let prefix = self.key(folder);
+        let scanned = self.objects.scan(&prefix, Box::new(visit)).await;
+        scanned.map_err(failed("list", &prefix))?;
+        Ok(std::mem::take(&mut *orphans.lock()))
+    }
+}

@@ -1,0 +1,398 @@
+//! Three writers commit and sweep one table in a store whose requests are slow, fail, and take effect late.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::time::Duration;
+
+use chronik_iceberg::data_file::{FileWriter, Value};
+use chronik_iceberg::files_to_merge;
+use chronik_io::fs::IoFuture;
+use chronik_io::sync::Mutex;
+use chronik_schema::ColumnType;
+use chronik_types::{Offset, PartitionId, TopicId, Uuid};
+use parquet::file::reader::FileReader;
+use parquet::file::serialized_reader::SerializedFileReader;
+use parquet::record::RowAccessor;
+use tokio::time::sleep;
+
+use super::*;
+use crate::progress::{Position, Progress};
+
+const TOPIC: TopicId = TopicId::new(Uuid::from_bytes([1; 16]));
+const PARTITION: PartitionId = PartitionId::new(0);
+const RECORDS: i64 = 24;
+const SEEDS: u64 = 40;
+
+type Objects = BTreeMap<String, Bytes>;
+
+/// One way to break the protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Flaw {
+    /// A version is written without the condition that it is absent.
+    UnconditionalCreate,
+    /// A writer deletes the files of a commit that has failed.
+    DeleteAfterError,
+    /// A sweep also deletes the files of the next version.
+    SweepTooFar,
+}
+
+#[derive(Clone, Debug)]
+struct Memory {
+    objects: Arc<Mutex<Objects>>,
+    /// `None` for a store without faults.
+    rng: Option<Rng>,
+    flaw: Option<Flaw>,
+}
+
+impl Memory {
+    fn request<T: Send + 'static>(
+        &self,
+        apply: impl FnOnce(&mut Objects) -> io::Result<T> + Send + 'static,
+    ) -> IoFuture<T> {
+        let objects = Arc::clone(&self.objects);
+        let Some(rng) = &self.rng else {
+            return Box::pin(std::future::ready(apply(&mut objects.lock())));
+        };
+        // A long delay is a pause of the writer, or a request that arrives after it was given up.
+        let delay = || {
+            let bound = if rng.below(40) == 0 { 1_500 } else { 10 };
+            Duration::from_millis(rng.below(bound))
+        };
+        let (before, after, fate) = (delay(), delay(), rng.below(60));
+        let effect = tokio::spawn(async move {
+            sleep(before).await;
+            match fate {
+                0 => Err(io::Error::other("refused")),
+                _ => apply(&mut objects.lock()),
+            }
+        });
+        Box::pin(async move {
+            if fate == 1 {
+                sleep(after).await;
+                return Err(ErrorKind::TimedOut.into());
+            }
+            let outcome = effect.await?;
+            sleep(after).await;
+            outcome
+        })
+    }
+
+    fn table(&self, seed: u64) -> Table {
+        let store = Store {
+            url: "s3://lake".parse().unwrap(),
+            objects: Arc::new(self.clone()),
+        };
+        Table {
+            versions_kept: 2,
+            ..Table::new(&store, "t", Rng::seeded(seed))
+        }
+    }
+
+    fn without_faults(&self) -> Table {
+        let rng = None;
+        Self {
+            rng,
+            ..self.clone()
+        }
+        .table(0)
+    }
+}
+
+impl ObjectStore for Memory {
+    fn put(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
+        let key = key.to_owned();
+        self.request(move |objects| {
+            objects.insert(key, parts.concat().into());
+            Ok(())
+        })
+    }
+
+    fn create(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
+        let (key, flaw) = (key.to_owned(), self.flaw);
+        self.request(move |objects| {
+            if objects.contains_key(&key) && flaw != Some(Flaw::UnconditionalCreate) {
+                return Err(ErrorKind::AlreadyExists.into());
+            }
+            objects.insert(key, parts.concat().into());
+            Ok(())
+        })
+    }
+
+    fn get(&self, key: &str, _: Range<u64>) -> IoFuture<Bytes> {
+        let key = key.to_owned();
+        self.request(move |objects| Ok(objects.get(&key).ok_or(ErrorKind::NotFound)?.clone()))
+    }
+
+    fn list(&self, prefix: &str) -> IoFuture<Vec<String>> {
+        let prefix = format!("{prefix}/");
+        self.request(move |objects| {
+            let names = objects.keys().filter_map(|key| key.strip_prefix(&prefix));
+            Ok(names.map(str::to_owned).collect())
+        })
+    }
+
+    fn delete(&self, key: &str) -> IoFuture<()> {
+        let key = key.to_owned();
+        self.request(move |objects| {
+            objects.remove(&key);
+            Ok(())
+        })
+    }
+}
+
+fn position(metadata: &Metadata) -> i64 {
+    let positions = Progress::of(metadata, TOPIC, None).unwrap().positions;
+    positions.get(&PARTITION).map_or(0, |at| at.offset.get())
+}
+
+/// The next records, or a merge if one is due.
+async fn next_commit(table: &Table, mut base: Metadata) -> Result<Commit, Error> {
+    let current = table.current(&base).await?;
+    let mut file = FileWriter::new(base.schema())?;
+    let replaces = files_to_merge(&current.small_files).unwrap_or(0..0);
+    for part in &current.small_files[replaces.clone()] {
+        file.copy(table.data_file(part).await?)?;
+    }
+    if replaces.is_empty() {
+        let start = position(&base);
+        let end = RECORDS.min(start + 1 + table.rng.below(2).cast_signed());
+        for offset in start..end {
+            let headers = Value::List(Vec::new());
+            file.push(&[Value::Int(0), Value::Long(offset), Value::Null, headers])?;
+        }
+        let reached = Position {
+            offset: Offset::new(end),
+            epoch: None,
+        };
+        let progress = Progress {
+            topic_id: TOPIC,
+            positions: [(PARTITION, reached)].into(),
+        };
+        progress.store(&mut base);
+    }
+    base.expire_snapshots(i64::MAX);
+    let file = file.finish()?;
+    let (change, random) = (Change { file, replaces }, table.rng.next_u64());
+    Ok(Commit::with_change(base, current, change, 0, random))
+}
+
+/// Returns whether the writer believes the table to be complete.
+async fn step(table: &Table, flaw: Option<Flaw>) -> Result<bool, Error> {
+    let base = table.load().await?;
+    if position(&base) == RECORDS {
+        return Ok(true);
+    }
+    if base.version() > 0 && table.rng.below(3) == 0 {
+        table.sweep(&base).await?;
+        if flaw == Some(Flaw::SweepTooFar) {
+            let next = format!("{}-", base.version() + 1);
+            let names = table.objects.list("t/data").await.unwrap_or_default();
+            for name in names.iter().filter(|name| name.starts_with(&next)) {
+                let _ = table.objects.delete(&format!("t/data/{name}")).await;
+            }
+        }
+        return Ok(false);
+    }
+    let commit = next_commit(table, base).await?;
+    let keys: Vec<_> = commit.files.iter().map(|(key, _)| table.key(key)).collect();
+    let committed = table.commit(commit).await;
+    if flaw == Some(Flaw::DeleteAfterError) && committed.is_err() {
+        for key in keys {
+            let _ = table.objects.delete(&key).await;
+        }
+    }
+    committed.map(|_| false)
+}
+
+/// The newest version has each offset below its position once, and what it had when it was first seen.
+async fn check(table: &Table, seen: &mut BTreeMap<u64, Metadata>) -> Result<(), String> {
+    let describe = |error: Error| error.to_string();
+    let newest = table.load().await.map_err(describe)?;
+    if newest.version() == 0 {
+        return Ok(());
+    }
+    let files = table.current(&newest).await.map_err(describe)?.small_files;
+    let mut stored = Vec::new();
+    for entry in &files {
+        stored.push(table.data_file(entry).await.map_err(describe)?);
+    }
+    if let Some(first) = seen.insert(newest.version(), newest.clone()) {
+        let is_same = first == newest;
+        return is_same
+            .then_some(())
+            .ok_or_else(|| "a version has changed".into());
+    }
+    let mut offsets = Vec::new();
+    for bytes in stored {
+        let reader = SerializedFileReader::new(bytes).unwrap();
+        let rows = reader.get_row_iter(None).unwrap();
+        offsets.extend(rows.map(|row| row.unwrap().get_long(1).unwrap()));
+    }
+    match offsets.iter().copied().eq(0..position(&newest)) && newest.rows() == position(&newest) {
+        true => Ok(()),
+        false => Err(format!("version {} has {offsets:?}", newest.version())),
+    }
+}
+
+async fn simulate(seed: u64, flaw: Option<Flaw>) -> Result<(), String> {
+    let store = Memory {
+        objects: Arc::default(),
+        rng: Some(Rng::seeded(seed)),
+        flaw,
+    };
+    let writer = async |index: u64| {
+        let table = store.table(seed * 4 + index);
+        while !matches!(step(&table, flaw).await, Ok(true)) {}
+    };
+    let (reader, mut seen) = (store.without_faults(), BTreeMap::new());
+    let watch = async {
+        loop {
+            check(&reader, &mut seen).await?;
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        violation = watch => return violation,
+        _ = async { tokio::join!(biased; writer(1), writer(2), writer(3)) } => {}
+    }
+    // The late requests arrive.
+    sleep(Duration::from_secs(2)).await;
+    check(&reader, &mut seen).await?;
+    let mut newest = reader.load().await.unwrap();
+    newest.expire_snapshots(i64::MAX);
+    let newest = reader.commit(Commit::new(newest, 0)).await.unwrap();
+    reader.sweep(&newest).await.unwrap();
+    check(&reader, &mut seen).await?;
+    let files = reader.current(&newest).await.unwrap().small_files.len();
+    // Two versions, the hint, the manifest list and the manifest.
+    match (position(&newest), store.objects.lock().len()) == (RECORDS, files + 5) {
+        true => Ok(()),
+        false => Err(format!("left: {:?}", store.objects.lock().keys())),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_version_has_every_record_once_whatever_fails_and_however_many_write() {
+    for seed in 0..SEEDS {
+        assert_eq!(simulate(seed, None).await, Ok(()), "seed {seed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_simulation_finds_each_broken_variant() {
+    use Flaw::{DeleteAfterError, SweepTooFar, UnconditionalCreate};
+    'flaws: for flaw in [
+        UnconditionalCreate,
+        DeleteAfterError,
+        SweepTooFar,
+    ] {
+        for seed in 0..SEEDS {
+            if let Err(violation) = simulate(seed, Some(flaw)).await {
+                println!("{flaw:?}, seed {seed}: {violation}");
+                continue 'flaws;
+            }
+        }
+        panic!("no seed finds {flaw:?}");
+    }
+}
+
+fn faultless(flaw: Option<Flaw>) -> (Memory, Table) {
+    let store = Memory {
+        objects: Arc::default(),
+        rng: None,
+        flaw,
+    };
+    let table = store.table(1);
+    (store, table)
+}
+
+async fn append(table: &Table) -> Metadata {
+    let commit = next_commit(table, table.load().await.unwrap()).await;
+    table.commit(commit.unwrap()).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_version_that_a_paused_writer_creates_again_is_neither_swept_by_nor_named_by_the_hint() {
+    let (store, table) = faultless(None);
+    let paused = next_commit(&table, append(&table).await).await.unwrap();
+    for _ in 0..3 {
+        append(&table).await;
+    }
+    let foreign = "t/data/00000-0-export.parquet";
+    store.put(foreign, Vec::new()).await.unwrap();
+    table.sweep(&table.load().await.unwrap()).await.unwrap();
+    assert!(store.objects.lock().contains_key(foreign));
+
+    let stale = paused.metadata.clone();
+    assert!(matches!(table.commit(paused).await, Err(Error::Conflict)));
+    assert_eq!(
+        store.objects.lock()["t/metadata/v2.metadata.json"],
+        stale.encode()
+    );
+    assert_eq!(table.get(names::HINT).await.unwrap(), "4");
+    assert!(matches!(table.sweep(&stale).await, Err(Error::Conflict)));
+    assert_eq!(check(&table, &mut BTreeMap::new()).await, Ok(()));
+}
+
+#[tokio::test]
+async fn a_store_that_creates_an_object_twice_is_refused() {
+    let (store, table) = faultless(Some(Flaw::UnconditionalCreate));
+    assert!(matches!(
+        table.probe().await,
+        Err(Error::NoConditionalWrites)
+    ));
+    assert!(store.objects.lock().is_empty());
+    faultless(None).1.probe().await.unwrap();
+}
+
+/// Each was written by the release that introduced its format, and never changes.
+const SAMPLES: [&str; 1] = ["format-1"];
+
+#[tokio::test]
+async fn a_stored_table_is_continued_merged_and_swept() {
+    for sample in SAMPLES {
+        let (store, table) = faultless(None);
+        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("samples");
+        for folder in [names::METADATA, names::MANIFESTS, names::DATA] {
+            for file in std::fs::read_dir(root.join(sample).join(folder)).unwrap() {
+                let file = file.unwrap();
+                let key = format!("t/{folder}/{}", file.file_name().display());
+                let bytes = std::fs::read(file.path()).unwrap();
+                store.objects.lock().insert(key, bytes.into());
+            }
+        }
+        let stored = table.load().await.unwrap();
+        assert_eq!((stored.version(), stored.rows(), position(&stored)), (2, 2, 2));
+        assert_eq!(crate::status::bad_rows(&stored), 1);
+        let mut columns = crate::typed::Columns::of(&stored).unwrap();
+        columns.bind(&sample_type());
+        assert_eq!(columns.schema(), stored.schema(), "each field finds its column");
+
+        let mut newest = stored;
+        while newest.snapshot().unwrap().summary["operation"] != "replace" {
+            newest = append(&table).await;
+        }
+        newest.expire_snapshots(i64::MAX);
+        let newest = table.commit(Commit::new(newest, 0)).await.unwrap();
+        table.sweep(&newest).await.unwrap();
+        assert_eq!(check(&table, &mut BTreeMap::new()).await, Ok(()));
+        let files = table.current(&newest).await.unwrap().small_files;
+        assert_eq!(store.list("t/data").await.unwrap().len(), 1);
+        let merged = SerializedFileReader::new(table.data_file(&files[0]).await.unwrap()).unwrap();
+        let row = merged.get_row_iter(None).unwrap().nth(1).unwrap().unwrap();
+        let typed = r#"kafka_error: null, a_b: "[1]", price: -0.05, tags: {"k" -> [true]}}"#;
+        assert!(row.to_string().ends_with(typed), "{row}");
+    }
+}
+
+/// The values of the sample's topic.
+fn sample_type() -> ColumnType {
+    let tags = ColumnType::Map(ColumnType::List(ColumnType::Boolean.into()).into());
+    ColumnType::Record(vec![
+        ("a.b".to_owned(), ColumnType::Json),
+        ("price".to_owned(), ColumnType::Decimal { scale: 2 }),
+        ("tags".to_owned(), tags),
+    ])
+}

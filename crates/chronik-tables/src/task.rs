@@ -1,0 +1,329 @@
+//! Serves one table: a round in each interval, a merge after each commit, and sweeps while the table changes.
+//!
+//! Keeps: an idle table makes no request to the store. What the task remembers only decides when it looks at the
+//! table, and never what it commits.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_iceberg::data_file::FileWriter;
+use chronik_iceberg::{Change, Commit, Metadata, files_to_merge};
+use chronik_io::task::isolated;
+use chronik_types::{Instant, Offset, PartitionId, TopicId};
+use futures_util::future::try_join_all;
+
+use crate::progress::Progress;
+use crate::round::{Logs, Source};
+use crate::table::Table;
+use crate::typed::Columns;
+use crate::writer::Shared;
+use crate::{Error, Gap, Status, Takeover, status};
+
+/// The pause after a failure doubles up to the greater of the interval and the maximum.
+const RETRY_MIN: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_secs(10);
+/// Sweeps follow each other after the history's length, within these bounds.
+const SWEEP_INTERVAL_MIN: Duration = Duration::from_secs(5);
+const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
+
+/// What a topic's settings say of its table.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Settings {
+    pub topic_id: TopicId,
+    /// Between two commits, unless the table is behind by more than a file.
+    pub interval: Duration,
+    /// How long a superseded snapshot stays, for the queries that read it.
+    pub history: Duration,
+    pub takeover: Option<Takeover>,
+}
+
+pub(crate) struct Task {
+    shared: Arc<Shared>,
+    topic: String,
+    settings: Settings,
+    table: Table,
+    /// What the table had after the latest round; `None` after a failure.
+    seen: Option<Progress>,
+    /// Where the rounds stop. They stay until all are reached, so that no partition starves behind a busy one.
+    stops: BTreeMap<PartitionId, Offset>,
+    next_sweep: Option<Instant>,
+}
+
+impl Task {
+    pub(crate) fn new(shared: Arc<Shared>, topic: String, settings: Settings) -> Self {
+        Self {
+            table: Table::new(&shared.store, &topic, shared.rng.clone()),
+            shared,
+            topic,
+            settings,
+            seen: None,
+            stops: BTreeMap::new(),
+            next_sweep: None,
+        }
+    }
+
+    pub(crate) async fn run(mut self) {
+        let clock = self.shared.client.clock().clone();
+        let (mut next_round, mut retry) = (clock.now(), RETRY_MIN);
+        loop {
+            let next = self.next_sweep.map_or(next_round, |at| at.min(next_round));
+            clock.sleep_until(next).await;
+            if self.next_sweep.take_if(|at| *at <= clock.now()).is_some() {
+                let swept = guarded(self.sweep()).await;
+                if !matches!(swept, Ok(Swept::Final)) {
+                    self.plan_sweep();
+                }
+                self.report("sweep", swept.err(), |status| &mut status.sweep_error);
+            }
+            let start = clock.now();
+            if next_round > start {
+                continue;
+            }
+            let round = guarded(self.round()).await;
+            if round.is_err() {
+                self.seen = None;
+                next_round = clock.now() + retry;
+                retry = (retry * 2).min(RETRY_MAX.max(self.settings.interval));
+            } else {
+                retry = RETRY_MIN;
+                if self.stops.is_empty() {
+                    next_round = start + self.settings.interval;
+                }
+            }
+            match round {
+                Ok(committed) => {
+                    self.report("write", None, |status| &mut status.error);
+                    if let Some(metadata) = committed {
+                        let merged = guarded(self.merge(metadata)).await;
+                        self.report("merge", merged.err(), |status| &mut status.merge_error);
+                    }
+                }
+                Err(error) => self.report("write", Some(error), |status| &mut status.error),
+            }
+        }
+    }
+
+    fn source(&self) -> Source<'_> {
+        Source {
+            client: &self.shared.client,
+            registry: self.shared.registry.as_ref(),
+            topic: &self.topic,
+            id: self.settings.topic_id,
+        }
+    }
+
+    /// Returns the new version if it has added a file.
+    async fn round(&mut self) -> Result<Option<Metadata>, Error> {
+        let logs = self.source().logs().await?;
+        let seen = self.seen.clone();
+        self.update(|status| {
+            status.unavailable.clone_from(&logs.unavailable);
+            status.lag = seen.as_ref().map(|seen| seen.lag(&logs.known));
+        });
+        if seen
+            .is_some_and(|mut seen| seen.fit(&logs.known).is_empty() && seen.lag(&logs.known) == 0)
+        {
+            self.stops.clear();
+            return Ok(None);
+        }
+        self.shared.check_store(&self.table).await?;
+        let mut base = self.table.load().await?;
+        let mut progress = Progress::of(&base, self.settings.topic_id, self.settings.takeover)?;
+        let columns = Columns::of(&base)?;
+        let current = self.table.current(&base).await?;
+        self.plan_sweep();
+        let gaps = progress.fit(&logs.known);
+        self.plan_stops(&progress, &logs);
+        let before = progress.clone();
+
+        let reader = self.shared.reader().await;
+        let source = self.source();
+        let read = source.read(&mut progress, &self.stops, columns).await?;
+        let bytes = read.file.as_ref().map_or(0, |file| file.bytes.len());
+        let _memory = self.shared.file_memory(bytes).await;
+        drop(reader);
+
+        source.check_id().await?;
+        for (partition, log) in &logs.known {
+            let position = progress.positions.get_mut(partition).expect("it is fitted");
+            if *position != before.positions[partition] {
+                position.epoch = position.epoch.max(log.epoch);
+            }
+        }
+        let (has_changed, has_file) = (progress.store(&mut base), read.file.is_some());
+        let metadata = if let Some(file) = read.file {
+            read.columns.store(&mut base);
+            status::count_bad_rows(&mut base, &file.statistics);
+            let change = Change {
+                file,
+                replaces: 0..0,
+            };
+            self.expire(&mut base);
+            (self
+                .table
+                .commit_change(base, current, change, self.now_ms()))
+            .await?
+        } else if has_changed {
+            self.table.commit(Commit::new(base, self.now_ms())).await?
+        } else {
+            self.table.repair_hint(base.version()).await?;
+            base
+        };
+        self.report_gaps(&gaps);
+        self.update(|status| {
+            status.rows = Some(metadata.rows());
+            status.bad_rows = Some(status::bad_rows(&metadata));
+            status.committed_ms = Some(metadata.last_updated_ms());
+            status.lag = Some(progress.lag(&logs.known));
+        });
+        let has_advanced = progress != before;
+        (self.stops).retain(|id, stop| has_advanced && progress.positions[id].offset < *stop);
+        self.seen = Some(progress);
+        read.error
+            .map_or_else(|| Ok(has_file.then_some(metadata)), Err)
+    }
+
+    fn plan_stops(&mut self, progress: &Progress, logs: &Logs) {
+        let is_behind = |id: &PartitionId, stop: Offset| progress.positions[id].offset < stop;
+        let stable = logs.known.iter().map(|(id, log)| (*id, log.last_stable));
+        let former = stable.clone().filter_map(|(id, stable)| {
+            Some((id, stable.min(*self.stops.get(&id)?))).filter(|(id, stop)| is_behind(id, *stop))
+        });
+        self.stops = former.collect();
+        if self.stops.is_empty() {
+            self.stops = stable.filter(|(id, stop)| is_behind(id, *stop)).collect();
+        }
+    }
+
+    /// `base` is the version that the round has just found to be the newest.
+    async fn merge(&self, base: Metadata) -> Result<(), Error> {
+        let current = self.table.current(&base).await?;
+        let Some(replaces) = files_to_merge(&current.small_files) else {
+            return Ok(());
+        };
+        let parts = &current.small_files[replaces.clone()];
+        let bytes = parts.iter().map(|part| part.bytes).sum::<i64>();
+        // Each part is freed once it is copied.
+        let _memory = (self
+            .shared
+            .file_memory(bytes.try_into().unwrap_or(usize::MAX)))
+        .await;
+        let stored = try_join_all(parts.iter().map(|part| self.table.data_file(part))).await?;
+        let mut merged = FileWriter::new(base.schema())?;
+        for (part, bytes) in parts.iter().zip(stored) {
+            let copied = merged.copy(bytes);
+            copied.map_err(|cause| Error::Unreadable(part.path.clone(), cause))?;
+        }
+        let file = merged.finish()?;
+        let rows = parts.iter().map(|part| part.statistics.rows);
+        assert_eq!(
+            file.statistics.rows,
+            rows.sum::<i64>(),
+            "a merge keeps the rows"
+        );
+        let change = Change { file, replaces };
+        let committed = self
+            .table
+            .commit_change(base, current, change, self.now_ms());
+        committed.await.map(drop)
+    }
+
+    async fn sweep(&self) -> Result<Swept, Error> {
+        let mut newest = self.table.load().await?;
+        if newest.version() == 0 {
+            return Ok(Swept::Final);
+        }
+        Progress::of(&newest, self.settings.topic_id, self.settings.takeover)?;
+        if self.expire(&mut newest) > 0 {
+            newest = self
+                .table
+                .commit(Commit::new(newest, self.now_ms()))
+                .await?;
+        }
+        let deleted = self.table.sweep(&newest).await?;
+        tracing::debug!(
+            event = "table_swept",
+            topic = self.topic,
+            deleted,
+            "swept a table"
+        );
+        Ok(match newest.snapshots().len() {
+            0 | 1 => Swept::Final,
+            _ => Swept::HasHistory,
+        })
+    }
+
+    fn plan_sweep(&mut self) {
+        let after = (self.settings.history).clamp(SWEEP_INTERVAL_MIN, SWEEP_INTERVAL_MAX);
+        let at = self.shared.client.clock().now() + after;
+        self.next_sweep.get_or_insert(at);
+    }
+
+    fn expire(&self, metadata: &mut Metadata) -> usize {
+        let history_ms = i64::try_from(self.settings.history.as_millis()).unwrap_or(i64::MAX);
+        let now = self.shared.client.clock().trusted_wall();
+        now.map_or(0, |now| {
+            metadata.expire_snapshots(now.as_millis().saturating_sub(history_ms))
+        })
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.shared.client.clock().latest_wall().as_millis()
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Status)) {
+        self.shared.update(&self.topic, change);
+    }
+
+    /// Logs a failure once. A conflict is none: it follows each change of the writer.
+    fn report(&self, step: &str, error: Option<Error>, of: fn(&mut Status) -> &mut Option<String>) {
+        if matches!(error, Some(Error::Conflict)) {
+            return;
+        }
+        let (error, mut former) = (error.map(|error| error.to_string()), None);
+        self.update(|status| former = std::mem::replace(of(status), error.clone()));
+        match (former, error) {
+            (None, Some(error)) => {
+                tracing::warn!(
+                    event = "table_failed",
+                    topic = self.topic,
+                    error,
+                    "cannot {step} a table; retrying"
+                );
+            }
+            (Some(_), None) => {
+                tracing::info!(
+                    event = "table_recovered",
+                    topic = self.topic,
+                    "can {step} a table again"
+                );
+            }
+            (None, None) | (Some(_), Some(_)) => {}
+        }
+    }
+
+    fn report_gaps(&self, gaps: &[Gap]) {
+        for Gap {
+            partition,
+            from,
+            to,
+        } in gaps
+        {
+            tracing::warn!(event = "table_gap", topic = self.topic, %partition, %from, %to, "a table's position was outside the log, and continues at its nearest end");
+        }
+        self.update(|status| status.add_gaps(gaps));
+    }
+}
+
+enum Swept {
+    /// Nothing is left to expire.
+    Final,
+    HasHistory,
+}
+
+/// Stored files and records are input, so a panic fails only the step.
+async fn guarded<T>(step: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    let outcome = isolated(step).await;
+    outcome.unwrap_or_else(|| Err(Error::Internal("a panic; the log has its cause".to_owned())))
+}

@@ -1,0 +1,29 @@
+//! Where the parts of one schema's values go in a table's row.
+
+use std::collections::BTreeMap;
+
+use chronik_schema::ColumnType;
+
+#[derive(Debug)]
+pub(crate) enum Binding {
+    /// A column of a type that holds no others.
+    Leaf(ColumnType),
+    Record(Record),
+    List(Box<Binding>),
+    Map(Box<Binding>),
+    /// As [`ColumnType::Branch`].
+    Branch(String, Box<Binding>),
+    /// A value that is no record, as the only field of a row.
+    Whole(Record),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Record {
+    /// Each field's position in its struct; `None` if the table has no room for it.
+    pub(super) fields: BTreeMap<String, Option<(usize, Binding)>>,
+    /// One more than the greatest position.
+    pub(super) width: usize,
+}
+
+/// The field of [`Binding::Whole`].
+pub(super) const WHOLE: &str = "value";
