@@ -84,12 +84,13 @@ class Handler(BaseHTTPRequestHandler):
         else:
             status, headers, body = self.forward(body) if self.server.upstream else self.serve(request, query, body)
         self.send_response_only(status)
-        for name, value in (headers | {"content-length": str(len(body))}).items():
+        length = {} if method == "HEAD" else {"content-length": str(len(body))}
+        for name, value in (headers | length).items():
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(body)
 
-    do_GET = do_PUT = do_POST = do_DELETE = respond
+    do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = respond
 
     def forward(self, body: bytes) -> Response:
         self.upstream = self.upstream or http.client.HTTPConnection(self.server.upstream)

@@ -124,6 +124,11 @@ impl Walk {
         Some(expanded)
     }
 
+    /// Counts the fields that are not visited one by one.
+    pub(crate) fn count(&mut self, types: usize) {
+        self.types += types;
+    }
+
     /// Expands a record, a list or a map.
     pub(crate) fn nested(&mut self, expand: impl FnOnce(&mut Self) -> ColumnType) -> ColumnType {
         if self.depth == DEPTH_MAX {

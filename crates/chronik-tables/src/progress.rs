@@ -132,6 +132,9 @@ impl Progress {
             } else if from > log.high_watermark && log.epoch > position.epoch {
                 position.offset = log.last_stable.max(log.start);
             } else {
+                if from <= log.high_watermark {
+                    position.epoch = position.epoch.or(log.epoch);
+                }
                 continue;
             }
             position.epoch = position.epoch.max(log.epoch);
@@ -217,6 +220,21 @@ mod tests {
             assert_eq!(progress.positions[&ZERO].offset.get(), expected, "{log:?}");
             assert_eq!(gaps.len(), usize::from(expected != 50), "{log:?}");
         }
+    }
+
+    #[test]
+    fn a_position_that_was_taken_over_gets_the_epoch_of_its_log() {
+        let log = |end, epoch| Log {
+            start: Offset::ZERO,
+            last_stable: Offset::new(end),
+            high_watermark: Offset::new(end),
+            epoch: Some(LeaderEpoch::new(epoch)),
+        };
+        let mut progress = at(50, None);
+        for log in [log(50, 2), log(40, 1)] {
+            assert_eq!(progress.fit(&[(ZERO, log)].into()), []);
+        }
+        assert_eq!(progress, at(50, Some(2)));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use chronik_client::{
 };
 use chronik_iceberg::data_file::{DataFile, FileWriter};
 use chronik_registry_client::Registry;
-use chronik_types::{IsolationLevel, Offset, PartitionId, TopicId};
+use chronik_types::{Instant, IsolationLevel, Offset, PartitionId, TopicId};
 use tokio::time::timeout;
 
 use crate::Error;
@@ -109,6 +109,51 @@ impl Source<'_> {
         stops: &BTreeMap<PartitionId, Offset>,
         columns: Columns,
     ) -> Result<Read, Error> {
+        let mut file = FileWriter::new(columns.schema())?;
+        let mut converter = Converter::new(self.registry, self.topic, columns);
+        let deadline = self.client.clock().now() + READ_TIME_MAX;
+        let (mut stops, mut error) = (stops.clone(), None);
+        loop {
+            let mut fetcher = self.open(progress, &stops).await?;
+            let ended = self
+                .fill(&mut fetcher, &mut converter, &mut file, deadline)
+                .await?;
+            let cluster = self.client.cluster();
+            for partition in stops.keys() {
+                let position = progress.positions.get_mut(partition);
+                let reached = match ended.left_out {
+                    Some((of, offset)) if of == *partition => Some(offset),
+                    Some(_) | None => fetcher.position(self.topic, *partition),
+                };
+                let (position, reached) = position.zip(reached).expect("it has been read");
+                if reached > position.offset {
+                    let leader = cluster.leader(self.topic, *partition).ok();
+                    position.epoch = position.epoch.max(leader.and_then(|leader| leader.epoch));
+                    position.offset = reached;
+                }
+            }
+            // A damaged batch stops only its own partition.
+            let damaged = ended.error.as_ref().and_then(damaged_partition);
+            error = error.or(ended.error);
+            if damaged
+                .and_then(|partition| stops.remove(&partition))
+                .is_none()
+            {
+                break;
+            }
+        }
+        Ok(Read {
+            file: Some(file.finish()?).filter(|file| file.statistics.rows > 0),
+            columns: converter.columns,
+            error,
+        })
+    }
+
+    async fn open(
+        &self,
+        progress: &Progress,
+        stops: &BTreeMap<PartitionId, Offset>,
+    ) -> Result<Fetcher, Error> {
         let range = |(partition, stop): (&PartitionId, &Offset)| PartitionRange {
             topic: self.topic.to_owned(),
             partition: *partition,
@@ -123,31 +168,7 @@ impl Source<'_> {
             partition_max_bytes: 1 << 20,
             ..FetcherOptions::default()
         };
-        let mut fetcher = Fetcher::open(self.client.clone(), &ranges, options).await?;
-        let mut file = FileWriter::new(columns.schema())?;
-        let mut converter = Converter::new(self.registry, self.topic, columns);
-        let ended = self.fill(&mut fetcher, &mut converter, &mut file).await?;
-        let cluster = self.client.cluster();
-        for partition in stops.keys() {
-            let position = progress.positions.get_mut(partition);
-            let reached = match ended.left_out {
-                Some((of, offset)) if of == *partition => Some(offset),
-                Some(_) | None => fetcher.position(self.topic, *partition),
-            };
-            let (position, reached) = position.zip(reached).expect("it has been read");
-            if reached > position.offset {
-                let leader = cluster.leader(self.topic, *partition).ok();
-                position.epoch = position.epoch.max(leader.and_then(|leader| leader.epoch));
-                position.offset = reached;
-            }
-        }
-        drop(fetcher);
-        let file = Some(file.finish()?).filter(|file| file.statistics.rows > 0);
-        Ok(Read {
-            file,
-            columns: converter.columns,
-            error: ended.error,
-        })
+        Ok(Fetcher::open(self.client.clone(), &ranges, options).await?)
     }
 
     /// Fails only if the file cannot be used.
@@ -156,11 +177,12 @@ impl Source<'_> {
         fetcher: &mut Fetcher,
         converter: &mut Converter<'_>,
         file: &mut FileWriter,
+        deadline: Instant,
     ) -> Result<Ended, Error> {
         let clock = self.client.clock();
-        let (start, mut last_column) = (clock.now(), converter.columns.last_id());
+        let mut last_column = converter.columns.last_id();
         let mut ended = Ended::default();
-        while file.encoded_bytes() < FILE_BYTES && clock.now().since(start) < READ_TIME_MAX {
+        while file.encoded_bytes() < FILE_BYTES && clock.now() < deadline {
             let fetched = timeout(SILENCE_MAX, fetcher.next()).await;
             let fetched = fetched.map_err(|_| Error::Silent(SILENCE_MAX));
             let record = match fetched.and_then(|fetched| Ok(fetched?)) {
@@ -190,5 +212,15 @@ impl Source<'_> {
             file.push(&row)?;
         }
         Ok(ended)
+    }
+}
+
+fn damaged_partition(error: &Error) -> Option<PartitionId> {
+    let Error::Cluster(error) = error else {
+        return None;
+    };
+    match error.root() {
+        ClientError::Batch { partition, .. } => Some(*partition),
+        _ => None,
     }
 }

@@ -18,6 +18,8 @@ pub(crate) const ERROR_COLUMN_ID: i32 = 9;
 pub(crate) struct Decoded {
     /// As JSON.
     pub(crate) key: Option<String>,
+    /// Whether the key may only look as if it had a schema.
+    pub(crate) keeps_key_bytes: bool,
     /// By the positions of the table's columns; the first are null.
     pub(crate) typed: Vec<Value<'static>>,
     /// Whether `typed` has all of the value, which is then not stored again.
@@ -68,7 +70,13 @@ pub(crate) fn of_record(record: &FetchedRecord, decoded: Decoded) -> Vec<Value<'
         errors.push("a header's key is not UTF-8".to_owned());
     }
     let [key, key_bytes] = match decoded.key {
-        Some(json) => [text(json.into()), Value::Null],
+        Some(json) => {
+            let bytes = record.key.as_deref().filter(|_| decoded.keeps_key_bytes);
+            [
+                text(json.into()),
+                bytes.map_or(Value::Null, |bytes| Value::Bytes(bytes.into())),
+            ]
+        }
         None => text_or_bytes(record.key.as_deref()),
     };
     let value = record.value.as_deref().filter(|_| !decoded.has_whole_value);

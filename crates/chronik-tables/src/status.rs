@@ -34,8 +34,10 @@ pub struct Status {
 }
 
 impl Status {
-    pub(crate) fn add_gaps(&mut self, gaps: &[Gap]) {
-        self.gaps.extend(gaps);
+    /// Leaves the new ones in `gaps`.
+    pub(crate) fn add_gaps(&mut self, gaps: &mut Vec<Gap>) {
+        gaps.retain(|gap| !self.gaps.contains(gap));
+        self.gaps.extend(&*gaps);
         self.gaps.drain(..self.gaps.len().saturating_sub(GAPS_MAX));
     }
 }

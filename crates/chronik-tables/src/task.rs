@@ -80,9 +80,13 @@ impl Task {
             if next_round > start {
                 continue;
             }
-            let round = guarded(self.round()).await;
-            if round.is_err() {
-                self.seen = None;
+            let (added, error) = match guarded(self.round()).await {
+                Ok(Round { added, error }) => (added, error),
+                Err(error) => (None, Some(error)),
+            };
+            if error.is_some() {
+                // A partition that cannot reach its stop must not hold the others at theirs.
+                (self.seen, self.stops) = (None, BTreeMap::new());
                 next_round = clock.now() + retry;
                 retry = (retry * 2).min(RETRY_MAX.max(self.settings.interval));
             } else {
@@ -91,15 +95,10 @@ impl Task {
                     next_round = start + self.settings.interval;
                 }
             }
-            match round {
-                Ok(committed) => {
-                    self.report("write", None, |status| &mut status.error);
-                    if let Some(metadata) = committed {
-                        let merged = guarded(self.merge(metadata)).await;
-                        self.report("merge", merged.err(), |status| &mut status.merge_error);
-                    }
-                }
-                Err(error) => self.report("write", Some(error), |status| &mut status.error),
+            self.report("write", error, |status| &mut status.error);
+            if let Some(metadata) = added {
+                let merged = guarded(self.merge(metadata)).await;
+                self.report("merge", merged.err(), |status| &mut status.merge_error);
             }
         }
     }
@@ -113,8 +112,7 @@ impl Task {
         }
     }
 
-    /// Returns the new version if it has added a file.
-    async fn round(&mut self) -> Result<Option<Metadata>, Error> {
+    async fn round(&mut self) -> Result<Round, Error> {
         let logs = self.source().logs().await?;
         let seen = self.seen.clone();
         self.update(|status| {
@@ -125,7 +123,7 @@ impl Task {
             .is_some_and(|mut seen| seen.fit(&logs.known).is_empty() && seen.lag(&logs.known) == 0)
         {
             self.stops.clear();
-            return Ok(None);
+            return Ok(Round::default());
         }
         self.shared.check_store(&self.table).await?;
         let mut base = self.table.load().await?;
@@ -145,6 +143,8 @@ impl Task {
         drop(reader);
 
         source.check_id().await?;
+        // A commit that fails may still take effect, and the next round would then find no gap.
+        self.report_gaps(gaps);
         for (partition, log) in &logs.known {
             let position = progress.positions.get_mut(partition).expect("it is fitted");
             if *position != before.positions[partition] {
@@ -170,7 +170,6 @@ impl Task {
             self.table.repair_hint(base.version()).await?;
             base
         };
-        self.report_gaps(&gaps);
         self.update(|status| {
             status.rows = Some(metadata.rows());
             status.bad_rows = Some(status::bad_rows(&metadata));
@@ -180,8 +179,10 @@ impl Task {
         let has_advanced = progress != before;
         (self.stops).retain(|id, stop| has_advanced && progress.positions[id].offset < *stop);
         self.seen = Some(progress);
-        read.error
-            .map_or_else(|| Ok(has_file.then_some(metadata)), Err)
+        Ok(Round {
+            added: has_file.then_some(metadata),
+            error: read.error,
+        })
     }
 
     fn plan_stops(&mut self, progress: &Progress, logs: &Logs) {
@@ -269,7 +270,9 @@ impl Task {
     }
 
     fn now_ms(&self) -> i64 {
-        self.shared.client.clock().latest_wall().as_millis()
+        // A date in the future would keep all later snapshots from expiring.
+        let clock = self.shared.client.clock();
+        (clock.wall().as_millis()).saturating_sub(clock.excessive_skew_ms().unwrap_or(0))
     }
 
     fn update(&self, change: impl FnOnce(&mut Status)) {
@@ -303,7 +306,8 @@ impl Task {
         }
     }
 
-    fn report_gaps(&self, gaps: &[Gap]) {
+    fn report_gaps(&self, mut gaps: Vec<Gap>) {
+        self.update(|status| status.add_gaps(&mut gaps));
         for Gap {
             partition,
             from,
@@ -312,8 +316,15 @@ impl Task {
         {
             tracing::warn!(event = "table_gap", topic = self.topic, %partition, %from, %to, "a table's position was outside the log, and continues at its nearest end");
         }
-        self.update(|status| status.add_gaps(gaps));
     }
+}
+
+#[derive(Default)]
+struct Round {
+    /// The new version, if it has added a file.
+    added: Option<Metadata>,
+    /// What has kept some records from it.
+    error: Option<Error>,
 }
 
 enum Swept {

@@ -18,7 +18,6 @@ use chronik_client::FetchedRecord;
 use chronik_iceberg::data_file::Value;
 use chronik_registry_client::{Deleted, Format, Registry, RegistryError};
 use chronik_schema::Schema;
-use chronik_schema::json::Json;
 use chronik_schema::wire::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
 
 use self::binding::Binding;
@@ -30,6 +29,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Beyond either, a round forgets its schemas and looks them up again.
 const SCHEMAS_MAX: usize = 256;
 const SCHEMA_BYTES_MAX: usize = 4 << 20;
+/// A Protobuf schema has one for each message that records use.
+const BINDINGS_MAX: usize = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
@@ -89,10 +90,12 @@ impl<'a> Converter<'a> {
         let key = self.decode(record, record.key.as_deref(), true).await?;
         let value = self.decode(record, record.value.as_deref(), false).await?;
         // A 64-bit integer or a UUID can begin like a schema id by chance.
-        let may_be_plain = matches!(record.key.as_ref().map(|key| key.len()), Some(8 | 16));
+        let may_be_plain = matches!(record.key.as_ref().map(|key| key.len()), Some(8 | 16))
+            && header(record, KEY_HEADER).is_none();
+        decoded.keeps_key_bytes = may_be_plain;
         match key {
             Ok(key) => decoded.key = key.map(|key| key.json),
-            Err(_) if may_be_plain && header(record, KEY_HEADER).is_none() => {}
+            Err(_) if may_be_plain => {}
             Err(reason) => decoded.errors.push(format!("key: {reason}")),
         }
         let filled = value.and_then(|value| match value {
@@ -109,10 +112,15 @@ impl<'a> Converter<'a> {
         let key = (value.source, value.message);
         if !self.bindings.contains_key(&key) {
             let root = value.schema.column_type(value.message);
+            let last_id = self.columns.last_id();
             let binding = self.columns.bind(&root.map_err(|cause| cause.to_string())?);
+            // The others count the leaves of a narrower table.
+            if self.columns.last_id() != last_id || self.bindings.len() >= BINDINGS_MAX {
+                self.bindings.clear();
+            }
             self.bindings.insert(key, binding);
         }
-        let json = Json::parse(&value.json).map_err(|cause| cause.to_string())?;
+        let json = convert::parse(&value.json)?;
         let (typed, misfit) = convert::row(&self.bindings[&key], json);
         (decoded.typed, decoded.has_whole_value) = (typed, misfit.is_none());
         misfit.map_or(Ok(()), Err)
@@ -186,6 +194,16 @@ impl<'a> Converter<'a> {
             }
             Ok(None) => Lookup::Missing,
             Err(error) if error.is_not_found() => Lookup::Missing,
+            // Binary data can begin like a GUID, for which older registries have no route.
+            Err(error)
+                if error.status() == Some(404)
+                    && matches!(
+                        source,
+                        Source::Key(SchemaId::Guid(_)) | Source::Value(SchemaId::Guid(_))
+                    ) =>
+            {
+                Lookup::Missing
+            }
             Err(RegistryError::Schema(cause)) => Lookup::Unusable(cause),
             Err(error) => return Err(Error::Registry(error)),
         };

@@ -219,7 +219,9 @@ def exactly_once(context: Context, kind: str) -> None:
             eventually("the history is swept", lambda: len(lists()) == 1, WAIT_SECONDS)
         for engine in ENGINES:
             rows = table_rows(context, env, engine, f"{url}/{topic}")
-            differing = next((pair for pair in zip(rows, expected, strict=False) if pair[0] != pair[1]), None)
+            # PyIceberg 0.12 reads a null list of structs as an empty one.
+            wanted = [row | {"items": row["items"] or []} for row in expected] if engine == "pyiceberg" else expected
+            differing = next((pair for pair in zip(rows, wanted, strict=False) if pair[0] != pair[1]), None)
             assert (differing, len(rows)) == (None, len(expected)), (engine, differing, len(rows), len(expected))
 
 

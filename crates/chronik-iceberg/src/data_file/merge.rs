@@ -2,6 +2,7 @@
 //!
 //! Columns are only added, so a stored column has the levels that it has in the current schema. One that the file
 //! lacks is null wherever its nearest stored ancestor is present. A stored column of that ancestor says where.
+//! Absent: a bound on the memory of one row with a huge list whose items have gained hundreds of fields.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +10,9 @@ use bytes::Bytes;
 use parquet::file::reader::{FileReader, RowGroupReader};
 use parquet::file::serialized_reader::SerializedFileReader;
 
-use super::FileWriter;
 use super::column::{Column, Levels};
 use super::layout::Layout;
+use super::{FileWriter, ROW_GROUP_BYTES};
 use crate::Invalid;
 
 const ROWS_PER_READ: usize = 1024;
@@ -33,31 +34,54 @@ impl FileWriter {
             let info = column.self_type().get_basic_info();
             info.has_id().then(|| info.id())
         });
-        let sources = sources(&self.layout, &ids.zip(0..).collect())?;
+        let sources = sources(&self.layout, &ids.zip(0..).collect(), columns.len())?;
         for index in 0..file.num_row_groups() {
             let group = file.get_row_group(index)?;
             // Two nearly full row groups would double the memory.
-            if group.metadata().total_byte_size() >= super::ROW_GROUP_BYTES as i64 / 4 {
+            if group.metadata().total_byte_size() >= ROW_GROUP_BYTES as i64 / 4 {
                 self.flush()?;
             }
             self.copy_group(&*group, &sources)?;
+        }
+        Ok(())
+    }
+
+    /// The levels of the added columns can be many times the row group, which then takes several steps.
+    fn copy_group(&mut self, from: &dyn RowGroupReader, sources: &[Source]) -> Result<(), Invalid> {
+        let (group, count) = (from.metadata(), |count| {
+            usize::try_from(count).map_err(Invalid::new)
+        });
+        let entries = group.columns().iter().map(|column| column.num_values());
+        let added = (sources.len() - group.num_columns()) * size_of::<Levels>();
+        let added = added.saturating_mul(count(entries.max().unwrap_or(0))?);
+        let mut left = count(group.num_rows())?;
+        let step = left.div_ceil(1 + added / ROW_GROUP_BYTES);
+        let mut readers = BTreeMap::new();
+        while left > 0 {
+            let rows = step.min(left);
+            left -= rows;
+            let before: Vec<_> = self.group.columns.iter().map(Column::len).collect();
+            for (column, source) in self.group.columns.iter_mut().zip(sources) {
+                let Source::Stored(position) = *source else {
+                    continue;
+                };
+                let reader = readers.remove(&position);
+                let mut reader = reader.map_or_else(|| from.get_column_reader(position), Ok)?;
+                for start in (0..rows).step_by(ROWS_PER_READ) {
+                    self.group.bytes +=
+                        column.read(&mut reader, ROWS_PER_READ.min(rows - start))?;
+                }
+                readers.extend((left > 0).then_some((position, reader)));
+            }
+            self.fill_added_columns(sources, &before);
             self.flush_if_full()?;
         }
         Ok(())
     }
 
-    fn copy_group(&mut self, from: &dyn RowGroupReader, sources: &[Source]) -> Result<(), Invalid> {
-        let rows = usize::try_from(from.metadata().num_rows()).map_err(Invalid::new)?;
+    /// `before` has the entries of each column before the rows that these columns lack.
+    fn fill_added_columns(&mut self, sources: &[Source], before: &[usize]) {
         let group = &mut self.group;
-        let before: Vec<_> = group.columns.iter().map(Column::len).collect();
-        for (column, source) in group.columns.iter_mut().zip(sources) {
-            if let Source::Stored(position) = source {
-                let mut reader = from.get_column_reader(*position)?;
-                for start in (0..rows).step_by(ROWS_PER_READ) {
-                    group.bytes += column.read(&mut reader, ROWS_PER_READ.min(rows - start))?;
-                }
-            }
-        }
         for (position, source) in sources.iter().enumerate() {
             let Source::Relative { leaf, ancestor } = *source else {
                 continue;
@@ -72,15 +96,18 @@ impl FileWriter {
                 });
             }
         }
-        Ok(())
     }
 }
 
 /// `stored` has the position of each column of the file by its id.
-fn sources(layout: &Layout, stored: &BTreeMap<Option<i32>, usize>) -> Result<Vec<Source>, Invalid> {
+fn sources(
+    layout: &Layout,
+    stored: &BTreeMap<Option<i32>, usize>,
+    columns: usize,
+) -> Result<Vec<Source>, Invalid> {
     let position = |leaf: usize| stored.get(&Some(layout.leaves[leaf].id)).copied();
     let all = 0..layout.leaves.len();
-    if all.clone().filter_map(position).count() != stored.len() {
+    if all.clone().filter_map(position).count() != columns {
         return Err(Invalid::new("the file has a column that the table lacks"));
     }
     let source = |leaf| {

@@ -150,3 +150,21 @@ fn a_value_of_another_type_is_refused() {
         assert!(FileWriter::new(&schema(false)).unwrap().push(&row).is_err());
     }
 }
+
+#[test]
+fn many_added_columns_divide_a_copied_row_group() {
+    let schema = |count| Schema {
+        id: 0,
+        fields: (1..=count)
+            .map(|id| Field::optional(id, &format!("c{id}"), Primitive::Long))
+            .collect(),
+    };
+    let rows: Vec<_> = (0..40_000).map(|n| vec![Long(n)]).collect();
+    let mut wider = FileWriter::new(&schema(250)).unwrap();
+    wider.copy(file(&schema(1), &rows).bytes).unwrap();
+    let groups = wider.file.flushed_row_groups();
+    assert!(groups[0].num_rows() < 30_000, "{}", groups[0].num_rows());
+    let statistics = wider.finish().unwrap().statistics;
+    assert_eq!((statistics.nulls[&1], statistics.nulls[&2]), (0, 40_000));
+    assert_eq!(statistics.upper_bounds[&1], 39_999_i64.to_le_bytes());
+}

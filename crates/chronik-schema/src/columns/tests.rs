@@ -108,3 +108,20 @@ fn a_schema_that_doubles_with_each_level_has_a_bounded_tree() {
     let columns = shown(Format::Avro, &text, b"").matches(':').count();
     assert!((TYPES_MAX..TYPES_MAX + 100).contains(&columns), "{columns}");
 }
+
+#[test]
+fn the_scalars_of_a_message_count_each_time_that_it_is_used() {
+    let message = |name: &str, of: &str, count: usize| {
+        let fields = (1..=count).map(|number| format!("{of} f{number} = {number};"));
+        format!("message {name} {{ {} }}", fields.collect::<String>())
+    };
+    let messages = [
+        ("Root", "Mid", 50),
+        ("Mid", "Leaf", 50),
+        ("Leaf", "int32", 500),
+    ];
+    let messages = messages.map(|(name, of, count)| message(name, of, count));
+    let text = format!(r#"syntax = "proto3"; {}"#, messages.concat());
+    let columns = shown(Format::Protobuf, &text, b"\0").matches(':').count();
+    assert!(columns < TYPES_MAX + 1_000, "{columns}");
+}

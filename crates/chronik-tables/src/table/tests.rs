@@ -283,11 +283,7 @@ async fn each_version_has_every_record_once_whatever_fails_and_however_many_writ
 #[tokio::test(start_paused = true)]
 async fn the_simulation_finds_each_broken_variant() {
     use Flaw::{DeleteAfterError, SweepTooFar, UnconditionalCreate};
-    'flaws: for flaw in [
-        UnconditionalCreate,
-        DeleteAfterError,
-        SweepTooFar,
-    ] {
+    'flaws: for flaw in [UnconditionalCreate, DeleteAfterError, SweepTooFar] {
         for seed in 0..SEEDS {
             if let Err(violation) = simulate(seed, Some(flaw)).await {
                 println!("{flaw:?}, seed {seed}: {violation}");
@@ -364,11 +360,18 @@ async fn a_stored_table_is_continued_merged_and_swept() {
             }
         }
         let stored = table.load().await.unwrap();
-        assert_eq!((stored.version(), stored.rows(), position(&stored)), (2, 2, 2));
+        assert_eq!(
+            (stored.version(), stored.rows(), position(&stored)),
+            (2, 2, 2)
+        );
         assert_eq!(crate::status::bad_rows(&stored), 1);
         let mut columns = crate::typed::Columns::of(&stored).unwrap();
         columns.bind(&sample_type());
-        assert_eq!(columns.schema(), stored.schema(), "each field finds its column");
+        assert_eq!(
+            columns.schema(),
+            stored.schema(),
+            "each field finds its column"
+        );
 
         let mut newest = stored;
         while newest.snapshot().unwrap().summary["operation"] != "replace" {

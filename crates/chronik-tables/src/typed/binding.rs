@@ -9,12 +9,20 @@ pub(crate) enum Binding {
     /// A column of a type that holds no others.
     Leaf(ColumnType),
     Record(Record),
-    List(Box<Binding>),
-    Map(Box<Binding>),
+    List(Items),
+    Map(Items),
     /// As [`ColumnType::Branch`].
     Branch(String, Box<Binding>),
     /// A value that is no record, as the only field of a row.
     Whole(Record),
+}
+
+/// The elements of a list, or the values of a map.
+#[derive(Debug)]
+pub(crate) struct Items {
+    pub(super) binding: Box<Binding>,
+    /// Each item has an entry in this many of the table's columns, also a null one.
+    pub(super) leaves: usize,
 }
 
 #[derive(Debug, Default)]

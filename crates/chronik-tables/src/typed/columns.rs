@@ -9,7 +9,7 @@ use chronik_iceberg::{Field, Invalid, Metadata, Nested, Primitive, Schema, Type,
 use chronik_schema::ColumnType;
 use serde::{Deserialize, Serialize};
 
-use super::binding::{Binding, Record, WHOLE};
+use super::binding::{Binding, Items, Record, WHOLE};
 use crate::{Error, rows};
 
 /// The property that holds [`Origins`] as JSON.
@@ -144,12 +144,20 @@ impl State {
                 Binding::Record(self.bind_record(columns, fields))
             }
             (Type::Nested(Nested::List { element, .. }), ColumnType::List(of)) => {
-                Binding::List(self.bind_type(element, of).into())
+                Binding::List(self.bind_items(element, of))
             }
             (Type::Nested(Nested::Map { value, .. }), ColumnType::Map(of)) => {
-                Binding::Map(self.bind_type(value, of).into())
+                Binding::Map(self.bind_items(value, of))
             }
             _ => Binding::Leaf(of.clone()),
+        }
+    }
+
+    fn bind_items(&mut self, column: &mut Type, of: &ColumnType) -> Items {
+        let binding = self.bind_type(column, of).into();
+        Items {
+            binding,
+            leaves: leaves(column),
         }
     }
 

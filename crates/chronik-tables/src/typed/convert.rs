@@ -10,7 +10,7 @@ use chronik_schema::json::Json;
 use chronik_types::Decimal;
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 
-use super::binding::{Binding, Record, WHOLE};
+use super::binding::{Binding, Items, Record, WHOLE};
 
 const DAY_MICROS: i64 = 86_400_000_000;
 /// The years 1 to 9999. Python's readers fail a whole query on any other.
@@ -18,6 +18,22 @@ const DAYS: RangeInclusive<i64> = -719_162..=2_932_896;
 const DECIMAL_PRECISION: usize = 38;
 /// The values that a row may hold in memory, null ones included. A few bytes can encode thousands of them.
 const VALUES_MAX: usize = 500_000;
+/// A value takes the memory of this many null entries of a column.
+const ENTRIES_PER_VALUE: usize = 8;
+
+/// Refuses a value whose tree alone would be too large, before it is built.
+pub(super) fn parse(json: &str) -> Result<Json, String> {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    let begins_value = |byte: &u8| {
+        is_quoted ^= *byte == b'"' && !is_escaped;
+        is_escaped = *byte == b'\\' && !is_escaped;
+        !is_quoted && b",[{".contains(byte)
+    };
+    match json.len() > VALUES_MAX && json.bytes().filter(begins_value).count() > VALUES_MAX {
+        true => Err(format!("it has more than {VALUES_MAX} values")),
+        false => Json::parse(json).map_err(|cause| cause.to_string()),
+    }
+}
 
 /// The values by the positions of the table's columns, and the first part that does not fit.
 pub(super) fn row(binding: &Binding, json: Json) -> (Vec<Value<'static>>, Option<String>) {
@@ -44,8 +60,12 @@ impl<'a> Conversion<'a> {
         let count = match (binding, &json) {
             (_, Json::Null) => return Value::Null,
             (Binding::Record(record) | Binding::Whole(record), _) => record.width,
-            (Binding::List(_), Json::Array(items)) => items.len(),
-            (Binding::Map(_), Json::Object(members)) => 2 * members.len(),
+            (Binding::List(of), Json::Array(items)) => {
+                items.len() * (1 + of.leaves / ENTRIES_PER_VALUE)
+            }
+            (Binding::Map(of), Json::Object(members)) => {
+                members.len() * (2 + of.leaves / ENTRIES_PER_VALUE)
+            }
             _ => 0,
         };
         let Some(left) = self.values_left.checked_sub(count) else {
@@ -62,11 +82,11 @@ impl<'a> Conversion<'a> {
             (Binding::Branch(_, binding), json) => self.value(binding, json),
             (Binding::Whole(record), json) => self.record(record, [(WHOLE.to_owned(), json)]),
             (Binding::Record(record), Json::Object(members)) => self.record(record, members),
-            (Binding::List(binding), Json::Array(items)) => {
+            (Binding::List(Items { binding, .. }), Json::Array(items)) => {
                 let items = items.into_iter().map(|item| self.value(binding, item));
                 Value::List(items.collect())
             }
-            (Binding::Map(binding), Json::Object(members)) => {
+            (Binding::Map(Items { binding, .. }), Json::Object(members)) => {
                 let entry = |(key, json)| [text(key), self.value(binding, json)];
                 Value::Map(members.into_iter().map(entry).collect())
             }

@@ -249,3 +249,38 @@ async fn fields_beyond_the_last_column_do_not_fit() {
     let row = topic.write_json(1, &json(r#"{"m":{}}"#)).await;
     assert!(row.ends_with(r#"the field nested, for which the table has no more columns" last=1"#));
 }
+
+#[tokio::test]
+async fn a_key_that_may_be_a_plain_integer_keeps_its_bytes() {
+    let mut topic = Topic::new(&[(Format::Avro, r#""string""#)]);
+    let row = topic.write(Some(frame(1, b"\x04ab")), b"v".into()).await;
+    assert_eq!(
+        row.unwrap(),
+        r#"kafka_key=""ab"" kafka_key_bytes=[0, 0, 0, 0, 1, 4, 97, 98] kafka_value="v""#
+    );
+}
+
+#[tokio::test]
+async fn a_small_record_that_would_fill_the_memory_is_a_bad_row() {
+    let properties = (0..800).map(|n| (format!("f{n}"), json!({"type": "integer"})));
+    let wide = json!({"properties": serde_json::Map::from_iter(properties)});
+    let text = json!({"properties": {"a": {"items": wide}, "s": {"type": "string"}}}).to_string();
+    let mut topic = Topic::new(&[(Format::Json, &text)]);
+    for (value, ending) in [
+        (
+            json!({"a": vec![(); 6_000]}),
+            r#"a takes the record beyond 500000 values""#,
+        ),
+        (
+            json!({"a": vec![0; 500_001]}),
+            r#"it has more than 500000 values""#,
+        ),
+        (
+            json!({"s": format!("\"{}end", ",".repeat(500_001))}),
+            r#",end""#,
+        ),
+    ] {
+        let row = topic.write(None, value.to_string().into()).await.unwrap();
+        assert!(row.ends_with(ending), "{}", &row[row.len() - 100..]);
+    }
+}

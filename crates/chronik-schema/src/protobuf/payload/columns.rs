@@ -11,6 +11,7 @@ pub(super) fn of_message(layout: &Layout, position: usize, walk: &mut Walk) -> C
     let message = &layout.messages[position];
     let expanded = walk.visit(position, |walk| match message.form {
         Form::Object => walk.nested(|walk| {
+            walk.count(message.fields.len());
             let fields = message.fields.iter();
             let fields = fields.map(|field| (field.name.clone(), of_field(layout, field, walk)));
             ColumnType::record(fields.collect())
