@@ -4,6 +4,7 @@ MinIO is reached through a `FarStore`, so each request takes 50 ms.
 """
 
 import base64
+import fcntl
 import hashlib
 import hmac
 import os
@@ -27,8 +28,11 @@ CURL += ["-H", "x-amz-content-sha256:UNSIGNED-PAYLOAD"]
 
 
 def installed(program: Path, command: list[str]) -> str:
-    if not program.exists():
-        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    """Tests run in parallel, so one installs and the others wait."""
+    with open(__file__) as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not program.exists():
+            subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     return str(program)
 
 

@@ -2,6 +2,7 @@
 
 import datetime
 import decimal
+import fcntl
 import hashlib
 import io
 import json
@@ -54,10 +55,12 @@ SCHEMAS = [order_type(DECIMAL), order_type(DECIMAL, day=DATE), order_type("strin
 def reader_python() -> str:
     pins = CLIENTS / "table-readers.txt"
     folder = stores.TOOLS / f"table-readers-{hashlib.sha256(pins.read_bytes()).hexdigest()[:8]}"
-    if not (folder / "complete").exists():
-        subprocess.run([sys.executable, "-m", "venv", "--clear", folder], check=True)
-        subprocess.run([folder / "bin/pip", "install", "-q", "--no-deps", "-r", pins], check=True)
-        (folder / "complete").touch()
+    with pins.open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (folder / "complete").exists():
+            subprocess.run([sys.executable, "-m", "venv", "--clear", folder], check=True)
+            subprocess.run([folder / "bin/pip", "install", "-q", "--no-deps", "-r", pins], check=True)
+            (folder / "complete").touch()
     return str(folder / "bin/python")
 
 
@@ -241,3 +244,66 @@ def hanging_request(context: Context) -> None:
             eventually("a file is being stored", lambda: store.puts(f"{stuck}/data/"))
         eventually("the other table has its rows", lambda: status(writer, other)["rows"] == 50, 10)
         assert not status(writer, stuck)["rows"]
+
+
+PROTOBUF = """syntax = "proto3";
+import "google/protobuf/timestamp.proto";
+import "google/type/date.proto";
+message Order {
+  enum State { NEW = 0; PAID = 1; }
+  message Line { string sku = 1; repeated double weights = 2; }
+  uint64 big = 1;
+  State state = 2;
+  google.protobuf.Timestamp at = 3;
+  google.type.Date day = 4;
+  map<int32, Line> lines = 5;
+  oneof paid { string card = 6; bool cash = 7; }
+  bytes blob = 8;
+  Order parent = 9;
+}"""
+JSON_SCHEMA = {
+    "type": "object",
+    "properties": {
+        "Id": {"type": "integer"},
+        "id": {"type": "number"},
+        "_partition": {"type": "string", "format": "date-time"},
+        "order no.": {"type": ["string", "integer"]},
+        "größe": {"type": "object", "properties": {"seen": {"type": "integer", "title": "io.debezium.time.Timestamp"}}},
+    },
+}
+# A schema with its type, a value, and its typed columns.
+TYPED = [
+    (
+        (PROTOBUF, "protobuf"),
+        {"big": 2**64 - 1, "state": "PAID", "at": "1969-12-31T23:59:59.5Z", "day": "2026-02-28"}
+        | {"lines": {"7": {"sku": "a", "weights": [0.5]}}, "cash": True, "blob": "AP8="},
+        {"big": str(2**64 - 1), "state": "PAID", "at": "1969-12-31T23:59:59.500000+00:00", "day": "2026-02-28"}
+        | {"lines": {"7": {"sku": "a", "weights": [0.5]}}, "card": None, "cash": True, "blob": "00ff", "parent": None},
+    ),
+    (
+        (json.dumps(JSON_SCHEMA), "json"),
+        {"Id": 1, "id": 2, "_partition": "2026-01-01T02:00:00+02:00", "order no.": "x", "größe": {"seen": 1500}},
+        {"Id": 1, "id_2": 2.0, "_partition_2": "2026-01-01T00:00:00+00:00", "order no_": '"x"'}
+        | {"größe": {"seen": "1970-01-01T00:00:01.500000"}},
+    ),
+]
+
+
+@test("tables.types", RECORDS, seconds_max=200, alone=True, registry=True)
+def types(context: Context) -> None:
+    """Protobuf and JSON Schema values become typed columns, and a topic without records an empty table."""
+    with ExitStack() as cleanup:
+        url = stores.directory(context, cleanup)[0]
+        empty, *topics = (confluent.create_topic(context, "types", 1) for _ in range(len(TYPED) + 1))
+        for topic, ((text, kind), value, _) in zip(topics, TYPED, strict=True):
+            chronik(context, "schema", "register", f"{topic}-value", "-", "--type", kind, stdin=text)
+            chronik(context, "produce", topic, "--encode", stdin=json.dumps(value))
+        writer = start_writer(context, [], url, empty, *topics)
+        rows = lambda: [status(writer, topic)["rows"] for topic in [empty, *topics]]  # noqa: E731
+        eventually("the tables have their rows", lambda: rows() == [0, 1, 1])
+        for engine in ENGINES:
+            assert table_rows(context, [], engine, f"{url}/{empty}") == []
+            for topic, (_, _, expected) in zip(topics, TYPED, strict=True):
+                (row,) = table_rows(context, [], engine, f"{url}/{topic}")
+                typed = {name: value for name, value in row.items() if not name.startswith("kafka_")}
+                assert (row["kafka_error"], row["kafka_value_bytes"], typed) == (False, None, expected), (engine, row)
