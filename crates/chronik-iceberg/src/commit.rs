@@ -1,9 +1,9 @@
 //! Derives a table's next version, and the files that it needs.
 //!
-//! Small files share one manifest, which each commit writes again. Full ones are never rewritten, and have
-//! manifests of a bounded size. So a commit's cost does not grow with the table, but for its manifest list.
+//! Small files share one manifest, which each commit writes again. Full ones have manifests of a bounded
+//! size, of which a commit writes at most one. So a commit's cost does not grow with the table, but for its manifest list.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -19,16 +19,17 @@ pub struct Current {
     pub manifests: Vec<Listed>,
     /// The live entries of [`Current::small_manifest`], from the oldest records to the newest.
     pub small_files: Vec<Entry>,
-    /// Those of [`Current::open_manifest`]. Only a commit that adds a full file needs them.
-    pub open_files: Vec<Entry>,
+    /// The manifest of full files that the commit changes, with its live entries: the one that loses files, or else
+    /// [`Current::open_manifest`]. Without it a full file gets a new manifest.
+    pub full: Option<(Listed, Vec<Entry>)>,
 }
 
-/// A data file to add.
+/// How a snapshot differs from its parent.
 #[derive(Debug)]
 pub struct Change {
-    pub file: DataFile,
-    /// The positions in [`Current::small_files`] of the files whose rows it has. Empty for new rows.
-    pub replaces: std::ops::Range<usize>,
+    pub adds: Option<DataFile>,
+    /// The paths of entries in [`Current`].
+    pub removes: BTreeSet<String>,
 }
 
 /// A version that is not stored yet.
@@ -52,8 +53,19 @@ impl Current {
 }
 
 impl Change {
-    pub fn is_full(&self) -> bool {
-        self.file.bytes.len() as i64 >= SMALL_FILE_BYTES
+    pub fn append(file: DataFile) -> Self {
+        Self::replace(&[], Some(file))
+    }
+
+    pub fn replace(entries: &[Entry], file: Option<DataFile>) -> Self {
+        Self {
+            adds: file,
+            removes: entries.iter().map(|entry| entry.path.clone()).collect(),
+        }
+    }
+
+    pub fn adds_full_file(&self) -> bool {
+        (self.adds.as_ref()).is_some_and(|file| file.bytes.len() as i64 >= SMALL_FILE_BYTES)
     }
 }
 
@@ -80,45 +92,52 @@ impl Commit {
             commit: Self::new(base, now_ms),
             random,
         };
-        let is_full = change.is_full();
-        let added = Entry {
+        let is_full = change.adds_full_file();
+        let added = change.adds.map(|file| Entry {
             status: Status::Added,
             snapshot_id: next.id(),
             sequence_number: next.sequence_number(),
-            bytes: change.file.bytes.len() as i64,
-            statistics: change.file.statistics,
-            path: next.add_file(names::DATA, names::DATA_FILE, change.file.bytes),
-        };
+            bytes: file.bytes.len() as i64,
+            statistics: file.statistics,
+            path: next.add_file(names::DATA, names::DATA_FILE, file.bytes),
+        });
         let Current {
             mut manifests,
             mut small_files,
-            mut open_files,
+            full,
         } = current;
-        for entry in small_files.iter_mut().chain(&mut open_files) {
+        let (full_manifest, full_files) = full.unzip();
+        let (mut full_files, mut removed) = (full_files.unwrap_or_default(), Vec::new());
+        for entry in small_files.iter_mut().chain(&mut full_files) {
             entry.status = Status::Existing;
+            if change.removes.contains(&entry.path) {
+                (entry.status, entry.snapshot_id) = (Status::Deleted, next.id());
+                removed.push(entry.clone());
+            }
         }
-        let replaced = &mut small_files[change.replaces.clone()];
-        for entry in &mut *replaced {
-            (entry.status, entry.snapshot_id) = (Status::Deleted, next.id());
+        assert_eq!(removed.len(), change.removes.len(), "they are in the table");
+        let summary = summary(next.commit.metadata.snapshot(), added.as_slice(), &removed);
+        match added {
+            Some(added) if is_full => full_files.push(added),
+            Some(added) if removed.is_empty() => small_files.push(added),
+            // The rest of a full file has the oldest records.
+            Some(added) => {
+                let replaced = small_files.iter().rposition(|entry| !entry.is_live());
+                small_files.insert(replaced.map_or(0, |last| last + 1), added);
+            }
+            None => {}
         }
-        let summary = summary(next.commit.metadata.snapshot(), &added, replaced);
-        let is_replace = !replaced.is_empty();
-        if is_full {
-            let open = Current::open_manifest(&manifests).cloned();
-            let expected = open.as_ref().map_or(0, Listed::live_files);
-            assert_eq!(open_files.len() as i64, expected);
-            manifests.retain(|one| Some(one) != open.as_ref());
-            open_files.push(added);
-            manifests.push(next.add_manifest(names::FULL_MANIFEST, &open_files));
-        } else if is_replace {
-            small_files.insert(change.replaces.end, added);
-        } else {
-            small_files.push(added);
+        let has_changed =
+            |entries: &[Entry]| entries.iter().any(|one| one.status != Status::Existing);
+        if has_changed(&full_files) {
+            manifests.retain(|one| Some(one) != full_manifest.as_ref());
+            manifests.push(next.add_manifest(names::FULL_MANIFEST, &full_files));
         }
-        if is_replace || !is_full {
+        if has_changed(&small_files) {
             manifests.retain(|one| !one.has_small_files());
             manifests.push(next.add_manifest(names::SMALL_MANIFEST, &small_files));
         }
+        manifests.retain(|one| one.live_files() > 0 || one.snapshot_id == next.id());
         next.finish(&manifests, summary)
     }
 }
@@ -186,24 +205,24 @@ impl NextSnapshot {
 /// Readers answer `count(*)` from the totals.
 fn summary(
     parent: Option<&Snapshot>,
-    added: &Entry,
-    replaced: &[Entry],
+    added: &[Entry],
+    removed: &[Entry],
 ) -> BTreeMap<String, String> {
-    let operation = match replaced {
-        [] => "append",
-        _ => "replace",
+    let rows = |entries: &[Entry]| entries.iter().map(|one| one.statistics.rows).sum::<i64>();
+    let operation = match (added, removed) {
+        (_, []) => "append",
+        ([], _) => "delete",
+        _ if rows(added) == rows(removed) => "replace",
+        _ => "overwrite",
     };
     let mut summary = BTreeMap::from([("operation".to_owned(), operation.to_owned())]);
     let mut count = |subject: &str, verb: &str, of: fn(&Entry) -> i64| {
-        let (total, removed) = (
-            format!("total-{subject}"),
-            replaced.iter().map(of).sum::<i64>(),
-        );
-        let after = parent.map_or(0, |parent| parent.count(&total)) + of(added) - removed;
+        let [added, removed] = [added, removed].map(|entries| entries.iter().map(of).sum::<i64>());
+        let total = format!("total-{subject}");
+        let after = parent.map_or(0, |parent| parent.count(&total)) + added - removed;
         summary.insert(total, after.to_string());
-        summary.insert(format!("added-{subject}"), of(added).to_string());
-        if removed > 0 {
-            summary.insert(format!("{verb}-{subject}"), removed.to_string());
+        for (verb, count) in [("added", added), (verb, removed)] {
+            summary.extend((count > 0).then(|| (format!("{verb}-{subject}"), count.to_string())));
         }
     };
     count("records", "deleted", |entry| entry.statistics.rows);

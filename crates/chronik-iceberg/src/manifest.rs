@@ -3,6 +3,7 @@
 //! The text of both Avro schemas is part of the stored format: a file with another one is refused.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
@@ -134,6 +135,15 @@ impl Entry {
             bytes,
             statistics,
         })
+    }
+}
+
+impl Statistics {
+    /// Those of a column of longs or timestamps; `None` if all its values are null.
+    pub fn long_bounds(&self, id: i32) -> Option<RangeInclusive<i64>> {
+        let [lower, upper] = [&self.lower_bounds, &self.upper_bounds]
+            .map(|bounds| Some(i64::from_le_bytes(bounds.get(&id)?[..].try_into().ok()?)));
+        Some(lower?..=upper?)
     }
 }
 

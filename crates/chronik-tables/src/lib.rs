@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! Writer ─► a task for each table ─► round: Fetcher ─► rows ─► Parquet file ─► Table::commit ─► store
-//!                                 └► upkeep: merge, expire, sweep
+//!                                 └► upkeep: merge, apply retention, expire snapshots, sweep
 //! ```
 //! The table itself holds the next offset of every partition, and the cluster stores nothing. So any number of
 //! writers may serve a table, and crash at any time.
-//! Absent: a node that runs a [`Writer`], a catalog, the retention of rows, and upserts.
+//! Absent: a node that runs a [`Writer`], a catalog, and upserts.
 
 mod error;
 mod progress;

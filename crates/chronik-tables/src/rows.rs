@@ -11,6 +11,7 @@ use chronik_protocol::RecordHeader;
 
 /// The columns of [`first_schema`] have the ids up to this one.
 pub(crate) const LAST_COLUMN_ID: i32 = 13;
+pub(crate) const TIMESTAMP_COLUMN_ID: i32 = 3;
 pub(crate) const ERROR_COLUMN_ID: i32 = 9;
 
 /// What schemas have made of a record.
@@ -42,7 +43,11 @@ pub(crate) fn first_schema() -> Schema {
     let fields = vec![
         Field::required(1, "kafka_partition", Primitive::Int),
         Field::required(2, "kafka_offset", Primitive::Long),
-        Field::optional(3, "kafka_timestamp", Primitive::TimestampTz),
+        Field::optional(
+            TIMESTAMP_COLUMN_ID,
+            "kafka_timestamp",
+            Primitive::TimestampTz,
+        ),
         Field::required(4, "kafka_headers", headers),
         Field::optional(5, "kafka_key", Primitive::String),
         Field::optional(6, "kafka_key_bytes", Primitive::Binary),

@@ -29,6 +29,8 @@ pub struct Status {
     pub error: Option<String>,
     /// Why the latest merge failed.
     pub merge_error: Option<String>,
+    /// Why the latest removal of expired rows failed.
+    pub retention_error: Option<String>,
     /// Why the latest sweep failed.
     pub sweep_error: Option<String>,
 }

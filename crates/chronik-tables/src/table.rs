@@ -93,12 +93,12 @@ impl Table {
         let manifests = self.manifests(snapshot).await?;
         Ok(Current {
             small_files: self.live_files(Current::small_manifest(&manifests)).await?,
-            open_files: Vec::new(),
+            full: None,
             manifests,
         })
     }
 
-    /// Commits a data file on top of `base`, of which `current` is.
+    /// Commits a snapshot on top of `base`, of which `current` is.
     pub(crate) async fn commit_change(
         &self,
         base: Metadata,
@@ -106,9 +106,11 @@ impl Table {
         change: Change,
         now_ms: i64,
     ) -> Result<Metadata, Error> {
-        if change.is_full() {
-            let open = Current::open_manifest(&current.manifests);
-            current.open_files = self.live_files(open).await?;
+        if change.adds_full_file()
+            && current.full.is_none()
+            && let Some(open) = Current::open_manifest(&current.manifests)
+        {
+            current.full = Some((open.clone(), self.live_files(Some(open)).await?));
         }
         let random = self.rng.next_u64();
         self.commit(Commit::with_change(base, current, change, now_ms, random))
@@ -178,7 +180,7 @@ impl Table {
         self.read(&key, manifest::decode_list).await
     }
 
-    async fn live_files(&self, manifest: Option<&Listed>) -> Result<Vec<Entry>, Error> {
+    pub(crate) async fn live_files(&self, manifest: Option<&Listed>) -> Result<Vec<Entry>, Error> {
         let Some(listed) = manifest else {
             return Ok(Vec::new());
         };

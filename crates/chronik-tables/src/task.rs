@@ -1,18 +1,19 @@
-//! Serves one table: a round in each interval, a merge after each commit, and sweeps while the table changes.
+//! Serves one table: a round in each interval, a merge after each commit, and upkeep when it is due.
 //!
-//! Keeps: an idle table makes no request to the store. What the task remembers only decides when it looks at the
+//! Keeps: an idle table makes no request to the store until rows expire. What the task remembers only decides when it looks at the
 //! table, and never what it commits.
+
+mod upkeep;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_iceberg::data_file::FileWriter;
-use chronik_iceberg::{Change, Commit, Metadata, files_to_merge};
+use chronik_iceberg::{Change, Commit, Metadata};
 use chronik_io::task::isolated;
-use chronik_types::{Instant, Offset, PartitionId, TopicId};
-use futures_util::future::try_join_all;
+use chronik_types::{Offset, PartitionId, TopicId};
 
+use self::upkeep::Upkeep;
 use crate::progress::Progress;
 use crate::round::{Logs, Source};
 use crate::table::Table;
@@ -23,9 +24,6 @@ use crate::{Error, Gap, Status, Takeover, status};
 /// The pause after a failure doubles up to the greater of the interval and the maximum.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(10);
-/// Sweeps follow each other after the history's length, within these bounds.
-const SWEEP_INTERVAL_MIN: Duration = Duration::from_secs(5);
-const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 
 /// What a topic's settings say of its table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,6 +33,8 @@ pub struct Settings {
     pub interval: Duration,
     /// How long a superseded snapshot stays, for the queries that read it.
     pub history: Duration,
+    /// How long after its record's timestamp a row stays. One without a timestamp never expires.
+    pub retention: Option<Duration>,
     pub takeover: Option<Takeover>,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Task {
     seen: Option<Progress>,
     /// Where the rounds stop. They stay until all are reached, so that no partition starves behind a busy one.
     stops: BTreeMap<PartitionId, Offset>,
-    next_sweep: Option<Instant>,
+    upkeep: Upkeep,
 }
 
 impl Task {
@@ -59,7 +59,7 @@ impl Task {
             settings,
             seen: None,
             stops: BTreeMap::new(),
-            next_sweep: None,
+            upkeep: Upkeep::default(),
         }
     }
 
@@ -67,15 +67,12 @@ impl Task {
         let clock = self.shared.client.clock().clone();
         let (mut next_round, mut retry) = (clock.now(), RETRY_MIN);
         loop {
-            let next = self.next_sweep.map_or(next_round, |at| at.min(next_round));
+            let next = self
+                .upkeep
+                .next()
+                .map_or(next_round, |at| at.min(next_round));
             clock.sleep_until(next).await;
-            if self.next_sweep.take_if(|at| *at <= clock.now()).is_some() {
-                let swept = guarded(self.sweep()).await;
-                if !matches!(swept, Ok(Swept::Final)) {
-                    self.plan_sweep();
-                }
-                self.report("sweep", swept.err(), |status| &mut status.sweep_error);
-            }
+            self.run_upkeep().await;
             let start = clock.now();
             if next_round > start {
                 continue;
@@ -130,7 +127,7 @@ impl Task {
         let mut progress = Progress::of(&base, self.settings.topic_id, self.settings.takeover)?;
         let columns = Columns::of(&base)?;
         let current = self.table.current(&base).await?;
-        self.plan_sweep();
+        self.plan_upkeep();
         let gaps = progress.fit(&logs.known);
         self.plan_stops(&progress, &logs);
         let before = progress.clone();
@@ -155,10 +152,7 @@ impl Task {
         let metadata = if let Some(file) = read.file {
             read.columns.store(&mut base);
             status::count_bad_rows(&mut base, &file.statistics);
-            let change = Change {
-                file,
-                replaces: 0..0,
-            };
+            let change = Change::append(file);
             self.expire(&mut base);
             (self
                 .table
@@ -195,78 +189,6 @@ impl Task {
         if self.stops.is_empty() {
             self.stops = stable.filter(|(id, stop)| is_behind(id, *stop)).collect();
         }
-    }
-
-    /// `base` is the version that the round has just found to be the newest.
-    async fn merge(&self, base: Metadata) -> Result<(), Error> {
-        let current = self.table.current(&base).await?;
-        let Some(replaces) = files_to_merge(&current.small_files) else {
-            return Ok(());
-        };
-        let parts = &current.small_files[replaces.clone()];
-        let bytes = parts.iter().map(|part| part.bytes).sum::<i64>();
-        // Each part is freed once it is copied.
-        let _memory = (self
-            .shared
-            .file_memory(bytes.try_into().unwrap_or(usize::MAX)))
-        .await;
-        let stored = try_join_all(parts.iter().map(|part| self.table.data_file(part))).await?;
-        let mut merged = FileWriter::new(base.schema())?;
-        for (part, bytes) in parts.iter().zip(stored) {
-            let copied = merged.copy(bytes);
-            copied.map_err(|cause| Error::Unreadable(part.path.clone(), cause))?;
-        }
-        let file = merged.finish()?;
-        let rows = parts.iter().map(|part| part.statistics.rows);
-        assert_eq!(
-            file.statistics.rows,
-            rows.sum::<i64>(),
-            "a merge keeps the rows"
-        );
-        let change = Change { file, replaces };
-        let committed = self
-            .table
-            .commit_change(base, current, change, self.now_ms());
-        committed.await.map(drop)
-    }
-
-    async fn sweep(&self) -> Result<Swept, Error> {
-        let mut newest = self.table.load().await?;
-        if newest.version() == 0 {
-            return Ok(Swept::Final);
-        }
-        Progress::of(&newest, self.settings.topic_id, self.settings.takeover)?;
-        if self.expire(&mut newest) > 0 {
-            newest = self
-                .table
-                .commit(Commit::new(newest, self.now_ms()))
-                .await?;
-        }
-        let deleted = self.table.sweep(&newest).await?;
-        tracing::debug!(
-            event = "table_swept",
-            topic = self.topic,
-            deleted,
-            "swept a table"
-        );
-        Ok(match newest.snapshots().len() {
-            0 | 1 => Swept::Final,
-            _ => Swept::HasHistory,
-        })
-    }
-
-    fn plan_sweep(&mut self) {
-        let after = (self.settings.history).clamp(SWEEP_INTERVAL_MIN, SWEEP_INTERVAL_MAX);
-        let at = self.shared.client.clock().now() + after;
-        self.next_sweep.get_or_insert(at);
-    }
-
-    fn expire(&self, metadata: &mut Metadata) -> usize {
-        let history_ms = i64::try_from(self.settings.history.as_millis()).unwrap_or(i64::MAX);
-        let now = self.shared.client.clock().trusted_wall();
-        now.map_or(0, |now| {
-            metadata.expire_snapshots(now.as_millis().saturating_sub(history_ms))
-        })
     }
 
     fn now_ms(&self) -> i64 {
@@ -325,12 +247,6 @@ struct Round {
     added: Option<Metadata>,
     /// What has kept some records from it.
     error: Option<Error>,
-}
-
-enum Swept {
-    /// Nothing is left to expire.
-    Final,
-    HasHistory,
 }
 
 /// Stored files and records are input, so a panic fails only the step.

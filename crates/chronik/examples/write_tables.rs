@@ -1,6 +1,7 @@
 //! Runs a writer beside a cluster, for `tests/clients/suites/tables.py`.
 //!
-//! Usage: `write_tables BOOTSTRAP REGISTRY URL INTERVAL_MS HISTORY_MS TOPIC...`. Prints the statuses as lines of JSON.
+//! Usage: `write_tables BOOTSTRAP REGISTRY URL INTERVAL_MS HISTORY_MS RETENTION_MS TOPIC...`. A retention of -1
+//! keeps all rows. Prints the statuses as lines of JSON.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -22,11 +23,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         url,
         interval_ms,
         history_ms,
+        retention_ms,
         topics @ ..,
     ] = &arguments[..]
     else {
         return Err(
-            "usage: write_tables BOOTSTRAP REGISTRY URL INTERVAL_MS HISTORY_MS TOPIC...".into(),
+            "usage: write_tables BOOTSTRAP REGISTRY URL INTERVAL_MS HISTORY_MS RETENTION_MS TOPIC...".into(),
         );
     };
     let bootstrap: Vec<_> = bootstrap.split(',').map(str::to_owned).collect();
@@ -43,6 +45,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             topic_id: id.ok_or("the topic has no id")?,
             interval: Duration::from_millis(interval_ms.parse()?),
             history: Duration::from_millis(history_ms.parse()?),
+            retention: retention_ms.parse().ok().map(Duration::from_millis),
             takeover: None,
         };
         assignments.insert(topic.clone(), settings);
@@ -57,7 +60,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         loop {
             tokio::time::sleep(Duration::from_millis(500)).await;
             for (topic, status) in writer.statuses() {
-                let errors = [status.error, status.merge_error, status.sweep_error];
+                let errors = [
+                    status.error,
+                    status.merge_error,
+                    status.retention_error,
+                    status.sweep_error,
+                ];
                 let line = json!({
                     "topic": topic,
                     "rows": status.rows,

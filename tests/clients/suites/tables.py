@@ -12,6 +12,7 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -25,7 +26,7 @@ from records import Record
 from serializers import connect
 
 from suites import confluent, stores
-from suites.migration import WAIT_SECONDS, Nodes, read
+from suites.migration import WAIT_SECONDS, Nodes, read, trim
 from suites.registry import chronik
 
 CLIENTS = Path(__file__).parents[1]
@@ -147,10 +148,11 @@ def table_rows(context: Context, env: list[str], engine: str, location: str) -> 
     return sorted(rows, key=lambda row: (row["kafka_partition"], row["kafka_offset"]))
 
 
-def start_writer(context: Context, env: list[str], url: str, *topics: str) -> Started:
+def start_writer(context: Context, env: list[str], url: str, *topics: str, retention_ms: int = -1) -> Started:
     """It commits five times a second, and keeps a second of history."""
     program = str(Path(context.chronik).parent / "examples" / "write_tables")
-    return Started(context, [*env, program, context.bootstrap, context.registry, url, "200", "1000", *topics])
+    times = ["200", "1000", str(retention_ms)]
+    return Started(context, [*env, program, context.bootstrap, context.registry, url, *times, *topics])
 
 
 def status(writer: Started, topic: str) -> dict:
@@ -307,3 +309,41 @@ def types(context: Context) -> None:
                 (row,) = table_rows(context, [], engine, f"{url}/{topic}")
                 typed = {name: value for name, value in row.items() if not name.startswith("kafka_")}
                 assert (row["kafka_error"], row["kafka_value_bytes"], typed) == (False, None, expected), (engine, row)
+
+
+@test("tables.second_day", RECORDS, seconds_max=200, alone=True, registry=True)
+def second_day(context: Context) -> None:
+    """Rows expire, the log moves past a stopped writer, and then a new topic takes the name."""
+    with ExitStack() as cleanup:
+        url, day_ms, now_ms = stores.directory(context, cleanup)[0], 86_400_000, int(time.time() * 1000)
+        topic, producer = confluent.create_topic(context, "aging", 1), Producer({"bootstrap.servers": context.bootstrap})
+
+        def produce(*ages_days: int) -> None:
+            for age in ages_days:
+                producer.produce(topic, b"%d" % age, timestamp=now_ms - age * day_ms)
+            assert producer.flush(WAIT_SECONDS) == 0
+
+        def serve(is_done: Callable[[dict], bool], retention_ms: int = -1) -> None:
+            writer = start_writer(context, [], url, topic, retention_ms=retention_ms)
+            try:
+                eventually("the status is as expected", lambda: is_done(status(writer, topic)), 30)
+            finally:
+                writer.program.kill()
+
+        def offsets(engine: str) -> list[object]:
+            return [row["kafka_offset"] for row in table_rows(context, [], engine, f"{url}/{topic}")]
+
+        produce(5, 4)
+        serve(lambda now: now["rows"] == 2)
+        produce(1, 4, 0, 0, 0, 0)
+        trim(context, topic, 0, 2)
+        serve(lambda now: now["rows"] == 8 and now["gaps"] == 0)
+        produce(0, 0, 0)
+        trim(context, topic, 0, 10)
+        serve(lambda now: now["rows"] == 6 and now["gaps"] == 1, 3 * day_ms)
+        assert [offsets(engine) for engine in ENGINES] == [[2, 4, 5, 6, 7, 10]] * len(ENGINES)
+
+        chronik(context, "topic", "delete", topic)
+        chronik(context, "topic", "create", topic)
+        serve(lambda now: "the table holds another topic of this name" in str(now["errors"]))
+        assert len(offsets("duckdb")) == 6

@@ -34,7 +34,8 @@ impl Table {
         let manifests = list.map_or_else(Vec::new, |list| manifest::decode_list(list).unwrap());
         Current {
             small_files: self.entries(Current::small_manifest(&manifests)),
-            open_files: self.entries(Current::open_manifest(&manifests)),
+            full: Current::open_manifest(&manifests)
+                .map(|one| (one.clone(), self.entries(Some(one)))),
             manifests,
         }
     }
@@ -47,7 +48,12 @@ impl Table {
                 ..Statistics::default()
             },
         };
-        let (base, change) = (self.metadata.clone(), Change { file, replaces });
+        let change = Change::replace(&self.current().small_files[replaces], Some(file));
+        self.apply(change, now_ms);
+    }
+
+    fn apply(&mut self, change: Change, now_ms: i64) {
+        let base = self.metadata.clone();
         let random = (base.version + 1) << 20;
         let commit = Commit::with_change(base, self.current(), change, now_ms, random);
         for (key, bytes) in commit.files {
@@ -77,7 +83,7 @@ fn a_merged_file_takes_the_place_of_its_parts_and_the_others_keep_their_sequence
     table.commit(107, SMALL_FILE_BYTES, 0..3, 0);
     let current = table.current();
     assert_eq!(
-        (current.small_files.len(), current.open_files.len()),
+        (current.small_files.len(), current.full.unwrap().1.len()),
         (0, 1)
     );
     assert_eq!(table.metadata.rows(), 107);
@@ -123,4 +129,20 @@ fn a_snapshot_expires_by_the_age_of_its_successor() {
     );
     assert_eq!(metadata.expire_snapshots(i64::MAX), 1);
     assert_eq!(metadata.rows(), 3);
+}
+
+#[test]
+fn a_manifest_without_files_leaves_with_the_next_snapshot() {
+    let mut table = Table::new();
+    table.commit(5, SMALL_FILE_BYTES, 0..0, 0);
+    let full = table.current().full.unwrap().1;
+    table.apply(Change::replace(&full, None), 0);
+    let operation = &table.metadata.snapshot().unwrap().summary["operation"];
+    assert_eq!((&**operation, table.metadata.rows()), ("delete", 0));
+    assert_eq!(table.current().manifests[0].files, [0, 0, 1]);
+    table.commit(1, 10, 0..0, 0);
+    assert_eq!(
+        (table.current().manifests.len(), table.metadata.rows()),
+        (1, 1)
+    );
 }

@@ -22,6 +22,7 @@ pub(super) struct Levels {
 
 #[derive(PartialEq, Debug)]
 pub(super) struct Column {
+    kind: Primitive,
     definitions: Vec<i16>,
     repetitions: Vec<i16>,
     values: Values,
@@ -71,6 +72,7 @@ impl Column {
             Primitive::String | Primitive::Binary => Values::Bytes(Arena::default()),
         };
         Self {
+            kind,
             definitions: Vec::new(),
             repetitions: Vec::new(),
             values,
@@ -149,6 +151,22 @@ impl Column {
             _ => return Err(Invalid::new("a stored column has another type")),
         };
         Ok(bytes + (self.definitions.len() - before) * size_of::<Levels>())
+    }
+
+    /// Passes over the next `rows` rows of a stored column.
+    pub(super) fn skip(&self, from: &mut ColumnReader, rows: usize) -> Result<(), Invalid> {
+        Self::new(self.kind).read(from, rows).map(drop)
+    }
+
+    /// For each row of a top-level column of longs: whether it is null or at least `min`.
+    pub(super) fn is_not_below(&self, min: i64) -> Vec<bool> {
+        let mut values = match &self.values {
+            Values::Long(values) => values.iter(),
+            _ => [].iter(),
+        };
+        let has_nulls = values.len() < self.len();
+        let is_kept = |level: &i16| (has_nulls && *level == 0) || values.next() >= Some(&min);
+        self.definitions.iter().map(is_kept).collect()
     }
 
     pub(super) fn encode(self, to: &mut ColumnWriter<'_>) -> Result<(), Invalid> {

@@ -13,7 +13,7 @@ use parquet::file::serialized_reader::SerializedFileReader;
 use super::column::{Column, Levels};
 use super::layout::Layout;
 use super::{FileWriter, ROW_GROUP_BYTES};
-use crate::Invalid;
+use crate::{Invalid, Primitive};
 
 const ROWS_PER_READ: usize = 1024;
 
@@ -28,38 +28,62 @@ enum Source {
 impl FileWriter {
     /// Adds the rows of a file that has this schema or an earlier one of the table.
     pub fn copy(&mut self, stored: Bytes) -> Result<(), Invalid> {
+        self.copy_rows(stored, None)
+    }
+
+    /// As [`Self::copy`], without the rows in which a top-level column of longs or timestamps is below `min`.
+    pub fn copy_from(&mut self, stored: Bytes, column_id: i32, min: i64) -> Result<(), Invalid> {
+        self.copy_rows(stored, Some((column_id, min)))
+    }
+
+    fn copy_rows(&mut self, stored: Bytes, bound: Option<(i32, i64)>) -> Result<(), Invalid> {
         let file = SerializedFileReader::new(stored)?;
         let columns = file.metadata().file_metadata().schema_descr().columns();
         let ids = columns.iter().map(|column| {
             let info = column.self_type().get_basic_info();
             info.has_id().then(|| info.id())
         });
-        let sources = sources(&self.layout, &ids.zip(0..).collect(), columns.len())?;
+        let positions = ids.zip(0..).collect();
+        let sources = sources(&self.layout, &positions, columns.len())?;
         for index in 0..file.num_row_groups() {
             let group = file.get_row_group(index)?;
             // Two nearly full row groups would double the memory.
             if group.metadata().total_byte_size() >= ROW_GROUP_BYTES as i64 / 4 {
                 self.flush()?;
             }
-            self.copy_group(&*group, &sources)?;
+            let rows = usize::try_from(group.metadata().num_rows()).map_err(Invalid::new)?;
+            let is_kept = match bound {
+                Some((id, min)) => {
+                    let position = positions.get(&Some(id));
+                    let position =
+                        position.ok_or_else(|| Invalid::new("the file lacks a column"))?;
+                    let mut column = Column::new(Primitive::Long);
+                    column.read(&mut group.get_column_reader(*position)?, rows)?;
+                    column.is_not_below(min)
+                }
+                None => vec![true; rows],
+            };
+            self.copy_group(&*group, &sources, &is_kept)?;
         }
         Ok(())
     }
 
     /// The levels of the added columns can be many times the row group, which then takes several steps.
-    fn copy_group(&mut self, from: &dyn RowGroupReader, sources: &[Source]) -> Result<(), Invalid> {
+    fn copy_group(
+        &mut self,
+        from: &dyn RowGroupReader,
+        sources: &[Source],
+        is_kept: &[bool],
+    ) -> Result<(), Invalid> {
         let (group, count) = (from.metadata(), |count| {
             usize::try_from(count).map_err(Invalid::new)
         });
         let entries = group.columns().iter().map(|column| column.num_values());
         let added = (sources.len() - group.num_columns()) * size_of::<Levels>();
         let added = added.saturating_mul(count(entries.max().unwrap_or(0))?);
-        let mut left = count(group.num_rows())?;
-        let step = left.div_ceil(1 + added / ROW_GROUP_BYTES);
-        let mut readers = BTreeMap::new();
-        while left > 0 {
-            let rows = step.min(left);
-            left -= rows;
+        let step = is_kept.len().div_ceil(1 + added / ROW_GROUP_BYTES).max(1);
+        let (mut steps, mut readers) = (is_kept.chunks(step), BTreeMap::new());
+        while let Some(rows) = steps.next() {
             let before: Vec<_> = self.group.columns.iter().map(Column::len).collect();
             for (column, source) in self.group.columns.iter_mut().zip(sources) {
                 let Source::Stored(position) = *source else {
@@ -67,11 +91,14 @@ impl FileWriter {
                 };
                 let reader = readers.remove(&position);
                 let mut reader = reader.map_or_else(|| from.get_column_reader(position), Ok)?;
-                for start in (0..rows).step_by(ROWS_PER_READ) {
-                    self.group.bytes +=
-                        column.read(&mut reader, ROWS_PER_READ.min(rows - start))?;
+                let runs = rows.chunk_by(|one, next| one == next);
+                for run in runs.flat_map(|run| run.chunks(ROWS_PER_READ)) {
+                    match run[0] {
+                        true => self.group.bytes += column.read(&mut reader, run.len())?,
+                        false => column.skip(&mut reader, run.len())?,
+                    }
                 }
-                readers.extend((left > 0).then_some((position, reader)));
+                readers.extend((steps.len() > 0).then_some((position, reader)));
             }
             self.fill_added_columns(sources, &before);
             self.flush_if_full()?;

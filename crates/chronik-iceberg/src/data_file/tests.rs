@@ -168,3 +168,22 @@ fn many_added_columns_divide_a_copied_row_group() {
     assert_eq!((statistics.nulls[&1], statistics.nulls[&2]), (0, 40_000));
     assert_eq!(statistics.upper_bounds[&1], 39_999_i64.to_le_bytes());
 }
+
+#[test]
+fn a_copy_leaves_out_the_rows_below_a_bound_and_keeps_null_ones() {
+    let mut later = schema(true);
+    let mut early = schema(false);
+    (early.fields[0].required, later.fields[0].required) = (false, false);
+    let rows = [early_rows(), vec![vec![Null], vec![Long(4)]]].concat();
+    let rows: Vec<_> = rows.into_iter().cycle().take(3_000).collect();
+    let mut copy = FileWriter::new(&later).unwrap();
+    copy.copy_from(file(&early, &rows).bytes, 1, 5).unwrap();
+    let is_kept = |row: &Vec<Value<'_>>| !matches!(row[0], Long(..5));
+    let kept: Vec<_> = rows.into_iter().filter(is_kept).collect();
+    let copy = copy.finish().unwrap();
+    assert_eq!(copy.bytes, file(&later, &kept).bytes);
+    assert_eq!(
+        (copy.statistics.rows, copy.statistics.long_bounds(1)),
+        (1_800, Some(5..=7))
+    );
+}

@@ -173,7 +173,8 @@ async fn next_commit(table: &Table, mut base: Metadata) -> Result<Commit, Error>
     }
     base.expire_snapshots(i64::MAX);
     let file = file.finish()?;
-    let (change, random) = (Change { file, replaces }, table.rng.next_u64());
+    let change = Change::replace(&current.small_files[replaces], Some(file));
+    let random = table.rng.next_u64();
     Ok(Commit::with_change(base, current, change, 0, random))
 }
 

@@ -1,0 +1,256 @@
+//! What keeps a table small: merges, the removal of expired rows, and sweeps of superseded snapshots.
+//!
+//! Keeps: nothing is removed by a clock that may be far off. A table that changes is swept regularly, and an idle one
+//! until only its current snapshot is left.
+
+use std::time::Duration;
+
+use chronik_iceberg::data_file::{DataFile, FileWriter};
+use chronik_iceberg::manifest::Entry;
+use chronik_iceberg::{Change, Commit, Metadata, files_to_merge};
+use chronik_types::Instant;
+use futures_util::future::try_join_all;
+
+use super::{Task, guarded};
+use crate::Error;
+use crate::progress::Progress;
+use crate::rows::TIMESTAMP_COLUMN_ID;
+
+/// Sweeps follow each other after the history's length, and passes of retention after the retention's, within bounds.
+const INTERVAL_MIN: Duration = Duration::from_secs(5);
+const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
+const RETENTION_INTERVAL_MAX: Duration = Duration::from_secs(86_400);
+/// The longest wait for the oldest row to expire.
+const RETENTION_WAIT_MAX: Duration = Duration::from_secs(30 * 86_400);
+
+#[derive(Default)]
+pub(super) struct Upkeep {
+    next_sweep: Option<Instant>,
+    next_retention: Option<Instant>,
+    has_planned_retention: bool,
+    /// In microseconds. It stays during a pass, which would otherwise rewrite its last file for ever.
+    cutoff: Option<i64>,
+}
+
+impl Upkeep {
+    pub(super) fn next(&self) -> Option<Instant> {
+        self.next_sweep.into_iter().chain(self.next_retention).min()
+    }
+}
+
+enum Retention {
+    /// A commit has removed rows, and more may have expired.
+    Removed,
+    /// No row has expired. Holds the oldest timestamp in microseconds.
+    Done(Option<i64>),
+}
+
+impl Task {
+    /// The table may be about to change.
+    pub(super) fn plan_upkeep(&mut self) {
+        self.plan_sweep();
+        let Some(interval) = self.retention_interval() else {
+            return;
+        };
+        // Writers may change more often than once in an interval.
+        let is_first = !std::mem::replace(&mut self.upkeep.has_planned_retention, true);
+        let at = self.now() + if is_first { INTERVAL_MIN } else { interval };
+        self.upkeep.next_retention = Some(self.upkeep.next_retention.map_or(at, |due| due.min(at)));
+    }
+
+    /// Takes one step of what is due, so that rounds go on.
+    pub(super) async fn run_upkeep(&mut self) {
+        let now = self.now();
+        if self
+            .upkeep
+            .next_retention
+            .take_if(|at| *at <= now)
+            .is_some()
+        {
+            let step = guarded(self.apply_retention()).await;
+            self.plan_retention(&step);
+            self.report("trim", step.err(), |status| &mut status.retention_error);
+        }
+        if self.upkeep.next_sweep.take_if(|at| *at <= now).is_some() {
+            let has_history = guarded(self.sweep()).await;
+            if !matches!(has_history, Ok(false)) {
+                self.plan_sweep();
+            }
+            self.report("sweep", has_history.err(), |status| &mut status.sweep_error);
+        }
+    }
+
+    /// `base` is the version that the round has just found to be the newest.
+    pub(super) async fn merge(&self, base: Metadata) -> Result<(), Error> {
+        let current = self.table.current(&base).await?;
+        let Some(run) = files_to_merge(&current.small_files) else {
+            return Ok(());
+        };
+        let parts = &current.small_files[run];
+        let _memory = self.shared.file_memory(bytes_of(parts)).await;
+        let file = self.rewrite(&base, parts, None).await?;
+        let rows: i64 = parts.iter().map(|part| part.statistics.rows).sum();
+        assert_eq!(file.statistics.rows, rows, "a merge keeps the rows");
+        let change = Change::replace(parts, Some(file));
+        let committed = self
+            .table
+            .commit_change(base, current, change, self.now_ms());
+        committed.await.map(drop)
+    }
+
+    /// Returns how many snapshots it has removed.
+    pub(super) fn expire(&self, metadata: &mut Metadata) -> usize {
+        let superseded = self.trusted_ms_ago(self.settings.history);
+        superseded.map_or(0, |superseded| metadata.expire_snapshots(superseded))
+    }
+
+    /// Drops the wholly expired files of one manifest, or else rewrites one file.
+    async fn apply_retention(&mut self) -> Result<Retention, Error> {
+        let cutoff_ms =
+            (self.settings.retention).and_then(|retention| self.trusted_ms_ago(retention));
+        let cutoff = cutoff_ms.map_or(i64::MIN, |millis| millis.saturating_mul(1_000));
+        let cutoff = *self.upkeep.cutoff.get_or_insert(cutoff);
+        let mut base = self.load_own().await?;
+        let (mut current, mut oldest) = (self.table.current(&base).await?, None);
+        let times = |entry: &Entry| entry.statistics.long_bounds(TIMESTAMP_COLUMN_ID);
+        for manifest in current.manifests.clone() {
+            let entries = self.table.live_files(Some(&manifest)).await?;
+            let starts = entries
+                .iter()
+                .filter_map(|entry| Some(*times(entry)?.start()));
+            oldest = starts.chain(oldest).min();
+            let has_expired =
+                |entry: &&Entry| times(entry).is_some_and(|times| *times.start() < cutoff);
+            let expired = entries.iter().filter(has_expired).cloned();
+            let (whole, partly): (Vec<_>, Vec<_>) = expired.partition(|entry| {
+                entry.statistics.nulls.get(&TIMESTAMP_COLUMN_ID) == Some(&0)
+                    && times(entry).is_some_and(|times| *times.end() < cutoff)
+            });
+            let (change, _memory) = match (&whole[..], partly.get(..1)) {
+                ([], None) => continue,
+                ([], Some(part)) => {
+                    let memory = self.shared.file_memory(2 * bytes_of(part)).await;
+                    let rest = self.rewrite(&base, part, Some(cutoff)).await?;
+                    (Change::replace(part, Some(rest)), Some(memory))
+                }
+                _ => (Change::replace(&whole, None), None),
+            };
+            current.full = (!manifest.has_small_files()).then_some((manifest, entries));
+            self.expire(&mut base);
+            let committed = self
+                .table
+                .commit_change(base, current, change, self.now_ms());
+            let rows = committed.await?.rows();
+            self.update(|status| status.rows = Some(rows));
+            return Ok(Retention::Removed);
+        }
+        Ok(Retention::Done(oldest))
+    }
+
+    fn plan_retention(&mut self, step: &Result<Retention, Error>) {
+        let wait = match step {
+            Ok(Retention::Removed) => Some(Duration::ZERO),
+            Ok(Retention::Done(oldest)) => {
+                let cutoff = self.upkeep.cutoff.filter(|cutoff| *cutoff > i64::MIN);
+                let left = oldest
+                    .zip(cutoff)
+                    .map_or(0, |(oldest, cutoff)| oldest.abs_diff(cutoff));
+                let left = Duration::from_micros(left).min(RETENTION_WAIT_MAX);
+                oldest
+                    .and(self.retention_interval())
+                    .map(|interval| interval.max(left))
+            }
+            Err(_) => Some(self.sweep_interval()),
+        };
+        if !matches!(step, Ok(Retention::Done(_))) {
+            self.plan_sweep();
+        }
+        if !matches!(step, Ok(Retention::Removed)) {
+            self.upkeep.cutoff = None;
+        }
+        self.upkeep.next_retention = wait.map(|wait| self.now() + wait);
+    }
+
+    /// One file with the rows of `parts`, or those from `cutoff` on. Each part is freed once it is copied.
+    async fn rewrite(
+        &self,
+        base: &Metadata,
+        parts: &[Entry],
+        cutoff: Option<i64>,
+    ) -> Result<DataFile, Error> {
+        let stored = try_join_all(parts.iter().map(|part| self.table.data_file(part))).await?;
+        let mut file = FileWriter::new(base.schema())?;
+        for (part, bytes) in parts.iter().zip(stored) {
+            let copied = match cutoff {
+                Some(cutoff) => file.copy_from(bytes, TIMESTAMP_COLUMN_ID, cutoff),
+                None => file.copy(bytes),
+            };
+            copied.map_err(|cause| Error::Unreadable(part.path.clone(), cause))?;
+        }
+        Ok(file.finish()?)
+    }
+
+    /// Returns whether snapshots are left to expire.
+    async fn sweep(&self) -> Result<bool, Error> {
+        let mut newest = self.load_own().await?;
+        if newest.version() == 0 {
+            return Ok(false);
+        }
+        if self.expire(&mut newest) > 0 {
+            newest = self
+                .table
+                .commit(Commit::new(newest, self.now_ms()))
+                .await?;
+        }
+        let deleted = self.table.sweep(&newest).await?;
+        tracing::debug!(
+            event = "table_swept",
+            topic = self.topic,
+            deleted,
+            "swept a table"
+        );
+        Ok(newest.snapshots().len() > 1)
+    }
+
+    /// Fails if the table holds another topic.
+    async fn load_own(&self) -> Result<Metadata, Error> {
+        let newest = self.table.load().await?;
+        Progress::of(&newest, self.settings.topic_id, self.settings.takeover)?;
+        Ok(newest)
+    }
+
+    fn plan_sweep(&mut self) {
+        let at = self.now() + self.sweep_interval();
+        self.upkeep.next_sweep.get_or_insert(at);
+    }
+
+    fn sweep_interval(&self) -> Duration {
+        self.settings
+            .history
+            .clamp(INTERVAL_MIN, SWEEP_INTERVAL_MAX)
+    }
+
+    fn retention_interval(&self) -> Option<Duration> {
+        Some(
+            self.settings
+                .retention?
+                .clamp(INTERVAL_MIN, RETENTION_INTERVAL_MAX),
+        )
+    }
+
+    fn now(&self) -> Instant {
+        self.shared.client.clock().now()
+    }
+
+    fn trusted_ms_ago(&self, age: Duration) -> Option<i64> {
+        let now = self.shared.client.clock().trusted_wall()?.as_millis();
+        Some(now.saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX)))
+    }
+}
+
+fn bytes_of(entries: &[Entry]) -> usize {
+    let bytes = entries
+        .iter()
+        .map(|entry| u32::try_from(entry.bytes).unwrap_or(u32::MAX));
+    bytes.map(|bytes| bytes as usize).sum()
+}
