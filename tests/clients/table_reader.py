@@ -1,7 +1,7 @@
 """Prints the rows of an Iceberg table as JSON lines, in one form for every engine.
 
-Usage: table_reader.py ENGINE LOCATION. It runs in an environment of its own, with `table-readers.txt`. The bucket's
-endpoint and keys come from the AWS_ variables.
+Usage: table_reader.py ENGINE LOCATION, where the location is the table's folder or CATALOG_URL/TOPIC. It runs in an
+environment of its own, with `table-readers.txt`. The bucket's endpoint and keys come from the AWS_ variables.
 """
 
 import datetime
@@ -28,12 +28,18 @@ def duckdb_rows(location: str) -> Iterator[Row]:
         keys = f"KEY_ID '{os.environ['AWS_ACCESS_KEY_ID']}', SECRET '{os.environ['AWS_SECRET_ACCESS_KEY']}'"
         address = f"ENDPOINT '{endpoint.removeprefix('http://')}', USE_SSL false, URL_STYLE 'path', REGION '{REGION}'"
         database.execute(f"CREATE SECRET (TYPE s3, {keys}, {address})")
-    result = database.execute(f"SELECT * FROM iceberg_scan('{location}')")
+    table = f"iceberg_scan('{location}')"
+    if location.startswith("http:"):
+        catalog, topic = location.rsplit("/", 1)
+        database.execute(f"ATTACH '' AS c (TYPE iceberg, ENDPOINT '{catalog}', AUTHORIZATION_TYPE 'none')")
+        table = f'c.topics."{topic}"'
+    result = database.execute(f"SELECT * FROM {table}")
     names = [column[0] for column in result.description]
     return (dict(zip(names, row, strict=True)) for row in result.fetchall())
 
 
 def pyiceberg_rows(location: str) -> Iterator[Row]:
+    from pyiceberg.catalog.rest import RestCatalog
     from pyiceberg.table import StaticTable
 
     properties = {"s3.region": REGION}
@@ -41,7 +47,11 @@ def pyiceberg_rows(location: str) -> Iterator[Row]:
         properties["s3.endpoint"] = endpoint
         properties["s3.access-key-id"] = os.environ["AWS_ACCESS_KEY_ID"]
         properties["s3.secret-access-key"] = os.environ["AWS_SECRET_ACCESS_KEY"]
-    table = StaticTable.from_metadata(location, properties)
+    if location.startswith("http:"):
+        catalog, topic = location.rsplit("/", 1)
+        table = RestCatalog("c", uri=catalog, **properties).load_table(("topics", topic))
+    else:
+        table = StaticTable.from_metadata(location, properties)
     return iter(table.scan().to_arrow().to_pylist(maps_as_pydicts="strict"))
 
 

@@ -96,8 +96,12 @@ impl Metadata {
         }
     }
 
-    /// Adds the members that Iceberg requires, all of which follow from the others.
     pub fn encode(&self) -> Vec<u8> {
+        self.to_json().to_string().into_bytes()
+    }
+
+    /// Adds the members that Iceberg requires, all of which follow from the others.
+    pub fn to_json(&self) -> Value {
         let mut file = serde_json::to_value(self).expect("metadata has only text as keys");
         file["properties"][FORMAT] = FORMAT_WRITTEN.into();
         file["properties"][VERSION] = self.version.to_string().into();
@@ -132,7 +136,7 @@ impl Metadata {
             Some(one) => json!({"main": {"snapshot-id": one.snapshot_id, "type": "branch"}}),
             None => json!({}),
         };
-        file.to_string().into_bytes()
+        file
     }
 
     pub const fn version(&self) -> u64 {

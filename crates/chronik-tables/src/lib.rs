@@ -6,8 +6,9 @@
 //! ```
 //! The table itself holds the next offset of every partition, and the cluster stores nothing. So any number of
 //! writers may serve a table, and crash at any time.
-//! Absent: a node that runs a [`Writer`], a catalog, and upserts.
+//! Absent: a node that runs a [`Writer`] and serves the [`catalog`], and upserts.
 
+pub mod catalog;
 mod error;
 mod progress;
 mod round;

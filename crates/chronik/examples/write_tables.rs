@@ -1,18 +1,46 @@
-//! Runs a writer beside a cluster, for `tests/clients/suites/tables.py`.
+//! Runs a writer and a catalog without logins beside a cluster, for `tests/clients/suites/tables.py`.
 //!
 //! Usage: `write_tables BOOTSTRAP REGISTRY URL INTERVAL_MS HISTORY_MS RETENTION_MS TOPIC...`. A retention of -1
-//! keeps all rows. Prints the statuses as lines of JSON.
+//! keeps all rows. Prints the catalog's URL to standard error, and the statuses as lines of JSON.
 
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{Method, StatusCode, Uri};
 use chronik_buckets::Access;
 use chronik_client::{Client, IfMissing};
 use chronik_io::Rng;
 use chronik_registry_client::{HttpTransport, Login, Registry};
+use chronik_tables::catalog::{Catalog, Viewer};
 use chronik_tables::{Assignments, Settings, Writer};
 use serde_json::json;
+
+struct Anyone(Vec<String>);
+
+impl Viewer for Anyone {
+    fn tables(&self) -> Vec<String> {
+        self.0.clone()
+    }
+
+    fn may_read(&self, _: &str) -> bool {
+        true
+    }
+}
+
+fn routes(catalog: Catalog, viewer: Anyone) -> Router {
+    let shared = Arc::new((catalog, viewer));
+    Router::new().fallback(move |method: Method, uri: Uri| async move {
+        let (catalog, viewer) = &*shared;
+        let response = catalog
+            .respond(method.as_str(), &uri.to_string(), viewer)
+            .await;
+        let status = StatusCode::from_u16(response.status).expect("it is a valid status");
+        (status, [(CONTENT_TYPE, "application/json")], response.json)
+    })
+}
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -55,6 +83,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
         timeout: Duration::from_secs(3),
     };
     let registry = Registry::new(Arc::new(HttpTransport::new(registry, http, Login::None)?));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    eprintln!("http://{}", listener.local_addr()?);
+    let catalog = Catalog::new(store.clone(), Rng::from_entropy());
+    let routes = routes(catalog, Anyone(topics.to_vec()));
+    tokio::spawn(axum::serve(listener, routes).into_future());
     let writer = Writer::new(client, Some(registry), store, Rng::from_entropy());
     let report = async {
         loop {

@@ -293,10 +293,10 @@ TYPED = [
 
 @test("tables.types", RECORDS, seconds_max=200, alone=True, registry=True)
 def types(context: Context) -> None:
-    """Protobuf and JSON Schema values become typed columns, and a topic without records an empty table."""
+    """Protobuf and JSON Schema values become typed columns, read through the catalog. An empty topic has a table."""
     with ExitStack() as cleanup:
         url = stores.directory(context, cleanup)[0]
-        empty, *topics = (confluent.create_topic(context, "types", 1) for _ in range(len(TYPED) + 1))
+        empty, *topics = (confluent.create_topic(context, "with.dots", 1) for _ in range(len(TYPED) + 1))
         for topic, ((text, kind), value, _) in zip(topics, TYPED, strict=True):
             chronik(context, "schema", "register", f"{topic}-value", "-", "--type", kind, stdin=text)
             chronik(context, "produce", topic, "--encode", stdin=json.dumps(value))
@@ -306,7 +306,7 @@ def types(context: Context) -> None:
         for engine in ENGINES:
             assert table_rows(context, [], engine, f"{url}/{empty}") == []
             for topic, (_, _, expected) in zip(topics, TYPED, strict=True):
-                (row,) = table_rows(context, [], engine, f"{url}/{topic}")
+                (row,) = table_rows(context, [], engine, f"{writer.complained().strip()}/{topic}")
                 typed = {name: value for name, value in row.items() if not name.startswith("kafka_")}
                 assert (row["kafka_error"], row["kafka_value_bytes"], typed) == (False, None, expected), (engine, row)
 
