@@ -95,7 +95,7 @@ impl Task {
             self.report("write", error, |status| &mut status.error);
             if let Some(metadata) = added {
                 let merged = guarded(self.merge(metadata)).await;
-                self.report("merge", merged.err(), |status| &mut status.merge_error);
+                self.report_merge(merged);
             }
         }
     }
@@ -154,10 +154,10 @@ impl Task {
             status::count_bad_rows(&mut base, &file.statistics);
             let change = Change::append(file);
             self.expire(&mut base);
-            (self
-                .table
-                .commit_change(base, current, change, self.now_ms()))
-            .await?
+            let now_ms = self.now_ms();
+            self.table
+                .commit_change(base, current, change, now_ms)
+                .await?
         } else if has_changed {
             self.table.commit(Commit::new(base, self.now_ms())).await?
         } else {

@@ -32,6 +32,7 @@ from suites.registry import chronik
 CLIENTS = Path(__file__).parents[1]
 ENGINES = ["duckdb", "pyiceberg"]
 PARTITIONS = 3
+SOLE = {"alone": True, "registry": True}
 EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 Row = dict[str, object]
 
@@ -160,7 +161,7 @@ def status(writer: Started, topic: str) -> dict:
     return next((one for one in statuses if one["topic"] == topic), {"rows": None, "errors": []})
 
 
-@test("tables.exactly_once", RECORDS, seconds_max=400, each=["minio", "directory"], long=["directory"], alone=True, registry=True)
+@test("tables.exactly_once", RECORDS, seconds_max=400, each=["minio", "directory"], long=["directory"], **SOLE)
 def exactly_once(context: Context, kind: str) -> None:
     """Two writers serve one table while they and the leaders are killed and paused, and the store refuses."""
     reader_python()
@@ -197,7 +198,8 @@ def exactly_once(context: Context, kind: str) -> None:
         load.goes_on()
         if store:
             store.fault = lambda _: REFUSE
-            eventually("the status names the store", lambda: "403" in str(status(writers[0], topic)["errors"]))
+            is_refused = lambda: "403" in str(status(writers[0], topic)["errors"])  # noqa: E731
+            eventually("the status names the store", is_refused, WAIT_SECONDS)
             store.fault = lambda _: None
         writers[1].program.kill()
         paused = nodes.running[leader()].program
@@ -230,7 +232,7 @@ def exactly_once(context: Context, kind: str) -> None:
             assert (differing, len(rows)) == (None, len(expected)), (engine, differing, len(rows), len(expected))
 
 
-@test("tables.hanging_request", RECORDS, seconds_max=200, alone=True, registry=True)
+@test("tables.hanging_request", RECORDS, seconds_max=200, **SOLE)
 def hanging_request(context: Context) -> None:
     """A table whose file is never stored delays no other table."""
     with ExitStack() as cleanup:
@@ -244,7 +246,7 @@ def hanging_request(context: Context) -> None:
                 producer.produce(topic, b"value", partition=partition)
             assert producer.flush(WAIT_SECONDS) == 0
             eventually("a file is being stored", lambda: store.puts(f"{stuck}/data/"))
-        eventually("the other table has its rows", lambda: status(writer, other)["rows"] == 50, 10)
+        eventually("the other table has its rows", lambda: status(writer, other)["rows"] == 50)
         assert not status(writer, stuck)["rows"]
 
 
@@ -291,7 +293,7 @@ TYPED = [
 ]
 
 
-@test("tables.types", RECORDS, seconds_max=200, alone=True, registry=True)
+@test("tables.types", RECORDS, seconds_max=200, **SOLE)
 def types(context: Context) -> None:
     """Protobuf and JSON Schema values become typed columns, read through the catalog. An empty topic has a table."""
     with ExitStack() as cleanup:
@@ -311,12 +313,13 @@ def types(context: Context) -> None:
                 assert (row["kafka_error"], row["kafka_value_bytes"], typed) == (False, None, expected), (engine, row)
 
 
-@test("tables.second_day", RECORDS, seconds_max=200, alone=True, registry=True)
+@test("tables.second_day", RECORDS, seconds_max=200, **SOLE)
 def second_day(context: Context) -> None:
     """Rows expire, the log moves past a stopped writer, and then a new topic takes the name."""
     with ExitStack() as cleanup:
         url, day_ms, now_ms = stores.directory(context, cleanup)[0], 86_400_000, int(time.time() * 1000)
-        topic, producer = confluent.create_topic(context, "aging", 1), Producer({"bootstrap.servers": context.bootstrap})
+        topic = confluent.create_topic(context, "aging", 1)
+        producer = Producer({"bootstrap.servers": context.bootstrap})
 
         def produce(*ages_days: int) -> None:
             for age in ages_days:

@@ -28,6 +28,8 @@ pub(super) struct Upkeep {
     next_sweep: Option<Instant>,
     next_retention: Option<Instant>,
     has_planned_retention: bool,
+    /// The next sweep tries again, because an idle table has no commit that would.
+    has_merge_failed: bool,
     /// In microseconds. It stays during a pass, which would otherwise rewrite its last file for ever.
     cutoff: Option<i64>,
 }
@@ -72,6 +74,10 @@ impl Task {
             self.report("trim", step.err(), |status| &mut status.retention_error);
         }
         if self.upkeep.next_sweep.take_if(|at| *at <= now).is_some() {
+            if self.upkeep.has_merge_failed {
+                let merged = guarded(async { self.merge(self.load_own().await?).await }).await;
+                self.report_merge(merged);
+            }
             let has_history = guarded(self.sweep()).await;
             if !matches!(has_history, Ok(false)) {
                 self.plan_sweep();
@@ -80,7 +86,15 @@ impl Task {
         }
     }
 
-    /// `base` is the version that the round has just found to be the newest.
+    pub(super) fn report_merge(&mut self, merged: Result<(), Error>) {
+        self.upkeep.has_merge_failed = merged.is_err();
+        if merged.is_err() {
+            self.plan_sweep();
+        }
+        self.report("merge", merged.err(), |status| &mut status.merge_error);
+    }
+
+    /// `base` has just been found to be the newest version.
     pub(super) async fn merge(&self, base: Metadata) -> Result<(), Error> {
         let current = self.table.current(&base).await?;
         let Some(run) = files_to_merge(&current.small_files) else {
