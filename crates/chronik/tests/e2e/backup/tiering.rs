@@ -287,7 +287,10 @@ fn a_filling_disk_evicts_what_the_local_retention_would_keep() {
     let lines = format!("{}\n", "x".repeat(20_000)).repeat(100);
     node.run("produce orders", &lines);
     node.run("remote status --wait 30s", "");
-    assert_eq!(described(&node, "orders")["local_start_offset"], 0);
+    // The controller gives the topic its store only after the first upload.
+    let local_start = || described(&node, "orders")["local_start_offset"].clone();
+    until("the topic is tiered", || !local_start().is_null());
+    assert_eq!(local_start(), 0);
     disk.fill_but(30 << 20);
     until_evicted(&node, "orders");
     node.run("produce orders", &lines);

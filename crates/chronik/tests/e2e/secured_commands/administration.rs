@@ -44,7 +44,7 @@ fn users_and_quotas_are_created_changed_and_deleted() {
         chronik: user bob already exists: `chronik user set-password bob` changes the password
         [exit 1]
         $ user create bob --if-not-exists --json
-        {"changed":false,"credentials":[{"iterations":8192,"mechanism":"SCRAM-SHA-256"}],"user":"bob"}
+        {"user":"bob","credentials":[{"mechanism":"SCRAM-SHA-256","iterations":8192}],"changed":false}
         $ CHRONIK_NEW_PASSWORD=s3cret2 user set-password alice
         changed the password of alice
         $ user set-password carol
@@ -60,7 +60,7 @@ fn users_and_quotas_are_created_changed_and_deleted() {
         chronik: user bob does not exist: `chronik user list` lists the users
         [exit 1]
         $ user list --json
-        [{"credentials":[{"iterations":4096,"mechanism":"SCRAM-SHA-256"},{"iterations":4096,"mechanism":"SCRAM-SHA-512"}],"user":"alice"}]
+        [{"user":"alice","credentials":[{"mechanism":"SCRAM-SHA-256","iterations":4096},{"mechanism":"SCRAM-SHA-512","iterations":4096}]}]
         $ quota set --user alice producer_byte_rate=1MiB request_percentage=50
         set producer_byte_rate=1048576, request_percentage=50 for user alice
         $ quota set --default-user --client-id etl consumer_byte_rate=2MB
