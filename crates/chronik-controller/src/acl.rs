@@ -14,7 +14,7 @@ mod wire;
 
 use std::fmt;
 
-use chronik_types::{AclBinding, ErrorCode};
+use chronik_types::{AclBinding, ErrorCode, TopicName};
 
 pub use self::filter::{AclFilter, PatternFilter};
 use self::host::Network;
@@ -273,14 +273,13 @@ impl Acl {
     pub fn why_unmatchable(&self) -> Option<&'static str> {
         let is_wildcard = self.pattern_type == PatternType::Literal && self.name == WILDCARD;
         let is_topic = self.resource_type == ResourceType::Topic && !is_wildcard;
-        let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         if Network::parse(&self.host).is_none() {
             Some("its host is not an IP address, a network or *")
         } else if !self.principal.starts_with("User:") {
             Some("every client's principal begins with User:")
         } else if is_topic && self.name.contains('*') {
             Some("no topic has * in its name; use a prefix without it, or the literal name *")
-        } else if is_topic && !self.name.chars().all(is_legal) {
+        } else if is_topic && !self.name.chars().all(TopicName::is_legal_char) {
             Some(
                 "a topic's name has only letters, digits and . _ -; give each topic an ACL of its own",
             )

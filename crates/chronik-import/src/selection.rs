@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::Topic;
-use chronik_types::CollectBTree;
+use chronik_types::{CollectBTree, TopicName};
 use regex::Regex;
 
 use crate::error::Error;
@@ -90,10 +90,7 @@ impl Selection {
             .map(str::trim)
             .filter(|part| !part.is_empty())
         {
-            match part
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
-            {
+            match part.chars().all(TopicName::is_legal_char) {
                 true => drop(self.excluded.insert(part.to_owned())),
                 false => self.excluded_patterns.push(Pattern::parse(part)?),
             }

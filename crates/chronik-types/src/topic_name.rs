@@ -51,16 +51,20 @@ impl TopicName {
     /// The longest legal name, in characters: a directory name with `-partition` still fits.
     pub const MAX_LENGTH: usize = 249;
 
+    /// Whether a name may contain this character.
+    pub const fn is_legal_char(c: char) -> bool {
+        c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-')
+    }
+
     /// Checks and wraps a name.
     pub fn new(name: &str) -> Result<Self, InvalidTopicName> {
-        let legal = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'.' | b'_' | b'-');
         if name.is_empty() {
             Err(InvalidTopicName::Empty)
         } else if name == "." || name == ".." {
             Err(InvalidTopicName::Dots(name.to_owned()))
         } else if name.len() > Self::MAX_LENGTH {
             Err(InvalidTopicName::TooLong(name.to_owned()))
-        } else if !name.bytes().all(legal) {
+        } else if !name.chars().all(Self::is_legal_char) {
             Err(InvalidTopicName::Characters(name.to_owned()))
         } else {
             Ok(Self(name.into()))
