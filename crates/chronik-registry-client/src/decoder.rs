@@ -13,13 +13,23 @@ use chronik_io::sync::Mutex;
 use chronik_protocol::RecordHeader;
 use chronik_records::{Decoding, Decodings, Encoding, Record};
 use chronik_schema::Schema;
-use chronik_schema::wire::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
+use chronik_schema::wire::{Framed, KEY_HEADER, VALUE_HEADER, may_be_plain_key};
 use tokio::time::timeout;
 
 use crate::{Registry, RegistryError};
 use cache::{Cache, Key, Lookup};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Limits all requests for one schema and its references together.
+pub async fn within_lookup_timeout<T>(
+    lookup: impl Future<Output = Result<T, RegistryError>>,
+) -> Result<T, RegistryError> {
+    timeout(LOOKUP_TIMEOUT, lookup).await.unwrap_or_else(|_| {
+        let cause = format!("the lookup timed out after {LOOKUP_TIMEOUT:?}");
+        Err(RegistryError::Unreachable(cause))
+    })
+}
 
 /// Its clones share one cache, so they must serve only users who may read the same schemas.
 #[derive(Clone)]
@@ -83,11 +93,7 @@ impl Decoder {
         if cached.is_some() {
             return cached;
         }
-        let fetched = timeout(LOOKUP_TIMEOUT, Box::pin(self.fetch(&key))).await;
-        let fetched = fetched.unwrap_or_else(|_| {
-            let cause = format!("the lookup timed out after {LOOKUP_TIMEOUT:?}");
-            Err(RegistryError::Unreachable(cause))
-        });
+        let fetched = within_lookup_timeout(Box::pin(self.fetch(&key))).await;
         Some(self.cache.lock().insert(key, fetched, start..self.now()))
     }
 
@@ -133,24 +139,14 @@ impl Part {
         if encoding != Encoding::Auto {
             return None;
         }
-        let header = self.header(record);
-        if header.is_some() {
-            let framed = Framed::split(header, bytes);
-            return Some(
-                framed.map_err(|cause| format!("the schema id header is invalid: {cause}")),
-            );
-        }
-        bytes.first().filter(|magic| **magic <= 1)?;
-        let framed = Framed::split(None, bytes).ok()?;
-        // Every small 64-bit integer begins like the id 0, which registries do not give out.
-        (!matches!(framed.id, SchemaId::Id(..=0))).then_some(Ok(framed))
+        Framed::detect(self.header(record), bytes)
     }
 
-    /// A key with the length of a 64-bit integer or a UUID can begin like a schema id by chance.
     fn may_be_plain(self, record: &Record<'_>) -> bool {
         self == Self::Key
-            && matches!(record.key.map(<[u8]>::len), Some(8 | 16))
-            && self.header(record).is_none()
+            && record
+                .key
+                .is_some_and(|key| may_be_plain_key(self.header(record), key))
     }
 
     fn decode(self, record: &Record<'_>, lookup: Option<&Lookup>) -> Option<Decoding> {

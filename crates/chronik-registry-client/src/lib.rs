@@ -20,7 +20,7 @@ mod transport;
 mod version;
 
 pub use chronik_schema::Format;
-pub use decoder::{Decoder, Resolved};
+pub use decoder::{Decoder, Resolved, within_lookup_timeout};
 pub use encoder::Encoder;
 pub use error::RegistryError;
 pub use finding::Finding;

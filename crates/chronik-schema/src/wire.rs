@@ -31,6 +31,21 @@ impl<'a> Framed<'a> {
         Ok(Self { id, indexes, data })
     }
 
+    /// As [`Self::split`] for data that may have no schema: `None` if it has no id, and an error for a header
+    /// without one.
+    pub fn detect(header: Option<&'a [u8]>, data: &'a [u8]) -> Option<Result<Self, String>> {
+        if header.is_some() {
+            let framed = Self::split(header, data);
+            return Some(
+                framed.map_err(|cause| format!("the schema id header is invalid: {cause}")),
+            );
+        }
+        data.first().filter(|magic| **magic <= 1)?;
+        let framed = Self::split(None, data).ok()?;
+        // Every small 64-bit integer begins like the id 0, which registries do not give out.
+        (!matches!(framed.id, SchemaId::Id(..=0))).then_some(Ok(framed))
+    }
+
     /// The argument for [`crate::Schema::decode`].
     pub fn payload(&self) -> std::borrow::Cow<'a, [u8]> {
         match self.indexes {
@@ -38,6 +53,11 @@ impl<'a> Framed<'a> {
             indexes => [indexes, self.data].concat().into(),
         }
     }
+}
+
+/// A key with the length of a 64-bit integer or a UUID can begin like a schema id by chance.
+pub fn may_be_plain_key(header: Option<&[u8]>, key: &[u8]) -> bool {
+    header.is_none() && matches!(key.len(), 8 | 16)
 }
 
 /// A key or value as a serializer writes it by default.

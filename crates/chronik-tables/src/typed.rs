@@ -12,20 +12,18 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use chronik_client::FetchedRecord;
 use chronik_iceberg::data_file::Value;
-use chronik_registry_client::{Deleted, Format, Registry, RegistryError};
+use chronik_registry_client::{Deleted, Format, Registry, RegistryError, within_lookup_timeout};
 use chronik_schema::Schema;
-use chronik_schema::wire::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
+use chronik_schema::wire::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER, may_be_plain_key};
 
 use self::binding::Binding;
 pub(crate) use self::columns::Columns;
 use crate::Error;
 use crate::rows::{self, Decoded};
 
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Beyond either, a round forgets its schemas and looks them up again.
 const SCHEMAS_MAX: usize = 256;
 const SCHEMA_BYTES_MAX: usize = 4 << 20;
@@ -89,9 +87,8 @@ impl<'a> Converter<'a> {
         let mut decoded = Decoded::default();
         let key = self.decode(record, record.key.as_deref(), true).await?;
         let value = self.decode(record, record.value.as_deref(), false).await?;
-        // A 64-bit integer or a UUID can begin like a schema id by chance.
-        let may_be_plain = matches!(record.key.as_ref().map(|key| key.len()), Some(8 | 16))
-            && header(record, KEY_HEADER).is_none();
+        let may_be_plain = (record.key.as_deref())
+            .is_some_and(|key| may_be_plain_key(header(record, KEY_HEADER), key));
         decoded.keeps_key_bytes = may_be_plain;
         match key {
             Ok(key) => decoded.key = key.map(|key| key.json),
@@ -136,15 +133,9 @@ impl<'a> Converter<'a> {
             return Ok(Ok(None));
         };
         let header = header(record, if is_key { KEY_HEADER } else { VALUE_HEADER });
-        let framed = match (header, bytes.first()) {
-            (Some(_), _) => match Framed::split(header, bytes) {
-                Ok(framed) => Some(framed),
-                Err(cause) => return Ok(Err(format!("the schema id header is invalid: {cause}"))),
-            },
-            // Every small 64-bit integer begins like the id 0, which registries do not give out.
-            (None, Some(0 | 1)) => (Framed::split(None, bytes).ok())
-                .filter(|framed| !matches!(framed.id, SchemaId::Id(..=0))),
-            (None, _) => None,
+        let framed = match Framed::detect(header, bytes).transpose() {
+            Ok(framed) => framed,
+            Err(reason) => return Ok(Err(reason)),
         };
         let (source, payload) = match framed {
             Some(framed) if is_key => (Source::Key(framed.id), framed.payload()),
@@ -181,12 +172,7 @@ impl<'a> Converter<'a> {
             (self.schemas, self.schema_bytes) = (BTreeMap::new(), 0);
             self.bindings.clear();
         }
-        let fetched = Box::pin(fetch(registry, self.topic, source));
-        let fetched = tokio::time::timeout(LOOKUP_TIMEOUT, fetched).await;
-        let fetched = fetched.unwrap_or_else(|_| {
-            let cause = format!("the lookup timed out after {LOOKUP_TIMEOUT:?}");
-            Err(RegistryError::Unreachable(cause))
-        });
+        let fetched = within_lookup_timeout(Box::pin(fetch(registry, self.topic, source))).await;
         let lookup = match fetched {
             Ok(Some((schema, bytes))) => {
                 self.schema_bytes += bytes;
