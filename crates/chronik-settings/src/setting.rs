@@ -196,7 +196,8 @@ pub(crate) const fn plain(
     }
 }
 
-/// Whoever connects is answered with a proof that he can try guesses on.
+/// Any client of the internal listener gets an HMAC of the cluster secret, so a short secret allows an offline
+/// brute-force attack.
 const SECRET_BYTES_MIN: usize = 16;
 
 /// Whether a text can be a cluster's secret; the answer never repeats it.

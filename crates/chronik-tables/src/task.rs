@@ -1,7 +1,7 @@
 //! Serves one table: a round in each interval, a merge after each commit, and upkeep when it is due.
 //!
-//! Keeps: an idle table makes no request to the store until rows expire. What the task remembers only decides when it looks at the
-//! table, and never what it commits.
+//! Keeps: an idle table makes no request to the store until rows expire. What the task remembers only decides when
+//! it looks at the table, and never what it commits.
 
 mod upkeep;
 

@@ -1,7 +1,9 @@
 //! Serves the tables that are assigned to one node, within a bound on memory.
 //!
-//! Keeps: one table at a time reads records, and it makes no request to the store meanwhile. So a request that hangs
-//! delays another table only by the memory of its file.
+//! Keeps: one table at a time reads records, and it makes no request to the store meanwhile. So a store request that
+//! hangs holds only the memory of its file.
+//! Absent: full isolation. Other tables wait while two large uploads hang, and for the timeout of a partition leader or
+//! a schema registry that does not respond.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
