@@ -153,6 +153,19 @@ groups:
         annotations:
           summary: "A partition of {{ $labels.instance }} has lost records that only the backup has."
           description: "`chronik remote status` names it."
+      - alert: ChronikTableBehind
+        expr: chronik_table_behind > 0 or chronik_table_failing > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The table of {{ $labels.topic }} fails or is behind."
+          description: "`chronik table status` shows the cause. Records that retention deletes meanwhile never reach the table."
+      - alert: ChronikTableHasGap
+        expr: time() - (chronik_table_gap_timestamp_seconds > 0) < 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The table of {{ $labels.topic }} lacks records that the log has deleted, or keeps some that the log has lost."
+          description: "`chronik table status` shows the offsets."
       - alert: ChronikRegistryReadOnly
         expr: chronik_registry_read_only > 0
         labels: {severity: warning}

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from subprocess import Popen
 from urllib.parse import parse_qs, unquote, urlsplit
 
 DELAY_SECONDS = 0.05
@@ -27,16 +28,17 @@ class Request:
 
 
 class FarStore(ThreadingHTTPServer):
-    """Passes requests on to the server at `upstream`, or else keeps the objects in memory.
+    """Passes requests on to the server at `upstream`, whose `process` a test may stop, or else keeps the objects in memory.
 
     `fault` returns HANG, REFUSE or None for a request. One that hangs is never answered.
     """
 
     request_queue_size = 1024
 
-    def __init__(self, upstream: str | None = None):
+    def __init__(self, upstream: str | None = None, process: Popen | None = None):
         super().__init__(("127.0.0.1", 0), Handler)
         self.upstream, self.url = upstream, f"http://127.0.0.1:{self.server_port}"
+        self.process = process
         self.fault: Callable[[Request], str | None] = lambda _: None
         self.requests: list[Request] = []
         self.objects: dict[str, bytes] = {}

@@ -40,6 +40,7 @@ mod security;
 mod signals;
 mod spellings;
 mod start;
+mod table;
 mod text_file;
 mod tls;
 mod topic;
@@ -55,7 +56,7 @@ use chronik_records::{json_line as record_json, time};
 use chronik_settings::NodeConfig;
 use clap::{ArgMatches, Command};
 
-pub use remote::open_store;
+pub use remote::{open_shared_store, open_store};
 pub use start::{Start, Summary};
 pub use time::rfc3339;
 
@@ -132,6 +133,7 @@ fn command(version: &'static str) -> Command {
         .subcommand(cluster::command())
         .subcommand(migrate::command())
         .subcommand(remote::command())
+        .subcommand(table::command())
         .subcommand(user::command())
         .subcommand(acl::command())
         .subcommand(quota::command())
@@ -191,6 +193,7 @@ fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
         Some(("cluster", args)) => cluster::run_command(args),
         Some(("migrate", args)) => migrate::run(args),
         Some(("remote", args)) => remote::run(args),
+        Some(("table", args)) => table::run(args),
         Some(("user", args)) => user::run(args),
         Some(("acl", args)) => acl::run(args),
         Some(("quota", args)) => quota::run(args),

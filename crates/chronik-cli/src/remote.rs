@@ -12,7 +12,7 @@ mod window;
 
 use clap::{ArgMatches, Command};
 
-pub use self::store::open_store;
+pub use self::store::{open_shared_store, open_store};
 pub(crate) use self::window::confirm_shorter_window;
 use crate::Outcome;
 

@@ -25,6 +25,7 @@ mod security_report;
 mod share_delivery;
 mod share_groups;
 mod status;
+mod tables;
 mod transactions;
 mod trim;
 mod users;

@@ -4,10 +4,10 @@
 //! A problem makes a cluster unhealthy: no leader of the metadata log, a node that is fenced, silent,
 //! behind, stalled, without room or in another cluster, a partition that refuses writes or has fewer replicas in
 //! sync than it has, a hanging transaction, a share group that drops dead letters, a backup that fails or is
-//! behind. A remark does not: a long transaction, topics that were made with one replica, clocks that differ, a
+//! behind, a table that fails. A remark does not: a long transaction, topics that were made with one replica, clocks that differ, a
 //! node that only this machine cannot reach, or that follows the metadata and is no broker, an unfinished
 //! upgrade. Nor does a warning: too few voters, a budget near its end, a clock so far off that its node deletes
-//! nothing by time, a node that has no store for the backup yet.
+//! nothing by time, a node that has no store for the backup yet, a table that is behind or has a recent gap.
 
 mod backup;
 mod backup_status;
@@ -16,6 +16,7 @@ mod dead_letters;
 mod levels;
 mod overview;
 mod status;
+mod tables;
 mod transactions;
 mod voters;
 
@@ -33,6 +34,7 @@ pub use self::backup_status::{BackupReport, BackupStatus, ShorterWindow};
 pub use self::levels::Levels;
 pub use self::overview::{Node, Overview};
 pub use self::status::{CONTROLLER, Status, drain, moved_bytes};
+pub use self::tables::{TableState, TableStatus, TablesStatus};
 pub use self::voters::Voters;
 
 /// A member of the quorum that did not answer for longer is silent.
@@ -158,6 +160,8 @@ impl Health {
         health.problems.extend(transactions::hanging(overview));
         (health.problems).extend(overview.operations.iter().flat_map(backup_problems));
         (health.warnings).extend(overview.operations.iter().flat_map(backup_warnings));
+        health.problems.extend(overview.tables.problems.clone());
+        health.warnings.extend(overview.tables.warnings.clone());
         health.warnings.extend(single_point_of_failure(overview));
         health.warnings.extend(suspended_deletions(overview));
         budgets::add_to(&mut health, overview);

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use chronik_client::lag::NamedPartition;
 use chronik_client::{
     Client, ClientError, ClientOptions, Connection, ConnectionOptions, IfMissing, Topic, Transport,
+    address_of, node_at,
 };
 use chronik_controller::acl::AclOperation;
 use chronik_io::task::BoxFuture;
@@ -284,16 +285,6 @@ impl Transport for AsUser {
             None => Box::pin(std::future::ready(Err("no such node".to_owned()))),
         }
     }
-}
-
-pub(crate) fn address_of(node: NodeId) -> String {
-    format!("node-{node}:0")
-}
-
-/// The node behind an address in a Kafka response.
-pub(crate) fn node_at(addr: &str) -> Option<NodeId> {
-    let id = addr.strip_prefix("node-")?.strip_suffix(":0")?;
-    id.parse().ok().map(NodeId::new)
 }
 
 /// An error as text, with nodes named by their ids.

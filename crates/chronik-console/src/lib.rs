@@ -27,6 +27,7 @@ use axum::response::Response;
 use self::api::Api;
 pub use self::guard::{Mode, Options};
 pub use self::node::{LoginError, Node, NodeRequest, Report, User};
+pub use self::registry::external_registry;
 /// The line and the headers of an HTTP request.
 pub use axum::http::request::Parts;
 pub use chronik_controller::acl::{AclOperation, Resource};

@@ -48,6 +48,12 @@ impl RegistryAccess {
     }
 }
 
+/// The transport to an external registry, which checks no ACL. It reads its password and trust store once.
+#[must_use]
+pub fn external_registry(settings: ExternalRegistry) -> Arc<dyn Transport> {
+    Arc::new(External::new(settings))
+}
+
 /// A version that has a schema id, as the registry lists it.
 #[derive(Deserialize, Clone)]
 pub(crate) struct Holder {

@@ -70,6 +70,8 @@ pub struct ControllerSettings {
     pub group_limits: BTreeMap<String, u64>,
     /// Whether this node has a `chronik.remote.url`.
     pub has_store: bool,
+    /// Whether this node has a `chronik.table.url`.
+    pub has_table_store: bool,
     /// Those of [`crate::tiering::DEFAULTS`] that this node's settings have.
     pub topic_defaults: BTreeMap<String, String>,
 }
@@ -86,6 +88,7 @@ impl Default for ControllerSettings {
             features: Vec::new(),
             group_limits: BTreeMap::new(),
             has_store: false,
+            has_table_store: false,
             topic_defaults: BTreeMap::new(),
         }
     }

@@ -37,6 +37,7 @@ mod request;
 mod response;
 pub mod schema_validation;
 mod snapshot;
+pub mod table;
 pub mod tiering;
 pub mod topic_config;
 pub mod topic_import;

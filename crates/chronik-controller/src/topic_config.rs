@@ -1,7 +1,7 @@
 //! Topic configurations: Kafka's names, types, defaults and bounds, and those of the schema registry.
 //!
 //! One table, used to judge values here and to answer DescribeConfigs in the server. Documented
-//! exceptions from Kafka are `chronik.durability`, the registry's, an import's, the backup's, tiering's and,
+//! exceptions from Kafka are `chronik.durability`, the registry's, an import's, the backup's, tiering's, a table's and,
 //! where it is not set, `min.insync.replicas`
 //! ([`crate::durability::effective_min_isr`]).
 //! Absent: what the values do, which is the log's business.
@@ -12,7 +12,7 @@ use crate::config_def::{Bounds, check_value};
 pub use crate::config_def::{ConfigType, Effect, list};
 use crate::error::ApiError;
 use crate::schema_validation::{self as schemas, DEFAULT_STRATEGY, STRATEGIES};
-use crate::{tiering, topic_import};
+use crate::{table, tiering, topic_import};
 
 /// Overrides `segment.bytes`, and has a far lower minimum.
 pub const INTERNAL_SEGMENT_BYTES: &str = "internal.segment.bytes";
@@ -91,6 +91,16 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
         "The id of the store that has a tiered topic's evicted records. The cluster sets it. Listed only for a client that names it."),
     row(schemas::PAYLOAD_VALIDATION, Boolean, "false", Any, "",
         "Whether a key or value whose schema id is validated must also conform to that schema. Listed only where it is set."),
+    row(table::MODE, Text, table::OFF, OneOf("off|append"), "",
+        "With append, each committed record becomes a row of an Iceberg table in the nodes' chronik.table.url. Turning it on also needs the Read permission. Listed only where it is set."),
+    row(table::HISTORY, Long, table::DEFAULT_HISTORY, at_least(1_000.0), "",
+        "Time for which a table keeps a superseded snapshot and its files, in milliseconds; a query must end within it. Listed only where it is set."),
+    row(table::INTERVAL, Long, table::DEFAULT_INTERVAL, between(100.0, 86_400_000.0), "",
+        "Interval at which a table takes the new records, in milliseconds. Listed only where it is set."),
+    row(table::RESUME, Text, "", Any, "",
+        "The former topic of this name whose table this one continues; chronik table resume sets it. Listed only where it is set."),
+    row(table::RETENTION, Long, table::DEFAULT_RETENTION, at_least(-1.0), "",
+        "Time after its record's timestamp at which a row is deleted from the table, in milliseconds; -1 is unlimited. Listed only where it is set."),
     row("cleanup.policy", List, "delete", ManyOf("compact|delete"), "log.cleanup.policy",
         "Whether old log segments are deleted by time and size, compacted to the latest value of each key, or both."),
     row("compression.gzip.level", Int, "-1", GzipLevel, "compression.gzip.level",
@@ -216,6 +226,7 @@ impl TopicConfig {
         ];
         !own.contains(&self.name)
             && !topic_import::NAMES.contains(&self.name)
+            && !table::NAMES.contains(&self.name)
             && !schemas::NAMES.contains(&self.name)
     }
 

@@ -88,7 +88,7 @@ impl MetadataImage {
 
 /// The records that a topic has from another cluster, where they had other leader epochs.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Imported(Option<Vec<i64>>);
+pub struct Imported(pub Option<Vec<i64>>);
 
 impl Imported {
     /// The offset after them. Where that was not recorded, all records count.

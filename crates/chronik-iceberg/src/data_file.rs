@@ -98,6 +98,11 @@ impl FileWriter {
         self.file.bytes_written()
     }
 
+    /// The same with the rows that are not encoded yet, which is usually more than the file will have.
+    pub fn held_bytes(&self) -> usize {
+        self.encoded_bytes() + self.group.bytes
+    }
+
     pub fn finish(mut self) -> Result<DataFile, Invalid> {
         self.flush()?;
         let statistics = statistics(&self.layout, self.file.flushed_row_groups());

@@ -29,6 +29,7 @@ use std::sync::Arc;
 
 use chronik_client::{Client, ConfigChange};
 use chronik_controller::registry_topic;
+use chronik_controller::table;
 use chronik_io::store::Store;
 use chronik_remote::{ArchiveError, Backup};
 use chronik_types::CollectBTree;
@@ -239,6 +240,16 @@ impl<'a> Restore<'a> {
             let (_, entries) = planned.settings();
             let mut settings =
                 settings::translate(&entries, &defaults.configs, replicas, defaults.can_tier);
+            // Under another name it would start a second table.
+            if planned.name == planned.original.name
+                && let Some(mode) = planned.original.setting(table::MODE)
+                && self
+                    .target
+                    .accepts(&planned.name, &[(table::MODE, mode)])
+                    .await?
+            {
+                settings.keep_table(&entries);
+            }
             settings.configs.extend(options.configs.clone());
             settings
                 .configs

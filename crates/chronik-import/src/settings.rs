@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::{ConfigEntry, ConfigSource};
+use chronik_controller::table;
 use chronik_controller::topic_config::{list, topic_config};
 use chronik_controller::{registry_topic, schema_validation, tiering, topic_import};
 use chronik_types::CollectBTree;
@@ -75,7 +76,7 @@ pub(crate) fn keeps_less(copy: &[ConfigEntry], original: &[ConfigEntry]) -> Opti
     ))
 }
 
-/// Settings that describe the source's brokers, its remote storage or its schema registry.
+/// Settings that describe the source's brokers, its remote storage, its tables or its schema registry.
 fn stays_behind(name: &str, can_tier: bool) -> bool {
     let is_of_tiering = name == tiering::ENABLED || name.starts_with("local.retention.");
     if is_of_tiering {
@@ -85,6 +86,7 @@ fn stays_behind(name: &str, can_tier: bool) -> bool {
         || name.starts_with("remote.")
         || name == tiering::STORE
         || name == registry_topic::OWNED
+        || table::NAMES.contains(&name)
         || schema_validation::NAMES.contains(&name)
 }
 
@@ -214,6 +216,20 @@ pub(crate) fn translate(
 }
 
 impl Translated {
+    /// Adds the settings of the topic's table after all.
+    pub(crate) fn keep_table(&mut self, entries: &[ConfigEntry]) {
+        for name in table::NAMES
+            .into_iter()
+            .filter(|name| *name != table::RESUME)
+        {
+            if let Some(value) = value_of(entries, name) {
+                self.remarks
+                    .retain(|remark| *remark != left_out(name, value));
+                self.configs.insert(name.to_owned(), value.to_owned());
+            }
+        }
+    }
+
     fn add(
         &mut self,
         name: &str,
@@ -236,7 +252,7 @@ impl Translated {
         if !is_valid || stays_behind(name, can_tier) {
             self.drops_tiering |= name == tiering::ENABLED && registry_topic::is_true(value);
             if source != ConfigSource::Default && !value.is_empty() {
-                self.remarks.push(format!("{name}={value} is left out"));
+                self.remarks.push(left_out(name, value));
             }
             return;
         }
@@ -245,6 +261,10 @@ impl Translated {
         }
         self.configs.insert(name.to_owned(), fitted);
     }
+}
+
+fn left_out(name: &str, value: &str) -> String {
+    format!("{name}={value} is left out")
 }
 
 #[cfg(test)]

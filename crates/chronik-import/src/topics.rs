@@ -143,6 +143,25 @@ impl Endpoint {
         Ok(survey)
     }
 
+    /// Whether a topic with these configurations could be created.
+    pub(crate) async fn accepts(
+        &self,
+        name: &str,
+        configs: &[(&str, &str)],
+    ) -> Result<bool, Error> {
+        let configs = configs
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        let topic = [NewTopic {
+            name: name.to_owned(),
+            partitions: Some(1),
+            configs: configs.collect(),
+            ..NewTopic::default()
+        }];
+        let refusals = self.client.validate_topics(&topic).await;
+        Ok(refusals.map_err(Error::Target)?.is_empty())
+    }
+
     /// `name` is a topic that the target lacks.
     pub(crate) async fn defaults(&self, name: &str) -> Result<Defaults, Error> {
         let defaults = self.client.topic_defaults(name).await;
@@ -153,16 +172,8 @@ impl Endpoint {
             ("local.retention.bytes", "-2"),
             ("local.retention.ms", "-2"),
         ];
-        let tiered = [NewTopic {
-            name: name.to_owned(),
-            partitions: Some(1),
-            configs: (configs_of_tiering.map(|(name, value)| (name.to_owned(), value.to_owned())))
-                .into(),
-            ..NewTopic::default()
-        }];
-        let refusals = self.client.validate_topics(&tiered).await;
         Ok(Defaults {
-            can_tier: refusals.map_err(Error::Target)?.is_empty(),
+            can_tier: self.accepts(name, &configs_of_tiering).await?,
             keeps_state: self.keeps_state().await?,
             replicas,
             brokers: i16::try_from(self.client.cluster().brokers.len()).unwrap_or(i16::MAX),

@@ -129,6 +129,20 @@ impl StoreUrl {
         };
         std::path::absolute(directory).is_ok_and(|it| path.starts_with(it))
     }
+
+    /// Whether one of the two lies in the other, judged by the URLs alone.
+    #[must_use]
+    pub fn overlaps(&self, other: &Self) -> bool {
+        let nest = |a: &Path, b: &Path| a.starts_with(b) || b.starts_with(a);
+        match (self, other) {
+            (Self::Directory(a), Self::Directory(b)) => nest(a, b),
+            (Self::Bucket(a), Self::Bucket(b)) => {
+                (a.cloud, &a.name) == (b.cloud, &b.name)
+                    && nest(a.prefix.as_ref(), b.prefix.as_ref())
+            }
+            (Self::Directory(_), Self::Bucket(_)) | (Self::Bucket(_), Self::Directory(_)) => false,
+        }
+    }
 }
 
 impl FromStr for StoreUrl {
@@ -193,6 +207,21 @@ impl fmt::Display for StoreUrl {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stores_overlap_only_by_whole_parts_of_their_paths() {
+        for (a, b, overlaps) in [
+            ("s3://lake", "s3://lake/backup", true),
+            ("s3://lake/a", "s3://lake/a/", true),
+            ("s3://lake/a", "s3://lake/ab", false),
+            ("s3://lake", "gs://lake", false),
+            ("file:///mnt", "file:///mnt/a", true),
+            ("file:///mnt/a", "file:///mnt/ab", false),
+        ] {
+            let [a, b] = [a, b].map(|url| url.parse::<StoreUrl>().unwrap());
+            assert_eq!([a.overlaps(&b), b.overlaps(&a)], [overlaps; 2], "{a} {b}");
+        }
+    }
 
     #[test]
     fn a_url_names_an_absolute_directory_or_a_bucket_and_no_secret() {

@@ -3,6 +3,7 @@
 //! The task that is spawned is the one the handle aborts: nothing runs on behind it.
 //! Absent: no cancellation tokens, no tracking of who is still running.
 
+mod low_priority;
 mod parallel;
 
 use std::any::Any;
@@ -14,6 +15,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use tokio::task::{JoinHandle, JoinSet};
 
+pub use low_priority::at_low_priority;
 pub use parallel::map_in_parallel;
 
 use crate::env::{Exit, ExitCode};

@@ -89,6 +89,8 @@ pub mod describe_share_delivery_request;
 pub mod describe_share_delivery_response;
 pub mod describe_share_group_offsets_request;
 pub mod describe_share_group_offsets_response;
+pub mod describe_tables_request;
+pub mod describe_tables_response;
 pub mod describe_topic_partitions_request;
 pub mod describe_topic_partitions_response;
 pub mod describe_transactions_request;
@@ -307,6 +309,8 @@ pub use describe_share_delivery_request::DescribeShareDeliveryRequest;
 pub use describe_share_delivery_response::DescribeShareDeliveryResponse;
 pub use describe_share_group_offsets_request::DescribeShareGroupOffsetsRequest;
 pub use describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse;
+pub use describe_tables_request::DescribeTablesRequest;
+pub use describe_tables_response::DescribeTablesResponse;
 pub use describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 pub use describe_topic_partitions_response::DescribeTopicPartitionsResponse;
 pub use describe_transactions_request::DescribeTransactionsRequest;
@@ -531,6 +535,8 @@ macro_rules! for_each_message {
                     DescribeShareDeliveryResponse
                     DescribeShareGroupOffsetsRequest
                     DescribeShareGroupOffsetsResponse
+                    DescribeTablesRequest
+                    DescribeTablesResponse
                     DescribeTopicPartitionsRequest
                     DescribeTopicPartitionsResponse
                     DescribeTransactionsRequest

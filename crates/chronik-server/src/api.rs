@@ -27,6 +27,7 @@ mod describe_log_dirs;
 mod describe_operations;
 mod describe_producers;
 mod describe_quorum;
+mod describe_tables;
 mod describe_topic_partitions;
 mod elect_leaders;
 mod fetch;
@@ -168,6 +169,7 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<import_batches::ImportBatches>(),
     Api::of::<flush_backup::FlushBackup>(),
     Api::of::<transactions::import_transactions::ImportTransactions>(),
+    Api::of::<describe_tables::DescribeTables>(),
 ];
 
 /// One API: its versions and its handler.
@@ -474,7 +476,7 @@ fn find_quota(
     header: &RequestFrame,
     request_bytes: usize,
 ) -> Option<Arc<RequestQuota>> {
-    if node.image.borrow().client_quotas().is_empty() {
+    if node.image.borrow().client_quotas().is_empty() || principal.is_table_writer() {
         return None;
     }
     // Before a login, all clients would share the buckets of the anonymous user.

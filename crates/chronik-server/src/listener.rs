@@ -7,3 +7,4 @@ pub(crate) mod http;
 pub(crate) mod kafka;
 pub(crate) mod peer;
 mod sessions;
+pub(crate) mod table_source;

@@ -39,6 +39,7 @@ use crate::listener::http::gateway::Console;
 use crate::node::inspector::Inspector;
 use crate::registry::RegistryCall;
 use crate::services::Services;
+use crate::tables::TableEngine;
 use crate::tasks::lifecycle::{self, PreviousRun};
 use crate::telemetry::health::Stage;
 use crate::telemetry::log_levels::{LogLevels, NoLogLevels};
@@ -58,10 +59,23 @@ pub struct Node {
     tasks: Owners,
 }
 
+/// What the binary supplies, so that the server and the simulation need not compile it.
+#[derive(Default)]
+pub struct Plugins {
+    /// The web console.
+    pub console: Option<Console>,
+    /// The built-in schema registry.
+    pub registry: Option<Arc<dyn SchemaRegistry>>,
+    /// That of `chronik.remote.url`.
+    pub store: Option<Store>,
+    /// The writer and the catalog of `chronik.table.url`.
+    pub tables: Option<Arc<dyn TableEngine>>,
+}
+
 impl Node {
     /// Starts a node without a console or a schema registry, whose log levels cannot be changed.
     pub async fn start(env: Env, config: NodeConfig) -> Result<Self, StartError> {
-        Self::start_with(env, config, Arc::new(NoLogLevels), None, None, None).await
+        Self::start_with(env, config, Arc::new(NoLogLevels), Plugins::default()).await
     }
 
     /// As [`Self::start`], with a schema registry or the backup's store.
@@ -71,21 +85,22 @@ impl Node {
         registry: Option<Arc<dyn SchemaRegistry>>,
         store: Option<Store>,
     ) -> Result<Self, StartError> {
-        Self::start_with(env, config, Arc::new(NoLogLevels), None, registry, store).await
+        let plugins = Plugins {
+            registry,
+            store,
+            ..Plugins::default()
+        };
+        Self::start_with(env, config, Arc::new(NoLogLevels), plugins).await
     }
 
-    /// Starts a node; it serves once [`Node::until_ready`] returns. `store` is that of `chronik.remote.url`.
+    /// Starts a node; it serves once [`Node::until_ready`] returns.
     pub fn start_with(
         env: Env,
         config: NodeConfig,
         log_levels: Arc<dyn LogLevels>,
-        console: Option<Console>,
-        registry: Option<Arc<dyn SchemaRegistry>>,
-        store: Option<Store>,
+        plugins: Plugins,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(construct::node(
-            env, config, log_levels, console, registry, store,
-        ))
+        Box::pin(construct::node(env, config, log_levels, plugins))
     }
 
     /// Returns once the broker is registered and serves.

@@ -7,12 +7,14 @@ use crate::broker::Broker;
 use crate::registry::Registry;
 use crate::remote::Remote;
 use crate::share::Shares;
+use crate::tables::Tables;
 
 pub(crate) struct Services {
     pub(crate) broker: Arc<Broker>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) remote: Arc<Remote>,
     pub(crate) shares: Arc<Shares>,
+    pub(crate) tables: Tables,
 }
 
 /// Nearly every handler needs only the broker.

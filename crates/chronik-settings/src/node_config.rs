@@ -132,6 +132,10 @@ pub struct NodeConfig {
     pub old_reads_bytes_per_second: Option<u64>,
     /// `chronik.remote.url`
     pub remote_url: Option<StoreUrl>,
+    /// `chronik.table.url`
+    pub table_url: Option<StoreUrl>,
+    /// `chronik.table.writers`
+    pub table_writers: usize,
     /// `chronik.remote.instance.credentials`
     pub remote_instance_credentials: bool,
     /// `chronik.remote.upload.interval.ms`
@@ -345,7 +349,9 @@ impl NodeConfig {
                 .filter(|bytes| *bytes > 0),
             produce_pipeline_max: read.parsed("chronik.produce.pipeline.max")?,
             old_reads_bytes_per_second: read.optional("chronik.old.reads.bytes.per.second")?,
-            remote_url: read.remote_url()?,
+            remote_url: read.store_url("chronik.remote.url")?,
+            table_url: read.table_url()?,
+            table_writers: read.parsed("chronik.table.writers")?,
             remote_instance_credentials: read.parsed("chronik.remote.instance.credentials")?,
             upload_interval: read.millis("chronik.remote.upload.interval.ms")?,
             backup_sizes: None,
@@ -440,17 +446,34 @@ impl fmt::Debug for NodeConfig {
 }
 
 impl Reader<'_> {
-    fn remote_url(&self) -> Result<Option<StoreUrl>, InvalidSetting> {
-        const NAME: &str = "chronik.remote.url";
-        if self.text(NAME).trim().is_empty() {
+    fn store_url(&self, name: &'static str) -> Result<Option<StoreUrl>, InvalidSetting> {
+        if self.text(name).trim().is_empty() {
             return Ok(None);
         }
-        let url = self.text(NAME).parse::<StoreUrl>();
-        let url = url.map_err(|problem| self.invalid(NAME, &problem))?;
+        let url = self.text(name).parse::<StoreUrl>();
+        let url = url.map_err(|problem| self.invalid(name, &problem))?;
         match url.is_within(self.text("log.dirs").as_ref()) {
-            true => Err(self.invalid(NAME, "must be outside the data directory")),
+            true => Err(self.invalid(name, "must be outside the data directory")),
             false => Ok(Some(url)),
         }
+    }
+
+    fn table_url(&self) -> Result<Option<StoreUrl>, InvalidSetting> {
+        const NAME: &str = "chronik.table.url";
+        let Some(url) = self.store_url(NAME)? else {
+            return Ok(None);
+        };
+        let data = std::path::absolute(self.text("log.dirs")).map(StoreUrl::Directory);
+        let problem = match self.store_url("chronik.remote.url")? {
+            Some(backup) if backup.overlaps(&url) => {
+                "must not overlap chronik.remote.url: whoever reads the tables could read the backup, with all topics and credentials"
+            }
+            _ if data.is_ok_and(|data| data.overlaps(&url)) => {
+                "must not contain the data directory"
+            }
+            _ => return Ok(Some(url)),
+        };
+        Err(self.invalid(NAME, problem))
     }
 
     /// The default yields to an operator who has placed or sized the journal.

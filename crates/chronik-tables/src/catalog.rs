@@ -26,8 +26,8 @@ const LOADS_MAX: usize = 64;
 
 /// The user of a request, who has logged in.
 pub trait Viewer: Sync {
-    /// The topics that are tables, and that the user may describe.
-    fn tables(&self) -> Vec<String>;
+    /// The topics that are tables and that the user may describe, or `only` that one.
+    fn tables(&self, only: Option<&str>) -> Vec<String>;
     /// Whether the user may read one of them.
     fn may_read(&self, topic: &str) -> bool;
 }
@@ -80,7 +80,7 @@ impl Catalog {
             }
             ["v1", "namespaces", NAMESPACE, "tables"] => {
                 let identifier = |name| json!({"namespace": [NAMESPACE], "name": name});
-                let identifiers: Vec<_> = viewer.tables().into_iter().map(identifier).collect();
+                let identifiers: Vec<_> = viewer.tables(None).into_iter().map(identifier).collect();
                 ok(&json!({"identifiers": identifiers}))
             }
             ["v1", "namespaces", namespace, "tables", name] => {
@@ -103,7 +103,7 @@ impl Catalog {
     }
 
     async fn load(&self, topic: &str, viewer: &dyn Viewer) -> Response {
-        if !viewer.tables().iter().any(|table| table == topic) {
+        if viewer.tables(Some(topic)).is_empty() {
             return no_such_table();
         }
         if !viewer.may_read(topic) {
@@ -159,8 +159,11 @@ mod tests {
     struct Analyst;
 
     impl Viewer for Analyst {
-        fn tables(&self) -> Vec<String> {
-            ["a.b.c", "described", "new"].map(str::to_owned).into()
+        fn tables(&self, only: Option<&str>) -> Vec<String> {
+            let all = ["a.b.c", "described", "new"].into_iter();
+            all.filter(|name| only.is_none_or(|only| only == *name))
+                .map(str::to_owned)
+                .collect()
         }
 
         fn may_read(&self, topic: &str) -> bool {

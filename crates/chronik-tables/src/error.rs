@@ -9,7 +9,7 @@ use chronik_registry_client::RegistryError;
 use chronik_types::TopicId;
 
 #[derive(Debug)]
-pub enum Error {
+pub(crate) enum Error {
     /// A request to the store has failed; the text says which.
     Store(String, io::Error),
     /// The store lets two writers create the same object.
@@ -45,10 +45,10 @@ impl fmt::Display for Error {
             Self::Unreadable(key, cause) => write!(f, "cannot use {key}: {cause}"),
             Self::Moved(location) => write!(
                 f,
-                "the table was written at {location:?}, and its files name each other by that URL"
+                "the table was written at {location:?}, and its files name each other by that URL; use it, or remove the table's folder"
             ),
             Self::OtherTopic(id) => {
-                write!(f, "the table holds another topic of this name, with the id {id}")
+                write!(f, "the table holds a former topic of this name, with the id {id}; see `chronik table resume`")
             }
             Self::OtherMode(mode) => write!(f, "the table has the mode {mode:?}"),
             Self::TopicReplaced => f.write_str("the topic was deleted and created again"),

@@ -6,10 +6,12 @@
 //! ```
 //! The table itself holds the next offset of every partition, and the cluster stores nothing. So any number of
 //! writers may serve a table, and crash at any time.
-//! Absent: a node that runs a [`Writer`] and serves the [`catalog`], and upserts.
+//! Absent: upserts.
 
 pub mod catalog;
 mod error;
+mod limits;
+mod node;
 mod progress;
 mod round;
 mod rows;
@@ -19,8 +21,6 @@ mod task;
 mod typed;
 mod writer;
 
-pub use error::Error;
-pub use progress::{Gap, Takeover};
-pub use status::Status;
-pub use task::Settings;
+pub(crate) use error::Error;
+pub use node::Node;
 pub use writer::{Assignments, Writer};

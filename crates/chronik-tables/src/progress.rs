@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_controller::table::Takeover;
 use chronik_iceberg::{Invalid, Metadata, names};
 use chronik_types::{LeaderEpoch, Offset, PartitionId, TopicId};
 
@@ -16,14 +17,6 @@ const MODE: &str = "chronik.mode";
 const APPEND: &str = "append";
 /// `partition:offset:leader epoch`, separated by commas. An unknown epoch is empty.
 const POSITIONS: &str = "chronik.positions";
-
-/// Lets a topic continue the table of a former topic of its name, once.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Takeover {
-    pub former: TopicId,
-    /// Otherwise it continues at the table's offsets, which a restore and a migration keep.
-    pub from_beginning: bool,
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Position {
@@ -51,11 +44,11 @@ pub(crate) struct Log {
 
 /// A position that was outside its log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Gap {
-    pub partition: PartitionId,
-    pub from: Offset,
+pub(crate) struct Gap {
+    pub(crate) partition: PartitionId,
+    pub(crate) from: Offset,
     /// Greater if the log has deleted records that the table lacks; less if it has lost some that the table has.
-    pub to: Offset,
+    pub(crate) to: Offset,
 }
 
 impl Progress {
@@ -63,7 +56,7 @@ impl Progress {
     pub(crate) fn of(
         metadata: &Metadata,
         topic_id: TopicId,
-        takeover: Option<Takeover>,
+        takeover: Option<&Takeover>,
     ) -> Result<Self, Error> {
         let mut progress = Self {
             topic_id,
@@ -85,12 +78,19 @@ impl Progress {
         let positions = property(POSITIONS).split_terminator(',');
         let positions = positions.map(parse_position).collect::<Option<_>>();
         progress.positions = positions.ok_or_else(|| invalid(POSITIONS))?;
-        match takeover.filter(|takeover| takeover.former == stored) {
-            _ if stored == topic_id => {}
-            Some(takeover) if takeover.from_beginning => progress.positions.clear(),
+        if stored == topic_id {
+            return Ok(progress);
+        }
+        let takeover = takeover.filter(|takeover| takeover.former == stored);
+        let Some(copied) = &takeover.ok_or(Error::OtherTopic(stored))?.copied else {
+            progress.positions.clear();
+            return Ok(progress);
+        };
+        for (partition, position) in &mut progress.positions {
+            // A table can be ahead of a backup, and new records then have offsets below its position.
+            position.offset = Offset::new(copied.end(partition.get(), position.offset.get()));
             // The epochs of two topics have no order.
-            Some(_) => (progress.positions.values_mut()).for_each(|position| position.epoch = None),
-            None => return Err(Error::OtherTopic(stored)),
+            position.epoch = None;
         }
         Ok(progress)
     }
@@ -176,6 +176,7 @@ fn parse_position(text: &str) -> Option<(PartitionId, Position)> {
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller::topic_import::Imported;
     use chronik_iceberg::Commit;
     use chronik_types::Uuid;
 
@@ -243,16 +244,17 @@ mod tests {
         assert!(at(50, Some(5)).store(&mut metadata));
         assert!(!at(50, Some(5)).store(&mut metadata));
         let metadata = Commit::new(metadata, 0).metadata;
-        let of = |topic, former, from_beginning| {
+        let of = |topic, former, copied_end: Option<i64>| {
             let takeover = Takeover {
                 former: id(former),
-                from_beginning,
+                copied: copied_end.map(|end| Imported(Some(vec![end]))),
             };
-            Progress::of(&metadata, id(topic), Some(takeover)).map(|progress| progress.positions)
+            Progress::of(&metadata, id(topic), Some(&takeover)).map(|progress| progress.positions)
         };
-        assert_eq!(of(1, 9, true).unwrap(), at(50, Some(5)).positions);
-        assert_eq!(of(2, 1, false).unwrap(), at(50, None).positions);
-        assert_eq!(of(2, 1, true).unwrap(), BTreeMap::new());
-        assert!(matches!(of(2, 9, false), Err(Error::OtherTopic(stored)) if stored == id(1)));
+        assert_eq!(of(1, 9, None).unwrap(), at(50, Some(5)).positions);
+        assert_eq!(of(2, 1, Some(70)).unwrap(), at(50, None).positions);
+        assert_eq!(of(2, 1, Some(30)).unwrap(), at(30, None).positions);
+        assert_eq!(of(2, 1, None).unwrap(), BTreeMap::new());
+        assert!(matches!(of(2, 9, None), Err(Error::OtherTopic(stored)) if stored == id(1)));
     }
 }

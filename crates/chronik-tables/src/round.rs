@@ -1,36 +1,43 @@
 //! Reads a topic's committed records into one data file.
 //!
 //! Keeps: the file has exactly the records between the former positions and the new ones, also after an error.
+//! A round that waits long for a request holds neither a turn nor rows, unless no other table waits.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_client::{
-    Client, ClientError, Fetcher, FetcherOptions, IfMissing, OffsetSpec, PartitionRange, Start,
-    Stop,
+    Client, ClientError, FetchedRecord, Fetcher, FetcherOptions, IfMissing, OffsetSpec,
+    PartitionRange, Start, Stop,
 };
 use chronik_iceberg::data_file::{DataFile, FileWriter};
 use chronik_registry_client::Registry;
-use chronik_types::{Instant, IsolationLevel, Offset, PartitionId, TopicId};
+use chronik_types::{IsolationLevel, Offset, PartitionId, TopicId};
 use tokio::time::timeout;
 
 use crate::Error;
+use crate::limits::{Limits, ONE_FILE_BYTES_MAX, Share};
 use crate::progress::{Log, Progress};
 use crate::typed::{Columns, Converter};
 
 /// A round ends with the row group that reaches this size.
 const FILE_BYTES: usize = 32 << 20;
-/// Other tables wait for the reader, so a round ends once no record has come for this long.
+/// From each leader.
+const FETCH_BYTES: i32 = 4 << 20;
+/// How long a round keeps its turn while it waits for a request, or for memory.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// A round fails once no record has come for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
-/// And after this long, so that a slow backfill commits and takes turns.
+/// It ends after this long, so that a slow backfill commits and takes turns.
 const READ_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a leader has to report its log.
 const BOUNDS_PATIENCE: Duration = Duration::from_secs(3);
 
 /// A topic, by both its name and its id.
 pub(crate) struct Source<'a> {
-    pub(crate) client: &'a Client,
-    pub(crate) registry: Option<&'a Registry>,
+    pub(crate) client: Client,
+    pub(crate) registry: Option<Registry>,
+    pub(crate) limits: &'a Limits,
     pub(crate) topic: &'a str,
     pub(crate) id: TopicId,
 }
@@ -42,23 +49,41 @@ pub(crate) struct Logs {
     pub(crate) unavailable: Vec<PartitionId>,
 }
 
-pub(crate) struct Read {
+pub(crate) struct Read<'a> {
     /// `None` if there were only markers and aborted records.
     pub(crate) file: Option<DataFile>,
     /// With those that the file has added.
     pub(crate) columns: Columns,
     /// What has ended the reading early.
     pub(crate) error: Option<Error>,
+    /// Counts the file until this is dropped.
+    _memory: Share<'a>,
 }
 
-#[derive(Default)]
-struct Ended {
-    error: Option<Error>,
-    /// A record that was fetched, and is not in the file.
-    left_out: Option<(PartitionId, Offset)>,
+/// Where the reading of each partition ends.
+pub(crate) type Stops = BTreeMap<PartitionId, Offset>;
+
+/// A file that is being filled.
+struct Rows<'a> {
+    file: FileWriter,
+    is_empty: bool,
+    converter: Converter<'a>,
+    /// How long a request may keep other tables waiting.
+    patience: Duration,
 }
 
-impl Source<'_> {
+enum End {
+    /// At the stops, or at a limit.
+    Done,
+    /// A leader or the registry keeps other tables waiting.
+    Stalled,
+    Failed(Error),
+}
+
+/// A record that was fetched, and is not in the file.
+type LeftOut = Option<(PartitionId, Offset)>;
+
+impl<'a> Source<'a> {
     /// Returns its partitions. Requests go by name, so a round checks this again before it commits.
     pub(crate) async fn check_id(&self) -> Result<Vec<PartitionId>, Error> {
         let topic = self.client.topic(self.topic, IfMissing::Fail).await?;
@@ -102,57 +127,109 @@ impl Source<'_> {
         Ok(logs)
     }
 
-    /// Reads from the positions towards `stops`, and advances the positions.
+    /// Reads from the positions towards `stops`, and advances the positions. With `may_stall`, it takes no turn
+    /// before the source has responded.
     pub(crate) async fn read(
         &self,
         progress: &mut Progress,
-        stops: &BTreeMap<PartitionId, Offset>,
+        stops: &Stops,
         columns: Columns,
-    ) -> Result<Read, Error> {
-        let mut file = FileWriter::new(columns.schema())?;
-        let mut converter = Converter::new(self.registry, self.topic, columns);
-        let deadline = self.client.clock().now() + READ_TIME_MAX;
-        let (mut stops, mut error) = (stops.clone(), None);
-        loop {
-            let mut fetcher = self.open(progress, &stops).await?;
-            let ended = self
-                .fill(&mut fetcher, &mut converter, &mut file, deadline)
-                .await?;
-            let cluster = self.client.cluster();
-            for partition in stops.keys() {
-                let position = progress.positions.get_mut(partition);
-                let reached = match ended.left_out {
-                    Some((of, offset)) if of == *partition => Some(offset),
-                    Some(_) | None => fetcher.position(self.topic, *partition),
-                };
-                let (position, reached) = position.zip(reached).expect("it has been read");
-                if reached > position.offset {
-                    let leader = cluster.leader(self.topic, *partition).ok();
-                    position.epoch = position.epoch.max(leader.and_then(|leader| leader.epoch));
-                    position.offset = reached;
+        may_stall: bool,
+    ) -> Result<Read<'a>, Error> {
+        let mut rows = Rows {
+            file: FileWriter::new(columns.schema())?,
+            is_empty: true,
+            converter: Converter::new(self.registry.as_ref(), self.topic, columns),
+            patience: PATIENCE,
+        };
+        let (mut stops, mut error, mut turn) = (stops.clone(), None, None);
+        let mut stalled = may_stall.then(|| stops.clone());
+        while !stops.is_empty() {
+            if let Some(stalled) = stalled.take() {
+                turn = None;
+                self.await_source(progress, &stalled, &mut rows).await?;
+            }
+            if turn.is_none() {
+                turn = Some(self.limits.turn().await);
+            }
+            let mut fetcher = self.open(progress, &stops, FETCH_BYTES).await?;
+            let (end, left_out) = self.fill(&mut fetcher, &mut rows).await?;
+            self.advance(progress, &stops, &fetcher, left_out);
+            match end {
+                End::Stalled if rows.is_empty => {
+                    let mut waiting = stops.clone();
+                    waiting.retain(|id, _| left_out.is_none_or(|(of, _)| of == *id));
+                    stalled = Some(waiting);
+                }
+                // The next round waits without holding rows.
+                End::Stalled | End::Done => break,
+                End::Failed(failure) => {
+                    // A damaged batch stops only its own partition.
+                    let damaged = damaged_partition(&failure).and_then(|id| stops.remove(&id));
+                    error = error.or(Some(failure));
+                    if damaged.is_none() {
+                        break;
+                    }
                 }
             }
-            // A damaged batch stops only its own partition.
-            let damaged = ended.error.as_ref().and_then(damaged_partition);
-            error = error.or(ended.error);
-            if damaged
-                .and_then(|partition| stops.remove(&partition))
-                .is_none()
-            {
-                break;
-            }
         }
+        let file = Some(rows.file.finish()?).filter(|file| file.statistics.rows > 0);
         Ok(Read {
-            file: Some(file.finish()?).filter(|file| file.statistics.rows > 0),
-            columns: converter.columns,
+            _memory: (self.limits).hold(file.as_ref().map_or(0, |file| file.bytes.len())),
+            file,
+            columns: rows.converter.columns,
             error,
         })
+    }
+
+    fn advance(
+        &self,
+        progress: &mut Progress,
+        stops: &Stops,
+        fetcher: &Fetcher,
+        left_out: LeftOut,
+    ) {
+        let cluster = self.client.cluster();
+        for partition in stops.keys() {
+            let position = progress.positions.get_mut(partition);
+            let reached = match left_out {
+                Some((of, offset)) if of == *partition => Some(offset),
+                Some(_) | None => fetcher.position(self.topic, *partition),
+            };
+            let (position, reached) = position.zip(reached).expect("it has been read");
+            if reached > position.offset {
+                let leader = cluster.leader(self.topic, *partition).ok();
+                position.epoch = position.epoch.max(leader.and_then(|leader| leader.epoch));
+                position.offset = reached;
+            }
+        }
+    }
+
+    /// Waits without a turn until a record and its schemas have come, and keeps only the schemas.
+    async fn await_source(
+        &self,
+        progress: &Progress,
+        stops: &Stops,
+        rows: &mut Rows<'_>,
+    ) -> Result<(), Error> {
+        let start = self.client.clock().now();
+        let record = next(&mut self.open(progress, stops, 1).await?).await;
+        match record {
+            Ok(Some(record)) => rows.converter.prepare(record).await?,
+            Err(error) if damaged_partition(&error).is_none() => return Err(error),
+            Ok(None) | Err(_) => {}
+        }
+        // A source that is only slow must not lose every turn.
+        let waited = self.client.clock().now().since(start);
+        rows.patience = (rows.patience + waited) * 2;
+        Ok(())
     }
 
     async fn open(
         &self,
         progress: &Progress,
-        stops: &BTreeMap<PartitionId, Offset>,
+        stops: &Stops,
+        max_bytes: i32,
     ) -> Result<Fetcher, Error> {
         let range = |(partition, stop): (&PartitionId, &Offset)| PartitionRange {
             topic: self.topic.to_owned(),
@@ -164,8 +241,8 @@ impl Source<'_> {
         // The bound on one batch stays high: it costs nothing until it is needed, and a lower one would stop the table.
         let options = FetcherOptions {
             isolation: IsolationLevel::ReadCommitted,
-            max_bytes: 4 << 20,
-            partition_max_bytes: 1 << 20,
+            max_bytes,
+            partition_max_bytes: max_bytes.min(1 << 20),
             ..FetcherOptions::default()
         };
         Ok(Fetcher::open(self.client.clone(), &ranges, options).await?)
@@ -175,32 +252,41 @@ impl Source<'_> {
     async fn fill(
         &self,
         fetcher: &mut Fetcher,
-        converter: &mut Converter<'_>,
-        file: &mut FileWriter,
-        deadline: Instant,
-    ) -> Result<Ended, Error> {
-        let clock = self.client.clock();
-        let mut last_column = converter.columns.last_id();
-        let mut ended = Ended::default();
-        while file.encoded_bytes() < FILE_BYTES && clock.now() < deadline {
-            let fetched = timeout(SILENCE_MAX, fetcher.next()).await;
-            let fetched = fetched.map_err(|_| Error::Silent(SILENCE_MAX));
-            let record = match fetched.and_then(|fetched| Ok(fetched?)) {
-                Ok(Some(record)) => record,
-                // The next round sees where retention has moved the log's start.
-                Ok(None) | Err(Error::Cluster(ClientError::OffsetOutOfRange { .. })) => break,
-                Err(error) => {
-                    ended.error = Some(error);
+        rows: &mut Rows<'_>,
+    ) -> Result<(End, LeftOut), Error> {
+        let Rows {
+            file,
+            converter,
+            is_empty,
+            patience,
+        } = rows;
+        let (clock, limits) = (self.client.clock(), self.limits);
+        let deadline = clock.now() + READ_TIME_MAX;
+        let (mut last_column, mut room) = (converter.columns.last_id(), limits.room());
+        while file.encoded_bytes() < FILE_BYTES
+            && file.held_bytes() < ONE_FILE_BYTES_MAX
+            && clock.now() < deadline
+        {
+            if file.held_bytes() > room {
+                if !limits.wait_for_room(file.held_bytes(), PATIENCE).await {
                     break;
                 }
+                room = limits.room();
+            }
+            let record = match limits.unless_stalled(*patience, next(fetcher)).await {
+                Some(Ok(Some(record))) => record,
+                Some(Ok(None)) => break,
+                Some(Err(error)) => return Ok((End::Failed(error), None)),
+                None => return Ok((End::Stalled, None)),
             };
-            let row = match converter.row(&record).await {
-                Ok(row) => row,
-                Err(error) => {
-                    ended.error = Some(error);
-                    ended.left_out = Some((record.partition, record.offset));
-                    break;
-                }
+            let left_out = Some((record.partition, record.offset));
+            let row = match limits
+                .unless_stalled(*patience, converter.row(&record))
+                .await
+            {
+                Some(Ok(row)) => row,
+                Some(Err(error)) => return Ok((End::Failed(error), left_out)),
+                None => return Ok((End::Stalled, left_out)),
             };
             if converter.columns.last_id() != last_column {
                 // A file has one schema, so its rows move to a new one.
@@ -210,8 +296,18 @@ impl Source<'_> {
                 file.copy(narrower.bytes)?;
             }
             file.push(&row)?;
+            *is_empty = false;
         }
-        Ok(ended)
+        Ok((End::Done, None))
+    }
+}
+
+async fn next(fetcher: &mut Fetcher) -> Result<Option<FetchedRecord>, Error> {
+    match timeout(SILENCE_MAX, fetcher.next()).await {
+        // The next round sees where retention has moved the log's start.
+        Ok(Err(ClientError::OffsetOutOfRange { .. })) => Ok(None),
+        Ok(fetched) => Ok(fetched?),
+        Err(_) => Err(Error::Silent(SILENCE_MAX)),
     }
 }
 

@@ -1,46 +1,96 @@
 //! What a writer reports of one table.
 
+use std::time::Duration;
+
 use chronik_iceberg::Metadata;
 use chronik_iceberg::manifest::Statistics;
-use chronik_types::PartitionId;
+use chronik_protocol::generated::describe_tables_response::{TableGap, TableReport};
+use chronik_types::{Instant, PartitionId, TopicId, Uuid};
 
-use crate::Gap;
+use crate::progress::Gap;
 use crate::rows::ERROR_COLUMN_ID;
 
-/// The table's property with [`Status::bad_rows`].
+/// The table's property with the number of rows that were written with a `kafka_error`.
 const BAD_ROWS: &str = "chronik.bad-rows";
-/// The latest gaps that a status keeps.
-const GAPS_MAX: usize = 100;
+/// Its property with the latest gaps: `partition:from:to:time in milliseconds`, separated by commas.
+const GAPS: &str = "chronik.gaps";
+const GAPS_MAX: usize = 20;
+/// A table is behind if it has not been complete for two intervals and this.
+const BEHIND_MARGIN: Duration = Duration::from_secs(60);
 
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Status {
-    /// `None` until the writer has read the table, as are the next three.
-    pub rows: Option<i64>,
-    /// The rows that were written with a `kafka_error`.
-    pub bad_rows: Option<i64>,
-    pub committed_ms: Option<i64>,
+pub(crate) struct Status {
+    /// When this writer took the table.
+    taken: Instant,
+    interval: Duration,
+    /// The fields that the newest version gives.
+    stored: TableReport,
     /// The offsets up to the last stable ones that the table lacks, without the unavailable partitions.
-    pub lag: Option<u64>,
+    pub(crate) lag: Option<u64>,
+    /// The table has every record that a `read_committed` consumer could read at this time.
+    pub(crate) complete: Option<Instant>,
     /// The partitions whose leaders did not respond.
-    pub unavailable: Vec<PartitionId>,
-    /// Since this writer took the table.
-    pub gaps: Vec<Gap>,
+    pub(crate) unavailable: Vec<PartitionId>,
+    /// The topic whose rows the table has, if that is another one.
+    pub(crate) other_topic: Option<TopicId>,
     /// Why the latest round failed.
-    pub error: Option<String>,
-    /// Why the latest merge failed.
-    pub merge_error: Option<String>,
-    /// Why the latest removal of expired rows failed.
-    pub retention_error: Option<String>,
-    /// Why the latest sweep failed.
-    pub sweep_error: Option<String>,
+    pub(crate) error: Option<String>,
+    pub(crate) merge_error: Option<String>,
+    pub(crate) retention_error: Option<String>,
+    pub(crate) sweep_error: Option<String>,
 }
 
 impl Status {
-    /// Leaves the new ones in `gaps`.
-    pub(crate) fn add_gaps(&mut self, gaps: &mut Vec<Gap>) {
-        gaps.retain(|gap| !self.gaps.contains(gap));
-        self.gaps.extend(&*gaps);
-        self.gaps.drain(..self.gaps.len().saturating_sub(GAPS_MAX));
+    pub(crate) fn new(taken: Instant, interval: Duration) -> Self {
+        Self {
+            taken,
+            interval,
+            stored: TableReport::default(),
+            lag: None,
+            complete: None,
+            unavailable: Vec::new(),
+            other_topic: None,
+            error: None,
+            merge_error: None,
+            retention_error: None,
+            sweep_error: None,
+        }
+    }
+
+    pub(crate) fn observe(&mut self, newest: &Metadata) {
+        self.stored = TableReport {
+            rows: newest.rows(),
+            bad_rows: bad_rows(newest),
+            committed_ms: if newest.version() > 0 {
+                newest.last_updated_ms()
+            } else {
+                -1
+            },
+            gaps: gap_texts(newest).filter_map(parse_gap).collect(),
+            ..TableReport::default()
+        };
+    }
+
+    pub(crate) fn report(&self, topic: &str, now: Instant) -> TableReport {
+        let signed = |count: u128| i64::try_from(count).unwrap_or(i64::MAX);
+        let upkeep = [
+            ("merge", &self.merge_error),
+            ("removal of expired rows", &self.retention_error),
+            ("sweep", &self.sweep_error),
+        ];
+        let upkeep_error = (upkeep.into_iter())
+            .find_map(|(step, error)| Some(format!("{step}: {}", error.as_ref()?)));
+        TableReport {
+            name: topic.into(),
+            lag_offsets: self.lag.map_or(-1, |lag| signed(lag.into())),
+            complete_age_ms: (self.complete).map_or(-1, |at| signed(now.since(at).as_millis())),
+            is_behind: now.since(self.complete.unwrap_or(self.taken))
+                > 2 * self.interval + BEHIND_MARGIN,
+            unavailable_partitions: self.unavailable.iter().map(|id| id.get()).collect(),
+            error: self.error.clone().map(Into::into),
+            upkeep_error: upkeep_error.map(Into::into),
+            other_topic_id: self.other_topic.map_or(Uuid::ZERO, TopicId::get),
+            ..self.stored.clone()
+        }
     }
 }
 
@@ -56,4 +106,65 @@ pub(crate) fn count_bad_rows(metadata: &mut Metadata, added: &Statistics) {
     metadata
         .properties
         .insert(BAD_ROWS.to_owned(), count.to_string());
+}
+
+/// Stores gaps in the version that passes them, so that every later writer reports them.
+pub(crate) fn add_gaps(metadata: &mut Metadata, gaps: &[Gap], now_ms: i64) {
+    if gaps.is_empty() {
+        return;
+    }
+    let text = |gap: &Gap| format!("{}:{}:{}:{now_ms}", gap.partition, gap.from, gap.to);
+    let all = gap_texts(metadata).map(str::to_owned);
+    let all: Vec<_> = all.chain(gaps.iter().map(text)).collect();
+    let latest = all[all.len().saturating_sub(GAPS_MAX)..].join(",");
+    metadata.properties.insert(GAPS.to_owned(), latest);
+}
+
+fn gap_texts(metadata: &Metadata) -> impl Iterator<Item = &str> {
+    let list = metadata.properties.get(GAPS);
+    list.into_iter().flat_map(|list| list.split(','))
+}
+
+fn parse_gap(text: &str) -> Option<TableGap> {
+    let mut parts = text.split(':');
+    Some(TableGap {
+        partition: parts.next()?.parse().ok()?,
+        from: parts.next()?.parse().ok()?,
+        to: parts.next()?.parse().ok()?,
+        found_ms: parts.next()?.parse().ok()?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::Offset;
+
+    use super::*;
+
+    #[test]
+    fn a_stored_gap_is_reported_until_later_ones_displace_it() {
+        let mut metadata = Metadata::new("s3://lake/t", [0; 16], crate::rows::first_schema());
+        metadata
+            .properties
+            .insert(GAPS.to_owned(), "3:10:25:1700000000000".to_owned());
+        let reported = |metadata: &Metadata| {
+            let mut status = Status::new(Instant::default(), Duration::ZERO);
+            status.observe(metadata);
+            let gaps = status.report("t", Instant::default()).gaps.into_iter();
+            gaps.map(|it| (it.partition, it.from, it.to, it.found_ms))
+                .collect::<Vec<_>>()
+        };
+        let gap = Gap {
+            partition: PartitionId::new(1),
+            from: Offset::new(9),
+            to: Offset::new(4),
+        };
+        add_gaps(&mut metadata, &[gap], 7);
+        assert_eq!(
+            reported(&metadata),
+            [(3, 10, 25, 1_700_000_000_000), (1, 9, 4, 7)]
+        );
+        add_gaps(&mut metadata, &[gap; GAPS_MAX], 8);
+        assert_eq!(reported(&metadata), [(1, 9, 4, 8); GAPS_MAX]);
+    }
 }

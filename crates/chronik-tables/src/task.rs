@@ -5,173 +5,191 @@
 
 mod upkeep;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_controller::table::TableSettings;
 use chronik_iceberg::{Change, Commit, Metadata};
 use chronik_io::task::isolated;
-use chronik_types::{Offset, PartitionId, TopicId};
+use chronik_types::{Instant, Offset, PartitionId};
 
 use self::upkeep::Upkeep;
-use crate::progress::Progress;
-use crate::round::{Logs, Source};
+use crate::progress::{Gap, Progress};
+use crate::round::{Logs, Source, Stops};
+use crate::status::{self, Status};
 use crate::table::Table;
 use crate::typed::Columns;
-use crate::writer::Shared;
-use crate::{Error, Gap, Status, Takeover, status};
+use crate::writer::{Controls, Shared};
+use crate::{Error, Node, node};
 
-/// The pause after a failure doubles up to the greater of the interval and the maximum.
+/// The pause after a failure doubles from the first to the second.
 const RETRY_MIN: Duration = Duration::from_millis(500);
-const RETRY_MAX: Duration = Duration::from_secs(10);
-
-/// What a topic's settings say of its table.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Settings {
-    pub topic_id: TopicId,
-    /// Between two commits, unless the table is behind by more than a file.
-    pub interval: Duration,
-    /// How long a superseded snapshot stays, for the queries that read it.
-    pub history: Duration,
-    /// How long after its record's timestamp a row stays. One without a timestamp never expires.
-    pub retention: Option<Duration>,
-    pub takeover: Option<Takeover>,
-}
+const RETRY_MAX: Duration = Duration::from_secs(15);
+/// Between the rounds that clients ask for.
+const ASKED_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Task {
     shared: Arc<Shared>,
+    node: Arc<dyn Node>,
+    controls: Arc<Controls>,
     topic: String,
-    settings: Settings,
+    settings: TableSettings,
     table: Table,
     /// What the table had after the latest round; `None` after a failure.
     seen: Option<Progress>,
-    /// Where the rounds stop. They stay until all are reached, so that no partition starves behind a busy one.
-    stops: BTreeMap<PartitionId, Offset>,
+    has_failed: bool,
+    backlog: Backlog,
     upkeep: Upkeep,
 }
 
+/// Where the rounds stop. It stays until all stops are reached, so that no partition starves behind a busy one.
+#[derive(Default)]
+struct Backlog {
+    stops: Stops,
+    /// When they were the ends of the logs; `None` if a partition has been unavailable.
+    complete: Option<Instant>,
+}
+
 impl Task {
-    pub(crate) fn new(shared: Arc<Shared>, topic: String, settings: Settings) -> Self {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        node: Arc<dyn Node>,
+        controls: Arc<Controls>,
+        topic: &str,
+        settings: TableSettings,
+    ) -> Self {
         Self {
-            table: Table::new(&shared.store, &topic, shared.rng.clone()),
+            table: Table::new(&shared.store, topic, shared.rng.clone()),
             shared,
-            topic,
+            node,
+            controls,
+            topic: topic.to_owned(),
             settings,
             seen: None,
-            stops: BTreeMap::new(),
+            has_failed: false,
+            backlog: Backlog::default(),
             upkeep: Upkeep::default(),
         }
     }
 
     pub(crate) async fn run(mut self) {
-        let clock = self.shared.client.clock().clone();
+        let (clock, interval) = (self.shared.clock.clone(), self.settings.interval);
         let (mut next_round, mut retry) = (clock.now(), RETRY_MIN);
+        let mut start = next_round;
         loop {
-            let next = self
-                .upkeep
-                .next()
-                .map_or(next_round, |at| at.min(next_round));
-            clock.sleep_until(next).await;
-            self.run_upkeep().await;
-            let start = clock.now();
-            if next_round > start {
+            let next = (self.upkeep.next()).map_or(next_round, |at| at.min(next_round));
+            tokio::select! {
+                () = clock.sleep_until(next) => self.run_upkeep().await,
+                () = self.controls.commit_now.notified() => next_round = next_round.min(start + ASKED_PAUSE),
+            }
+            if next_round > clock.now() {
                 continue;
             }
-            let (added, error) = match guarded(self.round()).await {
-                Ok(Round { added, error }) => (added, error),
-                Err(error) => (None, Some(error)),
+            start = clock.now();
+            let Round { added, error } = match guarded(Box::pin(self.round(start))).await {
+                Ok(round) => round,
+                Err(error) => Round {
+                    added: None,
+                    error: Some(error),
+                },
             };
-            if error.is_some() {
+            self.has_failed = error.is_some();
+            let is_partial = !self.controls.status.lock().unavailable.is_empty();
+            if self.has_failed {
                 // A partition that cannot reach its stop must not hold the others at theirs.
-                (self.seen, self.stops) = (None, BTreeMap::new());
-                next_round = clock.now() + retry;
-                retry = (retry * 2).min(RETRY_MAX.max(self.settings.interval));
-            } else {
-                retry = RETRY_MIN;
-                if self.stops.is_empty() {
-                    next_round = start + self.settings.interval;
-                }
+                (self.seen, self.backlog) = (None, Backlog::default());
+                next_round = clock.now() + retry.min(RETRY_MAX);
+            } else if self.backlog.stops.is_empty() {
+                next_round = start
+                    + if is_partial {
+                        retry.min(interval)
+                    } else {
+                        interval
+                    };
             }
+            retry = match self.has_failed || is_partial {
+                true => (retry * 2).min(interval.max(RETRY_MAX)),
+                false => RETRY_MIN,
+            };
+            self.controls.status.lock().other_topic = match error {
+                Some(Error::OtherTopic(id)) => Some(id),
+                Some(_) | None => None,
+            };
             self.report("write", error, |status| &mut status.error);
             if let Some(metadata) = added {
-                let merged = guarded(self.merge(metadata)).await;
+                let merged = guarded(Box::pin(self.merge(metadata))).await;
                 self.report_merge(merged);
             }
         }
     }
 
-    fn source(&self) -> Source<'_> {
-        Source {
-            client: &self.shared.client,
-            registry: self.shared.registry.as_ref(),
-            topic: &self.topic,
+    async fn round(&mut self, start: Instant) -> Result<Round, Error> {
+        let (shared, topic) = (Arc::clone(&self.shared), self.topic.clone());
+        let source = Source {
+            client: node::connect(&self.node).await?,
+            registry: self.node.registry(),
+            limits: &shared.limits,
+            topic: &topic,
             id: self.settings.topic_id,
+        };
+        let logs = source.logs().await?;
+        let complete = logs.unavailable.is_empty().then_some(start);
+        self.update(|status| status.unavailable.clone_from(&logs.unavailable));
+        if let Some(mut seen) = self.seen.clone() {
+            let (has_gaps, lag) = (!seen.fit(&logs.known).is_empty(), seen.lag(&logs.known));
+            self.update(|status| status.lag = Some(lag));
+            if !has_gaps && lag == 0 {
+                self.backlog = Backlog::default();
+                self.update(|status| status.complete = status.complete.max(complete));
+                return Ok(Round::default());
+            }
         }
-    }
-
-    async fn round(&mut self) -> Result<Round, Error> {
-        let logs = self.source().logs().await?;
-        let seen = self.seen.clone();
-        self.update(|status| {
-            status.unavailable.clone_from(&logs.unavailable);
-            status.lag = seen.as_ref().map(|seen| seen.lag(&logs.known));
-        });
-        if seen
-            .is_some_and(|mut seen| seen.fit(&logs.known).is_empty() && seen.lag(&logs.known) == 0)
-        {
-            self.stops.clear();
-            return Ok(Round::default());
-        }
-        self.shared.check_store(&self.table).await?;
+        shared.check_store(&self.table).await?;
         let mut base = self.table.load().await?;
-        let mut progress = Progress::of(&base, self.settings.topic_id, self.settings.takeover)?;
+        let mut progress = self.progress_of(&base)?;
         let columns = Columns::of(&base)?;
         let current = self.table.current(&base).await?;
         self.plan_upkeep();
         let gaps = progress.fit(&logs.known);
-        self.plan_stops(&progress, &logs);
+        self.observe(&base, &progress, &logs);
+        self.backlog.plan(&progress, &logs, complete);
         let before = progress.clone();
 
-        let reader = self.shared.reader().await;
-        let source = self.source();
-        let read = source.read(&mut progress, &self.stops, columns).await?;
-        let bytes = read.file.as_ref().map_or(0, |file| file.bytes.len());
-        let _memory = self.shared.file_memory(bytes).await;
-        drop(reader);
-
+        let read = source.read(&mut progress, &self.backlog.stops, columns, self.has_failed);
+        let read = read.await?;
         source.check_id().await?;
-        // A commit that fails may still take effect, and the next round would then find no gap.
-        self.report_gaps(gaps);
         for (partition, log) in &logs.known {
             let position = progress.positions.get_mut(partition).expect("it is fitted");
             if *position != before.positions[partition] {
                 position.epoch = position.epoch.max(log.epoch);
             }
         }
+        let now_ms = self.now_ms();
+        status::add_gaps(&mut base, &gaps, now_ms);
         let (has_changed, has_file) = (progress.store(&mut base), read.file.is_some());
         let metadata = if let Some(file) = read.file {
             read.columns.store(&mut base);
             status::count_bad_rows(&mut base, &file.statistics);
             let change = Change::append(file);
             self.expire(&mut base);
-            let now_ms = self.now_ms();
             self.table
                 .commit_change(base, current, change, now_ms)
                 .await?
         } else if has_changed {
-            self.table.commit(Commit::new(base, self.now_ms())).await?
+            self.table.commit(Commit::new(base, now_ms)).await?
         } else {
             self.table.repair_hint(base.version()).await?;
             base
         };
-        self.update(|status| {
-            status.rows = Some(metadata.rows());
-            status.bad_rows = Some(status::bad_rows(&metadata));
-            status.committed_ms = Some(metadata.last_updated_ms());
-            status.lag = Some(progress.lag(&logs.known));
-        });
-        let has_advanced = progress != before;
-        (self.stops).retain(|id, stop| has_advanced && progress.positions[id].offset < *stop);
+        self.log_gaps(gaps);
+        self.observe(&metadata, &progress, &logs);
+        let stops = &mut self.backlog.stops;
+        stops.retain(|id, stop| progress.positions[id].offset < *stop);
+        if stops.is_empty() {
+            self.update(|status| status.complete = status.complete.max(self.backlog.complete));
+        } else if progress == before {
+            stops.clear();
+        }
         self.seen = Some(progress);
         Ok(Round {
             added: has_file.then_some(metadata),
@@ -179,26 +197,30 @@ impl Task {
         })
     }
 
-    fn plan_stops(&mut self, progress: &Progress, logs: &Logs) {
-        let is_behind = |id: &PartitionId, stop: Offset| progress.positions[id].offset < stop;
-        let stable = logs.known.iter().map(|(id, log)| (*id, log.last_stable));
-        let former = stable.clone().filter_map(|(id, stable)| {
-            Some((id, stable.min(*self.stops.get(&id)?))).filter(|(id, stop)| is_behind(id, *stop))
+    /// Fails if the table holds another topic.
+    fn progress_of(&self, metadata: &Metadata) -> Result<Progress, Error> {
+        Progress::of(
+            metadata,
+            self.settings.topic_id,
+            self.settings.takeover.as_ref(),
+        )
+    }
+
+    fn observe(&self, newest: &Metadata, progress: &Progress, logs: &Logs) {
+        self.update(|status| {
+            status.observe(newest);
+            status.lag = Some(progress.lag(&logs.known));
         });
-        self.stops = former.collect();
-        if self.stops.is_empty() {
-            self.stops = stable.filter(|(id, stop)| is_behind(id, *stop)).collect();
-        }
     }
 
     fn now_ms(&self) -> i64 {
         // A date in the future would keep all later snapshots from expiring.
-        let clock = self.shared.client.clock();
+        let clock = &self.shared.clock;
         (clock.wall().as_millis()).saturating_sub(clock.excessive_skew_ms().unwrap_or(0))
     }
 
     fn update(&self, change: impl FnOnce(&mut Status)) {
-        self.shared.update(&self.topic, change);
+        change(&mut self.controls.status.lock());
     }
 
     /// Logs a failure once. A conflict is none: it follows each change of the writer.
@@ -228,8 +250,7 @@ impl Task {
         }
     }
 
-    fn report_gaps(&self, mut gaps: Vec<Gap>) {
-        self.update(|status| status.add_gaps(&mut gaps));
+    fn log_gaps(&self, gaps: Vec<Gap>) {
         for Gap {
             partition,
             from,
@@ -237,6 +258,23 @@ impl Task {
         } in gaps
         {
             tracing::warn!(event = "table_gap", topic = self.topic, %partition, %from, %to, "a table's position was outside the log, and continues at its nearest end");
+        }
+    }
+}
+
+impl Backlog {
+    /// Keeps the stops that are not reached, or else takes the last stable offsets, which are those of `complete`.
+    fn plan(&mut self, progress: &Progress, logs: &Logs, complete: Option<Instant>) {
+        let is_behind = |id: &PartitionId, stop: Offset| progress.positions[id].offset < stop;
+        let stable = logs.known.iter().map(|(id, log)| (*id, log.last_stable));
+        let former = stable.clone().filter_map(|(id, stable)| {
+            Some((id, stable.min(*self.stops.get(&id)?))).filter(|(id, stop)| is_behind(id, *stop))
+        });
+        self.stops = former.collect();
+        self.complete = self.complete.min(complete);
+        if self.stops.is_empty() {
+            self.stops = stable.filter(|(id, stop)| is_behind(id, *stop)).collect();
+            self.complete = complete;
         }
     }
 }

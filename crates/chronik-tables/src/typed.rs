@@ -10,6 +10,7 @@ mod convert;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -85,8 +86,8 @@ impl<'a> Converter<'a> {
         record: &'r FetchedRecord,
     ) -> Result<Vec<Value<'r>>, Error> {
         let mut decoded = Decoded::default();
-        let key = self.decode(record, record.key.as_deref(), true).await?;
-        let value = self.decode(record, record.value.as_deref(), false).await?;
+        let key = self.decode(record, true).await?;
+        let value = self.decode(record, false).await?;
         let may_be_plain = (record.key.as_deref())
             .is_some_and(|key| may_be_plain_key(header(record, KEY_HEADER), key));
         decoded.keeps_key_bytes = may_be_plain;
@@ -103,6 +104,20 @@ impl<'a> Converter<'a> {
             decoded.errors.push(format!("value: {reason}"));
         }
         Ok(rows::of_record(record, decoded))
+    }
+
+    /// Looks up the schemas of a record, which is not held meanwhile.
+    pub(crate) async fn prepare(&mut self, record: FetchedRecord) -> Result<(), Error> {
+        let sources = [true, false].map(|is_key| Some(source_of(&record, is_key).ok()??.0));
+        drop(record);
+        for (registry, source) in sources
+            .into_iter()
+            .filter_map(|it| self.registry.zip(it))
+            .collect::<Vec<_>>()
+        {
+            self.look_up(registry, source).await?;
+        }
+        Ok(())
     }
 
     fn fill(&mut self, value: &Payload, decoded: &mut Decoded) -> Result<(), String> {
@@ -123,29 +138,18 @@ impl<'a> Converter<'a> {
         misfit.map_or(Ok(()), Err)
     }
 
-    async fn decode(
-        &mut self,
-        record: &FetchedRecord,
-        bytes: Option<&[u8]>,
-        is_key: bool,
-    ) -> Result<Decoding, Error> {
-        let (Some(registry), Some(bytes)) = (self.registry, bytes) else {
+    async fn decode(&mut self, record: &FetchedRecord, is_key: bool) -> Result<Decoding, Error> {
+        let Some(registry) = self.registry else {
             return Ok(Ok(None));
         };
-        let header = header(record, if is_key { KEY_HEADER } else { VALUE_HEADER });
-        let framed = match Framed::detect(header, bytes).transpose() {
-            Ok(framed) => framed,
+        let (source, payload) = match source_of(record, is_key) {
+            Ok(Some(found)) => found,
+            Ok(None) => return Ok(Ok(None)),
             Err(reason) => return Ok(Err(reason)),
         };
-        let (source, payload) = match framed {
-            Some(framed) if is_key => (Source::Key(framed.id), framed.payload()),
-            Some(framed) => (Source::Value(framed.id), framed.payload()),
-            None if is_key => return Ok(Ok(None)),
-            None => (Source::Latest, bytes.into()),
-        };
-        let name = || match framed {
-            Some(framed) => format!("schema {}", framed.id),
-            None => "the subject's latest schema".to_owned(),
+        let name = || match source {
+            Source::Key(id) | Source::Value(id) => format!("schema {id}"),
+            Source::Latest => "the subject's latest schema".to_owned(),
         };
         let schema = match self.look_up(registry, source).await? {
             Lookup::Found(schema) => schema,
@@ -196,6 +200,27 @@ impl<'a> Converter<'a> {
         self.schemas.insert(source, lookup.clone());
         Ok(lookup)
     }
+}
+
+/// Where the schema of a key or value comes from, and the bytes that it decodes.
+type Sourced<'r> = (Source, Cow<'r, [u8]>);
+
+fn source_of(record: &FetchedRecord, is_key: bool) -> Result<Option<Sourced<'_>>, String> {
+    let (name, bytes) = match is_key {
+        true => (KEY_HEADER, &record.key),
+        false => (VALUE_HEADER, &record.value),
+    };
+    let Some(bytes) = bytes.as_deref() else {
+        return Ok(None);
+    };
+    Ok(
+        match Framed::detect(header(record, name), bytes).transpose()? {
+            Some(framed) if is_key => Some((Source::Key(framed.id), framed.payload())),
+            Some(framed) => Some((Source::Value(framed.id), framed.payload())),
+            None if is_key => None,
+            None => Some((Source::Latest, bytes.into())),
+        },
+    )
 }
 
 /// With the size of its texts.

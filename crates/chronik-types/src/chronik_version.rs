@@ -45,11 +45,14 @@ pub enum ChronikVersion {
     /// `chronik.import.leader.epoch`, `.settings` and `.groups`, imported transactional ids, and `internal.segment.bytes`.
     /// Nodes that support it serve FlushBackup, ImportTransactions, and the console's request for the traffic of each topic.
     CutOver = 14,
+    /// `chronik.table` and the topic configurations below it, and the requests of the table writer's principal.
+    /// Nodes that support it serve DescribeTables.
+    Tables = 15,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::CutOver;
+    pub const NEWEST: Self = Self::Tables;
 }

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
+const TABLE_WRITER: &str = "Chronik:tables";
+
 /// A client's identity, in Kafka's form `TYPE:NAME`, such as `User:alice`. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Principal(Arc<str>);
@@ -20,6 +22,16 @@ impl Principal {
     pub fn anonymous() -> Self {
         static ANONYMOUS: LazyLock<Principal> = LazyLock::new(|| Principal::user("ANONYMOUS"));
         ANONYMOUS.clone()
+    }
+
+    /// The principal with which nodes read topics and schemas for their tables. No login yields its type.
+    pub fn table_writer() -> Self {
+        Self(TABLE_WRITER.into())
+    }
+
+    /// See [`Self::table_writer`].
+    pub fn is_table_writer(&self) -> bool {
+        self.as_str() == TABLE_WRITER
     }
 
     /// Reads `TYPE:NAME`. The name may contain colons. `None` if the text has no colon.

@@ -138,20 +138,7 @@ impl chronik_console::User for User {
     }
 
     fn call_registry(&self, request: RegistryRequest) -> BoxFuture<'static, RegistryResponse> {
-        let (path, query) = request.path.split_once('?').unwrap_or((&request.path, ""));
-        let response = self.0.call_registry(chronik_server::RegistryRequest {
-            method: request.method.to_owned(),
-            path: path.to_owned(),
-            query: query.to_owned(),
-            body: request.body.unwrap_or_default().into(),
-        });
-        Box::pin(async move {
-            let response = response.await;
-            RegistryResponse {
-                status: response.status,
-                body: response.body.into(),
-            }
-        })
+        crate::registry::call(request, |request| self.0.call_registry(request))
     }
 
     fn send(&self, to: NodeId, request: NodeRequest) -> BoxFuture<'static, Result<Bytes, String>> {

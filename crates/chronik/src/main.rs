@@ -5,6 +5,7 @@ mod console;
 mod logging;
 mod os;
 mod registry;
+mod tables;
 
 fn main() -> std::process::ExitCode {
     if cfg!(target_feature = "crt-static") {

@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
+use chronik_io::task::BoxFuture;
 use chronik_registry::{Environment, Operation, Request, Right, State, Strategy, Usage};
+use chronik_registry_client as client;
 use chronik_schema::wire::{self, Framed};
 use chronik_schema::{Format, Import, Schema};
 use chronik_server::acl::AclOperation;
@@ -172,4 +174,25 @@ fn without_body(request: &RegistryRequest) -> Request {
         body: Vec::new(),
         now_ms: 0,
     }
+}
+
+/// Has the node serve a request of the registry's client.
+pub(crate) fn call(
+    request: client::Request,
+    serve: impl FnOnce(RegistryRequest) -> BoxFuture<'static, RegistryResponse>,
+) -> BoxFuture<'static, client::Response> {
+    let (path, query) = request.path.split_once('?').unwrap_or((&request.path, ""));
+    let response = serve(RegistryRequest {
+        method: request.method.to_owned(),
+        path: path.to_owned(),
+        query: query.to_owned(),
+        body: request.body.unwrap_or_default().into(),
+    });
+    Box::pin(async move {
+        let response = response.await;
+        client::Response {
+            status: response.status,
+            body: response.body.into(),
+        }
+    })
 }

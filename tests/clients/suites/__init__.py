@@ -4,5 +4,5 @@ from suites import (  # noqa: F401
     java_configs, java_console, java_groups, java_logs, java_tools, java_transcripts, kafka_go, kafka_python, kafka_python_groups, kafka_python_own, kafkajs,
     kcat, migration, migration_clients, migration_guide, migration_sources,
     mirror_maker, old_sarama, producer_expiry, registry, registry_moves, sarama, sasl_transcripts,
-    security, share_groups, streams_groups, tables, telemetry, tiering, tiering_faults, transaction_misuse, transaction_tool, transactions,
+    security, share_groups, streams_groups, table_faults, tables, telemetry, tiering, tiering_faults, transaction_misuse, transaction_tool, transactions,
     validation)

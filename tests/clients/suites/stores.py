@@ -58,21 +58,22 @@ def minio(context: Context, ports: ExitStack) -> tuple[str, dict[str, str]]:
 
 def far_store(context: Context, cleanup: ExitStack, kind: str) -> tuple[FarStore, tuple[str, dict[str, str]]]:
     """Its objects are in MinIO, or in this process if `kind` is "memory"."""
-    store = FarStore(start_minio(context, cleanup) if kind == "minio" else None)
+    address, server = start_minio(context, cleanup) if kind == "minio" else (None, None)
+    store = FarStore(address, server and server.program)
     cleanup.callback(store.close)
     keys = {"AWS_ACCESS_KEY_ID": ACCOUNT, "AWS_SECRET_ACCESS_KEY": SECRET}
     return store, (f"s3://{BUCKET}/chronik", {"AWS_ENDPOINT_URL": store.url, **keys})
 
 
-def start_minio(context: Context, ports: ExitStack) -> str:
-    """Returns its address."""
+def start_minio(context: Context, ports: ExitStack) -> tuple[str, Started]:
+    """Returns its address too."""
     address, data = f"127.0.0.1:{free_port(ports)}", context.path("minio")
     os.makedirs(f"{data}/{BUCKET}")
     options = [f"MINIO_ROOT_USER={ACCOUNT}", f"MINIO_ROOT_PASSWORD={SECRET}", "MINIO_UPDATE=off", "MINIO_BROWSER=off"]
     server = [from_conda("minio", MINIO), "server", data, "--address", address]
-    Started(context, ["env", *options, *server])
+    started = Started(context, ["env", *options, *server])
     eventually("MinIO is ready", lambda: succeeds(urllib.request.Request(f"http://{address}/minio/health/cluster")), 60)
-    return address
+    return address, started
 
 
 def create_locked_bucket(context: Context, endpoint: str, name: str) -> None:

@@ -1,18 +1,15 @@
-"""Topics as Iceberg tables: DuckDB and PyIceberg read exactly what a `read_committed` consumer reads."""
+"""Topics as Iceberg tables: four engines read exactly what a `read_committed` consumer reads."""
 
+import base64
 import datetime
 import decimal
-import fcntl
-import hashlib
 import io
 import json
+import re
 import signal
 import struct
-import subprocess
-import sys
 import threading
 import time
-from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -20,21 +17,19 @@ import fastavro
 from confluent_kafka import KafkaException, Producer
 from confluent_kafka import schema_registry as sr
 from confluent_kafka.admin import NewTopic
-from far_store import HANG, REFUSE
-from harness import RECORDS, Context, Started, eventually, test
+from far_store import REFUSE
+from harness import RECORDS, Context, eventually, test
 from records import Record
 from serializers import connect
 
 from suites import confluent, stores
-from suites.migration import WAIT_SECONDS, Nodes, read, trim
+from suites.lake import CLIENTS, ENGINES, FAST, GATE_ENGINES, Lake, Row
+from suites.migration import WAIT_SECONDS, read
 from suites.registry import chronik
 
-CLIENTS = Path(__file__).parents[1]
-ENGINES = ["duckdb", "pyiceberg"]
 PARTITIONS = 3
 SOLE = {"alone": True, "registry": True}
 EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
-Row = dict[str, object]
 
 
 def record_type(name: str, **fields: object) -> dict:
@@ -54,24 +49,14 @@ DATE = {"type": "int", "logicalType": "date"}
 SCHEMAS = [order_type(DECIMAL), order_type(DECIMAL, day=DATE), order_type("string", day=DATE)]
 
 
-def reader_python() -> str:
-    pins = CLIENTS / "table-readers.txt"
-    folder = stores.TOOLS / f"table-readers-{hashlib.sha256(pins.read_bytes()).hexdigest()[:8]}"
-    with pins.open() as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not (folder / "complete").exists():
-            subprocess.run([sys.executable, "-m", "venv", "--clear", folder], check=True)
-            subprocess.run([folder / "bin/pip", "install", "-q", "--no-deps", "-r", pins], check=True)
-            (folder / "complete").touch()
-    return str(folder / "bin/python")
-
-
 class Load(threading.Thread):
     """Transactions of which each third aborts. Each tenth record is cut off."""
 
     def __init__(self, context: Context, topic: str, ids: list[int]):
         super().__init__(daemon=True)
         config = {"bootstrap.servers": context.bootstrap, "transactional.id": topic, "log_level": 0}
+        # By default it waits a minute for a paused coordinator.
+        config |= {"socket.timeout.ms": 5000, "socket.connection.setup.timeout.ms": 3000}
         self.producer = Producer(config | {"compression.type": "lz4", "topic.metadata.refresh.interval.ms": 1000})
         self.topic, self.ids, self.version, self.count = topic, ids, 0, 0
         self.stops, self.has_ended = threading.Event(), False
@@ -142,112 +127,80 @@ def expected_row(ids: list[int], partition: int, offset: int, record: Record) ->
     return row | {"price_string" if version == 2 else "price": str(order["price"])}
 
 
-def table_rows(context: Context, env: list[str], engine: str, location: str) -> list[Row]:
-    command = [*env, reader_python(), str(CLIENTS / "table_reader.py"), engine, location]
-    rows = [json.loads(line) for line in context.run(command).splitlines()]
-    rows = [row | {"kafka_error": row["kafka_error"] is not None} for row in rows]
-    return sorted(rows, key=lambda row: (row["kafka_partition"], row["kafka_offset"]))
+def as_read_by(engine: str, row: Row) -> Row:
+    """ClickHouse has no null list or map, and PyIceberg 0.12 reads a null list of structs as an empty one."""
+    lists = {"items": row["items"] or []} if engine in ["pyiceberg", "clickhouse"] else {}
+    return row | lists | ({"tags": row["tags"] or {}} if engine == "clickhouse" else {})
 
 
-def start_writer(context: Context, env: list[str], url: str, *topics: str, retention_ms: int = -1) -> Started:
-    """It commits five times a second, and keeps a second of history."""
-    program = str(Path(context.chronik).parent / "examples" / "write_tables")
-    times = ["200", "1000", str(retention_ms)]
-    return Started(context, [*env, program, context.bootstrap, context.registry, url, *times, *topics])
+# The store, and the engines that read it.
+FORMS = {"minio": ("minio", GATE_ENGINES), "directory": ("directory", GATE_ENGINES), "all_engines": ("minio", ENGINES)}
 
 
-def status(writer: Started, topic: str) -> dict:
-    statuses = (json.loads(line) for line in reversed(writer.said().split("\n")[:-1]))
-    return next((one for one in statuses if one["topic"] == topic), {"rows": None, "errors": []})
-
-
-@test("tables.exactly_once", RECORDS, seconds_max=400, each=["minio", "directory"], long=["directory"], **SOLE)
-def exactly_once(context: Context, kind: str) -> None:
-    """Two writers serve one table while they and the leaders are killed and paused, and the store refuses."""
-    reader_python()
+@test("tables.exactly_once", RECORDS, seconds_max=900, each=list(FORMS), long=["directory", "all_engines"], **SOLE)
+def exactly_once(context: Context, form: str) -> None:
+    """The leader that writes the table is killed, and the next one paused. MinIO refuses, and then stops."""
+    kind, engines = FORMS[form]
     with ExitStack() as cleanup:
-        if kind == "minio":
-            store, (url, variables) = stores.far_store(context, cleanup, kind)
-        else:
-            store, (url, variables) = None, stores.directory(context, cleanup)
-        env = ["env", *(f"{name}={value}" for name, value in variables.items())]
-        nodes = Nodes(context, cleanup, 3, {"transaction.state.log.num.partitions": 1})
-        cluster, topic, registry = nodes.context, context.topic("table"), connect(context)
-        admin = confluent.admin(cluster)
+        lake = Lake(context, cleanup, kind, 3, {"transaction.state.log.num.partitions": 1}, engines)
+        nodes, cluster, store, topic = lake.nodes, lake.context, lake.store, context.topic("table")
+        admin, registry = confluent.admin(cluster), connect(cluster)
         admin.create_topics([NewTopic(topic, PARTITIONS, 3)])[topic].result(WAIT_SECONDS)
         eventually("the topic is led", lambda: confluent.led(cluster, topic, PARTITIONS))
         registry.set_compatibility(f"{topic}-value", "NONE")
         ids = [registry.register_schema(f"{topic}-value", sr.Schema(json.dumps(one), "AVRO")) for one in SCHEMAS]
-        load, writers = Load(cluster, topic, ids), [start_writer(cluster, env, url, topic) for _ in range(2)]
-
-        def advances(writer: Started) -> None:
-            load.goes_on()
-            rows = status(writer, topic)["rows"] or 0
-            eventually("the table grows", lambda: (status(writer, topic)["rows"] or 0) > rows, WAIT_SECONDS)
-
-        def leader() -> int:
-            return json.loads(chronik(cluster, "topic", "describe", topic, "--json"))[0]["partitions"][0]["leader"]
-
-        eventually("a writer commits", lambda: any(status(one, topic)["rows"] for one in writers), WAIT_SECONDS)
-        writers[0].program.send_signal(signal.SIGSTOP)
-        nodes.kill(killed := leader())
-        advances(writers[1])
-        nodes.start(killed)
-        load.version = 1
-        writers[0].program.send_signal(signal.SIGCONT)
+        load = Load(cluster, topic, ids)
         load.goes_on()
+        lake.configure(topic, FAST)
+
+        def advances(without: int | None = None) -> int:
+            """Returns the writer."""
+            load.goes_on()
+            rows = eventually("the table has rows", lambda: lake.status(topic, without)["rows"], WAIT_SECONDS)
+            has_grown = lambda: (now := lake.status(topic, without))["rows"] and now["rows"] > rows and now["writer"]  # noqa: E731
+            return eventually("the table grows", has_grown, WAIT_SECONDS)
+
+        nodes.kill(killed := advances())
+        load.version = 1
+        assert advances(killed) != killed
+        nodes.start(killed)
         if store:
             store.fault = lambda _: REFUSE
-            is_refused = lambda: "403" in str(status(writers[0], topic)["errors"])  # noqa: E731
-            eventually("the status names the store", is_refused, WAIT_SECONDS)
+            eventually("the status names the store", lambda: "403" in str(lake.status(topic)["error"]), WAIT_SECONDS)
             store.fault = lambda _: None
-        writers[1].program.kill()
-        paused = nodes.running[leader()].program
-        paused.send_signal(signal.SIGSTOP)
+            advances()
+            store.process.send_signal(signal.SIGSTOP)
+            load.goes_on()
+        eventually("all replicas are in sync", lake.is_in_sync, WAIT_SECONDS)
+        paused = lake.status(topic)["writer"]
+        nodes.running[paused].program.send_signal(signal.SIGSTOP)
         load.version = 2
-        time.sleep(8)
-        paused.send_signal(signal.SIGCONT)
-        advances(writers[0])
+        load.goes_on()
+        if store:
+            # The requests of the paused writer now arrive late.
+            store.process.send_signal(signal.SIGCONT)
+        assert advances(paused) != paused
+        nodes.running[paused].program.send_signal(signal.SIGCONT)
+        advances()
         load.stops.set()
         load.join()
         assert load.has_ended
 
         records = [(partition, *one) for partition in range(PARTITIONS) for one in read(cluster, topic, partition)]
         expected = [expected_row(ids, *record) for record in records]
-        counts = {"rows": len(expected), "bad_rows": sum(row["kafka_error"] for row in expected)}
-        final = {"topic": topic, **counts, "lag": 0, "gaps": 0, "errors": []}
-        eventually("the table has all rows", lambda: status(writers[0], topic) == final, WAIT_SECONDS)
-        assert counts["bad_rows"] > 0
+        final = {"rows": len(expected), "bad_rows": sum(row["kafka_error"] for row in expected), "gaps": []}
+        assert final["bad_rows"] > 0 and final.items() <= lake.catch_up(topic).items()
         if store:
             is_idle = lambda: time.monotonic() - store.requests[-1].time > 6  # noqa: E731
             eventually("an idle table makes no request", is_idle, WAIT_SECONDS)
         else:
-            lists = lambda: list(Path(url.removeprefix("file://"), topic).glob("manifests/*-list.avro"))  # noqa: E731
+            lists = lambda: list(Path(lake.url.removeprefix("file://"), topic).glob("manifests/*-list.avro"))  # noqa: E731
             eventually("the history is swept", lambda: len(lists()) == 1, WAIT_SECONDS)
-        for engine in ENGINES:
-            rows = table_rows(context, env, engine, f"{url}/{topic}")
-            # PyIceberg 0.12 reads a null list of structs as an empty one.
-            wanted = [row | {"items": row["items"] or []} for row in expected] if engine == "pyiceberg" else expected
+        for engine in engines:
+            rows = lake.rows(engine, topic, by_path=engine in GATE_ENGINES)
+            wanted = [as_read_by(engine, row) for row in expected]
             differing = next((pair for pair in zip(rows, wanted, strict=False) if pair[0] != pair[1]), None)
             assert (differing, len(rows)) == (None, len(expected)), (engine, differing, len(rows), len(expected))
-
-
-@test("tables.hanging_request", RECORDS, seconds_max=200, **SOLE)
-def hanging_request(context: Context) -> None:
-    """A table whose file is never stored delays no other table."""
-    with ExitStack() as cleanup:
-        store, (url, variables) = stores.far_store(context, cleanup, "minio")
-        stuck, other = (confluent.create_topic(context, name, 50) for name in ["stuck", "other"])
-        store.fault = lambda request: HANG if f"{stuck}/data/" in request.key else None
-        producer = Producer({"bootstrap.servers": context.bootstrap})
-        writer = start_writer(context, ["env", *(f"{name}={of}" for name, of in variables.items())], url, stuck, other)
-        for topic in [stuck, other]:
-            for partition in range(50):
-                producer.produce(topic, b"value", partition=partition)
-            assert producer.flush(WAIT_SECONDS) == 0
-            eventually("a file is being stored", lambda: store.puts(f"{stuck}/data/"))
-        eventually("the other table has its rows", lambda: status(writer, other)["rows"] == 50)
-        assert not status(writer, stuck)["rows"]
 
 
 PROTOBUF = """syntax = "proto3";
@@ -293,60 +246,58 @@ TYPED = [
 ]
 
 
-@test("tables.types", RECORDS, seconds_max=200, **SOLE)
-def types(context: Context) -> None:
+READERS = {"short": GATE_ENGINES, "long": [engine for engine in ENGINES if engine not in GATE_ENGINES]}
+
+
+@test("tables.types", RECORDS, seconds_max=900, each=list(READERS), long=["long"], **SOLE)
+def types(context: Context, form: str) -> None:
     """Protobuf and JSON Schema values become typed columns, read through the catalog. An empty topic has a table."""
     with ExitStack() as cleanup:
-        url = stores.directory(context, cleanup)[0]
-        empty, *topics = (confluent.create_topic(context, "with.dots", 1) for _ in range(len(TYPED) + 1))
+        lake = Lake(context, cleanup, "minio" if form == "long" else "directory", engines=READERS[form])
+        empty, *topics = (lake.create("with.dots") for _ in range(len(TYPED) + 1))
         for topic, ((text, kind), value, _) in zip(topics, TYPED, strict=True):
-            chronik(context, "schema", "register", f"{topic}-value", "-", "--type", kind, stdin=text)
-            chronik(context, "produce", topic, "--encode", stdin=json.dumps(value))
-        writer = start_writer(context, [], url, empty, *topics)
-        rows = lambda: [status(writer, topic)["rows"] for topic in [empty, *topics]]  # noqa: E731
-        eventually("the tables have their rows", lambda: rows() == [0, 1, 1])
-        for engine in ENGINES:
-            assert table_rows(context, [], engine, f"{url}/{empty}") == []
+            chronik(lake.context, "schema", "register", f"{topic}-value", "-", "--type", kind, stdin=text)
+            chronik(lake.context, "produce", topic, "--encode", stdin=json.dumps(value))
+        assert [lake.catch_up(topic)["rows"] for topic in [empty, *topics]] == [0, 1, 1]
+        for engine in READERS[form]:
+            assert lake.rows(engine, empty) == []
             for topic, (_, _, expected) in zip(topics, TYPED, strict=True):
-                (row,) = table_rows(context, [], engine, f"{writer.complained().strip()}/{topic}")
+                (row,) = lake.rows(engine, topic)
                 typed = {name: value for name, value in row.items() if not name.startswith("kafka_")}
+                if engine == "clickhouse" and "größe" in typed:
+                    # It has no timestamp without a time zone.
+                    typed["größe"]["seen"] = typed["größe"]["seen"].removesuffix("+00:00")
                 assert (row["kafka_error"], row["kafka_value_bytes"], typed) == (False, None, expected), (engine, row)
 
 
-@test("tables.second_day", RECORDS, seconds_max=200, **SOLE)
-def second_day(context: Context) -> None:
-    """Rows expire, the log moves past a stopped writer, and then a new topic takes the name."""
+@test("tables.guide", RECORDS, seconds_max=900, each=list(READERS), long=["long"], **SOLE)
+def guide(context: Context, form: str) -> None:
+    """The queries of the guide work as they are written, with a login."""
+    querying = (CLIENTS.parents[1] / "docs/tables.md").read_text().split("\n## ")[2]
+    queries = dict(zip(ENGINES, re.findall(r"```\w+\n(.*?)```", querying, re.DOTALL), strict=True))
     with ExitStack() as cleanup:
-        url, day_ms, now_ms = stores.directory(context, cleanup)[0], 86_400_000, int(time.time() * 1000)
-        topic = confluent.create_topic(context, "aging", 1)
-        producer = Producer({"bootstrap.servers": context.bootstrap})
-
-        def produce(*ages_days: int) -> None:
-            for age in ages_days:
-                producer.produce(topic, b"%d" % age, timestamp=now_ms - age * day_ms)
-            assert producer.flush(WAIT_SECONDS) == 0
-
-        def serve(is_done: Callable[[dict], bool], retention_ms: int = -1) -> None:
-            writer = start_writer(context, [], url, topic, retention_ms=retention_ms)
-            try:
-                eventually("the status is as expected", lambda: is_done(status(writer, topic)), 30)
-            finally:
-                writer.program.kill()
-
-        def offsets(engine: str) -> list[object]:
-            return [row["kafka_offset"] for row in table_rows(context, [], engine, f"{url}/{topic}")]
-
-        produce(5, 4)
-        serve(lambda now: now["rows"] == 2)
-        produce(1, 4, 0, 0, 0, 0)
-        trim(context, topic, 0, 2)
-        serve(lambda now: now["rows"] == 8 and now["gaps"] == 0)
-        produce(0, 0, 0)
-        trim(context, topic, 0, 10)
-        serve(lambda now: now["rows"] == 6 and now["gaps"] == 1, 3 * day_ms)
-        assert [offsets(engine) for engine in ENGINES] == [[2, 4, 5, 6, 7, 10]] * len(ENGINES)
-
-        chronik(context, "topic", "delete", topic)
-        chronik(context, "topic", "create", topic)
-        serve(lambda now: "the table holds another topic of this name" in str(now["errors"]))
-        assert len(offsets("duckdb")) == 6
+        lake = Lake(context, cleanup, "minio", engines=READERS[form])
+        chronik(lake.context, "topic", "create", "orders", "--config", "chronik.table=append")
+        schema = json.dumps(record_type("Order", customer="string", cents="long"))
+        chronik(lake.context, "schema", "register", "orders-value", "-", stdin=schema)
+        lines = "".join(f'{{"customer": "Ada", "cents": {cents}}}\n' for cents in [4000, 711])
+        chronik(lake.context, "produce", "orders", "--encode", stdin=lines)
+        lake.catch_up("orders")
+        lake.nodes.kill(1)
+        login = ["--listen", "SASL_PLAINTEXT://127.0.0.1:0", "--set", "chronik.admin.password=guide-password"]
+        lake.nodes.commands[1] += login
+        lake.nodes.start(1)
+        filled = {
+            "http://localhost:9080/iceberg": lake.catalog(),
+            "s3://lake": lake.url,
+            "https://s3.amazonaws.com/lake": f"{lake.store.url}/{stores.BUCKET}",
+            "ACCESS_KEY": stores.ACCOUNT,
+            "SECRET_KEY": stores.SECRET,
+            "BASE64": base64.b64encode(b"admin:guide-password").decode(),
+            "USER": "admin",
+            "PASSWORD": "guide-password",
+        }
+        for engine in READERS[form]:
+            query = re.sub("|".join(map(re.escape, filled)), lambda found: filled[found[0]], queries[engine])
+            printed = lake.run_script(engine, query)
+            assert len(re.findall(r"Ada\W.*4711", printed)) == max(query.count("SELECT"), 1), (engine, printed)

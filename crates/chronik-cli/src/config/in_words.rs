@@ -41,6 +41,9 @@ pub(super) fn of(config: &NodeConfig) -> String {
             "It backs up to {url} every {interval}; `chronik remote check --url {url}` tries the store.\n"
         );
     }
+    if let Some(url) = &config.table_url {
+        text += &format!("It writes the tables of topics with chronik.table to {url}.\n");
+    }
     text
 }
 

@@ -1,6 +1,7 @@
 //! What to change after a failed TLS handshake, a failed login or a denied request.
 
 use chronik_client::{ClientError, SecurityError};
+use chronik_controller::table::NEEDS_READ;
 use chronik_protocol::ApiKey;
 use chronik_types::ErrorCode;
 
@@ -8,6 +9,21 @@ use chronik_types::ErrorCode;
 pub(crate) fn explain(error: &ClientError) -> Option<String> {
     match error.root() {
         root @ ClientError::Security { error, .. } => Some(format!("{root}: {}", remedy(error))),
+        ClientError::Refused {
+            subject,
+            code,
+            message: Some(message),
+            ..
+        } if message == NEEDS_READ => {
+            let advice = missing(
+                "read",
+                &format!("topic {subject}"),
+                &format!("--topic {subject}"),
+            );
+            Some(format!(
+                "a table shows the records, and this user is {advice} ({code})"
+            ))
+        }
         ClientError::Refused {
             api, subject, code, ..
         } => Some(format!("{} ({code})", refusal(*api, subject, *code)?)),

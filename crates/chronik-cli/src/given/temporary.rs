@@ -19,10 +19,10 @@ const IMAGE_DATA: &str = "/var/lib/chronik/data";
 pub(crate) fn check(config: &NodeConfig) -> Result<Vec<String>, String> {
     let mounts = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
     let mounts = Mount::parse(&String::from_utf8_lossy(&mounts));
-    let store = match &config.remote_url {
+    let [backup, tables] = [&config.remote_url, &config.table_url].map(|url| match url {
         Some(StoreUrl::Directory(path)) => Some(path.as_path()),
         Some(StoreUrl::Bucket(_)) | None => None,
-    };
+    });
     let given = |name| {
         let path = config.given(name).filter(|path| !path.is_empty());
         (name, path.map(Path::new))
@@ -30,7 +30,8 @@ pub(crate) fn check(config: &NodeConfig) -> Result<Vec<String>, String> {
     let directories = [
         given("log.dirs"),
         given("chronik.journal.dir"),
-        ("chronik.remote.url", store),
+        ("chronik.remote.url", backup),
+        ("chronik.table.url", tables),
     ];
     let mut warnings = Vec::new();
     for (name, path) in directories {

@@ -14,6 +14,12 @@ pub fn open_store(url: &StoreUrl, allows_instance_credentials: bool) -> Store {
     chronik_buckets::open(url, cloud_access(allows_instance_credentials))
 }
 
+/// As [`open_store`], for files that other programs read.
+#[must_use]
+pub fn open_shared_store(url: &StoreUrl, allows_instance_credentials: bool) -> Store {
+    chronik_buckets::open_shared(url, cloud_access(allows_instance_credentials))
+}
+
 pub(super) fn url_option(name: &'static str) -> Arg {
     let help = "The store, as in chronik.remote.url [default: that of the cluster]";
     option(name, "URL", help).value_parser(parse)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_io::task::BoxFuture;
 use chronik_protocol::Rope;
+use chronik_types::NodeId;
 use tokio::sync::mpsc;
 
 use super::Shared;
@@ -19,6 +20,19 @@ pub trait Transport: fmt::Debug + Send + Sync {
     /// Delivers a request to the node at an address and returns its response, both without the size
     /// prefix. An error closes the connection.
     fn call(&self, addr: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
+}
+
+/// The address under which a node lists another one for a client that has a transport.
+#[must_use]
+pub fn address_of(node: NodeId) -> String {
+    format!("node-{node}:0")
+}
+
+/// The node behind such an address.
+#[must_use]
+pub fn node_at(addr: &str) -> Option<NodeId> {
+    let id = addr.strip_prefix("node-")?.strip_suffix(":0")?;
+    id.parse().ok().map(NodeId::new)
 }
 
 /// Delivers a connection's requests one after another, until one fails.

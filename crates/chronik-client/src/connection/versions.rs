@@ -31,6 +31,7 @@ impl Ranges {
                 ApiKey::DescribeShareDelivery => ChronikVersion::ShareState,
                 ApiKey::ImportBatches => ChronikVersion::Import,
                 ApiKey::FlushBackup | ApiKey::ImportTransactions => ChronikVersion::CutOver,
+                ApiKey::DescribeTables => ChronikVersion::Tables,
                 _ => ChronikVersion::Operations,
             };
             api.is_extension() && feature.is_some_and(|it| it.max_version >= level as i16)

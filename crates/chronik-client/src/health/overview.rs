@@ -10,6 +10,7 @@ use std::time::Duration;
 use chronik_types::{ErrorCode, NodeId, PartitionId, TRANSACTION_STATE, Timestamp};
 use tokio::task::JoinSet;
 
+use super::TablesStatus;
 use crate::{
     Client, ClientError, NodeDisk, NodeImage, NodeState, OpenTransaction, Operations, Quorum,
     QuorumReplica, RegisteredNode, ReplicatedTopic, ShareDelivery,
@@ -32,6 +33,7 @@ pub struct Overview {
     pub operations: Option<Operations>,
     /// The open transactions of the partitions that could be checked.
     pub transactions: Vec<OpenTransaction>,
+    pub tables: TablesStatus,
     /// This machine's time.
     pub taken_at: Timestamp,
 }
@@ -84,10 +86,11 @@ impl Overview {
             None => (registered, client.describe_replicas(None).await?),
         };
         let known = registered.values().map(|node| node.addr.clone()).collect();
-        let (mut nodes, strangers, transactions) = tokio::join!(
+        let (mut nodes, strangers, transactions, tables) = tokio::join!(
             ask_all(client, registered, &topics, words),
             strangers(client, named, known),
-            open_transactions(client, &topics)
+            open_transactions(client, &topics),
+            client.tables(None, false)
         );
         let responding = nodes
             .values()
@@ -116,6 +119,7 @@ impl Overview {
             strangers,
             operations,
             transactions,
+            tables,
             taken_at: client.clock().wall(),
         })
     }

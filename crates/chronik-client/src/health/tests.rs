@@ -81,6 +81,7 @@ fn healthy() -> Overview {
         partitions: partitions.into(),
     };
     Overview {
+        tables: TablesStatus::default(),
         cluster_id: "c".to_owned(),
         quorum: Ok(Quorum {
             leader: id(1),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chronik_client::address_of;
 use chronik_client::health::BackupStatus;
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::backup::ENABLED;
@@ -12,7 +13,6 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use super::{Call, Items, Outcome, respond};
-use crate::cluster::address_of;
 use crate::error::ApiError;
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(8);

@@ -18,7 +18,7 @@ use self::health::{TopicHealth, replica_details};
 pub(super) use self::import::import;
 pub(super) use self::trim::{preview_trim, trim};
 use super::settings::{Changes, config_changes};
-use super::{Call, Outcome, backup, node_ids};
+use super::{Call, Outcome, backup, node_ids, respond};
 use crate::cluster::{Position, Topics, Unavailable};
 use crate::error::ApiError;
 use chronik_client::lag::NamedPartition;
@@ -145,6 +145,16 @@ struct Creation {
     replication_factor: Option<i16>,
     #[serde(default)]
     configs: BTreeMap<String, String>,
+}
+
+pub(super) async fn table(call: &Call) -> Outcome {
+    let client = &call.cluster.client;
+    client.topic(&call.topic, IfMissing::Fail).await?;
+    respond(
+        client
+            .tables(Some(std::slice::from_ref(&call.topic)), false)
+            .await,
+    )
 }
 
 pub(super) async fn create(call: &Call) -> Outcome {

@@ -3,6 +3,7 @@
 import { backup, deletedTopic } from "./openapi/backup";
 import { items, maybeInteger, maybeString, nodes, unavailable } from "./openapi/common";
 import { ofNode, setting, settingChanges, settingsPreview } from "./openapi/settings";
+import { tables } from "./openapi/tables";
 import { listedTopic, newStarts, topic, topicImport, topicTraffic, trimPreview } from "./openapi/topics";
 import {
   about,
@@ -665,6 +666,10 @@ export const routes = {
   "GET /topics/{topic}/import": {
     summary: "The source of an importing topic, and its progress",
     response: topicImport,
+  },
+  "GET /topics/{topic}/table": {
+    summary: "The topic's Iceberg table if it has one, as chronik table status --json",
+    response: tables,
   },
   "POST /topics/{topic}/trim-preview": {
     summary: "The new start offsets for deleting the records before an offset, a time or the end",

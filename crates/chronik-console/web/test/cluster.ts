@@ -87,6 +87,7 @@ export class Cluster {
     const backup = [
       `chronik.remote.url=file://${join(this.folder, "backup")}`,
       "chronik.remote.upload.interval.ms=1000",
+      `chronik.table.url=file://${this.folder}/lake`,
     ];
     const settings = [...SETTINGS, ...(this.hasBackup ? backup : [])];
     this.run(id, [...args, ...settings.flatMap((setting) => ["--set", setting])]);

@@ -1,4 +1,4 @@
-// The backup, tiering, imports, settings and deletions in the console, against three real nodes. The tests run in order.
+// The backup, tiering, tables, imports, settings and deletions in the console, against three real nodes. The tests run in order.
 
 import assert from "node:assert/strict";
 import { after, afterEach, test } from "node:test";
@@ -180,6 +180,22 @@ test("an importing topic shows its source, its newest record and its last batch"
   );
   assert.ok(await page.getByRole("button", { name: "Delete records" }).isDisabled());
   await tab.shoot("import");
+});
+
+test("a table shows its rows, and what it lacks after a trim", async () => {
+  await hourly("visits", 5, { "chronik.table": "append" });
+  await cluster.command("table", "status", "--wait", "30s");
+  await cluster.command("topic", "alter", "visits", "--config", "chronik.table=off");
+  await tab.go("topics/visits/table");
+  await tab.sees("This topic is no table");
+  await producer.send({ topic: "visits", messages: [{ value: "lost" }, { value: "kept" }] });
+  await cluster.command("topic", "trim", "visits", "--offset", "6");
+  await cluster.command("topic", "alter", "visits", "--config", "chronik.table=append");
+  await tab.sees("lacks offsets 5 to 5 of partition 0");
+  await tab.sees(/^current$/);
+  assert.match(await page.locator(".stats").innerText(), /written by node \d.*Rows\s+6\s.*Bad rows\s+0/s);
+  await tab.shoot("table");
+  await cluster.command("topic", "delete", "visits");
 });
 
 test("a cluster-wide setting names the topics that would lose records, and a shorter window asks", async () => {

@@ -110,6 +110,7 @@ fn alter_one(
     validate(settings, image, resource, &after)?;
     if let ConfigResource::Topic(name) = resource {
         super::tiering::complete(settings, image, name, &before, &mut after)?;
+        crate::table::check(image, settings.has_table_store, name, [&before, &after])?;
     }
     let mut records = differences(resource, &before, &after);
     if let ConfigResource::Topic(_) = resource {

@@ -135,6 +135,8 @@ fn create_one(
         &BTreeMap::new(),
         &mut configs,
     )?;
+    let has_store = controller.settings.has_table_store;
+    crate::table::check(image, has_store, &name, [&BTreeMap::new(), &configs])?;
     if !name.is_internal() {
         controller.capacity(image).take(replicas.iter().flatten())?;
     }

@@ -33,6 +33,8 @@ pub enum Capability {
     CutOver,
     /// `internal.segment.bytes`. An older controller would refuse every later change of its topic.
     SmallSegments,
+    /// Tables, which an older node would not write.
+    Tables,
 }
 
 impl MetadataImage {
@@ -54,6 +56,7 @@ impl MetadataImage {
                 ChronikVersion::CutOver,
             ),
             Capability::SmallSegments => ("internal.segment.bytes needs", ChronikVersion::CutOver),
+            Capability::Tables => ("Tables need", ChronikVersion::Tables),
             Capability::Backup => ("The backup needs", ChronikVersion::Backup),
             Capability::Tiering => ("Tiered storage needs", ChronikVersion::Tiering),
             Capability::AdvertisedListeners => (

@@ -109,6 +109,7 @@ pub enum ApiKey {
     ImportBatches = 10005,
     FlushBackup = 10006,
     ImportTransactions = 10007,
+    DescribeTables = 10008,
 }
 
 impl ApiKey {
@@ -213,6 +214,7 @@ impl ApiKey {
         Self::ImportBatches,
         Self::FlushBackup,
         Self::ImportTransactions,
+        Self::DescribeTables,
     ];
 
     /// The number on the wire.
@@ -322,6 +324,7 @@ impl ApiKey {
             10005 => Some(Self::ImportBatches),
             10006 => Some(Self::FlushBackup),
             10007 => Some(Self::ImportTransactions),
+            10008 => Some(Self::DescribeTables),
             _ => None,
         }
     }
@@ -428,6 +431,7 @@ impl ApiKey {
             Self::ImportBatches => "ImportBatches",
             Self::FlushBackup => "FlushBackup",
             Self::ImportTransactions => "ImportTransactions",
+            Self::DescribeTables => "DescribeTables",
         }
     }
 
@@ -533,6 +537,7 @@ impl ApiKey {
             Self::ImportBatches => 0..=0,
             Self::FlushBackup => 0..=0,
             Self::ImportTransactions => 0..=0,
+            Self::DescribeTables => 0..=0,
         }
     }
 
@@ -638,6 +643,7 @@ impl ApiKey {
             Self::ImportBatches => 0,
             Self::FlushBackup => 0,
             Self::ImportTransactions => 0,
+            Self::DescribeTables => 0,
         }
     }
 
@@ -743,6 +749,7 @@ impl ApiKey {
             Self::ImportBatches => Some(0),
             Self::FlushBackup => Some(0),
             Self::ImportTransactions => Some(0),
+            Self::DescribeTables => Some(0),
         }
     }
 }

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::{
     AlterConfigOp, ApiError, Capability, ConfigAlteration, ConfigResource, IncrementalAlterConfigs,
-    MetadataImage, registry_topic, schema_validation, tiering,
+    MetadataImage, registry_topic, schema_validation, table, tiering,
 };
 use chronik_protocol::Str;
 use chronik_settings::{INTERNAL_LISTENER, Setting, advertised, check_dynamic_restriction};
@@ -71,6 +72,11 @@ pub(super) async fn carry_out(
             *change = Err(error);
         }
         if let Ok(Change::Stored(alteration)) = change
+            && let Err(error) = check_table(context, alteration)
+        {
+            *change = Err(error);
+        }
+        if let Ok(Change::Stored(alteration)) = change
             && let Err(error) = check_restrictions(&context.node.image(), alteration)
         {
             *change = Err(error);
@@ -100,6 +106,36 @@ pub(super) async fn carry_out(
         }
     };
     changes.into_iter().map(outcome).collect()
+}
+
+fn check_table(context: &Context, alteration: &ConfigAlteration) -> Result<(), ApiError> {
+    let ConfigResource::Topic(topic) = &alteration.resource else {
+        return Ok(());
+    };
+    let image = context.node.image();
+    let mut changed = alteration.ops.iter().filter_map(|(name, op)| match op {
+        AlterConfigOp::Set(Some(value))
+            if image.config(&alteration.resource, name) != Some(value) =>
+        {
+            Some((name, value))
+        }
+        _ => None,
+    });
+    changed.try_for_each(|(name, value)| authorize_table(context, topic.as_str(), name, value))
+}
+
+/// A table shows the records to whoever can read its store, so starting one needs Read on the topic.
+pub(super) fn authorize_table(
+    context: &Context,
+    topic: &str,
+    name: &str,
+    value: &str,
+) -> Result<(), ApiError> {
+    if name != table::RESUME && !(name == table::MODE && table::is_on(value)) {
+        return Ok(());
+    }
+    (context.authorize(AclOperation::Read, Resource::topic(topic)))
+        .map_err(|code| ApiError::new(code, table::NEEDS_READ))
 }
 
 /// Whether the change gives `_schemas` to the built-in registry.

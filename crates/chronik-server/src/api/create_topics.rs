@@ -7,6 +7,7 @@
 use std::ops::RangeInclusive;
 
 use chronik_controller::acl::{AclOperation, Resource};
+use chronik_controller::table;
 use chronik_controller::{ApiError, CreatedTopic, ItemResult, schema_validation};
 use chronik_protocol::Str;
 use chronik_protocol::generated::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -16,6 +17,7 @@ use chronik_protocol::generated::create_topics_response::{
 use chronik_types::{ErrorCode, NodeId, PartitionId, TopicName};
 
 use super::access::denial_error;
+use super::config_changes::authorize_table;
 use super::{Access, Context, Handled, Handler, message};
 
 pub(super) struct CreateTopics;
@@ -51,7 +53,11 @@ impl Handler for CreateTopics {
                     .node
                     .registry
                     .check_payload_subjects(context.caller(), &topic.name, config);
-            match Box::pin(check).await {
+            let is_authorized = topic.configs.iter().try_for_each(|config| {
+                let value = config.value.as_deref().unwrap_or(table::OFF);
+                authorize_table(&context, &topic.name, &config.name, value)
+            });
+            match is_authorized.and(Box::pin(check).await) {
                 Ok(()) => allowed.push(topic),
                 Err(error) => results.push((topic.name.to_string(), Err(error))),
             }

@@ -126,7 +126,18 @@ impl Broker {
             operation,
             resource,
         };
-        let ruling = authorize(self.config.authorizer.as_ref()?, image.acls(), action);
+        let config = self.config.authorizer.as_ref()?;
+        if caller.principal.is_table_writer() {
+            // Whoever has turned a table on could read its topic. No ACL gives it more, or stops a table.
+            let reads = matches!(operation, AclOperation::Read | AclOperation::Describe);
+            return Some(
+                match reads && resource.resource_type == ResourceType::Topic {
+                    true => Ruling::SuperUser,
+                    false => Ruling::NoMatchingAcl,
+                },
+            );
+        }
+        let ruling = authorize(config, image.acls(), action);
         let is_final = ruling == Ruling::SuperUser || self.has_current_acls(image);
         Some(if is_final {
             ruling

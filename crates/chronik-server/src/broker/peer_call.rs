@@ -29,26 +29,30 @@ impl Broker {
         (channel, key): (Channel, PeerApiKey),
         body: Bytes,
     ) -> Result<Bytes, CallFailed> {
-        let is_fenced =
-            |image: &MetadataImage| image.broker(node).is_none_or(|broker| broker.fenced);
         let address = self
             .peers
             .address(node)
-            .filter(|_| !is_fenced(&self.image()));
+            .filter(|_| !is_fenced(&self.image(), node));
         let address = address.ok_or(CallFailed::Unavailable)?;
-        let (clock, mut images) = (&self.env.clock, self.image.clone());
-        let fenced = async { drop(images.wait_for(|image| is_fenced(image)).await) };
+        let clock = &self.env.clock;
         tokio::select! {
             biased;
             response = self.peers.call(node, &address, channel, key, body) => {
                 response.map_err(|_| CallFailed::Unavailable)
             }
-            () = fenced => {
-                // After a network partition, a new connection works sooner than TCP's retransmissions.
-                self.peers.hang_up(node, channel);
-                Err(CallFailed::Unavailable)
-            }
+            () = self.hang_up_once_fenced(node, channel) => Err(CallFailed::Unavailable),
             () = clock.sleep_until(clock.now() + CALL_TIMEOUT) => Err(CallFailed::TimedOut),
         }
     }
+
+    /// After a network partition, a new connection works sooner than TCP's retransmissions.
+    pub(crate) async fn hang_up_once_fenced(&self, node: NodeId, channel: Channel) {
+        let mut images = self.image.clone();
+        drop(images.wait_for(|image| is_fenced(image, node)).await);
+        self.peers.hang_up(node, channel);
+    }
+}
+
+fn is_fenced(image: &MetadataImage, node: NodeId) -> bool {
+    image.broker(node).is_none_or(|broker| broker.fenced)
 }

@@ -1,4 +1,4 @@
-//! Requests that the console makes for its user, on this node or through the internal listener.
+//! Requests that the console makes for its user, and the table writer for itself, on this node or through the internal listener.
 //!
 //! ```text
 //! request:  version u8, principal string, address string, kind u8, then for kind 0 a Kafka request,
@@ -104,7 +104,11 @@ impl Forwarded {
         let address = address.ok_or("the node has no internal listener")?;
         let (channel, key) = (Channel::Console, PeerApiKey::Console);
         let response = node.peers.call(to, &address, channel, key, self.encode());
-        response.await.map_err(|error| error.to_string())
+        tokio::select! {
+            biased;
+            response = response => response.map_err(|error| error.to_string()),
+            () = node.hang_up_once_fenced(to, channel) => Err("the node is fenced".to_owned()),
+        }
     }
 
     async fn serve(self, node: &Arc<Services>) -> Result<Bytes, String> {

@@ -1,4 +1,4 @@
-//! `/livez`, `/readyz`, `/can-restart`, `/caught-up`, `/metrics` and `/groups`.
+//! `/livez`, `/readyz`, `/can-restart`, `/caught-up`, `/metrics`, `/groups` and `/iceberg`.
 //!
 //! Open before anything else, so that a long recovery does not look like a dead process.
 //! `login` decides which client may see what. All other paths go to the console, if there is one.
@@ -6,6 +6,7 @@
 mod connections;
 mod follower_lag;
 pub(crate) mod gateway;
+mod iceberg;
 mod login;
 mod metrics;
 mod readiness;
@@ -20,7 +21,7 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{any, get};
 use axum::{Extension, Router, middleware};
 use chronik_controller::acl::Resource;
 use chronik_http::guard::{Guard, Hosts};
@@ -59,6 +60,7 @@ pub(crate) fn router(pages: Pages) -> Router {
         .route("/metrics", get(metrics))
         .route("/groups", get(groups))
         .route("/groups/{group}", get(group))
+        .route("/iceberg/{*route}", any(iceberg::respond))
         .layer(middleware::from_fn_with_state(
             pages.clone(),
             login::identify,

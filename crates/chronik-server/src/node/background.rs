@@ -6,6 +6,7 @@ use chronik_io::task::Owners;
 use chronik_raft::RaftNode;
 
 use crate::broker::Broker;
+use crate::listener::table_source::TableSource;
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::{clock_check, lost_voters, membership};
 use crate::services::Services;
@@ -57,13 +58,13 @@ pub(super) fn spawn_cluster_tasks(
 }
 
 /// The tasks that need only the broker and its services.
-pub(super) fn spawn_local_tasks(services: &Services, tasks: &mut Owners) {
+pub(super) fn spawn_local_tasks(services: &Arc<Services>, tasks: &mut Owners) {
     let Services {
         broker,
         remote,
         shares,
         ..
-    } = services;
+    } = &**services;
     let node = Arc::clone(broker);
     tasks.spawn("disk space", async move { node.disk_space.watch().await });
     let node = Arc::clone(broker);
@@ -92,6 +93,13 @@ pub(super) fn spawn_local_tasks(services: &Services, tasks: &mut Owners) {
         tasks.spawn(
             "evicted segments",
             retention::free_evicted(Arc::clone(broker)),
+        );
+    }
+    if services.tables.has_store() {
+        let (node, source) = (Arc::clone(services), TableSource::new(services));
+        tasks.spawn(
+            "tables",
+            async move { node.tables.run(Arc::new(source)).await },
         );
     }
     tasks.spawn("scrub", scrub::run(Arc::clone(broker)));

@@ -20,12 +20,11 @@ use tokio::sync::watch;
 
 use super::adjustments::Derived;
 use super::sizing::Sizing;
-use super::{Node, StartError, background, budgets, listeners, slow_start, storage};
+use super::{Node, Plugins, StartError, background, budgets, listeners, slow_start, storage};
 use crate::broker::fetch_session::FetchSessions;
 use crate::broker::producer_ids::ProducerIds;
 use crate::broker::{Addresses, Broker, Refusals};
 use crate::coordinator::registry::RegistryCoordinator;
-use crate::coordinator::registry::interface::SchemaRegistry;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::listener::http::gateway::Console;
 use crate::listener::http::{self, Pages};
@@ -57,6 +56,7 @@ use crate::security::sessions::Sessions;
 use crate::security::tls::NodeTls;
 use crate::services::Services;
 use crate::share::Shares;
+use crate::tables::{TableEngine, Tables};
 use crate::tasks::lifecycle::PreviousRun;
 use crate::tasks::metadata_publisher;
 use crate::telemetry::client_metrics::ClientMetrics;
@@ -71,9 +71,7 @@ pub(super) async fn node(
     env: Env,
     config: NodeConfig,
     log_levels: Arc<dyn LogLevels>,
-    console: Option<Console>,
-    schemas: Option<Arc<dyn SchemaRegistry>>,
-    store: Option<Store>,
+    plugins: Plugins,
 ) -> Result<Node, StartError> {
     let mut tasks = Owners::new(&env.exit);
     let setup = Setup::new(env, config, log_levels)?;
@@ -84,7 +82,9 @@ pub(super) async fn node(
     };
     let progress = slow_start::log_progress(setup.env.clock.clone(), pages.clone());
     tasks.spawn("start progress", progress);
-    let http = setup.serve_http(&pages, console, &mut tasks).await?;
+    let http = setup
+        .serve_http(&pages, plugins.console, &mut tasks)
+        .await?;
     let registry = setup.serve_registry(&pages, &mut tasks).await?;
     let storage = Storage::open(&setup, &pages).await?;
     let mut cluster = Cluster::start(&setup, &storage).await?;
@@ -93,7 +93,7 @@ pub(super) async fn node(
     let budgets = budgets::budgets(&setup.env, &setup.config);
     let (schema_bytes, validation_bytes) = (budgets.schemas, budgets.validation);
     let broker = Arc::new(broker(setup, &storage, &cluster, published, budgets));
-    let schemas = schemas.map(|code| {
+    let schemas = plugins.registry.map(|code| {
         let (Broker { env, config, .. }, replicas) = (&*broker, Arc::clone(&broker.replicas));
         Arc::new(RegistryCoordinator::new(
             env,
@@ -103,7 +103,13 @@ pub(super) async fn node(
             schema_bytes,
         ))
     });
-    let services = Arc::new(services(&broker, schemas.clone(), validation_bytes, store));
+    let services = Arc::new(services(
+        &broker,
+        schemas.clone(),
+        validation_bytes,
+        plugins.store,
+        plugins.tables,
+    ));
     let _ = pages.node.set(Arc::clone(&services));
     listeners::log_addresses(&broker.config, &cluster.kafka, http, registry);
 
@@ -421,6 +427,7 @@ fn services(
     schemas: Option<Arc<RegistryCoordinator>>,
     validation_bytes: usize,
     store: Option<Store>,
+    tables: Option<Arc<dyn TableEngine>>,
 ) -> Services {
     let registry = Arc::new(Registry::new(Arc::clone(broker), schemas, validation_bytes));
     let remote = Arc::new(Remote::new(Arc::clone(broker), store));
@@ -432,6 +439,7 @@ fn services(
     Services {
         broker: Arc::clone(broker),
         shares: Arc::new(shares),
+        tables: Tables::new(Arc::clone(broker), tables),
         remote,
         registry,
     }
@@ -521,6 +529,7 @@ fn controller_of(config: &NodeConfig) -> Controller {
         features: features::supported(),
         group_limits: config.group_protocols.numbers.clone(),
         has_store: config.remote_url.is_some(),
+        has_table_store: config.table_url.is_some(),
         topic_defaults: (chronik_controller::tiering::DEFAULTS.into_iter())
             .filter_map(|name| Some((name.to_owned(), config.given(name)?.to_owned())))
             .collect_btree(),

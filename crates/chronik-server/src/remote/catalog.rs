@@ -241,7 +241,8 @@ fn describe(image: &MetadataImage, config: &NodeConfig, topic: &TopicImage) -> C
     let settings = TOPIC_CONFIGS.iter().filter_map(|row| {
         let found = effective(image, config, &topic.name, row.name)?;
         let is_own = found.origin == Origin::Topic;
-        let is_state = topic_import::NAMES.contains(&row.name) || row.name == tiering::STORE;
+        let is_state = topic_import::NAMES.contains(&row.name)
+            || [tiering::STORE, chronik_controller::table::RESUME].contains(&row.name);
         (row.applies_to_all_topics() || (is_own && !is_state)).then(|| Setting {
             name: row.name.to_owned(),
             value: found.value.to_owned(),

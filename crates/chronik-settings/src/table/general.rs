@@ -598,6 +598,18 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Limit for a node's reads of evicted records from the store, in bytes per second.",
     ),
     plain(
+        "chronik.table.url",
+        "",
+        Kind::Text,
+        "Store for the Iceberg tables of topics with chronik.table, in the forms of chronik.remote.url and with its credentials, but apart from it. Default: no tables.",
+    ),
+    plain(
+        "chronik.table.writers",
+        "1",
+        Kind::Int(1, 64),
+        "Threads of low priority that write this node's tables. Each serves one table at a time, and takes up to 128 MiB.",
+    ),
+    plain(
         "chronik.old.reads.bytes.per.second",
         "",
         Kind::Optional(0, i64::MAX),

@@ -13,13 +13,15 @@ use futures_util::future::try_join_all;
 
 use super::{Task, guarded};
 use crate::Error;
-use crate::progress::Progress;
+use crate::limits::Share;
 use crate::rows::TIMESTAMP_COLUMN_ID;
 
 /// Sweeps follow each other after the history's length, and passes of retention after the retention's, within bounds.
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 const RETENTION_INTERVAL_MAX: Duration = Duration::from_secs(86_400);
+/// How long a merge or a rewrite waits for memory. The table's rounds wait with it.
+const MEMORY_PATIENCE: Duration = Duration::from_secs(3);
 /// The longest wait for the oldest row to expire.
 const RETENTION_WAIT_MAX: Duration = Duration::from_secs(30 * 86_400);
 
@@ -29,7 +31,7 @@ pub(super) struct Upkeep {
     next_retention: Option<Instant>,
     has_planned_retention: bool,
     /// The next sweep tries again, because an idle table has no commit that would.
-    has_merge_failed: bool,
+    is_merge_due: bool,
     /// In microseconds. It stays during a pass, which would otherwise rewrite its last file for ever.
     cutoff: Option<i64>,
 }
@@ -41,8 +43,8 @@ impl Upkeep {
 }
 
 enum Retention {
-    /// A commit has removed rows, and more may have expired.
-    Removed,
+    /// More rows may have expired.
+    Unfinished,
     /// No row has expired. Holds the oldest timestamp in microseconds.
     Done(Option<i64>),
 }
@@ -74,7 +76,7 @@ impl Task {
             self.report("trim", step.err(), |status| &mut status.retention_error);
         }
         if self.upkeep.next_sweep.take_if(|at| *at <= now).is_some() {
-            if self.upkeep.has_merge_failed {
+            if self.upkeep.is_merge_due {
                 let merged = guarded(async { self.merge(self.load_own().await?).await }).await;
                 self.report_merge(merged);
             }
@@ -86,22 +88,24 @@ impl Task {
         }
     }
 
-    pub(super) fn report_merge(&mut self, merged: Result<(), Error>) {
-        self.upkeep.has_merge_failed = merged.is_err();
-        if merged.is_err() {
+    pub(super) fn report_merge(&mut self, merged: Result<bool, Error>) {
+        self.upkeep.is_merge_due = !matches!(merged, Ok(true));
+        if self.upkeep.is_merge_due {
             self.plan_sweep();
         }
         self.report("merge", merged.err(), |status| &mut status.merge_error);
     }
 
-    /// `base` has just been found to be the newest version.
-    pub(super) async fn merge(&self, base: Metadata) -> Result<(), Error> {
+    /// `base` has just been found to be the newest version. Returns false if a merge is due and has no memory.
+    pub(super) async fn merge(&self, base: Metadata) -> Result<bool, Error> {
         let current = self.table.current(&base).await?;
         let Some(run) = files_to_merge(&current.small_files) else {
-            return Ok(());
+            return Ok(true);
         };
         let parts = &current.small_files[run];
-        let _memory = self.shared.file_memory(bytes_of(parts)).await;
+        let Some(_memory) = self.reserve(bytes_of(parts)).await else {
+            return Ok(false);
+        };
         let file = self.rewrite(&base, parts, None).await?;
         let rows: i64 = parts.iter().map(|part| part.statistics.rows).sum();
         assert_eq!(file.statistics.rows, rows, "a merge keeps the rows");
@@ -109,7 +113,12 @@ impl Task {
         let committed = self
             .table
             .commit_change(base, current, change, self.now_ms());
-        committed.await.map(drop)
+        committed.await.map(|_| true)
+    }
+
+    async fn reserve(&self, bytes: usize) -> Option<Share<'_>> {
+        let limits = &self.shared.limits;
+        (limits.wait_for_room(bytes, MEMORY_PATIENCE).await).then(|| limits.hold(bytes))
     }
 
     /// Returns how many snapshots it has removed.
@@ -143,7 +152,9 @@ impl Task {
             let (change, _memory) = match (&whole[..], partly.get(..1)) {
                 ([], None) => continue,
                 ([], Some(part)) => {
-                    let memory = self.shared.file_memory(2 * bytes_of(part)).await;
+                    let Some(memory) = self.reserve(2 * bytes_of(part)).await else {
+                        return Ok(Retention::Unfinished);
+                    };
                     let rest = self.rewrite(&base, part, Some(cutoff)).await?;
                     (Change::replace(part, Some(rest)), Some(memory))
                 }
@@ -154,16 +165,16 @@ impl Task {
             let committed = self
                 .table
                 .commit_change(base, current, change, self.now_ms());
-            let rows = committed.await?.rows();
-            self.update(|status| status.rows = Some(rows));
-            return Ok(Retention::Removed);
+            let newest = committed.await?;
+            self.update(|status| status.observe(&newest));
+            return Ok(Retention::Unfinished);
         }
         Ok(Retention::Done(oldest))
     }
 
     fn plan_retention(&mut self, step: &Result<Retention, Error>) {
         let wait = match step {
-            Ok(Retention::Removed) => Some(Duration::ZERO),
+            Ok(Retention::Unfinished) => Some(Duration::ZERO),
             Ok(Retention::Done(oldest)) => {
                 let cutoff = self.upkeep.cutoff.filter(|cutoff| *cutoff > i64::MIN);
                 let left = oldest
@@ -179,7 +190,7 @@ impl Task {
         if !matches!(step, Ok(Retention::Done(_))) {
             self.plan_sweep();
         }
-        if !matches!(step, Ok(Retention::Removed)) {
+        if !matches!(step, Ok(Retention::Unfinished)) {
             self.upkeep.cutoff = None;
         }
         self.upkeep.next_retention = wait.map(|wait| self.now() + wait);
@@ -229,7 +240,7 @@ impl Task {
     /// Fails if the table holds another topic.
     async fn load_own(&self) -> Result<Metadata, Error> {
         let newest = self.table.load().await?;
-        Progress::of(&newest, self.settings.topic_id, self.settings.takeover)?;
+        self.progress_of(&newest)?;
         Ok(newest)
     }
 
@@ -253,11 +264,11 @@ impl Task {
     }
 
     fn now(&self) -> Instant {
-        self.shared.client.clock().now()
+        self.shared.clock.now()
     }
 
     fn trusted_ms_ago(&self, age: Duration) -> Option<i64> {
-        let now = self.shared.client.clock().trusted_wall()?.as_millis();
+        let now = self.shared.clock.trusted_wall()?.as_millis();
         Some(now.saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX)))
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use chronik_cli::os::{keep_free_memory, signals};
 use chronik_cli::{Failure, Outcome, Start, Summary};
 use chronik_io::{Env, ExitCode};
-use chronik_server::{Node, StartError};
+use chronik_server::{Node, Plugins, StartError};
 use chronik_settings::NodeConfig;
 use tokio::signal::unix::SignalKind;
 
@@ -55,11 +55,14 @@ async fn serve(config: NodeConfig, levels: Arc<logging::Levels>, summary: &Summa
     let env = Env::process();
     let mut terminate = signals(SignalKind::terminate())?;
     let mut interrupt = signals(SignalKind::interrupt())?;
-    let console = crate::console::of(&config);
-    let registry = Arc::new(crate::registry::Registry);
     let open = |url| chronik_cli::open_store(url, config.remote_instance_credentials);
-    let store = config.remote_url.as_ref().map(open);
-    let node = Node::start_with(env, config, levels.clone(), console, Some(registry), store).await;
+    let plugins = Plugins {
+        console: crate::console::of(&config),
+        registry: Some(Arc::new(crate::registry::Registry)),
+        store: config.remote_url.as_ref().map(open),
+        tables: crate::tables::of(&env, &config),
+    };
+    let node = Node::start_with(env, config, levels.clone(), plugins).await;
     let node = node.map_err(|error| {
         let code = match error {
             StartError::DataDir(_)

@@ -4,7 +4,7 @@
 
 mod damage;
 mod intent;
-mod secured;
+pub(crate) mod secured;
 mod status;
 mod stores;
 pub(crate) mod tiering;
@@ -71,7 +71,7 @@ fn files(dir: &Path, part: &str) -> Vec<PathBuf> {
 }
 
 #[track_caller]
-fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_so() {
         assert!(began.elapsed() < DEADLINE, "{what}");

@@ -275,6 +275,7 @@ fn a_user_has_exactly_its_own_rights_on_every_node_until_it_is_deleted() {
         "GET /backup/deleted-topics",
         "GET /settings",
         "GET /topics/theirs/import",
+        "GET /topics/theirs/table",
         "GET /clients",
         "GET /acls",
         "GET /users",

@@ -45,6 +45,7 @@ mod share_commands;
 mod small_volumes;
 mod stalls;
 mod stop;
+mod tables;
 mod tls;
 mod traffic;
 mod transactions;

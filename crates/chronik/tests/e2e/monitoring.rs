@@ -26,12 +26,15 @@ fn every_metric_of_the_dashboard_and_the_alert_rules_is_served() {
     let mut flags = vec!["--dev", "--listen", "SSL://127.0.0.1:0", "--set", &keystore];
     flags.extend(["--set", "offsets.topic.num.partitions=1"]);
     let store = format!("chronik.remote.url=file://{}/store", dir.path().display());
-    flags.extend(["--set", &store]);
+    let tables = format!("chronik.table.url=file://{}/lake", dir.path().display());
+    flags.extend(["--set", &store, "--set", &tables]);
     let mut node = Node::start_with(&dir.path().join("data"), &flags);
     node.0.kafka = node.kafka.split(',').next().unwrap().to_owned();
     // Series with labels exist only after the first record, commit and error.
     node.run("produce t", "a\n");
     node.run("consume t -g g --from-beginning -n 1", "");
+    node.run("topic alter t --config chronik.table=append", "");
+    node.run("table status --wait 30s", "");
     assert_eq!(node.command(&["topic", "create", "t"]).0, Some(1));
 
     let metrics = node.metrics();

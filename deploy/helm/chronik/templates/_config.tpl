@@ -69,7 +69,7 @@
 {{- /* The init container adds it. */}}
 {{- $_ := unset $settings "advertised.listeners" }}
 {{- end }}
-{{- range $name := list "log.dirs" "chronik.journal.dir" "chronik.remote.url" }}
+{{- range $name := list "log.dirs" "chronik.journal.dir" "chronik.remote.url" "chronik.table.url" }}
 {{- include "chronik.checkDirectory" (dict "root" $ "name" $name "path" (get $settings $name | join "," | trimPrefix "file://")) }}
 {{- end }}
 {{- if and (include "chronik.rackLabel" .) (hasKey $settings "broker.rack") }}

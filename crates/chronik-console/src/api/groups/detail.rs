@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::{keep_existing, log_bounds, share, topic_names};
 use crate::api::{Call, Outcome};
-use crate::cluster::{BATCH_MEMORY_MAX, HEADERS_MAX, Position, Unavailable, node_at};
+use crate::cluster::{BATCH_MEMORY_MAX, HEADERS_MAX, Position, Unavailable};
 use crate::error::ApiError;
 
 /// The lag in time is found for this many partitions, those with the most lag.
@@ -98,7 +98,7 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
         "protocol_type": group.protocol_type,
         "type": group.group_type,
         "protocol": group.protocol,
-        "coordinator": node_at(&group.coordinator).map(NodeId::get),
+        "coordinator": chronik_client::node_at(&group.coordinator).map(NodeId::get),
         "members": members.collect::<Value>(),
         "partitions": partitions.collect::<Value>(),
         "events": events.collect::<Value>(),

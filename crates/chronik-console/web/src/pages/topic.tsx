@@ -1,4 +1,4 @@
-// One topic: its records, partitions, consumers, schemas and configuration.
+// One topic: its records, partitions, consumers, schemas, table and configuration.
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
@@ -14,6 +14,7 @@ import { Records } from "./records";
 import { Produce } from "./records/produce";
 import { type Owner, Settings } from "./settings/table";
 import { TopicSubjects } from "./subjects";
+import { IcebergTable } from "./topic/iceberg";
 import { Import } from "./topic/import";
 import { useRates } from "./topic/rates";
 import { Trim } from "./topic/trim";
@@ -26,6 +27,7 @@ const TABS = {
   partitions: "Partitions",
   consumers: "Consumers",
   schemas: "Schemas",
+  table: "Table",
   configuration: "Configuration",
 };
 
@@ -93,6 +95,7 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
           if (tab === "partitions") return <Partitions topic={topic} reload={query.reload} />;
           if (tab === "consumers") return <Consumers name={name} />;
           if (tab === "schemas") return <TopicSubjects topic={name} />;
+          if (tab === "table") return <IcebergTable topic={name} />;
           if (tab === "configuration") return <Configuration topic={topic} />;
           return <Records key={trims} topic={topic} produced={produced} />;
         }}

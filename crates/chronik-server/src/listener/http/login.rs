@@ -147,7 +147,7 @@ impl Viewer {
         (allowed.is_err()).then(|| (StatusCode::FORBIDDEN, text).into_response())
     }
 
-    fn caller(&self) -> Caller<'_> {
+    pub(super) fn caller(&self) -> Caller<'_> {
         Caller {
             principal: &self.principal,
             peer: self.peer,
@@ -156,7 +156,7 @@ impl Viewer {
     }
 }
 
-/// Keeps an address that may have no Kafka connection away from the groups and the console. Probes and
+/// Keeps an address that may have no Kafka connection away from the groups, the catalog and the console. Probes and
 /// scrapers are no Kafka clients, so an allow list does not name them.
 pub(super) async fn check_address(
     State(pages): State<Pages>,
@@ -164,7 +164,7 @@ pub(super) async fn check_address(
     next: Next,
 ) -> Response {
     let is_excluded = |(node, client): (&Arc<Services>, &Client)| client.is_excluded(node);
-    if matches!(route(&request), "groups" | "api")
+    if matches!(route(&request), "groups" | "api" | "iceberg")
         && (pages.node.get().zip(request.extensions().get())).is_some_and(is_excluded)
     {
         let text = "max.connections.per.ip allows this address no connection\n";

@@ -31,6 +31,7 @@ pub(super) async fn render(node: &Services) -> String {
     node.groups.add_metrics(&mut scrape, &node.image()).await;
     node.shares.add_metrics(&mut scrape);
     node.remote.add_metrics(&mut scrape);
+    node.tables.add_metrics(&mut scrape);
     node.transactions.add_metrics(&mut scrape).await;
     node.registry.add_metrics(&mut scrape).await;
     node.image_age().add_metrics(&mut scrape);

@@ -562,6 +562,8 @@ fn cluster_apis(t: &mut Table) {
     t.add(0, alter, with!(RemoveRaftVoterRequest { voter_id: 99 }));
     t.add(0, describe, m::DescribeOperationsRequest::default());
     t.add(0, describe, m::FlushBackupRequest::default());
+    // It only hides tables, of which this node has none; `tables.rs` has the rights.
+    t.add(0, &[], m::DescribeTablesRequest::default());
     t.add(0, alter, m::ImportTransactionsRequest::default());
     t.add(0, alter, m::ImportBatchesRequest::default());
     let configs = &[cluster(DescribeConfigs)];

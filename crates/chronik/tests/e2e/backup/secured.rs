@@ -28,7 +28,7 @@ fn start_secured(dir: &Path, name: &str) -> Node {
 }
 
 /// A user that the command creates gets the password `NAME-password`.
-fn run_as(node: &Node, (user, password): (&str, &str), line: &str) -> Ended {
+pub(crate) fn run_as(node: &Node, (user, password): (&str, &str), line: &str) -> Ended {
     let words: Vec<_> = line.split(' ').collect();
     let mut command = Command::new(BINARY);
     command.args(&words).args(["-b", &node.kafka]);

@@ -1,0 +1,255 @@
+//! The state of a cluster's Iceberg tables, for `chronik table status`, `chronik health` and the console.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use chronik_protocol::generated::DescribeTablesResponse as Response;
+use chronik_protocol::generated::describe_tables_response::{DescribedTable, TableReport};
+use chronik_types::words::{some_of, span};
+use chronik_types::{CollectBTree, NodeId, Timestamp, TopicId, Uuid};
+use serde::{Serialize, Serializer};
+
+/// A gap is a warning for this long. The table keeps its record for longer.
+const GAP_WARNING_MS: i64 = 86_400_000;
+
+/// The tables that a user may describe, at one moment.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct TablesStatus {
+    /// The `chronik.table.url` of the first node that has one.
+    pub url: Option<String>,
+    /// Whether every writer has a schema registry, without which rows have no typed columns.
+    pub has_registry: bool,
+    /// By their topics' names.
+    pub tables: Vec<TableStatus>,
+    /// The nodes that did not respond.
+    pub silent_nodes: Vec<i32>,
+    /// Each as a sentence.
+    pub problems: Vec<String>,
+    /// Each as a sentence.
+    pub warnings: Vec<String>,
+}
+
+/// One table. A figure is `None` until its writer knows it.
+#[derive(Clone, Debug, Serialize)]
+pub struct TableStatus {
+    /// Its topic.
+    pub topic: String,
+    /// The worst that applies.
+    pub state: TableState,
+    /// The node that writes it.
+    pub writer: Option<i32>,
+    /// Its `chronik.table.interval.ms`.
+    pub interval_ms: i64,
+    /// Including the bad ones.
+    pub rows: Option<i64>,
+    /// The rows that were written with a `kafka_error`.
+    pub bad_rows: Option<i64>,
+    /// The committed offsets that it lacked at its latest round.
+    pub lag_offsets: Option<i64>,
+    /// It has every record that was committed longer ago.
+    pub lag_ms: Option<i64>,
+    /// The time of its newest version.
+    pub committed_ms: Option<i64>,
+    /// Why it has its state, if that is a problem.
+    pub error: Option<String>,
+    /// The latest ones.
+    pub gaps: Vec<Gap>,
+    /// The former topic whose rows a stopped table has.
+    #[serde(skip)]
+    pub former_topic: Option<TopicId>,
+    /// Whether a restore or a migration has made its topic.
+    #[serde(skip)]
+    pub is_imported: bool,
+}
+
+/// Where a table's position was outside its log.
+#[derive(Clone, Debug, Serialize)]
+pub struct Gap {
+    partition: i32,
+    from: i64,
+    to: i64,
+    found_ms: i64,
+    /// What that means for the rows.
+    pub text: String,
+}
+
+/// What a table is doing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TableState {
+    /// It has had all records within two intervals and a minute.
+    Current,
+    /// It has not had all records since its writer took it, a short time ago.
+    Starting,
+    /// It takes records, and has not had all for longer.
+    Behind,
+    /// Its topic is being imported.
+    Waiting,
+    /// It is tried again.
+    Failing,
+    /// It has the rows of a former topic, and needs `chronik table resume`.
+    Stopped,
+    /// Its writer does not respond.
+    Unknown,
+}
+
+impl TableState {
+    /// As in text and JSON.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Current => "current",
+            Self::Starting => "starting",
+            Self::Behind => "behind",
+            Self::Waiting => "waiting",
+            Self::Failing => "failing",
+            Self::Stopped => "stopped",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+impl Serialize for TableState {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}
+
+impl TablesStatus {
+    /// A node that did not respond has `None`.
+    pub(crate) fn of(responses: &BTreeMap<NodeId, Option<Response>>, now: Timestamp) -> Self {
+        let responding = responses
+            .iter()
+            .filter_map(|(id, it)| Some((id.get(), it.as_ref()?)));
+        let responding: BTreeMap<_, _> = responding.collect_btree();
+        // While leadership moves, the nodes disagree, and one that claims a table is right.
+        let (mut described, mut reports) = (BTreeMap::new(), BTreeMap::new());
+        for (id, response) in &responding {
+            reports.extend(response.reports.iter().map(|it| ((*id, &*it.name), it)));
+            for table in &response.tables {
+                if table.writer_id == *id || !described.contains_key(&*table.name) {
+                    described.insert(&*table.name, table);
+                }
+            }
+        }
+        let tables = described.into_iter().map(|(name, table)| {
+            let report = reports.get(&(table.writer_id, name)).copied();
+            TableStatus::of(table, report, responding.contains_key(&table.writer_id))
+        });
+        let mut writers = responding.values().filter(|it| !it.reports.is_empty());
+        let silent = responses.iter().filter(|(_, response)| response.is_none());
+        let mut status = Self {
+            url: (responding.values()).find_map(|it| Some(it.url.as_ref()?.to_string())),
+            has_registry: writers.all(|it| it.has_registry),
+            tables: tables.collect(),
+            silent_nodes: silent.map(|(id, _)| id.get()).collect(),
+            ..Self::default()
+        };
+        if !status.tables.is_empty() {
+            status.judge_stores(&responding);
+            status.judge_tables(now);
+        }
+        status
+    }
+
+    fn judge_stores(&mut self, responses: &BTreeMap<i32, &Response>) {
+        let without = responses
+            .iter()
+            .filter(|(_, it)| it.url.is_none() && !it.tables.is_empty());
+        let without = some_of(without.map(|(id, _)| id));
+        if !without.is_empty() {
+            let text = "has no chronik.table.url, so the tables stop that it is to write";
+            self.warnings.push(format!("node {without} {text}"));
+        }
+        let urls = responses.values().filter_map(|it| it.url.as_deref());
+        let urls: BTreeSet<_> = urls.collect_btree();
+        if urls.len() > 1 {
+            let urls = some_of(urls);
+            self.problems.push(format!(
+                "the nodes write tables to different stores ({urls}): chronik.table.url must be the same on all"
+            ));
+        }
+    }
+
+    fn judge_tables(&mut self, now: Timestamp) {
+        // One outage fails every table, each with its own text.
+        const NAMED_MAX: usize = 5;
+        let failed = self
+            .tables
+            .iter()
+            .filter_map(|it| Some((&it.topic, it.error.as_ref()?)));
+        let named = failed.clone().take(NAMED_MAX);
+        (self.problems).extend(named.map(|(topic, error)| format!("table {topic}: {error}")));
+        let others = some_of(failed.skip(NAMED_MAX).map(|(topic, _)| topic));
+        let names = |is_meant: &dyn Fn(&TableStatus) -> bool| {
+            some_of(
+                self.tables
+                    .iter()
+                    .filter(|it| is_meant(it))
+                    .map(|it| &it.topic),
+            )
+        };
+        let is_recent = |gap: &Gap| now.as_millis().saturating_sub(gap.found_ms) < GAP_WARNING_MS;
+        let behind = names(&|table| table.state == TableState::Behind);
+        let with_gaps = names(&|table| table.gaps.iter().any(is_recent));
+        let sentence =
+            |text, names: String| (!names.is_empty()).then(|| format!("{text}: {names}"));
+        (self.problems).extend(sentence("more tables have problems", others));
+        (self.warnings).extend(sentence("tables that are behind", behind));
+        let text = format!(
+            "tables whose position was outside the log within {}",
+            span(Duration::from_millis(GAP_WARNING_MS.unsigned_abs()))
+        );
+        (self.warnings).extend(sentence(&text, with_gaps));
+    }
+}
+
+impl TableStatus {
+    fn of(table: &DescribedTable, report: Option<&TableReport>, writer_responds: bool) -> Self {
+        let known = |value: i64| (value >= 0).then_some(value);
+        let unread = TableReport::default();
+        let report = report.unwrap_or(&unread);
+        let (writer, unavailable) = (table.writer_id, some_of(&report.unavailable_partitions));
+        let former_topic = Some(report.other_topic_id).filter(|id| *id != Uuid::ZERO);
+        let failing = |error: String| (TableState::Failing, Some(error));
+        let (state, error) = match report.error.as_ref().or(report.upkeep_error.as_ref()) {
+            _ if table.is_importing => (TableState::Waiting, None),
+            _ if writer < 0 => {
+                failing("it has no writer, because partition 0 has no leader".to_owned())
+            }
+            _ if !writer_responds => {
+                let error = format!("its writer, node {writer}, does not respond");
+                (TableState::Unknown, Some(error))
+            }
+            Some(error) if former_topic.is_some() => (TableState::Stopped, Some(error.to_string())),
+            Some(error) => failing(error.to_string()),
+            None if !unavailable.is_empty() => {
+                failing(format!("no leader responds for partition {unavailable}"))
+            }
+            None if report.is_behind => (TableState::Behind, None),
+            None if report.complete_age_ms < 0 => (TableState::Starting, None),
+            None => (TableState::Current, None),
+        };
+        let gaps = report.gaps.iter().map(|gap| {
+            let (partition, from, to) = (gap.partition, gap.from, gap.to);
+            let text = match from < to {
+                true => format!("the table lacks offsets {from} to {} of partition {partition}, which the log had deleted", to - 1),
+                false => format!("the table keeps rows for offsets {to} to {} of partition {partition}, which the log has lost", from.saturating_sub(1)),
+            };
+            Gap { partition, from, to, found_ms: gap.found_ms, text }
+        });
+        Self {
+            topic: table.name.to_string(),
+            state,
+            writer: (writer >= 0).then_some(writer),
+            interval_ms: table.interval_ms,
+            rows: known(report.rows),
+            bad_rows: known(report.bad_rows),
+            lag_offsets: known(report.lag_offsets),
+            lag_ms: known(report.complete_age_ms),
+            committed_ms: known(report.committed_ms),
+            error,
+            gaps: gaps.collect(),
+            former_topic: former_topic.map(TopicId::new),
+            is_imported: table.is_imported,
+        }
+    }
+}

@@ -1,0 +1,27 @@
+// The schema of the state of Iceberg tables.
+
+import { about, array, boolean, choice, integer, object, string } from "../schema";
+import { maybeInteger, maybeString } from "./common";
+
+export const tables = object({
+  url: about("The nodes' chronik.table.url.", maybeString),
+  has_registry: about("Without one, rows have no typed columns.", boolean),
+  tables: array(
+    object({
+      topic: string,
+      state: choice("current", "starting", "behind", "waiting", "failing", "stopped", "unknown"),
+      writer: maybeInteger,
+      interval_ms: integer,
+      rows: maybeInteger,
+      bad_rows: about("Those that were written with a kafka_error.", maybeInteger),
+      lag_offsets: maybeInteger,
+      lag_ms: about("The table has every record that was committed longer ago.", maybeInteger),
+      committed_ms: maybeInteger,
+      error: maybeString,
+      gaps: array(object({ partition: integer, from: integer, to: integer, found_ms: integer, text: string })),
+    }),
+  ),
+  silent_nodes: array(integer),
+  problems: array(string),
+  warnings: array(string),
+});

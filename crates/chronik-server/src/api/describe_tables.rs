@@ -1,0 +1,70 @@
+//! DescribeTables: v0, Chronik's own. The topics that are tables, and the state of those that this node writes.
+//!
+//! Behaviour: it leaves out the topics that the client may not describe. The store's URL needs one visible table,
+//! or Describe on the cluster. `CommitNow` applies to the tables that the client may read.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use chronik_controller::acl::{AclOperation, Resource};
+use chronik_protocol::generated::describe_tables_response::DescribedTable;
+use chronik_protocol::generated::{
+    DescribeTablesRequest as Request, DescribeTablesResponse as Response,
+};
+use chronik_types::{CollectBTree, NodeId};
+
+use super::access::TopicKey;
+use super::{Access, Context, Handled, Handler, message};
+
+pub(super) struct DescribeTables;
+
+impl Handler for DescribeTables {
+    type Request = Request;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<Request> = Access::IN_HANDLER;
+
+    async fn handle(context: Context, request: Request) -> Handled<Response> {
+        let (node, mut response) = (&context.node, Response::default());
+        if request.topics.is_some() || request.commit_now {
+            // The client may have turned a table on through another node.
+            node.wait_for_read_barrier().await;
+        }
+        let image = node.image();
+        let topics: Vec<_> = match &request.topics {
+            Some(names) => {
+                let names: BTreeSet<_> = names.iter().collect_btree();
+                let visible = |name| context.visible_topic(&image, TopicKey::Name(name));
+                names.into_iter().filter_map(|name| visible(name)).collect()
+            }
+            None => context.visible_topics(&image).collect(),
+        };
+        for topic in topics {
+            let Some(settings) = image.table(topic) else {
+                continue;
+            };
+            let (name, writer) = (topic.name.as_str(), image.table_writer(topic));
+            response.tables.push(DescribedTable {
+                name: name.into(),
+                writer_id: writer.map_or(-1, NodeId::get),
+                is_importing: image.is_importing(&topic.name),
+                is_imported: image.imported(&topic.name).is_some(),
+                interval_ms: i64::try_from(settings.interval.as_millis()).unwrap_or(i64::MAX),
+            });
+            if writer != Some(node.config.node_id) {
+                continue;
+            }
+            response.reports.push(node.tables.report(name));
+            if let Some(engine) = node.tables.engine.as_ref().filter(|_| request.commit_now)
+                && context.may(AclOperation::Read, Resource::topic(name))
+            {
+                engine.commit_now(name);
+            }
+        }
+        if !response.tables.is_empty() || context.may(AclOperation::Describe, Resource::CLUSTER) {
+            response.url = message(node.config.table_url.as_ref().map(ToString::to_string));
+            response.has_registry =
+                node.registry.is_in_use() || node.config.console_registry().is_some();
+        }
+        response.into()
+    }
+}

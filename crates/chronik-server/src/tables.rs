@@ -1,0 +1,184 @@
+//! The node's part in Iceberg tables: which ones it writes, and what it reports of them.
+//!
+//! Keeps: an assignment only spreads the work. Two nodes that write one table for a while do no harm.
+//! Absent: the writer and the catalog, which the binary supplies; the simulation runs without them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_controller::MetadataImage;
+use chronik_controller::table::TableSettings;
+use chronik_io::task::BoxFuture;
+use chronik_protocol::generated::describe_tables_response::TableReport;
+use chronik_types::{CollectBTree, NodeId};
+use prometheus_client::metrics::MetricType;
+use tokio::sync::watch;
+
+use crate::broker::Broker;
+use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse};
+use crate::telemetry::health::Stage;
+use crate::telemetry::scrape::{Scrape, Value};
+
+/// Finding the tables reads all topics, so it does not follow each change of the metadata.
+const ASSIGNMENT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The tables that a node writes, by the names of their topics.
+type Assignments = BTreeMap<String, TableSettings>;
+
+/// Writes tables, and serves their catalog.
+pub trait TableEngine: Send + Sync {
+    /// Writes the assigned tables until the future is dropped.
+    fn run(
+        &self,
+        node: Arc<dyn TableNode>,
+        assignments: watch::Receiver<Assignments>,
+    ) -> BoxFuture<'static, ()>;
+
+    /// `None` for a table that it has not begun to write.
+    fn report(&self, topic: &str) -> Option<TableReport>;
+
+    /// Has a table take its new records without waiting for its interval.
+    fn commit_now(&self, topic: &str);
+
+    /// Serves a request to the REST catalog. `target` is the path below the catalog's own, with the query.
+    fn serve_catalog<'a>(
+        &'a self,
+        method: &'a str,
+        target: &'a str,
+        viewer: &'a dyn TableViewer,
+    ) -> BoxFuture<'a, CatalogResponse>;
+}
+
+/// How a writer reads topics and schemas, on any runtime. No ACL or quota limits it, and it can change nothing.
+pub trait TableNode: Send + Sync {
+    /// The node that it runs on.
+    fn id(&self) -> NodeId;
+
+    /// Has a node serve a Kafka request. The error is the reason why there is no response.
+    fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
+
+    /// Whether the built-in schema registry is in use.
+    fn has_registry(&self) -> bool;
+
+    /// Has the built-in schema registry serve a request.
+    fn call_registry(&self, request: RegistryRequest) -> BoxFuture<'static, RegistryResponse>;
+}
+
+/// A user of the catalog, who has logged in.
+pub trait TableViewer: Sync {
+    /// The tables that the user may describe, or `only` that one.
+    fn tables(&self, only: Option<&str>) -> Vec<String>;
+
+    /// Whether the user may read one of them. A denial goes to the audit log.
+    fn may_read(&self, topic: &str) -> bool;
+}
+
+/// An HTTP status and a JSON body.
+pub type CatalogResponse = (u16, String);
+
+pub(crate) struct Tables {
+    node: Arc<Broker>,
+    /// `None` without `chronik.table.url`.
+    pub(crate) engine: Option<Arc<dyn TableEngine>>,
+}
+
+impl Tables {
+    pub(crate) fn new(node: Arc<Broker>, engine: Option<Arc<dyn TableEngine>>) -> Self {
+        Self { node, engine }
+    }
+
+    pub(crate) fn has_store(&self) -> bool {
+        self.engine.is_some()
+    }
+
+    /// Keeps the engine's assignments up to date.
+    pub(crate) async fn run(&self, source: Arc<dyn TableNode>) {
+        let Some(engine) = &self.engine else { return };
+        self.node.health.reached(Stage::Ready).await;
+        let (sender, assignments) = watch::channel(Assignments::new());
+        let (clock, mut images) = (&self.node.env.clock, self.node.image.clone());
+        let assign = async {
+            loop {
+                let image = Arc::clone(&images.borrow_and_update());
+                let assigned = self.assigned(&image);
+                drop(image);
+                if *sender.borrow() != assigned {
+                    sender.send_replace(assigned);
+                }
+                clock.sleep_until(clock.now() + ASSIGNMENT_PAUSE).await;
+                if images.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::join!(engine.run(source, assignments), assign);
+    }
+
+    fn assigned(&self, image: &MetadataImage) -> Assignments {
+        let topics = image.topics().filter_map(|topic| {
+            let settings = image.table(topic)?;
+            (image.table_writer(topic) == Some(self.node.config.node_id))
+                .then(|| (topic.name.to_string(), settings))
+        });
+        topics.collect_btree()
+    }
+
+    /// Of a table that is assigned to this node.
+    pub(crate) fn report(&self, topic: &str) -> TableReport {
+        let unread = || TableReport {
+            name: topic.into(),
+            ..TableReport::default()
+        };
+        match &self.engine {
+            Some(engine) => engine.report(topic).unwrap_or_else(unread),
+            None => TableReport {
+                error: Some("its writer has no chronik.table.url".into()),
+                ..unread()
+            },
+        }
+    }
+
+    /// Adds nothing on a node that writes no table.
+    pub(crate) fn add_metrics(&self, scrape: &mut Scrape) {
+        let assigned = self.assigned(&self.node.image());
+        let reports: Vec<_> = assigned.keys().map(|topic| self.report(topic)).collect();
+        if reports.is_empty() {
+            return;
+        }
+        let mut gauge = |name, help, of: fn(&TableReport) -> Option<Value>| {
+            let family = scrape.family(MetricType::Gauge, name, help);
+            for report in &reports {
+                if let Some(value) = of(report) {
+                    family.add(&[("topic", &report.name)], value);
+                }
+            }
+        };
+        fn known(count: i64) -> Option<Value> {
+            (count >= 0).then_some(Value::Integer(count))
+        }
+        fn seconds(millis: i64) -> Option<Value> {
+            (millis >= 0).then_some(Value::Float(millis as f64 / 1000.0))
+        }
+        let help = "Rows of a table that this node writes.";
+        gauge("table_rows", help, |it| known(it.rows));
+        let help = "Rows that were written with a kafka_error.";
+        gauge("table_bad_rows", help, |it| known(it.bad_rows));
+        let help = "Committed offsets that the table lacked at its latest round.";
+        gauge("table_lag_offsets", help, |it| known(it.lag_offsets));
+        let help = "Age of the oldest committed record that the table may lack.";
+        gauge("table_lag_seconds", help, |it| seconds(it.complete_age_ms));
+        let help = "1 if the table has not had all records for two intervals and a minute.";
+        gauge("table_behind", help, |it| known(it.is_behind.into()));
+        let help =
+            "1 if the table's latest round, merge, removal of expired rows or sweep has failed.";
+        gauge("table_failing", help, |it| {
+            known((it.error.is_some() || it.upkeep_error.is_some()).into())
+        });
+        let help = "When the table's position was last found outside the log, in seconds since 1970, or 0.";
+        gauge("table_gap_timestamp_seconds", help, |it| {
+            seconds(it.gaps.last().map_or(0, |gap| gap.found_ms))
+        });
+    }
+}

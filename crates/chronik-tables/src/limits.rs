@@ -1,0 +1,130 @@
+//! What the tables of a node share: turns at reading records, and memory for files that are being stored.
+//!
+//! Keeps: neither makes a table wait long for another's request. A round gives its turn up when its source stalls,
+//! and writes a smaller file when memory is held by uploads that hang.
+
+use std::time::Duration;
+
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::time::{sleep, timeout};
+
+/// For each thread.
+const FILE_MEMORY_BYTES: usize = 56 << 20;
+/// A larger file counts as this, which fits while no other is being stored.
+pub(crate) const ONE_FILE_BYTES_MAX: usize = 40 << 20;
+/// A file of this size always fits.
+const ROOM_BYTES_MIN: usize = 64 << 10;
+
+/// Part of a count, until it is dropped.
+pub(crate) struct Share<'a>(&'a watch::Sender<usize>, usize);
+
+impl<'a> Share<'a> {
+    fn new(count: &'a watch::Sender<usize>, amount: usize) -> Self {
+        count.send_modify(|count| *count += amount);
+        Self(count, amount)
+    }
+}
+
+impl Drop for Share<'_> {
+    fn drop(&mut self) {
+        self.0.send_modify(|count| *count -= self.1);
+    }
+}
+
+pub(crate) struct Limits {
+    turns: Semaphore,
+    waiting: watch::Sender<usize>,
+    memory: usize,
+    stored: watch::Sender<usize>,
+}
+
+impl Limits {
+    pub(crate) fn new(threads: usize) -> Self {
+        Self {
+            turns: Semaphore::new(threads),
+            waiting: watch::Sender::new(0),
+            memory: FILE_MEMORY_BYTES * threads,
+            stored: watch::Sender::new(0),
+        }
+    }
+
+    /// The tables take turns in the order of their calls.
+    pub(crate) async fn turn(&self) -> SemaphorePermit<'_> {
+        let _waiting = Share::new(&self.waiting, 1);
+        self.turns.acquire().await.expect("it is never closed")
+    }
+
+    /// `None` if `request` has taken longer than `patience`, and another table waits for a turn.
+    pub(crate) async fn unless_stalled<T>(
+        &self,
+        patience: Duration,
+        request: impl Future<Output = T>,
+    ) -> Option<T> {
+        let stalled = async {
+            sleep(patience).await;
+            drop(self.waiting.subscribe().wait_for(|count| *count > 0).await);
+        };
+        tokio::select! {
+            biased;
+            response = request => Some(response),
+            () = stalled => None,
+        }
+    }
+
+    /// The size that a new file may have. It leaves a part of the memory to the next one.
+    pub(crate) fn room(&self) -> usize {
+        self.room_beside(*self.stored.borrow())
+    }
+
+    fn room_beside(&self, stored: usize) -> usize {
+        (self.memory.saturating_sub(stored) / 4 * 3).max(ROOM_BYTES_MIN)
+    }
+
+    /// Whether a file fits, now or within `patience`.
+    pub(crate) async fn wait_for_room(&self, bytes: usize, patience: Duration) -> bool {
+        let bytes = bytes.min(ONE_FILE_BYTES_MAX);
+        let mut stored = self.stored.subscribe();
+        let fits = stored.wait_for(|stored| bytes <= self.room_beside(*stored));
+        timeout(patience, fits).await.is_ok()
+    }
+
+    /// Counts a file while it is merged or stored.
+    pub(crate) fn hold(&self, bytes: usize) -> Share<'_> {
+        Share::new(&self.stored, bytes.min(ONE_FILE_BYTES_MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn uploads_that_hang_leave_room_and_stay_within_the_memory() {
+        let limits = Limits::new(1);
+        assert!(limits.wait_for_room(usize::MAX, SECOND).await);
+        let hanging: Vec<_> = (0..100).map(|_| limits.hold(limits.room())).collect();
+        assert!(limits.wait_for_room(ROOM_BYTES_MIN, SECOND).await);
+        assert!(!limits.wait_for_room(1 << 20, SECOND).await);
+        assert!(*limits.stored.borrow() <= FILE_MEMORY_BYTES + 100 * ROOM_BYTES_MIN);
+        drop(hanging);
+        assert!(limits.room() >= ONE_FILE_BYTES_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_stalls_only_while_another_table_waits() {
+        let limits = Limits::new(1);
+        let _turn = limits.turn().await;
+        assert_eq!(
+            limits.unless_stalled(SECOND, sleep(SECOND * 9)).await,
+            Some(())
+        );
+        tokio::select! {
+            _ = limits.turn() => unreachable!("the turn is taken"),
+            stalled = limits.unless_stalled(SECOND, pending::<()>()) => assert_eq!(stalled, None),
+        }
+    }
+}

@@ -1,0 +1,111 @@
+"""Iceberg tables beside requests that hang, and on their second day."""
+
+import json
+import os
+import struct
+import time
+from contextlib import ExitStack
+
+from confluent_kafka import Producer
+from confluent_kafka import schema_registry as sr
+from far_store import HANG, FarStore
+from harness import RECORDS, Context, eventually, test
+from serializers import connect
+
+from suites.lake import APPEND, FAST, GATE_ENGINES, Lake
+from suites.migration import WAIT_SECONDS, trim
+from suites.registry import chronik
+from suites.tables import SOLE, record_type
+
+DAY_MS = 86_400_000
+
+
+def produce(lake: Lake, topic: str, values: list[bytes], partitions: int = 1) -> None:
+    producer = Producer({"bootstrap.servers": lake.context.bootstrap})
+    for number, value in enumerate(values):
+        producer.produce(topic, value, partition=number % partitions)
+    assert producer.flush(WAIT_SECONDS) == 0
+
+
+@test("tables.hanging_uploads", RECORDS, seconds_max=300, **SOLE)
+def hanging_uploads(context: Context) -> None:
+    """Large files that are never stored hold most of the memory, and delay no other table."""
+    with ExitStack() as cleanup:
+        lake = Lake(context, cleanup, "minio")
+        lake.store.fault = lambda request: HANG if "-stuck-" in request.key and "/data/" in request.key else None
+        stuck = [lake.create("stuck", 1, {}) for _ in range(3)]
+        for topic in stuck:
+            produce(lake, topic, [os.urandom(500_000) for _ in range(70)])
+            lake.configure(topic, APPEND)
+            eventually("a file is being stored", lambda topic=topic: lake.store.puts(f"{topic}/data/"), WAIT_SECONDS)
+        other = lake.create("other", 50)
+        produce(lake, other, [b"value"] * 50, 50)
+        assert lake.catch_up(other)["rows"] == 50
+        uploads = [lake.store.puts(f"{topic}/data/") for topic in stuck]
+        assert [len(puts) for puts in uploads] == [1, 1, 1], "none has timed out yet"
+        assert uploads[0][0].size > 30 << 20 and sum(puts[0].size for puts in uploads) < 57 << 20, uploads
+
+
+@test("tables.hanging_registry", RECORDS, seconds_max=200, undisturbed=True, **SOLE)
+def hanging_registry(context: Context) -> None:
+    """An external registry never answers for one schema. That delays only its table, and makes no bad row."""
+    with ExitStack() as cleanup:
+        proxy = FarStore(context.registry.removeprefix("http://"))
+        cleanup.callback(proxy.close)
+        lake = Lake(context, cleanup, "directory", settings={"chronik.console.registry.url": proxy.url})
+        topics = stuck, other = lake.create("stuck", 1, FAST), lake.create("other")
+        schema = lambda topic: sr.Schema(json.dumps(record_type(topic[-12:].rjust(13, "R"), n="long")), "AVRO")  # noqa: E731
+        ids = {topic: connect(context).register_schema(f"{topic}-value", schema(topic)) for topic in topics}
+        is_stuck = lambda request: request.key == f"ids/{ids[stuck]}"  # noqa: E731
+        proxy.fault = lambda request: HANG if is_stuck(request) else None
+        produce(lake, stuck, [b"without a schema", struct.pack(">bib", 0, ids[stuck], 2)])
+        eventually("the schema is looked up", lambda: any(map(is_stuck, proxy.requests)))
+        produce(lake, other, [struct.pack(">bib", 0, ids[other], 2)])
+        assert lake.catch_up(other)["rows"] == 1
+        assert lake.status(stuck)["error"] is None, "its lookup has not timed out yet"
+        eventually("the status names the registry", lambda: "look up a schema" in str(lake.status(stuck)["error"]), 60)
+        assert lake.status(stuck)["rows"] == 1
+        proxy.fault = lambda _: None
+        assert {"rows": 2, "bad_rows": 0}.items() <= lake.catch_up(stuck).items()
+
+
+@test("tables.second_day", RECORDS, seconds_max=200, **SOLE)
+def second_day(context: Context) -> None:
+    """Rows expire, the log moves past a table that is off, and then a new topic takes the name."""
+    with ExitStack() as cleanup:
+        lake, now_ms = Lake(context, cleanup, "directory", engines=GATE_ENGINES), int(time.time() * 1000)
+        cluster, topic = lake.context, lake.create("aging")
+        producer = Producer({"bootstrap.servers": cluster.bootstrap})
+
+        def add(*ages_days: int) -> None:
+            for age in ages_days:
+                producer.produce(topic, b"%d" % age, timestamp=now_ms - age * DAY_MS)
+            assert producer.flush(WAIT_SECONDS) == 0
+
+        def offsets(engine: str) -> list[object]:
+            return [row["kafka_offset"] for row in lake.rows(engine, topic)]
+
+        add(5, 4)
+        assert lake.catch_up(topic)["rows"] == 2
+        add(1, 4, 0, 0, 0, 0)
+        trim(cluster, topic, 0, 2)
+        assert {"rows": 8, "gaps": []}.items() <= lake.catch_up(topic).items()
+        lake.configure(topic, {"chronik.table": "off"})
+        add(0, 0, 0)
+        trim(cluster, topic, 0, 10)
+        lake.configure(topic, APPEND | {"chronik.table.retention.ms": 3 * DAY_MS})
+        eventually("the old rows are gone", lambda: lake.status(topic)["rows"] == 6, WAIT_SECONDS)
+        lake.nodes.kill(1)
+        lake.nodes.start(1)
+        assert [(gap["from"], gap["to"]) for gap in lake.catch_up(topic)["gaps"]] == [(8, 10)]
+        assert "outside the log" in str(lake.report("cluster", "status")["warnings"])
+        assert [offsets(engine) for engine in GATE_ENGINES] == [[2, 4, 5, 6, 7, 10]] * 2
+
+        chronik(cluster, "topic", "delete", topic)
+        chronik(cluster, "topic", "create", topic, "--partitions", "1", "--config", "chronik.table=append")
+        chronik(cluster, "produce", topic, stdin="new\n")
+        eventually("the table is stopped", lambda: lake.status(topic)["state"] == "stopped")
+        assert "chronik table resume" in str(lake.report("cluster", "status")["problems"])
+        chronik(cluster, "table", "resume", topic)
+        lake.catch_up(topic)
+        assert offsets("duckdb") == [0, 2, 4, 5, 6, 7, 10]
