@@ -160,8 +160,7 @@ impl Health {
         health.problems.extend(transactions::hanging(overview));
         (health.problems).extend(overview.operations.iter().flat_map(backup_problems));
         (health.warnings).extend(overview.operations.iter().flat_map(backup_warnings));
-        health.problems.extend(overview.tables.problems.clone());
-        health.warnings.extend(overview.tables.warnings.clone());
+        overview.tables.add_to(&mut health);
         health.warnings.extend(single_point_of_failure(overview));
         health.warnings.extend(suspended_deletions(overview));
         budgets::add_to(&mut health, overview);

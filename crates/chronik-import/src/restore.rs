@@ -240,8 +240,9 @@ impl<'a> Restore<'a> {
             let (_, entries) = planned.settings();
             let mut settings =
                 settings::translate(&entries, &defaults.configs, replicas, defaults.can_tier);
-            // Under another name it would start a second table.
+            // Under another name it would start a second table, and without its schemas one with wrong columns.
             if planned.name == planned.original.name
+                && (plan.iter().any(|topic| topic.is_registry_topic()) || !self.has_other_schemas())
                 && let Some(mode) = planned.original.setting(table::MODE)
                 && self
                     .target

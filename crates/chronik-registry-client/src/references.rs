@@ -76,7 +76,9 @@ impl Registry {
             let number = Some(reference.version).filter(|number| *number != -1);
             let target = match self.version(&subject, number, Deleted::Included).await {
                 Ok(target) => target,
-                Err(error) if error.is_outage() => return Err(error),
+                Err(error) if error.is_outage() || error.status() == Some(403) => {
+                    return Err(error);
+                }
                 Err(error) => {
                     let name = reference.name;
                     return Err(RegistryError::Schema(format!(

@@ -169,7 +169,7 @@ impl Tables {
         gauge("table_lag_offsets", help, |it| known(it.lag_offsets));
         let help = "Age of the oldest committed record that the table may lack.";
         gauge("table_lag_seconds", help, |it| seconds(it.complete_age_ms));
-        let help = "1 if the table has not had all records for two intervals and a minute.";
+        let help = "1 if the table has not caught up for two intervals and a minute.";
         gauge("table_behind", help, |it| known(it.is_behind.into()));
         let help =
             "1 if the table's latest round, merge, removal of expired rows or sweep has failed.";

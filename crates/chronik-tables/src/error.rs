@@ -28,6 +28,8 @@ pub(crate) enum Error {
     TopicReplaced,
     Cluster(ClientError),
     Registry(RegistryError),
+    /// The table has typed columns, which new rows would lack.
+    NoRegistry,
     /// No record has come for this long.
     Silent(Duration),
     /// A defect of the writer.
@@ -54,6 +56,9 @@ impl fmt::Display for Error {
             Self::TopicReplaced => f.write_str("the topic was deleted and created again"),
             Self::Cluster(error) => write!(f, "cannot read the topic: {error}"),
             Self::Registry(error) => write!(f, "cannot look up a schema: {error}"),
+            Self::NoRegistry => f.write_str(
+                "it has typed columns, and its writer has no schema registry; give every node the same one, or rebuild the table",
+            ),
             Self::Silent(time) => write!(f, "the topic's leaders have sent no record for {time:?}"),
             Self::Internal(cause) => write!(f, "internal error: {cause}"),
         }

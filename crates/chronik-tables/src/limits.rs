@@ -33,6 +33,8 @@ impl Drop for Share<'_> {
 
 pub(crate) struct Limits {
     turns: Semaphore,
+    /// Tables with a backlog queue here first, so that the others wait for only one of them.
+    backlogs: Semaphore,
     waiting: watch::Sender<usize>,
     memory: usize,
     stored: watch::Sender<usize>,
@@ -42,16 +44,22 @@ impl Limits {
     pub(crate) fn new(threads: usize) -> Self {
         Self {
             turns: Semaphore::new(threads),
+            backlogs: Semaphore::new(threads),
             waiting: watch::Sender::new(0),
             memory: FILE_MEMORY_BYTES * threads,
             stored: watch::Sender::new(0),
         }
     }
 
-    /// The tables take turns in the order of their calls.
-    pub(crate) async fn turn(&self) -> SemaphorePermit<'_> {
+    pub(crate) async fn turn(&self, has_backlog: bool) -> [SemaphorePermit<'_>; 2] {
         let _waiting = Share::new(&self.waiting, 1);
-        self.turns.acquire().await.expect("it is never closed")
+        let place = self.backlogs.acquire_many(has_backlog.into()).await;
+        [place, self.turns.acquire().await].map(|permit| permit.expect("it is never closed"))
+    }
+
+    /// Whether a table waits for a turn.
+    pub(crate) fn is_contended(&self) -> bool {
+        *self.waiting.borrow() > 0
     }
 
     /// `None` if `request` has taken longer than `patience`, and another table waits for a turn.
@@ -96,6 +104,7 @@ impl Limits {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
     use std::future::pending;
 
     use super::*;
@@ -115,15 +124,27 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_table_without_a_backlog_overtakes_those_with_one() {
+        let (limits, order) = (Limits::new(1), RefCell::new(Vec::new()));
+        let read = async |table, has_backlog| {
+            let _turn = limits.turn(has_backlog).await;
+            order.borrow_mut().push(table);
+            sleep(SECOND).await;
+        };
+        tokio::join!(biased; read(1, true), read(2, true), read(3, true), read(4, false));
+        assert_eq!(order.into_inner(), [1, 4, 2, 3]);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_request_stalls_only_while_another_table_waits() {
         let limits = Limits::new(1);
-        let _turn = limits.turn().await;
+        let _turn = limits.turn(false).await;
         assert_eq!(
             limits.unless_stalled(SECOND, sleep(SECOND * 9)).await,
             Some(())
         );
         tokio::select! {
-            _ = limits.turn() => unreachable!("the turn is taken"),
+            _ = limits.turn(false) => unreachable!("the turn is taken"),
             stalled = limits.unless_stalled(SECOND, pending::<()>()) => assert_eq!(stalled, None),
         }
     }

@@ -13,6 +13,7 @@ use chronik_client::{
 use chronik_iceberg::data_file::{DataFile, FileWriter};
 use chronik_registry_client::Registry;
 use chronik_types::{IsolationLevel, Offset, PartitionId, TopicId};
+use tokio::task::coop::consume_budget;
 use tokio::time::timeout;
 
 use crate::Error;
@@ -28,8 +29,10 @@ const FETCH_BYTES: i32 = 4 << 20;
 const PATIENCE: Duration = Duration::from_secs(1);
 /// A round fails once no record has come for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
-/// It ends after this long, so that a slow backfill commits and takes turns.
+/// It ends after this long, so that a slow backfill commits.
 const READ_TIME_MAX: Duration = Duration::from_secs(30);
+/// Or after this long, if another table waits.
+const TURN_MAX: Duration = Duration::from_secs(5);
 /// How long a leader has to report its log.
 const BOUNDS_PATIENCE: Duration = Duration::from_secs(3);
 
@@ -62,6 +65,15 @@ pub(crate) struct Read<'a> {
 
 /// Where the reading of each partition ends.
 pub(crate) type Stops = BTreeMap<PartitionId, Offset>;
+
+/// How a table's previous round has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Previous {
+    ReachedStops,
+    LeftBacklog,
+    /// The next one takes no turn before its source has responded.
+    Failed,
+}
 
 /// A file that is being filled.
 struct Rows<'a> {
@@ -127,14 +139,13 @@ impl<'a> Source<'a> {
         Ok(logs)
     }
 
-    /// Reads from the positions towards `stops`, and advances the positions. With `may_stall`, it takes no turn
-    /// before the source has responded.
+    /// Reads from the positions towards `stops`, and advances the positions.
     pub(crate) async fn read(
         &self,
         progress: &mut Progress,
         stops: &Stops,
         columns: Columns,
-        may_stall: bool,
+        previous: Previous,
     ) -> Result<Read<'a>, Error> {
         let mut rows = Rows {
             file: FileWriter::new(columns.schema())?,
@@ -143,14 +154,14 @@ impl<'a> Source<'a> {
             patience: PATIENCE,
         };
         let (mut stops, mut error, mut turn) = (stops.clone(), None, None);
-        let mut stalled = may_stall.then(|| stops.clone());
+        let mut stalled = (previous == Previous::Failed).then(|| stops.clone());
         while !stops.is_empty() {
             if let Some(stalled) = stalled.take() {
                 turn = None;
                 self.await_source(progress, &stalled, &mut rows).await?;
             }
             if turn.is_none() {
-                turn = Some(self.limits.turn().await);
+                turn = Some(self.limits.turn(previous == Previous::LeftBacklog).await);
             }
             let mut fetcher = self.open(progress, &stops, FETCH_BYTES).await?;
             let (end, left_out) = self.fill(&mut fetcher, &mut rows).await?;
@@ -221,7 +232,7 @@ impl<'a> Source<'a> {
         }
         // A source that is only slow must not lose every turn.
         let waited = self.client.clock().now().since(start);
-        rows.patience = (rows.patience + waited) * 2;
+        rows.patience = ((rows.patience + waited) * 2).min(TURN_MAX);
         Ok(())
     }
 
@@ -261,12 +272,15 @@ impl<'a> Source<'a> {
             patience,
         } = rows;
         let (clock, limits) = (self.client.clock(), self.limits);
-        let deadline = clock.now() + READ_TIME_MAX;
+        let start = clock.now();
         let (mut last_column, mut room) = (converter.columns.last_id(), limits.room());
-        while file.encoded_bytes() < FILE_BYTES
-            && file.held_bytes() < ONE_FILE_BYTES_MAX
-            && clock.now() < deadline
-        {
+        while file.encoded_bytes() < FILE_BYTES && file.held_bytes() < ONE_FILE_BYTES_MAX {
+            let spent = clock.now().since(start);
+            if spent >= READ_TIME_MAX || (spent >= TURN_MAX && limits.is_contended()) {
+                break;
+            }
+            // The other tables' requests run on this thread too.
+            consume_budget().await;
             if file.held_bytes() > room {
                 if !limits.wait_for_room(file.held_bytes(), PATIENCE).await {
                     break;

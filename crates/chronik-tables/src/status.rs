@@ -15,7 +15,7 @@ const BAD_ROWS: &str = "chronik.bad-rows";
 /// Its property with the latest gaps: `partition:from:to:time in milliseconds`, separated by commas.
 const GAPS: &str = "chronik.gaps";
 const GAPS_MAX: usize = 20;
-/// A table is behind if it has not been complete for two intervals and this.
+/// A table is behind if it has not caught up for two intervals and this.
 const BEHIND_MARGIN: Duration = Duration::from_secs(60);
 
 pub(crate) struct Status {
@@ -27,8 +27,10 @@ pub(crate) struct Status {
     /// The offsets up to the last stable ones that the table lacks, without the unavailable partitions.
     pub(crate) lag: Option<u64>,
     /// The table has every record that a `read_committed` consumer could read at this time.
+    pub(crate) caught_up: Option<Instant>,
+    /// It has every record that was committed at this time, also those behind a transaction that was open.
     pub(crate) complete: Option<Instant>,
-    /// The partitions whose leaders did not respond.
+    /// The partitions whose leaders did not respond in the last two rounds.
     pub(crate) unavailable: Vec<PartitionId>,
     /// The topic whose rows the table has, if that is another one.
     pub(crate) other_topic: Option<TopicId>,
@@ -46,6 +48,7 @@ impl Status {
             interval,
             stored: TableReport::default(),
             lag: None,
+            caught_up: None,
             complete: None,
             unavailable: Vec::new(),
             other_topic: None,
@@ -83,7 +86,8 @@ impl Status {
             name: topic.into(),
             lag_offsets: self.lag.map_or(-1, |lag| signed(lag.into())),
             complete_age_ms: (self.complete).map_or(-1, |at| signed(now.since(at).as_millis())),
-            is_behind: now.since(self.complete.unwrap_or(self.taken))
+            has_caught_up: self.caught_up.is_some(),
+            is_behind: now.since(self.caught_up.unwrap_or(self.taken))
                 > 2 * self.interval + BEHIND_MARGIN,
             unavailable_partitions: self.unavailable.iter().map(|id| id.get()).collect(),
             error: self.error.clone().map(Into::into),

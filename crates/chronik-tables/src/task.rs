@@ -3,6 +3,7 @@
 //! Keeps: an idle table makes no request to the store until rows expire. What the task remembers only decides when
 //! it looks at the table, and never what it commits.
 
+mod backlog;
 mod upkeep;
 
 use std::sync::Arc;
@@ -11,11 +12,13 @@ use std::time::Duration;
 use chronik_controller::table::TableSettings;
 use chronik_iceberg::{Change, Commit, Metadata};
 use chronik_io::task::isolated;
-use chronik_types::{Instant, Offset, PartitionId};
+use chronik_types::{Instant, PartitionId};
 
+use self::backlog::Backlog;
 use self::upkeep::Upkeep;
 use crate::progress::{Gap, Progress};
-use crate::round::{Logs, Source, Stops};
+use crate::round::{Logs, Previous, Source};
+use crate::rows::LAST_COLUMN_ID;
 use crate::status::{self, Status};
 use crate::table::Table;
 use crate::typed::Columns;
@@ -37,17 +40,11 @@ pub(crate) struct Task {
     table: Table,
     /// What the table had after the latest round; `None` after a failure.
     seen: Option<Progress>,
-    has_failed: bool,
+    previous: Previous,
+    /// The partitions whose leaders did not respond in the latest round.
+    unavailable: Vec<PartitionId>,
     backlog: Backlog,
     upkeep: Upkeep,
-}
-
-/// Where the rounds stop. It stays until all stops are reached, so that no partition starves behind a busy one.
-#[derive(Default)]
-struct Backlog {
-    stops: Stops,
-    /// When they were the ends of the logs; `None` if a partition has been unavailable.
-    complete: Option<Instant>,
 }
 
 impl Task {
@@ -66,7 +63,8 @@ impl Task {
             topic: topic.to_owned(),
             settings,
             seen: None,
-            has_failed: false,
+            previous: Previous::ReachedStops,
+            unavailable: Vec::new(),
             backlog: Backlog::default(),
             upkeep: Upkeep::default(),
         }
@@ -80,7 +78,10 @@ impl Task {
             let next = (self.upkeep.next()).map_or(next_round, |at| at.min(next_round));
             tokio::select! {
                 () = clock.sleep_until(next) => self.run_upkeep().await,
-                () = self.controls.commit_now.notified() => next_round = next_round.min(start + ASKED_PAUSE),
+                () = self.controls.commit_now.notified() => {
+                    // Whoever asks wants to know what the store has, also of an idle table.
+                    (self.seen, next_round) = (None, next_round.min(start + ASKED_PAUSE));
+                }
             }
             if next_round > clock.now() {
                 continue;
@@ -93,13 +94,15 @@ impl Task {
                     error: Some(error),
                 },
             };
-            self.has_failed = error.is_some();
-            let is_partial = !self.controls.status.lock().unavailable.is_empty();
-            if self.has_failed {
+            let is_partial = !self.unavailable.is_empty();
+            self.previous = Previous::LeftBacklog;
+            if error.is_some() {
                 // A partition that cannot reach its stop must not hold the others at theirs.
-                (self.seen, self.backlog) = (None, Backlog::default());
+                (self.seen, self.previous) = (None, Previous::Failed);
+                self.backlog.stops.clear();
                 next_round = clock.now() + retry.min(RETRY_MAX);
             } else if self.backlog.stops.is_empty() {
+                self.previous = Previous::ReachedStops;
                 next_round = start
                     + if is_partial {
                         retry.min(interval)
@@ -107,7 +110,7 @@ impl Task {
                         interval
                     };
             }
-            retry = match self.has_failed || is_partial {
+            retry = match error.is_some() || is_partial {
                 true => (retry * 2).min(interval.max(RETRY_MAX)),
                 false => RETRY_MIN,
             };
@@ -133,14 +136,16 @@ impl Task {
             id: self.settings.topic_id,
         };
         let logs = source.logs().await?;
-        let complete = logs.unavailable.is_empty().then_some(start);
-        self.update(|status| status.unavailable.clone_from(&logs.unavailable));
+        // One round can meet an election.
+        let mut lasting = std::mem::replace(&mut self.unavailable, logs.unavailable.clone());
+        lasting.retain(|id| logs.unavailable.binary_search(id).is_ok());
+        self.update(|status| status.unavailable = lasting);
         if let Some(mut seen) = self.seen.clone() {
             let (has_gaps, lag) = (!seen.fit(&logs.known).is_empty(), seen.lag(&logs.known));
             self.update(|status| status.lag = Some(lag));
             if !has_gaps && lag == 0 {
-                self.backlog = Backlog::default();
-                self.update(|status| status.complete = status.complete.max(complete));
+                self.backlog.stops.clear();
+                self.record(start, &seen, &logs);
                 return Ok(Round::default());
             }
         }
@@ -148,14 +153,17 @@ impl Task {
         let mut base = self.table.load().await?;
         let mut progress = self.progress_of(&base)?;
         let columns = Columns::of(&base)?;
+        if source.registry.is_none() && columns.last_id() > LAST_COLUMN_ID {
+            return Err(Error::NoRegistry);
+        }
         let current = self.table.current(&base).await?;
         self.plan_upkeep();
         let gaps = progress.fit(&logs.known);
         self.observe(&base, &progress, &logs);
-        self.backlog.plan(&progress, &logs, complete);
+        self.backlog.plan(&progress, &logs);
         let before = progress.clone();
 
-        let read = source.read(&mut progress, &self.backlog.stops, columns, self.has_failed);
+        let read = source.read(&mut progress, &self.backlog.stops, columns, self.previous);
         let read = read.await?;
         source.check_id().await?;
         for (partition, log) in &logs.known {
@@ -185,11 +193,10 @@ impl Task {
         self.observe(&metadata, &progress, &logs);
         let stops = &mut self.backlog.stops;
         stops.retain(|id, stop| progress.positions[id].offset < *stop);
-        if stops.is_empty() {
-            self.update(|status| status.complete = status.complete.max(self.backlog.complete));
-        } else if progress == before {
+        if progress == before {
             stops.clear();
         }
+        self.record(start, &progress, &logs);
         self.seen = Some(progress);
         Ok(Round {
             added: has_file.then_some(metadata),
@@ -204,6 +211,15 @@ impl Task {
             self.settings.topic_id,
             self.settings.takeover.as_ref(),
         )
+    }
+
+    /// After a round that began at `start`.
+    fn record(&mut self, start: Instant, progress: &Progress, logs: &Logs) {
+        let [caught_up, complete] = self.backlog.reached(start, progress, logs);
+        self.update(|status| {
+            status.caught_up = status.caught_up.max(caught_up);
+            status.complete = status.complete.max(complete);
+        });
     }
 
     fn observe(&self, newest: &Metadata, progress: &Progress, logs: &Logs) {
@@ -258,23 +274,6 @@ impl Task {
         } in gaps
         {
             tracing::warn!(event = "table_gap", topic = self.topic, %partition, %from, %to, "a table's position was outside the log, and continues at its nearest end");
-        }
-    }
-}
-
-impl Backlog {
-    /// Keeps the stops that are not reached, or else takes the last stable offsets, which are those of `complete`.
-    fn plan(&mut self, progress: &Progress, logs: &Logs, complete: Option<Instant>) {
-        let is_behind = |id: &PartitionId, stop: Offset| progress.positions[id].offset < stop;
-        let stable = logs.known.iter().map(|(id, log)| (*id, log.last_stable));
-        let former = stable.clone().filter_map(|(id, stable)| {
-            Some((id, stable.min(*self.stops.get(&id)?))).filter(|(id, stop)| is_behind(id, *stop))
-        });
-        self.stops = former.collect();
-        self.complete = self.complete.min(complete);
-        if self.stops.is_empty() {
-            self.stops = stable.filter(|(id, stop)| is_behind(id, *stop)).collect();
-            self.complete = complete;
         }
     }
 }

@@ -109,3 +109,21 @@ def second_day(context: Context) -> None:
         chronik(cluster, "table", "resume", topic)
         lake.catch_up(topic)
         assert offsets("duckdb") == [0, 2, 4, 5, 6, 7, 10]
+
+
+@test("tables.open_transaction", RECORDS, seconds_max=200, **SOLE)
+def open_transaction(context: Context) -> None:
+    """`--wait` does not succeed while a committed record lies behind an open transaction."""
+    with ExitStack() as cleanup:
+        lake = Lake(context, cleanup, "directory", settings={"transaction.state.log.num.partitions": 1})
+        topic = lake.create("held")
+        holder = Producer({"bootstrap.servers": lake.context.bootstrap, "transactional.id": topic})
+        holder.init_transactions(WAIT_SECONDS)
+        holder.begin_transaction()
+        holder.produce(topic, b"aborted")
+        assert holder.flush(WAIT_SECONDS) == 0
+        produce(lake, topic, [b"committed"])
+        report = lake.report("table", "status", "--wait", "3s")
+        assert not report["healthy"] and not report["problems"] and not report["tables"][0]["rows"], report
+        holder.abort_transaction(WAIT_SECONDS)
+        assert lake.catch_up(topic)["rows"] == 1

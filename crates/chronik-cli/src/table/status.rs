@@ -48,13 +48,22 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
                 Vec::new(),
             ),
         };
+        let is_held = |table: &TableStatus| {
+            table.lag_offsets == Some(0)
+                && table.state == TableState::Current
+                && pending.contains(&table.topic)
+        };
+        let hint = match status.tables.iter().any(is_held) {
+            true => "; a transaction may still be open, which `chronik txn list` shows",
+            false => "",
+        };
         let verdict = match (status.problems.first(), wait) {
             _ if status.tables.is_empty() => Err(failure(
                 "no topic that this user may describe is a table: set chronik.table.url on every node, and chronik.table=append on a topic",
             )),
             (Some(problem), _) => Err(failure(printable(problem))),
             (None, Some(wait)) if !pending.is_empty() => Err(failure(format!(
-                "not caught up within {}: {}",
+                "not caught up within {}: {}{hint}",
                 span(wait),
                 some_of(&pending)
             ))),

@@ -264,7 +264,13 @@ impl Client {
         found: &mut BTreeMap<NamedPartition, Offset>,
         absent: &mut BTreeSet<NamedPartition>,
     ) -> Result<(), ClientError> {
-        let cluster = self.refresh(None, IfMissing::Fail).await?;
+        let ends = missing.first().zip(missing.last());
+        let only = ends
+            .filter(|(first, last)| first.0 == last.0)
+            .map(|(first, _)| [first.0.as_str()]);
+        let (cluster, _) = self
+            .ask_metadata(only.as_ref().map(|only| &only[..]), IfMissing::Fail)
+            .await?;
         let mut by_leader: BTreeMap<String, BTreeMap<String, Vec<PartitionId>>> = BTreeMap::new();
         missing.retain(|(topic, partition)| {
             let leader = match find_leader(&cluster, topic, *partition) {

@@ -1,13 +1,14 @@
 //! The state of a cluster's Iceberg tables, for `chronik table status`, `chronik health` and the console.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use chronik_protocol::generated::DescribeTablesResponse as Response;
 use chronik_protocol::generated::describe_tables_response::{DescribedTable, TableReport};
-use chronik_types::words::{some_of, span};
+use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, NodeId, Timestamp, TopicId, Uuid};
 use serde::{Serialize, Serializer};
+
+use super::Health;
 
 /// A gap is a warning for this long. The table keeps its record for longer.
 const GAP_WARNING_MS: i64 = 86_400_000;
@@ -27,6 +28,9 @@ pub struct TablesStatus {
     pub problems: Vec<String>,
     /// Each as a sentence.
     pub warnings: Vec<String>,
+    /// The problem that names the tables whose writers do not respond, which may be so only from here.
+    #[serde(skip)]
+    pub(super) unchecked: Option<String>,
 }
 
 /// One table. A figure is `None` until its writer knows it.
@@ -50,8 +54,10 @@ pub struct TableStatus {
     pub lag_ms: Option<i64>,
     /// The time of its newest version.
     pub committed_ms: Option<i64>,
-    /// Why it has its state, if that is a problem.
+    /// Why it has its state, if it is failing or stopped.
     pub error: Option<String>,
+    /// Why its latest merge, removal of expired rows or sweep has failed. Rows are still added.
+    pub upkeep_error: Option<String>,
     /// The latest ones.
     pub gaps: Vec<Gap>,
     /// The former topic whose rows a stopped table has.
@@ -159,6 +165,16 @@ impl TablesStatus {
             let text = "has no chronik.table.url, so the tables stop that it is to write";
             self.warnings.push(format!("node {without} {text}"));
         }
+        let [with, without] = [true, false].map(|has_registry| {
+            let nodes = responses
+                .iter()
+                .filter(|(_, it)| it.url.is_some() && it.has_registry == has_registry);
+            some_of(nodes.map(|(id, _)| id))
+        });
+        if !with.is_empty() && !without.is_empty() {
+            let text = "has no schema registry, which tables need on every node; see chronik.console.registry.url";
+            self.warnings.push(format!("node {without} {text}"));
+        }
         let urls = responses.values().filter_map(|it| it.url.as_deref());
         let urls: BTreeSet<_> = urls.collect_btree();
         if urls.len() > 1 {
@@ -170,36 +186,52 @@ impl TablesStatus {
     }
 
     fn judge_tables(&mut self, now: Timestamp) {
-        // One outage fails every table, each with its own text.
-        const NAMED_MAX: usize = 5;
-        let failed = self
-            .tables
-            .iter()
-            .filter_map(|it| Some((&it.topic, it.error.as_ref()?)));
-        let named = failed.clone().take(NAMED_MAX);
-        (self.problems).extend(named.map(|(topic, error)| format!("table {topic}: {error}")));
-        let others = some_of(failed.skip(NAMED_MAX).map(|(topic, _)| topic));
-        let names = |is_meant: &dyn Fn(&TableStatus) -> bool| {
-            some_of(
-                self.tables
-                    .iter()
-                    .filter(|it| is_meant(it))
-                    .map(|it| &it.topic),
-            )
+        let tables = &self.tables;
+        let naming = |text: &str, is_meant: &dyn Fn(&TableStatus) -> bool| {
+            let names = some_of(tables.iter().filter(|it| is_meant(it)).map(|it| &it.topic));
+            (!names.is_empty()).then(|| format!("{text}: {names}"))
         };
         let is_recent = |gap: &Gap| now.as_millis().saturating_sub(gap.found_ms) < GAP_WARNING_MS;
-        let behind = names(&|table| table.state == TableState::Behind);
-        let with_gaps = names(&|table| table.gaps.iter().any(is_recent));
-        let sentence =
-            |text, names: String| (!names.is_empty()).then(|| format!("{text}: {names}"));
-        (self.problems).extend(sentence("more tables have problems", others));
-        (self.warnings).extend(sentence("tables that are behind", behind));
-        let text = format!(
-            "tables whose position was outside the log within {}",
-            span(Duration::from_millis(GAP_WARNING_MS.unsigned_abs()))
-        );
-        (self.warnings).extend(sentence(&text, with_gaps));
+        let gaps = "tables whose position was outside the log within the last day";
+        self.unchecked = naming("tables whose writer does not respond", &|it| {
+            it.state == TableState::Unknown
+        });
+        self.problems.extend(first_errors(tables, |it| &it.error));
+        self.problems.extend(self.unchecked.clone());
+        self.warnings
+            .extend(first_errors(tables, |it| &it.upkeep_error));
+        self.warnings
+            .extend(naming("tables that are behind", &|it| {
+                it.state == TableState::Behind
+            }));
+        self.warnings
+            .extend(naming(gaps, &|it| it.gaps.iter().any(is_recent)));
     }
+
+    /// Adds the findings to those of the cluster.
+    pub(super) fn add_to(&self, health: &mut Health) {
+        let known = self
+            .problems
+            .iter()
+            .filter(|it| Some(*it) != self.unchecked.as_ref());
+        health.problems.extend(known.cloned());
+        health.warnings.extend(self.warnings.clone());
+        health.remarks.extend(self.unchecked.clone());
+    }
+}
+
+/// One outage fails every table, each with its own text.
+fn first_errors(tables: &[TableStatus], of: fn(&TableStatus) -> &Option<String>) -> Vec<String> {
+    const NAMED_MAX: usize = 5;
+    let failed = tables
+        .iter()
+        .filter_map(|it| Some((&it.topic, of(it).as_ref()?)));
+    let others = some_of(failed.clone().skip(NAMED_MAX).map(|(topic, _)| topic));
+    let others = (!others.is_empty()).then(|| format!("more tables have errors: {others}"));
+    let named = failed
+        .take(NAMED_MAX)
+        .map(|(topic, error)| format!("table {topic}: {error}"));
+    named.chain(others).collect()
 }
 
 impl TableStatus {
@@ -210,22 +242,19 @@ impl TableStatus {
         let (writer, unavailable) = (table.writer_id, some_of(&report.unavailable_partitions));
         let former_topic = Some(report.other_topic_id).filter(|id| *id != Uuid::ZERO);
         let failing = |error: String| (TableState::Failing, Some(error));
-        let (state, error) = match report.error.as_ref().or(report.upkeep_error.as_ref()) {
+        let (state, error) = match &report.error {
             _ if table.is_importing => (TableState::Waiting, None),
             _ if writer < 0 => {
                 failing("it has no writer, because partition 0 has no leader".to_owned())
             }
-            _ if !writer_responds => {
-                let error = format!("its writer, node {writer}, does not respond");
-                (TableState::Unknown, Some(error))
-            }
+            _ if !writer_responds => (TableState::Unknown, None),
             Some(error) if former_topic.is_some() => (TableState::Stopped, Some(error.to_string())),
             Some(error) => failing(error.to_string()),
             None if !unavailable.is_empty() => {
                 failing(format!("no leader responds for partition {unavailable}"))
             }
             None if report.is_behind => (TableState::Behind, None),
-            None if report.complete_age_ms < 0 => (TableState::Starting, None),
+            None if !report.has_caught_up => (TableState::Starting, None),
             None => (TableState::Current, None),
         };
         let gaps = report.gaps.iter().map(|gap| {
@@ -247,9 +276,75 @@ impl TableStatus {
             lag_ms: known(report.complete_age_ms),
             committed_ms: known(report.committed_ms),
             error,
+            upkeep_error: report.upkeep_error.as_ref().map(ToString::to_string),
             gaps: gaps.collect(),
             former_topic: former_topic.map(TopicId::new),
             is_imported: table.is_imported,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Node 1 writes `a`, and node 2 `b`.
+    fn response(url: &str, report: TableReport) -> Option<Response> {
+        let tables = [("a", 1), ("b", 2)].map(|(name, writer_id)| DescribedTable {
+            name: name.into(),
+            writer_id,
+            ..DescribedTable::default()
+        });
+        Some(Response {
+            url: Some(url.into()),
+            has_registry: url.ends_with("lake"),
+            tables: tables.into(),
+            reports: vec![report],
+        })
+    }
+
+    fn current(name: &str) -> TableReport {
+        TableReport {
+            name: name.into(),
+            has_caught_up: true,
+            ..TableReport::default()
+        }
+    }
+
+    fn judged(responses: [Option<Response>; 2]) -> (TablesStatus, Health) {
+        let responses = [1, 2].map(NodeId::new).into_iter().zip(responses).collect();
+        let (status, mut health) = (
+            TablesStatus::of(&responses, Timestamp::default()),
+            Health::default(),
+        );
+        status.add_to(&mut health);
+        (status, health)
+    }
+
+    #[test]
+    fn a_silent_writer_and_a_failed_sweep_leave_the_cluster_healthy_and_are_named() {
+        let mut report = current("a");
+        report.upkeep_error = Some("sweep: refused".into());
+        let (status, health) = judged([response("s3://lake", report), None]);
+        assert_eq!(status.problems, ["tables whose writer does not respond: b"]);
+        assert_eq!(health.problems, [""; 0]);
+        assert_eq!(health.warnings, ["table a: sweep: refused"]);
+        assert_eq!(health.remarks, status.problems);
+    }
+
+    #[test]
+    fn nodes_that_differ_in_their_store_or_registry_are_named() {
+        let (status, health) = judged([
+            response("s3://lake", current("a")),
+            response("s3://other", current("b")),
+        ]);
+        assert!(
+            status
+                .tables
+                .iter()
+                .all(|it| it.state == TableState::Current)
+        );
+        assert!(health.problems[0].contains("different stores (s3://lake, s3://other)"));
+        assert!(health.warnings[0].starts_with("node 2 has no schema registry"));
     }
 }

@@ -156,20 +156,19 @@ impl Restore<'_> {
     }
 
     /// Another cluster's registry gives the ids in the restored records to other schemas.
+    pub(super) fn has_other_schemas(&self) -> bool {
+        (self.backup.catalog.topics.iter()).any(|topic| is_on(topic, registry_topic::OWNED))
+            && self.target.client.cluster().id != Some(self.cluster())
+    }
+
     fn check_schemas(&self, plan: &[PlannedTopic], options: &RestoreOptions) {
-        let is_on =
-            |topic: &CatalogTopic, name| topic.setting(name).is_some_and(registry_topic::is_true);
-        let has_registry =
-            (self.backup.catalog.topics.iter()).any(|topic| is_on(topic, registry_topic::OWNED));
-        let is_elsewhere = self.target.client.cluster().id != Some(self.cluster());
         let validates = |topic: &PlannedTopic| {
             schema_validation::NAMES
                 .iter()
                 .any(|name| is_on(&topic.original, name))
         };
         let needs_schemas = options.selection.names.is_none() || plan.iter().any(validates);
-        if has_registry
-            && is_elsewhere
+        if self.has_other_schemas()
             && needs_schemas
             && plan.iter().all(|topic| topic.name != registry_topic::TOPIC)
         {
@@ -178,4 +177,8 @@ impl Restore<'_> {
             );
         }
     }
+}
+
+fn is_on(topic: &CatalogTopic, name: &str) -> bool {
+    topic.setting(name).is_some_and(registry_topic::is_true)
 }

@@ -97,6 +97,7 @@ pub struct TableReport {
     pub committed_ms: i64,
     pub lag_offsets: i64,
     pub complete_age_ms: i64,
+    pub has_caught_up: bool,
     pub is_behind: bool,
     pub unavailable_partitions: Vec<i32>,
     pub error: Option<Str>,
@@ -114,6 +115,7 @@ impl Default for TableReport {
             committed_ms: -1,
             lag_offsets: -1,
             complete_age_ms: -1,
+            has_caught_up: false,
             is_behind: false,
             unavailable_partitions: Vec::new(),
             error: None,
@@ -125,7 +127,7 @@ impl Default for TableReport {
 }
 
 impl Wire for TableReport {
-    const MIN_WIRE: usize = 63;
+    const MIN_WIRE: usize = 64;
 
     #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
@@ -136,6 +138,7 @@ impl Wire for TableReport {
         m.committed_ms = d.read()?;
         m.lag_offsets = d.read()?;
         m.complete_age_ms = d.read()?;
+        m.has_caught_up = d.read()?;
         m.is_behind = d.read()?;
         m.unavailable_partitions = d.read()?;
         m.error = d.read()?;
@@ -154,6 +157,7 @@ impl Wire for TableReport {
         e.write(&self.committed_ms)?;
         e.write(&self.lag_offsets)?;
         e.write(&self.complete_age_ms)?;
+        e.write(&self.has_caught_up)?;
         e.write(&self.is_behind)?;
         e.write(&self.unavailable_partitions)?;
         e.write(&self.error)?;

@@ -32,6 +32,9 @@ pub(super) struct Upkeep {
     has_planned_retention: bool,
     /// The next sweep tries again, because an idle table has no commit that would.
     is_merge_due: bool,
+    /// How often in a row a sweep, or the merge before it, and a step of retention have failed.
+    sweep_failures: u32,
+    retention_failures: u32,
     /// In microseconds. It stays during a pass, which would otherwise rewrite its last file for ever.
     cutoff: Option<i64>,
 }
@@ -84,6 +87,11 @@ impl Task {
             if !matches!(has_history, Ok(false)) {
                 self.plan_sweep();
             }
+            let has_failed = has_history.is_err() || self.upkeep.is_merge_due;
+            self.upkeep.sweep_failures = u32::from(has_failed) * (self.upkeep.sweep_failures + 1);
+            if has_failed {
+                self.plan_retry();
+            }
             self.report("sweep", has_history.err(), |status| &mut status.sweep_error);
         }
     }
@@ -91,7 +99,7 @@ impl Task {
     pub(super) fn report_merge(&mut self, merged: Result<bool, Error>) {
         self.upkeep.is_merge_due = !matches!(merged, Ok(true));
         if self.upkeep.is_merge_due {
-            self.plan_sweep();
+            self.plan_retry();
         }
         self.report("merge", merged.err(), |status| &mut status.merge_error);
     }
@@ -173,6 +181,8 @@ impl Task {
     }
 
     fn plan_retention(&mut self, step: &Result<Retention, Error>) {
+        self.upkeep.retention_failures =
+            u32::from(step.is_err()) * (self.upkeep.retention_failures + 1);
         let wait = match step {
             Ok(Retention::Unfinished) => Some(Duration::ZERO),
             Ok(Retention::Done(oldest)) => {
@@ -185,7 +195,7 @@ impl Task {
                     .and(self.retention_interval())
                     .map(|interval| interval.max(left))
             }
-            Err(_) => Some(self.sweep_interval()),
+            Err(_) => Some(self.pause_after(self.upkeep.retention_failures)),
         };
         if !matches!(step, Ok(Retention::Done(_))) {
             self.plan_sweep();
@@ -247,6 +257,15 @@ impl Task {
     fn plan_sweep(&mut self) {
         let at = self.now() + self.sweep_interval();
         self.upkeep.next_sweep.get_or_insert(at);
+    }
+
+    fn plan_retry(&mut self) {
+        let at = self.now() + self.pause_after(self.upkeep.sweep_failures);
+        self.upkeep.next_sweep = Some(self.upkeep.next_sweep.map_or(at, |due| due.min(at)));
+    }
+
+    fn pause_after(&self, failures: u32) -> Duration {
+        (INTERVAL_MIN * (1 << failures.min(10))).min(self.sweep_interval())
     }
 
     fn sweep_interval(&self) -> Duration {

@@ -261,3 +261,102 @@ fn a_restored_topic_continues_its_table_only_once_it_may_and_skips_no_new_record
     let table = caught_up(&node);
     assert_eq!([&table["rows"], &table["gaps"]], [&json!(7), &json!([])]);
 }
+
+#[test]
+fn a_typed_table_waits_for_its_registry_and_is_not_restored_without_it() {
+    let dir = data_dir();
+    let [data, store, lake] = ["data", "store", "lake"].map(|name| dir.path().join(name));
+    let (tables, backup) = (url("table", &lake), url("remote", &store));
+    let registry = "chronik.registry.listener=127.0.0.1:0";
+    let schemas = Node::start_with(
+        &dir.path().join("schemas"),
+        &["--set", registry, "--set", &tables, "--set", &backup],
+    );
+    let address = format!("http://{}", Registry::of(&schemas).address);
+    let schema = r#"{"type": "object", "properties": {"cents": {"type": "integer"}}}"#;
+    schemas.run(
+        &format!("schema register orders-value - --type json --registry-url {address}"),
+        schema,
+    );
+    schemas.run("topic create salaries --config chronik.table=append", "");
+    schemas.run("remote status --wait 60s", "");
+
+    let external = format!("chronik.console.registry.url={address}");
+    let node = Node::start_with(&data, &["--set", &tables, "--set", &external]);
+    let ended = attempt(
+        &node,
+        &format!("remote restore --from {} salaries", store.display()),
+    );
+    assert!(
+        ended.code == Some(0) && ended.stderr.contains("chronik.table=append is left out"),
+        "{ended:#?}"
+    );
+    node.run("topic create orders --config chronik.table=append", "");
+    node.run("produce orders", "{\"cents\": 1}\n");
+    assert_eq!(caught_up(&node)["rows"], 1);
+    node.kill();
+
+    let node = Node::start_with(&data, &["--set", &tables]);
+    until("the table fails", || state(&node) == "failing");
+    assert_refused(
+        &attempt(&node, "table status"),
+        "its writer has no schema registry",
+    );
+}
+
+#[test]
+fn a_damaged_batch_holds_only_its_partition_until_it_is_trimmed() {
+    let dir = data_dir();
+    let (data, tables) = (
+        dir.path().join("data"),
+        url("table", &dir.path().join("lake")),
+    );
+    let flags = [
+        "--set",
+        &tables,
+        "--set",
+        "chronik.scrub.bytes.per.second=0",
+    ];
+    let node = Node::start_with(&data, &flags);
+    node.run("topic create orders --partitions 2", "");
+    for (partition, value) in [
+        (0, "before\n"),
+        (0, "damaged\n"),
+        (0, "after\n"),
+        (1, "other\n"),
+    ] {
+        node.run(
+            &format!("produce orders --partition {partition} --compression none"),
+            value,
+        );
+    }
+    assert_eq!(node.terminate(), Some(0));
+    let segment = data.join("orders-0/00000000000000000000.log");
+    let mut bytes = std::fs::read(&segment).unwrap();
+    let at = bytes
+        .windows(7)
+        .position(|part| part == b"damaged")
+        .unwrap();
+    bytes[at] ^= 1;
+    std::fs::write(&segment, bytes).unwrap();
+
+    let node = Node::start_with(&data, &flags);
+    node.run("topic alter orders --config chronik.table=append", "");
+    until("the table fails with the readable rows", || {
+        let (status, table) = (
+            attempt(&node, "table status --json"),
+            ["\"failing\"", "\"rows\":2"],
+        );
+        table.iter().all(|part| status.stdout.contains(part))
+    });
+    node.run("topic trim orders --partition 0 --offset 2", "");
+    let table = caught_up(&node);
+    assert_eq!(
+        [
+            &table["rows"],
+            &table["gaps"][0]["from"],
+            &table["gaps"][0]["to"]
+        ],
+        [3, 1, 2]
+    );
+}

@@ -18,6 +18,7 @@ export const tables = object({
       lag_ms: about("The table has every record that was committed longer ago.", maybeInteger),
       committed_ms: maybeInteger,
       error: maybeString,
+      upkeep_error: about("Of a merge, a removal of expired rows or a sweep.", maybeString),
       gaps: array(object({ partition: integer, from: integer, to: integer, found_ms: integer, text: string })),
     }),
   ),

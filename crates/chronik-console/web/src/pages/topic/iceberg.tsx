@@ -41,6 +41,11 @@ function State({ status, table }: { status: Status; table: Table }): JSX.Element
           <Message text={problem} />
         </Notice>
       ))}
+      {table.upkeep_error && (
+        <Notice tone="warn">
+          <Message text={table.upkeep_error} />
+        </Notice>
+      )}
       {table.gaps.length > 0 && (
         <Notice tone="warn">
           <ul>

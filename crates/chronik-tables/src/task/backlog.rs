@@ -1,0 +1,121 @@
+//! Where a table's rounds stop, and which past states of its topic it has reached.
+
+use chronik_types::{Instant, Offset, PartitionId};
+
+use crate::progress::{Log, Progress};
+use crate::round::{Logs, Stops};
+
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// They stay until all are reached, so that no partition starves behind a busy one.
+    pub(super) stops: Stops,
+    /// The oldest last stable offsets that the table has not reached, and the oldest high watermarks.
+    marks: [Option<Mark>; 2],
+}
+
+/// An offset of every partition, from a round that began at this time.
+struct Mark(Instant, Stops);
+
+impl Backlog {
+    /// Keeps the stops that are not reached, or else takes the last stable offsets.
+    pub(super) fn plan(&mut self, progress: &Progress, logs: &Logs) {
+        let is_behind = |id: &PartitionId, stop: Offset| progress.positions[id].offset < stop;
+        let stable = logs.known.iter().map(|(id, log)| (*id, log.last_stable));
+        let former = stable.clone().filter_map(|(id, stable)| {
+            Some((id, stable.min(*self.stops.get(&id)?))).filter(|(id, stop)| is_behind(id, *stop))
+        });
+        self.stops = former.collect();
+        if self.stops.is_empty() {
+            self.stops = stable.filter(|(id, stop)| is_behind(id, *stop)).collect();
+        }
+    }
+
+    /// After a round that began at `start`: a time whose last stable offsets the table has now reached, and one whose
+    /// high watermarks it has.
+    pub(super) fn reached(
+        &mut self,
+        start: Instant,
+        progress: &Progress,
+        logs: &Logs,
+    ) -> [Option<Instant>; 2] {
+        let is_reached = |Mark(_, offsets): &Mark| {
+            offsets.iter().all(|(id, offset)| {
+                // The log may have lost records since.
+                let end = logs.known.get(id).map_or(*offset, |log| log.high_watermark);
+                (progress.positions.get(id)).is_some_and(|at| at.offset >= end.min(*offset))
+            })
+        };
+        let pass = |oldest: &mut Option<Mark>, of: fn(&Log) -> Offset| {
+            let passed = oldest.take_if(|mark| is_reached(mark)).map(|mark| mark.0);
+            let mark = Mark(
+                start,
+                logs.known.iter().map(|(id, log)| (*id, of(log))).collect(),
+            );
+            if !logs.unavailable.is_empty() {
+                return passed;
+            }
+            if is_reached(&mark) {
+                *oldest = None;
+                return Some(start);
+            }
+            oldest.get_or_insert(mark);
+            passed
+        };
+        let [stable, written] = &mut self.marks;
+        [
+            pass(stable, |log| log.last_stable),
+            pass(written, |log| log.high_watermark),
+        ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::{TopicId, Uuid};
+
+    use super::*;
+    use crate::progress::Position;
+
+    #[test]
+    fn records_behind_an_open_transaction_count_until_the_table_has_them() {
+        let (mut backlog, zero) = (Backlog::default(), PartitionId::new(0));
+        // The position, the last stable offset, the high watermark, whether a partition is unavailable; the times.
+        let rounds = [
+            (5, 5, 9, false, [Some(0), None]),
+            (5, 5, 12, false, [Some(1), None]),
+            (10, 14, 15, false, [None, Some(0)]),
+            (20, 20, 20, true, [Some(2), Some(2)]),
+            (20, 20, 20, true, [None, None]),
+            (20, 20, 20, false, [Some(5), Some(5)]),
+        ];
+        for (time, (position, stable, end, is_partial, expected)) in (0..).zip(rounds) {
+            let log = Log {
+                start: Offset::ZERO,
+                last_stable: Offset::new(stable),
+                high_watermark: Offset::new(end),
+                epoch: None,
+            };
+            let logs = Logs {
+                known: [(zero, log)].into(),
+                unavailable: is_partial
+                    .then_some(PartitionId::new(1))
+                    .into_iter()
+                    .collect(),
+            };
+            let position = Position {
+                offset: Offset::new(position),
+                epoch: None,
+            };
+            let progress = Progress {
+                topic_id: TopicId::new(Uuid::ZERO),
+                positions: [(zero, position)].into(),
+            };
+            let reached = backlog.reached(Instant::from_nanos(time), &progress, &logs);
+            assert_eq!(
+                reached.map(|at| at.map(Instant::as_nanos)),
+                expected,
+                "round {time}"
+            );
+        }
+    }
+}
