@@ -168,6 +168,7 @@ def commits(binary: str, folder: str) -> None:
         while not hint.exists() or int(hint.read_text()) < COMMITS * 1.2:
             node.fill("orders", [random.randbytes(100)] * 3)
             sent += 3
+            time.sleep(0.04)
         assert node.run("table status --wait 1m")["tables"][0]["rows"] == sent
         time.sleep(15)
         counts = {name: len(list((table / name).iterdir())) for name in ["data", "manifests", "metadata"]}

@@ -257,8 +257,8 @@ fn google(access: &Access) -> Result<Options, String> {
     Ok(options)
 }
 
-fn azure(access: &Access) -> Result<Options, String> {
-    let mut options = Options::of(access, "AZURE_")?;
+/// Adds the options that have other names or are part of a connection string, and returns the account's name.
+fn complete_azure(options: &mut Options) -> Result<String, String> {
     let connection = options
         .get("azure_storage_connection_string")
         .cloned()
@@ -306,7 +306,7 @@ fn azure(access: &Access) -> Result<Options, String> {
         "azure_storage_account_name",
         account.map(|(account, _)| account),
     );
-    let Some(account) = options.get("azure_storage_account_name") else {
+    let Some(account) = options.get("azure_storage_account_name").cloned() else {
         return Err(
             "set AZURE_STORAGE_ACCOUNT, or AZURE_STORAGE_CONNECTION_STRING with an AccountName"
                 .to_owned(),
@@ -314,6 +314,27 @@ fn azure(access: &Access) -> Result<Options, String> {
     };
     let endpoint = part("EndpointSuffix").map(|suffix| format!("https://{account}.blob.{suffix}"));
     options.or("azure_storage_endpoint", endpoint);
+    Ok(account)
+}
+
+/// The account's host for Data Lake Storage. It reads no file.
+pub(crate) fn azure_dfs_host(access: &Access) -> Option<String> {
+    let mut options = Options::named(access, "AZURE_");
+    let account = complete_azure(&mut options).ok()?;
+    let endpoint =
+        (options.get("azure_storage_endpoint")).and_then(|url| chronik_http::Url::parse(url));
+    let cloud = endpoint
+        .as_ref()
+        .and_then(|url| url.host().split_once(".blob.core."));
+    Some(format!(
+        "{account}.dfs.core.{}",
+        cloud.map_or("windows.net", |(_, cloud)| cloud)
+    ))
+}
+
+fn azure(access: &Access) -> Result<Options, String> {
+    let mut options = Options::of(access, "AZURE_")?;
+    complete_azure(&mut options)?;
     check_endpoint(
         options.get("azure_storage_endpoint"),
         "AZURE_STORAGE_SERVICE_ENDPOINT",

@@ -18,7 +18,7 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use chronik_io::fs::IoFuture;
-use chronik_io::store::{Bucket, ObjectStore, Store, StoreUrl, Visitor};
+use chronik_io::store::{Bucket, Cloud, ObjectStore, Store, StoreUrl, Visitor};
 use chronik_io::sync::Mutex;
 use futures_util::TryStreamExt;
 use object_store::path::Path;
@@ -156,6 +156,13 @@ impl BucketStore {
 }
 
 impl ObjectStore for BucketStore {
+    fn url_for_readers(&self) -> Option<String> {
+        let Shared { bucket, access, .. } = &*self.shared;
+        let host = credentials::azure_dfs_host(access).filter(|_| bucket.cloud == Cloud::Azure)?;
+        let url = format!("abfss://{}@{host}/{}", bucket.name, bucket.prefix);
+        Some(url.trim_end_matches('/').to_owned())
+    }
+
     fn put(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
         self.run(key, async move |client, path| {
             client

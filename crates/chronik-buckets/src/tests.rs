@@ -232,6 +232,22 @@ async fn a_rotated_credentials_file_is_read_after_a_failure() {
 }
 
 #[tokio::test]
+async fn only_a_container_has_another_url_for_readers() {
+    let server = Server::start(|_| (400, String::new())).await;
+    let account = [("AZURE_STORAGE_ACCOUNT", "a")];
+    let url = |url| server.store(url, &account).url_for_readers();
+    assert_eq!(
+        url("az://lake").unwrap(),
+        "abfss://lake@a.dfs.core.windows.net"
+    );
+    assert_eq!(
+        url("az://lake/x/y").unwrap(),
+        "abfss://lake@a.dfs.core.windows.net/x/y"
+    );
+    assert_eq!(url("s3://lake"), None);
+}
+
+#[tokio::test]
 async fn instance_metadata_is_asked_only_if_that_is_allowed() {
     let server = Server::start(|_| (400, String::new())).await;
     let account = [("AZURE_STORAGE_ACCOUNT", "a")];

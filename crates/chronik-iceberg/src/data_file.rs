@@ -49,6 +49,10 @@ pub enum Value<'a> {
     Map(Vec<[Value<'a>; 2]>),
 }
 
+/// Reserved once a file has a full row group. glibc maps a block of this size by itself, so unused pages cost
+/// nothing, while a buffer that doubles would leave its former blocks in the heap.
+const LARGE_FILE_BYTES: usize = 48 << 20;
+
 /// A whole Parquet file.
 #[derive(Clone, Debug)]
 pub struct DataFile {
@@ -116,7 +120,11 @@ impl FileWriter {
 
     fn flush_if_full(&mut self) -> Result<(), Invalid> {
         match self.group.bytes >= ROW_GROUP_BYTES {
-            true => self.flush(),
+            true => {
+                let bytes = self.file.inner_mut();
+                bytes.reserve(LARGE_FILE_BYTES.saturating_sub(bytes.len()));
+                self.flush()
+            }
             false => Ok(()),
         }
     }

@@ -47,6 +47,10 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
     fn clean(&self, _prefix: &str, _is_final: bool) -> IoFuture<()> {
         Box::pin(async { Ok(()) })
     }
+    /// What other programs call the store, if they do not know its [`StoreUrl`].
+    fn url_for_readers(&self) -> Option<String> {
+        None
+    }
 }
 
 /// A store that has made no request yet.

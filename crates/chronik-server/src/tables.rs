@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
@@ -21,8 +20,8 @@ use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse}
 use crate::telemetry::health::Stage;
 use crate::telemetry::scrape::{Scrape, Value};
 
-/// Finding the tables reads all topics, so it does not follow each change of the metadata.
-const ASSIGNMENT_PAUSE: Duration = Duration::from_millis(100);
+/// Finding the tables reads all topics, so the next search waits this many times as long as one has taken.
+const ASSIGNMENT_PAUSE: u32 = 20;
 
 /// The tables that a node writes, by the names of their topics.
 type Assignments = BTreeMap<String, TableSettings>;
@@ -101,13 +100,15 @@ impl Tables {
         let (clock, mut images) = (&self.node.env.clock, self.node.image.clone());
         let assign = async {
             loop {
-                let image = Arc::clone(&images.borrow_and_update());
+                let (start, image) = (clock.now(), Arc::clone(&images.borrow_and_update()));
                 let assigned = self.assigned(&image);
                 drop(image);
                 if *sender.borrow() != assigned {
                     sender.send_replace(assigned);
                 }
-                clock.sleep_until(clock.now() + ASSIGNMENT_PAUSE).await;
+                clock
+                    .sleep_until(start + clock.now().since(start) * ASSIGNMENT_PAUSE)
+                    .await;
                 if images.changed().await.is_err() {
                     return;
                 }

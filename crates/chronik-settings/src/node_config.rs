@@ -468,6 +468,9 @@ impl Reader<'_> {
             Some(backup) if backup.overlaps(&url) => {
                 "must not overlap chronik.remote.url: whoever reads the tables could read the backup, with all topics and credentials"
             }
+            _ if url.to_string().contains(['#', '?']) => {
+                "must not contain # or ?, at which Iceberg's readers cut a path"
+            }
             _ if data.is_ok_and(|data| data.overlaps(&url)) => {
                 "must not contain the data directory"
             }

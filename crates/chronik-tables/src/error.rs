@@ -6,7 +6,7 @@ use std::{fmt, io};
 use chronik_client::ClientError;
 use chronik_iceberg::Invalid;
 use chronik_registry_client::RegistryError;
-use chronik_types::TopicId;
+use chronik_types::{ErrorCode, TopicId};
 
 #[derive(Debug)]
 pub(crate) enum Error {
@@ -22,6 +22,8 @@ pub(crate) enum Error {
     Moved(String),
     /// The table holds the rows of the topic with this id.
     OtherTopic(TopicId),
+    /// The store has no version of a table that this writer has seen, as after a lost mount.
+    Vanished,
     /// The table has this other mode.
     OtherMode(String),
     /// The topic's name now belongs to another id.
@@ -50,10 +52,16 @@ impl fmt::Display for Error {
                 "the table was written at {location:?}, and its files name each other by that URL; use it, or remove the table's folder"
             ),
             Self::OtherTopic(id) => {
-                write!(f, "the table holds a former topic of this name, with the id {id}; see `chronik table resume`")
+                write!(f, "the table holds another topic of this name, with the id {id}; if this one has replaced it, run `chronik table resume`")
             }
+            Self::Vanished => f.write_str(
+                "its folder is gone; bring it back, or set chronik.table=off and then append for a new table of the records that the topic still has",
+            ),
             Self::OtherMode(mode) => write!(f, "the table has the mode {mode:?}"),
             Self::TopicReplaced => f.write_str("the topic was deleted and created again"),
+            Self::Cluster(error) if error.code() == Some(ErrorCode::KafkaStorageError) => {
+                write!(f, "cannot read the topic: {error}; its leader has logged the cause, such as a corrupt batch")
+            }
             Self::Cluster(error) => write!(f, "cannot read the topic: {error}"),
             Self::Registry(error) => write!(f, "cannot look up a schema: {error}"),
             Self::NoRegistry => f.write_str(

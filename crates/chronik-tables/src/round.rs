@@ -23,8 +23,8 @@ use crate::typed::{Columns, Converter};
 
 /// A round ends with the row group that reaches this size.
 const FILE_BYTES: usize = 32 << 20;
-/// From each leader.
-const FETCH_BYTES: i32 = 4 << 20;
+/// From each leader. It copies them on a thread that serves producers too.
+const FETCH_BYTES: i32 = 1 << 20;
 /// How long a round keeps its turn while it waits for a request, or for memory.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// A round fails once no record has come for this long.
@@ -253,7 +253,7 @@ impl<'a> Source<'a> {
         let options = FetcherOptions {
             isolation: IsolationLevel::ReadCommitted,
             max_bytes,
-            partition_max_bytes: max_bytes.min(1 << 20),
+            partition_max_bytes: max_bytes,
             ..FetcherOptions::default()
         };
         Ok(Fetcher::open(self.client.clone(), &ranges, options).await?)

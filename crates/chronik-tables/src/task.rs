@@ -40,6 +40,7 @@ pub(crate) struct Task {
     table: Table,
     /// What the table had after the latest round; `None` after a failure.
     seen: Option<Progress>,
+    has_seen_table: bool,
     previous: Previous,
     /// The partitions whose leaders did not respond in the latest round.
     unavailable: Vec<PartitionId>,
@@ -63,6 +64,7 @@ impl Task {
             topic: topic.to_owned(),
             settings,
             seen: None,
+            has_seen_table: false,
             previous: Previous::ReachedStops,
             unavailable: Vec::new(),
             backlog: Backlog::default(),
@@ -151,6 +153,11 @@ impl Task {
         }
         shared.check_store(&self.table).await?;
         let mut base = self.table.load().await?;
+        let is_new = base.version() == 0;
+        if is_new && self.has_seen_table {
+            return Err(Error::Vanished);
+        }
+        self.has_seen_table = !is_new;
         let mut progress = self.progress_of(&base)?;
         let columns = Columns::of(&base)?;
         if source.registry.is_none() && columns.last_id() > LAST_COLUMN_ID {
@@ -189,6 +196,15 @@ impl Task {
             self.table.repair_hint(base.version()).await?;
             base
         };
+        if is_new {
+            tracing::info!(
+                event = "table_created",
+                topic,
+                location = metadata.location(),
+                "created a table, from the topic's earliest offsets"
+            );
+        }
+        self.has_seen_table = true;
         self.log_gaps(gaps);
         self.observe(&metadata, &progress, &logs);
         let stops = &mut self.backlog.stops;

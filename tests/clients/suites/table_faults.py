@@ -98,7 +98,7 @@ def second_day(context: Context) -> None:
         lake.nodes.kill(1)
         lake.nodes.start(1)
         assert [(gap["from"], gap["to"]) for gap in lake.catch_up(topic)["gaps"]] == [(8, 10)]
-        assert "outside the log" in str(lake.report("cluster", "status")["warnings"])
+        assert "with a gap" in str(lake.report("cluster", "status")["warnings"])
         assert [offsets(engine) for engine in GATE_ENGINES] == [[2, 4, 5, 6, 7, 10]] * 2
 
         chronik(cluster, "topic", "delete", topic)

@@ -58,9 +58,14 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
             false => "",
         };
         let verdict = match (status.problems.first(), wait) {
-            _ if status.tables.is_empty() => Err(failure(
-                "no topic that this user may describe is a table: set chronik.table.url on every node, and chronik.table=append on a topic",
-            )),
+            _ if status.tables.is_empty() => Err(failure(format!(
+                "no topic that this user may describe is a table: set {}chronik.table=append on a topic",
+                if status.url.is_some() {
+                    ""
+                } else {
+                    "chronik.table.url on every node, and "
+                }
+            ))),
             (Some(problem), _) => Err(failure(printable(problem))),
             (None, Some(wait)) if !pending.is_empty() => Err(failure(format!(
                 "not caught up within {}: {}{hint}",

@@ -162,7 +162,8 @@ impl TablesStatus {
             .filter(|(_, it)| it.url.is_none() && !it.tables.is_empty());
         let without = some_of(without.map(|(id, _)| id));
         if !without.is_empty() {
-            let text = "has no chronik.table.url, so the tables stop that it is to write";
+            let text =
+                "has no chronik.table.url, so a table fails while that node leads its partition 0";
             self.warnings.push(format!("node {without} {text}"));
         }
         let [with, without] = [true, false].map(|has_registry| {
@@ -192,7 +193,7 @@ impl TablesStatus {
             (!names.is_empty()).then(|| format!("{text}: {names}"))
         };
         let is_recent = |gap: &Gap| now.as_millis().saturating_sub(gap.found_ms) < GAP_WARNING_MS;
-        let gaps = "tables whose position was outside the log within the last day";
+        let gaps = "tables with a gap from the last day, which `chronik table status` shows";
         self.unchecked = naming("tables whose writer does not respond", &|it| {
             it.state == TableState::Unknown
         });

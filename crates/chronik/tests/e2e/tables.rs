@@ -55,6 +55,7 @@ fn a_table_needs_a_store_of_its_own_and_an_ordinary_topic() {
     for (path, cause) in [
         (store.join("tables"), "must not overlap chronik.remote.url"),
         (data.join("tables"), "outside the data directory"),
+        (dir.path().join("a#b"), "must not contain #"),
     ] {
         let ended = Running::start(dir.path(), &start, &["--set", &url("table", &path)]).wait();
         assert_refused(&ended, cause);
@@ -198,7 +199,7 @@ fn the_catalog_and_the_setting_follow_the_acls_and_no_acl_or_quota_stops_the_wri
 }
 
 #[test]
-fn a_full_store_delays_only_the_table() {
+fn a_full_store_delays_only_the_table_and_an_emptied_one_is_reported() {
     let Some(volume) = Filesystem::tmpfs("a full table store", 8 << 20) else {
         return;
     };
@@ -217,6 +218,19 @@ fn a_full_store_delays_only_the_table() {
     assert_refused(&attempt(&node, "cluster status"), "");
     node.run("produce orders", "d\n");
     volume.free();
+    assert_eq!(caught_up(&node)["rows"], 4);
+
+    std::fs::remove_dir_all(volume.data().join("orders")).unwrap();
+    until("the status names the loss", || {
+        attempt(&node, "table status --wait 1s")
+            .stderr
+            .contains("its folder is gone")
+    });
+    node.run("topic alter orders --config chronik.table=off", "");
+    until("the table is off", || {
+        !node.metrics().has("chronik_table_rows")
+    });
+    node.run("topic alter orders --config chronik.table=append", "");
     assert_eq!(caught_up(&node)["rows"], 4);
 }
 
