@@ -26,7 +26,7 @@ from groups import CHRONIK, TARGET, chronik, create
 from tiering import start_store, until
 
 REGISTRY = "127.0.0.1:19705"
-SAMPLES, ROUNDS, PAIRS, TABLES, COMMITS = 200_000, 3, 5, 100, 10_000
+SAMPLES, ROUNDS, PAIRS, TABLES, COMMITS = 200_000, 3, 9, 100, 10_000
 ITEM = {"type": "record", "name": "Item", "fields": [{"name": "sku", "type": "string"}, {"name": "n", "type": "int"}]}
 FIELDS = {
     "id": "long",

@@ -1,9 +1,10 @@
 //! Reads a topic's committed records into one data file.
 //!
-//! Keeps: the file has exactly the records between the former positions and the new ones, also after an error.
+//! Keeps I21: the file has exactly the records between the former positions and the new ones, also after an error.
 //! A round that waits long for a request holds neither a turn nor rows, unless no other table waits.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use chronik_client::{
@@ -23,8 +24,10 @@ use crate::typed::{Columns, Converter};
 
 /// A round ends with the row group that reaches this size.
 const FILE_BYTES: usize = 32 << 20;
-/// From each leader. It copies them on a thread that serves producers too.
-const FETCH_BYTES: i32 = 1 << 20;
+/// From each leader, which copies them at the priority of its producers. A request lists all partitions, so with
+/// many it takes more.
+const FETCH_BYTES: RangeInclusive<usize> = (256 << 10)..=(4 << 20);
+const FETCH_BYTES_PER_PARTITION: usize = 4 << 10;
 /// How long a round keeps its turn while it waits for a request, or for memory.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// A round fails once no record has come for this long.
@@ -163,7 +166,9 @@ impl<'a> Source<'a> {
             if turn.is_none() {
                 turn = Some(self.limits.turn(previous == Previous::LeftBacklog).await);
             }
-            let mut fetcher = self.open(progress, &stops, FETCH_BYTES).await?;
+            let bytes = (stops.len() * FETCH_BYTES_PER_PARTITION)
+                .clamp(*FETCH_BYTES.start(), *FETCH_BYTES.end());
+            let mut fetcher = self.open(progress, &stops, bytes as i32).await?;
             let (end, left_out) = self.fill(&mut fetcher, &mut rows).await?;
             self.advance(progress, &stops, &fetcher, left_out);
             match end {

@@ -1,6 +1,6 @@
 //! A table in its store: reading the newest version, and committing the next.
 //!
-//! Keeps: a version is created only if it is absent, after all its files. A failed commit deletes nothing, because
+//! Keeps I21: a version is created only if it is absent, after all its files. A failed commit deletes nothing, because
 //! it may still take effect. Every commit begins with [`Table::load`] and not with a remembered version: once a sweep
 //! has deleted an old version, a paused writer can create it again, and that one is not part of the table.
 

@@ -14,6 +14,7 @@ mod reassignments;
 mod rebalance;
 mod recovery;
 mod registry;
+mod tables;
 mod tiering;
 mod topics;
 
