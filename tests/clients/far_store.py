@@ -28,7 +28,7 @@ class Request:
 
 
 class FarStore(ThreadingHTTPServer):
-    """Passes requests on to the server at `upstream`, whose `process` a test may stop, or else keeps the objects in memory.
+    """Passes requests on to the server at `upstream` and its `process`, or else keeps the objects in memory.
 
     `fault` returns HANG, REFUSE or None for a request. One that hangs is never answered.
     """

@@ -127,7 +127,8 @@ def many(binary: str, folder: str) -> None:
     with started(binary, folder) as node:
         memory = node.anonymous_mib()
         for topic in topics:
-            node.run(f"topic alter {topic} --config chronik.table=append --config chronik.table.interval.ms={interval}s")
+            node.run(f"topic alter {topic} --config chronik.table.interval.ms={interval}s")
+            node.turn(topic, "append")
         peak, sent, delays = node.peak_until([count] * TABLES), [], []
         while len(sent) < 90:
             if not sent or time.monotonic() > sent[-1] + 1:
