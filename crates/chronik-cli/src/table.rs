@@ -26,12 +26,8 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
 }
 
 /// Fails if no node responds, or a named topic is no table.
-async fn observe(
-    client: &Client,
-    topics: Option<&[String]>,
-    commit_now: bool,
-) -> Result<TablesStatus, Failure> {
-    let status = client.tables(topics, commit_now).await;
+async fn observe(client: &Client, topics: Option<&[String]>) -> Result<TablesStatus, Failure> {
+    let status = client.tables(topics, false).await;
     if status.silent_nodes.len() >= client.cluster().brokers.len() {
         return Err(failure(
             "no node responds at the address that it advertises",

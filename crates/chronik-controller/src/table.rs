@@ -9,7 +9,7 @@ use chronik_types::{ErrorCode, NodeId, PartitionId, TopicId, TopicName};
 
 use crate::config_def::invalid_value;
 use crate::error::{ApiError, ItemResult};
-use crate::image::{Capability, MetadataImage, TopicImage};
+use crate::image::{MetadataImage, TopicImage};
 use crate::record::ConfigResource;
 use crate::topic_import::Imported;
 
@@ -130,15 +130,11 @@ impl MetadataImage {
 
 /// Checks the valid configurations of a new or changed topic. `has_store` is about the controller's node.
 pub(crate) fn check(
-    image: &MetadataImage,
     has_store: bool,
     topic: &TopicName,
     [before, after]: [&Configs; 2],
 ) -> ItemResult<()> {
     let invalid = |text: String| Err(ApiError::new(ErrorCode::InvalidConfig, text));
-    if NAMES.iter().any(|name| after.contains_key(*name)) {
-        image.check_level(Capability::Tables)?;
-    }
     if let Some(value) = (after.get(RESUME)).filter(|value| Resume::parse(value).is_none()) {
         let why = "Set it with `chronik table resume`";
         return invalid(invalid_value(RESUME, value, why));

@@ -81,7 +81,7 @@ impl Task {
             tokio::select! {
                 () = clock.sleep_until(next) => self.run_upkeep().await,
                 () = self.controls.commit_now.notified() => {
-                    // Whoever asks wants to know what the store has, also of an idle table.
+                    // A requested commit reloads the table's metadata from the store, even if the topic has no new records.
                     (self.seen, next_round) = (None, next_round.min(start + ASKED_PAUSE));
                 }
             }

@@ -62,6 +62,7 @@ struct Payload {
     json: String,
     schema: Arc<Schema>,
     source: Source,
+    /// Selects a value's columns. It is 0 for a key, which stays JSON.
     message: usize,
 }
 
@@ -108,13 +109,12 @@ impl<'a> Converter<'a> {
 
     /// Looks up the schemas of a record, which is not held meanwhile.
     pub(crate) async fn prepare(&mut self, record: FetchedRecord) -> Result<(), Error> {
+        let Some(registry) = self.registry else {
+            return Ok(());
+        };
         let sources = [true, false].map(|is_key| Some(source_of(&record, is_key).ok()??.0));
         drop(record);
-        for (registry, source) in sources
-            .into_iter()
-            .filter_map(|it| self.registry.zip(it))
-            .collect::<Vec<_>>()
-        {
+        for source in sources.into_iter().flatten() {
             self.look_up(registry, source).await?;
         }
         Ok(())
@@ -160,7 +160,11 @@ impl<'a> Converter<'a> {
         let decoded = schema.decode(&payload).and_then(|json| {
             Ok(Some(Payload {
                 json,
-                message: schema.message_of(&payload)?,
+                message: if is_key {
+                    0
+                } else {
+                    schema.message_of(&payload)?
+                },
                 schema,
                 source,
             }))

@@ -61,7 +61,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
 async fn settled(client: &Client, topic: &str) -> Result<TableStatus, Failure> {
     let (topics, deadline) = ([topic.to_owned()], client.clock().now() + FIRST_ROUND_MAX);
     loop {
-        let table = super::observe(client, Some(&topics), false)
+        let table = super::observe(client, Some(&topics))
             .await?
             .tables
             .remove(0);

@@ -44,7 +44,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         let (status, pending) = match wait {
             Some(wait) => await_records(&client, topics.as_deref(), wait).await?,
             None => (
-                super::observe(&client, topics.as_deref(), false).await?,
+                super::observe(&client, topics.as_deref()).await?,
                 Vec::new(),
             ),
         };
@@ -97,7 +97,7 @@ async fn await_records(
     let began = clock.now();
     loop {
         let waited = clock.now().since(began);
-        let status = super::observe(client, topics, false).await?;
+        let status = super::observe(client, topics).await?;
         let has_all = |table: &&TableStatus| table.lag_ms.is_some_and(|lag| millis(lag) < waited);
         done.extend(
             status

@@ -110,7 +110,7 @@ fn alter_one(
     validate(settings, image, resource, &after)?;
     if let ConfigResource::Topic(name) = resource {
         super::tiering::complete(settings, image, name, &before, &mut after)?;
-        crate::table::check(image, settings.has_table_store, name, [&before, &after])?;
+        crate::table::check(settings.has_table_store, name, [&before, &after])?;
     }
     let mut records = differences(resource, &before, &after);
     if let ConfigResource::Topic(_) = resource {
@@ -345,6 +345,7 @@ pub(super) fn check_levels(
     ];
     let mut used = gated
         .into_iter()
+        .chain(crate::table::NAMES.map(|name| (name, Capability::Tables)))
         .filter(|(name, _)| configs.contains_key(*name));
     used.try_for_each(|(_, capability)| image.check_level(capability))
 }

@@ -136,7 +136,7 @@ fn create_one(
         &mut configs,
     )?;
     let has_store = controller.settings.has_table_store;
-    crate::table::check(image, has_store, &name, [&BTreeMap::new(), &configs])?;
+    crate::table::check(has_store, &name, [&BTreeMap::new(), &configs])?;
     if !name.is_internal() {
         controller.capacity(image).take(replicas.iter().flatten())?;
     }

@@ -128,7 +128,8 @@ impl Broker {
         };
         let config = self.config.authorizer.as_ref()?;
         if caller.principal.is_table_writer() {
-            // Whoever has turned a table on could read its topic. No ACL gives it more, or stops a table.
+            // The table writer may read and describe every topic, and nothing else; ACLs do not apply to it.
+            // Enabling a table requires Read on its topic.
             let reads = matches!(operation, AclOperation::Read | AclOperation::Describe);
             return Some(
                 match reads && resource.resource_type == ResourceType::Topic {

@@ -62,7 +62,7 @@ impl Task {
         // Writers may change more often than once in an interval.
         let is_first = !std::mem::replace(&mut self.upkeep.has_planned_retention, true);
         let at = self.now() + if is_first { INTERVAL_MIN } else { interval };
-        self.upkeep.next_retention = Some(self.upkeep.next_retention.map_or(at, |due| due.min(at)));
+        schedule_by(&mut self.upkeep.next_retention, at);
     }
 
     /// Takes one step of what is due, so that rounds go on.
@@ -261,7 +261,7 @@ impl Task {
 
     fn plan_retry(&mut self) {
         let at = self.now() + self.pause_after(self.upkeep.sweep_failures);
-        self.upkeep.next_sweep = Some(self.upkeep.next_sweep.map_or(at, |due| due.min(at)));
+        schedule_by(&mut self.upkeep.next_sweep, at);
     }
 
     fn pause_after(&self, failures: u32) -> Duration {
@@ -290,6 +290,11 @@ impl Task {
         let now = self.shared.clock.trusted_wall()?.as_millis();
         Some(now.saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX)))
     }
+}
+
+/// Schedules a step at `at`, unless it is due earlier.
+fn schedule_by(due: &mut Option<Instant>, at: Instant) {
+    *due = Some(due.map_or(at, |due| due.min(at)));
 }
 
 fn bytes_of(entries: &[Entry]) -> usize {
