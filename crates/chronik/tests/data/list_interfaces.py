@@ -109,6 +109,8 @@ verify --duration 1s --partitions 1 --groups 1 --consumers 1 --group-protocol co
 WITH_BACKUP = """remote check --url $STORE
 remote status --wait 30s
 topic describe t
+remote list --from $STORE
+remote verify --from $STORE
 remote restore t --as u --dry-run
 remote restore t --as u
 migrate plan t --from $CHRONIK_BOOTSTRAP -b $TARGET
@@ -314,6 +316,18 @@ def backup_node(known: set[str]) -> set[str]:
     return set(rows)
 
 
+def table_node(known: set[str]) -> set[str]:
+    with node("tables", "PLAINTEXT", [f"chronik.table.url=file://{Path('lake').resolve()}"]) as (kafka, http):
+        variables = {"CHRONIK_BOOTSTRAP": kafka}
+        run("topic create t --partitions 1 -c chronik.table=append -c chronik.table.interval.ms=1000", **variables)
+        run("produce t", stdin="a\n", **variables)
+        section("table json", "command, with the table t: keys", outputs(["table status --wait 60s"], variables))
+        served = metrics(f"http://{http}")
+        rows = {name: labels for name, labels in served.items() if name not in known and "table" in name}
+        section("table metrics", "series: labels", rows)
+    return set(rows)
+
+
 def documented_metrics(served: set[str]) -> dict:
     found = re.findall(r"`(chronik_\w+)(?:\{([\w,]*)\})?`", (SOURCE / "docs/metrics.md").read_text())
     rest = [(name, labels) for name, labels in sorted(found) if not {name, f"{name}_count"} & served]
@@ -350,6 +364,7 @@ def main() -> None:
     served |= secured_node(served)
     registry_node()
     served |= backup_node(served)
+    served |= table_node(served)
     section("documented metrics", "series that those nodes do not have: labels", documented_metrics(served))
     section("log events", "event: fields", events())
     section("loggers", "logger: its events", loggers(events()))

@@ -21,11 +21,12 @@ use crate::node::{BINARY, Node, data_dir};
 use crate::registry::{self, Registry};
 
 /// The preview, and every release.
-const LISTS: [&str; 4] = [
+const LISTS: [&str; 5] = [
     include_str!("../data/interfaces-67ca4b9.txt"),
     include_str!("../data/interfaces-58fd2c22.txt"),
     include_str!("../data/interfaces-bbbae4e2.txt"),
     include_str!("../data/interfaces-1dbe90f2.txt"),
+    include_str!("../data/interfaces-b7d436e7.txt"),
 ];
 
 /// What stands before the colon, and the words after it.
@@ -330,6 +331,27 @@ fn every_json_key_and_metric_of_the_backup_and_of_a_migration_is_served() {
     ];
     check_json("backup json", dir.path(), &variables);
     check_metrics("backup metrics", &node);
+}
+
+#[test]
+fn every_json_key_and_metric_of_tables_is_served() {
+    let dir = data_dir();
+    let url = format!(
+        "chronik.table.url=file://{}",
+        dir.path().join("lake").display()
+    );
+    let node = Node::start_with(&dir.path().join("data"), &["--set", &url]);
+    node.run(
+        "topic create t --partitions 1 -c chronik.table=append -c chronik.table.interval.ms=1000",
+        "",
+    );
+    node.run("produce t", "a\n");
+    check_json(
+        "table json",
+        dir.path(),
+        &[("CHRONIK_BOOTSTRAP", node.kafka.as_str())],
+    );
+    check_metrics("table metrics", &node);
 }
 
 /// The nodes of the other tests have no series of these metrics.

@@ -284,3 +284,46 @@ fn a_directory_of_release_0_2_0_keeps_its_groups_of_each_type_and_its_schemas() 
     let registered = json(&node, "schema register new - --type avro", r#""int""#);
     assert_eq!(registered[0]["id"], 7, "{registered}");
 }
+
+#[test]
+fn a_directory_of_release_0_4_0_continues_its_table_and_its_backup() {
+    let dir = unpack("release-0.4.0.tar.gz");
+    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
+    run(BINARY, &["log", "check", &path("data")], None);
+    let mut launcher = Launcher::new(BINARY, path("data"));
+    launcher
+        .wrapper(["env", "-C", &path("")])
+        .args(["--config", "chronik.toml"]);
+    let node = Node(launcher.start().unwrap());
+    node.run("cluster upgrade", "");
+    node.run("produce orders", "102\n");
+    let status: Value =
+        serde_json::from_str(&node.run("table status --wait 60s --json", "")).unwrap();
+    assert_eq!(status["tables"][0]["rows"], 102, "{status}");
+    node.run("remote status --wait 30s", "");
+    let target = Node::start(&dir.path().join("target"));
+    target.run(
+        &format!("remote restore --all --from {}", path("backup")),
+        "",
+    );
+    let orders: Vec<_> = (1..=102).map(|number| format!("{number}\n")).collect();
+    for node in [&node, &target] {
+        assert_eq!(
+            node.run("consume orders -g billing -n 92", ""),
+            orders[10..].concat()
+        );
+        assert_eq!(
+            node.run("consume orders --from-beginning", ""),
+            orders.concat()
+        );
+        assert!(
+            node.run("consume latest --from-beginning", "")
+                .starts_with("1\n2\n")
+        );
+    }
+    let log = node.log.lock().unwrap().join("\n");
+    assert!(
+        !log.contains("table_created") && !log.contains("ERROR"),
+        "{log}"
+    );
+}

@@ -1,5 +1,5 @@
 //! A tiered topic of the upgraded cluster: in each phase every partition evicts new records, and serves all earlier
-//! ones. So each release continues and reads the objects of the other.
+//! ones. So each release continues and reads the objects of the other. With a release that has tables, the topic has one too.
 
 use std::path::Path;
 
@@ -24,6 +24,7 @@ pub(super) struct Tiering<'a> {
     /// The old release's commands must work with nodes of both.
     old: Cli<'a>,
     _store: TempDir,
+    table_store: Option<TempDir>,
     /// The values of each partition.
     written: Vec<String>,
 }
@@ -36,8 +37,19 @@ impl<'a> Tiering<'a> {
         cluster: &mut Cluster,
     ) -> Result<Self, Failure> {
         let store = setup.folder("upgrade-store")?;
+        let has_tables =
+            crate::tools::run(std::process::Command::new(old).args(["table", "--help"])).is_ok();
+        let table_store = has_tables
+            .then(|| setup.folder("upgrade-tables"))
+            .transpose()?;
         for id in NODES {
             let launcher = cluster.nodes.launcher_mut(index(id));
+            if let Some(tables) = &table_store {
+                launcher.setting(
+                    "chronik.table.url",
+                    format!("file://{}", tables.path().display()),
+                );
+            }
             launcher.setting(
                 "chronik.remote.url",
                 format!("file://{}", store.path().display()),
@@ -49,6 +61,7 @@ impl<'a> Tiering<'a> {
         Ok(Self {
             old: Cli { binary, bootstrap },
             _store: store,
+            table_store,
             written: Vec::new(),
         })
     }
@@ -68,6 +81,10 @@ impl<'a> Tiering<'a> {
             (self.old).run(&format!(
                 "topic create {TOPIC} --partitions {PARTITIONS} {configs}"
             ))?;
+            if self.table_store.is_some() {
+                self.old
+                    .run(&format!("topic alter {TOPIC} -c chronik.table=append"))?;
+            }
         }
         let client = connect(&self.old.bootstrap).await?;
         let producer = chronik_client::Producer::new(client, ProducerOptions::default()).await?;
@@ -82,6 +99,19 @@ impl<'a> Tiering<'a> {
         }
         self.written.push(phase.to_owned());
         eventually(|| self.check_evicted()).await?;
+        if self.table_store.is_some() {
+            let status = self.old.json(&format!("table status {TOPIC} --wait 60s"))?;
+            let (rows, records) = (
+                &status["tables"][0]["rows"],
+                self.written.len() * PARTITIONS as usize,
+            );
+            outcome.judge(
+                &format!("the table with {phase}"),
+                "one row for each record",
+                format!("{rows} rows for {records} records"),
+                *rows == records,
+            );
+        }
         self.judge(TOPIC, &format!("evicted records with {phase}"), outcome)
             .await
     }
