@@ -1,4 +1,6 @@
-//! `chronik log dump|check PATH`: looks into the files of a stopped node, and changes nothing.
+//! `chronik log dump|check PATH`: looks into the files of a stopped node, and changes nothing. `salvage` does.
+
+mod salvage;
 
 use std::path::Path;
 
@@ -18,7 +20,7 @@ pub(crate) fn command() -> Command {
             .help("A file (.log, .index, .timeindex, .snapshot, .journal, leader-epoch-checkpoint) or a directory containing such files")
     };
     Command::new("log")
-        .about("Inspect the log segments and journal of a stopped node (read-only)")
+        .about("Inspect or salvage the log segments and journal of a stopped node")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(
@@ -29,17 +31,18 @@ pub(crate) fn command() -> Command {
         )
         .subcommand(
             Command::new("check")
-                .about("Verify checksums and ordering; report the first corrupt byte of each file")
+                .about("Verify checksums and ordering; report missing segments and the first corrupt byte of each file")
                 .after_help("Exit codes: 0 no corruption found; 3 at least one file is corrupt.")
                 .arg(path())
-                .arg(json_flag()),
-        )
+                .arg(json_flag()), )
+        .subcommand(salvage::command())
 }
 
 pub(crate) fn run(args: &ArgMatches) -> Outcome {
     let (print, args) = match args.subcommand() {
         Some(("dump", args)) => (true, args),
         Some(("check", args)) => (false, args),
+        Some(("salvage", args)) => return salvage::run(args),
         _ => unreachable!("clap requires one of the subcommands"),
     };
     let path: &String = args.get_one("PATH").expect("clap requires the path");
@@ -61,10 +64,21 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         let corrupt = inspection.damage.iter().map(|damage| {
             json!({ "file": damage.path.to_string_lossy(), "position": damage.position, "reason": damage.reason })
         });
-        out.json(&json!({ "files": inspection.files, "corrupt": corrupt.collect::<Vec<_>>() }))?;
+        let incomplete: Vec<_> = inspection
+            .incomplete
+            .iter()
+            .map(|path| path.to_string_lossy())
+            .collect();
+        out.json(&json!({ "files": inspection.files, "corrupt": corrupt.collect::<Vec<_>>(), "incomplete": incomplete }))?;
     } else if !print {
         for damage in &inspection.damage {
             out.line(&damage.to_string())?;
+        }
+        for path in &inspection.incomplete {
+            out.line(&format!(
+                "{}: incomplete, as after a crash; a start does not need the rest",
+                path.display()
+            ))?;
         }
         out.line(&format!("{} files checked", inspection.files))?;
     }

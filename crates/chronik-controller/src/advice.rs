@@ -25,7 +25,8 @@ impl MetadataImage {
         let states = self.topics().flat_map(TopicImage::partitions);
         for (_, state) in states.filter(|(_, state)| state.leader.is_none()) {
             if state.replicas.iter().any(|node| self.is_active(*node)) {
-                behind += 1;
+                // A running eligible replica is about to be elected.
+                behind += usize::from(!state.elr.iter().any(|node| self.is_active(*node)));
             } else {
                 lost += 1;
                 holders.extend(state.replicas.iter().copied());

@@ -17,6 +17,7 @@ mod limits;
 mod moves;
 mod operations;
 mod partitions;
+mod pending_elections;
 mod quotas;
 mod raising;
 mod reassignments;
@@ -38,7 +39,7 @@ use chronik_variants::BrokenVariant;
 
 use self::capacity::Capacity;
 pub use self::moves::KAFKA_REASSIGNMENT;
-use crate::election::{Election, Loss, Unclean};
+use crate::election::{Election, Loss, Pick, Unclean};
 use crate::error::{ApiError, ItemResult};
 use crate::image::MetadataImage;
 use crate::random::Random;
@@ -72,6 +73,8 @@ pub struct ControllerSettings {
     pub has_store: bool,
     /// Whether this node has a `chronik.table.url`.
     pub has_table_store: bool,
+    /// Whether this node's filesystem ignores case, so that two such topics would share their directories.
+    pub ignores_case: bool,
     /// Those of [`crate::tiering::DEFAULTS`] that this node's settings have.
     pub topic_defaults: BTreeMap<String, String>,
 }
@@ -89,6 +92,7 @@ impl Default for ControllerSettings {
             group_limits: BTreeMap::new(),
             has_store: false,
             has_table_store: false,
+            ignores_case: false,
             topic_defaults: BTreeMap::new(),
         }
     }
@@ -207,6 +211,9 @@ impl Controller {
             ControllerRequest::AlterToken(request) => {
                 ControllerResponse::AlterToken(credentials::alter_token(image, request, out))
             }
+            ControllerRequest::CompleteElections(chosen) => ControllerResponse::CompleteElections {
+                elected: pending_elections::complete(image, chosen, out),
+            },
             ControllerRequest::BalanceLeaders => {
                 ControllerResponse::BalanceLeaders(elections::balance(image, out))
             }
@@ -281,7 +288,24 @@ fn election<'a>(
         full: image.full_brokers().collect(),
         maintenance: image.brokers_in_maintenance().collect(),
         lost,
+        pick: Pick::First,
     }
+}
+
+/// The same rules for an election that no operator has asked for: with an empty ISR it waits for the log ends.
+fn automatic_election<'a>(
+    image: &MetadataImage,
+    topic: &TopicName,
+    is_active: &'a dyn Fn(NodeId) -> bool,
+    lost: Option<(NodeId, Loss)>,
+) -> Election<'a> {
+    let mut rules = election(image, topic, is_active, lost);
+    if image.has_level(ChronikVersion::DiskFaults)
+        && !BrokenVariant::ElectsWithoutLogEnds.is_active()
+    {
+        rules.pick = Pick::AfterLogEnds;
+    }
+    rules
 }
 
 fn create_cluster(

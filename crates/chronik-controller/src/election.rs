@@ -13,6 +13,8 @@
 //!         active)
 //!         Within the ISR or ELR, a broker in maintenance comes after the others, and one with a
 //!         full disk last, also if it leads
+//!         From level 16 on, a partition with an empty ISR waits, and its replicas' log ends decide
+//!         (`log_ends/choice.rs`)
 //! unclean: ISR becomes [it], and the leader epoch is noted: committed records may be missing. The note
 //!         goes when all replicas are in sync: then nobody holds anything else
 //! ELR:    empty if the ISR is at least min ISR, by the replicas before or after, or the election was
@@ -43,6 +45,18 @@ pub(crate) struct Election<'a> {
     pub(crate) maintenance: Vec<NodeId>,
     /// Who has lost data since it was in the ISR or ELR.
     pub(crate) lost: Option<(NodeId, Loss)>,
+    pub(crate) pick: Pick,
+}
+
+/// Which replica leads when the ISR is empty and an election is possible.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Pick {
+    /// The first one that may.
+    First,
+    /// None yet, unless there is only one replica.
+    AfterLogEnds,
+    /// The one that the log ends have shown.
+    Chosen(NodeId),
 }
 
 /// Which replicas may be elected uncleanly, where nobody has everything.
@@ -98,6 +112,12 @@ impl Election<'_> {
                 leader = self.elect_uncleanly(before, &after);
                 is_unclean = leader.is_some();
             }
+            let leader = match self.pick {
+                Pick::AfterLogEnds if after.replicas.len() > 1 => None,
+                Pick::First | Pick::AfterLogEnds => leader,
+                Pick::Chosen(node) => leader.and(Some(node)),
+            };
+            is_unclean &= leader.is_some();
             after.isr.extend(leader);
         }
         let has_left = |node: &NodeId| self.held(before, *node) && !after.isr.contains(node);
@@ -151,7 +171,12 @@ impl Election<'_> {
         may_lead: impl Fn(&NodeId) -> bool,
     ) -> Option<NodeId> {
         let able = nodes.filter(may_lead);
-        able.min_by_key(|node| (self.full.contains(node), self.maintenance.contains(node)))
+        able.min_by_key(|node| self.reluctance(*node))
+    }
+
+    /// Orders the brokers that could lead; the least leads.
+    pub(crate) fn reluctance(&self, node: NodeId) -> impl Ord + use<> {
+        (self.full.contains(&node), self.maintenance.contains(&node))
     }
 
     /// Whether a replica has everything that was committed.
@@ -262,6 +287,7 @@ mod tests {
                 full: Vec::new(),
                 maintenance: Vec::new(),
                 lost: None,
+                pick: Pick::First,
             };
             if let Some(next) = election.change(&state, &nodes(target)) {
                 state = next;
@@ -344,6 +370,7 @@ mod tests {
                 full: Vec::new(),
                 maintenance: Vec::new(),
                 lost: None,
+                pick: Pick::First,
             };
             let after = election.change(&state, &[])?;
             assert_eq!(
@@ -377,6 +404,7 @@ mod tests {
             full: Vec::new(),
             maintenance: Vec::new(),
             lost: None,
+            pick: Pick::First,
         };
         let after = election.change(&before, &nodes(&[1, 3]));
         let after = after.expect("3 is in sync");

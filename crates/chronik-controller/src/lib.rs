@@ -56,6 +56,7 @@ pub use error::{ApiError, ItemResult};
 pub use image::delta::{MetadataDelta, TopicDelta};
 pub use image::{ApplyOutcome, BrokerRegistration, Capability, MetadataImage, TopicImage};
 pub use intent::{Drain, MoveCause, NodeIntent, PlannedMove};
+pub use log_ends::choice::{ChosenLeader, LogTail, PendingElection};
 pub use log_ends::{LogEnd, LogEnds};
 pub use operation::{
     Advanced, Disk, Load, Move, NodeChange, Operate, Operation, Plan, Unplaced, Usage,

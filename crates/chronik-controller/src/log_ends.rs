@@ -6,6 +6,8 @@
 //! ```
 //! The nodes report them for each election. They are not part of the metadata log.
 
+pub(crate) mod choice;
+
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

@@ -17,6 +17,7 @@ use chronik_types::{
 use crate::acl::{Acl, AclFilter};
 use crate::credentials::{AlterScramCredentials, AlterToken, CreateAdmin};
 use crate::log_ends::LogEnds;
+use crate::log_ends::choice::ChosenLeader;
 use crate::operation::Operate;
 use crate::quota::AlterClientQuotas;
 use crate::record::{ConfigResource, Listener, SupportedFeature};
@@ -88,6 +89,8 @@ pub enum ControllerRequest {
         /// How many partitions may copy data at a time.
         concurrent_max: u32,
     },
+    /// Elects the leaders that the replicas' log ends have shown. Needs level 16.
+    CompleteElections(Vec<ChosenLeader>),
 }
 
 impl ControllerRequest {
@@ -118,6 +121,7 @@ impl ControllerRequest {
             | Self::AlterToken(_)
             | Self::BalanceLeaders
             | Self::RaiseInternalTopics { .. }
+            | Self::CompleteElections(_)
             | Self::UpdateFeatures(_)
             | Self::Operate(_)
             | Self::AdvanceMoves { .. } => 3,
@@ -152,6 +156,7 @@ impl ControllerRequest {
             Self::AlterToken(_) => RequestKind::AlterToken,
             Self::BalanceLeaders => RequestKind::BalanceLeaders,
             Self::RaiseInternalTopics { .. } => RequestKind::RaiseInternalTopics,
+            Self::CompleteElections(_) => RequestKind::CompleteElections,
             Self::UpdateFeatures(_) => RequestKind::UpdateFeatures,
             Self::Operate(_) => RequestKind::Operate,
             Self::AdvanceMoves { .. } => RequestKind::AdvanceMoves,

@@ -107,6 +107,11 @@ pub enum ControllerResponse {
         /// How many.
         added: usize,
     },
+    /// To `CompleteElections`.
+    CompleteElections {
+        /// How many partitions got a leader.
+        elected: usize,
+    },
     /// The levels are as asked.
     UpdateFeatures(ItemResult<()>),
     /// What the operation does, or why it was refused.

@@ -20,12 +20,14 @@ mod pool;
 mod real;
 #[cfg(any(feature = "sim", feature = "sim-disk"))]
 pub mod sim;
+mod sync_mark;
 
 pub use real::RealDisk;
 #[cfg(target_os = "linux")]
 pub(crate) use real::direct::write_blocks;
 #[cfg(any(feature = "sim", feature = "sim-disk"))]
 pub use sim::SimDisk;
+pub use sync_mark::SyncMark;
 
 /// A wait for stable storage. Dropping it does not undo what was asked for.
 pub type IoFuture<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'static>>;
@@ -221,4 +223,14 @@ pub trait File: Debug + Send + Sync + 'static {
 /// Reads exactly `len` bytes at `offset`, or fewer at the end of the file.
 pub fn read_up_to(file: &dyn File, offset: u64, len: usize) -> io::Result<Bytes> {
     file.read_new(len, offset).map(Bytes::from)
+}
+
+/// Whether names in `dir` that differ only in case mean the same file. `name` is a lower-case name that exists there.
+pub fn ignores_case(disk: &dyn Disk, dir: &Path, name: &str) -> bool {
+    let other = name.to_ascii_uppercase();
+    let is_listed = || {
+        disk.list(dir)
+            .is_ok_and(|entries| entries.iter().any(|entry| entry.name == other))
+    };
+    disk.exists(&dir.join(&other)).unwrap_or(false) && !is_listed()
 }

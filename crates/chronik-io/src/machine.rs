@@ -107,11 +107,17 @@ pub fn is_out_of_space(error: &std::io::Error) -> bool {
     matches!(error.kind(), StorageFull | QuotaExceeded | WriteZero)
 }
 
-/// Whether the device itself failed (EIO): a bad place of a disk, or one that is gone.
+/// Whether the device itself failed: a bad sector or a disk that is gone (EIO), or a checksum or structure that the
+/// filesystem found wrong (EBADMSG, EUCLEAN).
 #[must_use]
 pub fn is_device_error(error: &std::io::Error) -> bool {
     use rustix::io::Errno;
-    Errno::from_io_error(error) == Some(Errno::IO)
+    match Errno::from_io_error(error) {
+        Some(Errno::IO | Errno::BADMSG) => true,
+        #[cfg(target_os = "linux")]
+        Some(Errno::UCLEAN) => true,
+        _ => false,
+    }
 }
 
 #[cfg(all(test, target_os = "linux"))]

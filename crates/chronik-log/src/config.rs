@@ -96,6 +96,8 @@ pub struct LogManagerOptions {
     pub open_files_max: usize,
     /// Bytes appended to the whole node within which an append counts as recent (resident).
     pub recent_bytes: u64,
+    /// Whether recovery takes the logs that the journal cannot vouch for from their own files. Records may be missing.
+    pub salvages: bool,
     /// Bytes of log after which a checkpoint also writes indexes and a producer snapshot.
     pub index_sync_bytes: u64,
     /// Steps in which a file is truncated before it is unlinked.
@@ -144,6 +146,7 @@ impl Default for LogManagerOptions {
             idle_cover: Duration::from_millis(100),
             open_files_max: 4096,
             recent_bytes: 64 << 20,
+            salvages: false,
             index_sync_bytes: 8 << 20,
             delete_step_bytes: 16 << 20,
             codec_memory_bytes: 32 << 20,

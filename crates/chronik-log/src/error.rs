@@ -127,6 +127,8 @@ pub enum LogError {
     Exists(TopicPartition),
     /// Its directory belongs to another topic of that name which is still there.
     NameTaken(TopicPartition),
+    /// The filesystem ignores case, and the partition with the second name has the directory.
+    CaseConflict(TopicPartition, String),
     /// Recovery found it damaged; the reason is in the report.
     Offline(TopicPartition),
     /// It is not here (any more).
@@ -160,6 +162,10 @@ impl fmt::Display for LogError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Exists(partition) => write!(f, "the log of {partition} exists already"),
+            Self::CaseConflict(partition, other) => write!(
+                f,
+                "{partition} and {other} would share a directory, because the filesystem ignores case; delete one of the topics"
+            ),
             Self::NameTaken(partition) => {
                 write!(
                     f,

@@ -3,7 +3,9 @@
 //!
 //! A path is a file (`.log`, `.index`, `.timeindex`, `.txnindex`, `.snapshot`, `.journal`,
 //! `leader-epoch-checkpoint`, `cleaner-offset`) or a directory, of which every such file is read. The first bad
-//! byte of each file is named. Absent: the metadata log, which has its own crate.
+//! byte of each file is named, and `directory` finds what is missing. Absent: the metadata log, which has its own crate.
+
+mod directory;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -12,6 +14,7 @@ use bytes::Bytes;
 use chronik_io::fs::{Disk, File, OpenMode, read_up_to};
 use chronik_types::Offset;
 
+use self::directory::Directories;
 use crate::batch::{HEADER_BYTES, Header};
 use crate::epochs::LeaderEpochs;
 use crate::error::{FileError, OpenError};
@@ -53,6 +56,8 @@ pub struct Inspection {
     pub files: usize,
     /// The first damage of each file that has one.
     pub damage: Vec<Damage>,
+    /// Files that a crash has left incomplete, and whose missing part no start needs.
+    pub incomplete: Vec<PathBuf>,
 }
 
 /// Reads `path` and hands a line for everything found to `line`.
@@ -62,6 +67,7 @@ pub fn inspect(
     line: &mut dyn FnMut(&str),
 ) -> Result<Inspection, OpenError> {
     let mut inspection = Inspection::default();
+    let mut directories = Directories::read(disk, path)?;
     let mut paths = vec![path.to_owned()];
     while let Some(path) = paths.pop() {
         match disk.list(&path) {
@@ -69,7 +75,21 @@ pub fn inspect(
                 entries.reverse();
                 paths.extend(entries.iter().map(|entry| path.join(&entry.name)));
             }
-            Err(_) => inspect_file(disk, &path, line, &mut inspection)?,
+            Err(_) => inspect_file(disk, &path, line, &mut inspection, &mut directories)?,
+        }
+    }
+    for damage in directories.finish(disk) {
+        if !inspection
+            .damage
+            .iter()
+            .any(|known| known.path.starts_with(&damage.path))
+        {
+            line(&format!("{}:", damage.path.display()));
+            line(&format!(
+                "  CORRUPT at byte {}: {}",
+                damage.position, damage.reason
+            ));
+            inspection.damage.push(damage);
         }
     }
     Ok(inspection)
@@ -80,6 +100,7 @@ fn inspect_file(
     path: &Path,
     line: &mut dyn FnMut(&str),
     inspection: &mut Inspection,
+    directories: &mut Directories,
 ) -> Result<(), OpenError> {
     let name = path
         .file_name()
@@ -102,6 +123,11 @@ fn inspect_file(
     ) {
         return Ok(());
     }
+    let dir = path.parent().unwrap_or(path);
+    // The metadata log has snapshots of another format.
+    if suffix == "snapshot" && dir.ends_with("metadata") {
+        return Ok(());
+    }
     let file = disk
         .open(path, OpenMode::Read)
         .map_err(|e| FileError::new("open", path, e))?;
@@ -109,7 +135,17 @@ fn inspect_file(
     line(&format!("{}:", path.display()));
     let reader = Reader { file: &*file, path };
     let damage = match suffix {
-        "log" => reader.log(line)?,
+        "log" => {
+            let mut end = Offset::ZERO;
+            let damage = reader.log(&mut end, line)?;
+            directories.note_segment(
+                dir,
+                base,
+                reader.len()?,
+                damage.is_none().then_some(end.max(base)),
+            );
+            damage
+        }
         "index" => reader.offset_index(base, line)?,
         "timeindex" => reader.time_index(base, line)?,
         "txnindex" => reader.transaction_index(line)?,
@@ -119,6 +155,19 @@ fn inspect_file(
         _ => reader.epochs(line)?,
     };
     if let Some((position, reason)) = damage {
+        let is_incomplete = match suffix {
+            "log" => directories.is_unsynced(dir, base, position),
+            "index" | "timeindex" | "txnindex" => directories.is_unsynced(dir, base, u64::MAX),
+            "snapshot" => producers::is_torn(&reader.all()?),
+            _ => false,
+        };
+        if is_incomplete {
+            line(&format!(
+                "  incomplete from byte {position} on, as after a crash; a start does not need the rest"
+            ));
+            inspection.incomplete.push(path.to_owned());
+            return Ok(());
+        }
         line(&format!("  CORRUPT at byte {position}: {reason}"));
         inspection.damage.push(Damage {
             path: path.to_owned(),
@@ -153,9 +202,10 @@ impl Reader<'_> {
         self.read(0, usize::try_from(len).unwrap_or(usize::MAX))
     }
 
-    fn log(&self, line: &mut dyn FnMut(&str)) -> Result<Found, FileError> {
+    /// Moves `end` behind each intact batch.
+    fn log(&self, end: &mut Offset, line: &mut dyn FnMut(&str)) -> Result<Found, FileError> {
         let len = self.len()?;
-        let (mut at, mut end) = (0, Offset::ZERO);
+        let mut at = 0;
         while at < len {
             let head = self.read(at, HEADER_BYTES)?;
             let Some(header) = Header::parse(&head) else {
@@ -171,7 +221,7 @@ impl Reader<'_> {
             if !header.checksum_fits(&batch) {
                 return Ok(Some((at, "batch checksum mismatch".to_owned())));
             }
-            if header.base_offset < end {
+            if header.base_offset < *end {
                 return Ok(Some((
                     at,
                     format!(
@@ -203,7 +253,7 @@ impl Reader<'_> {
                 header.max_timestamp,
                 header.attributes
             ));
-            end = header.next_offset();
+            *end = header.next_offset();
             at += header.size as u64;
         }
         Ok(None)

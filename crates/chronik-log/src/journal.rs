@@ -5,16 +5,18 @@
 //! - [`frame`]: what a window is written as; sequence, length, checksum, "durable up to".
 //! - [`mod@file`]: the files, zero-filled once and recycled.
 //! - [`files`]: which files are live and which are free, and when one is prepared or removed.
+//! - [`mark`]: how far the journal is known to be synced.
 //! - [`queue`]: where operations gather while the previous window is being synced.
 //! - [`scan`]: reading it all back after a crash.
 //!
 //! Keeps I1 (an acknowledgement follows the sync) and I13 (a hole below "durable up to" is
-//! corruption; anything else at the end is a torn tail). Every byte is drawn in `docs/format.md`.
+//! corruption, as is an end before the mark; anything else is a torn tail). Every byte is drawn in `docs/format.md`.
 //! Absent: the task that writes it, which is `manager/journal_writer.rs`.
 
 pub(crate) mod file;
 pub(crate) mod files;
 pub(crate) mod frame;
+pub(crate) mod mark;
 pub(crate) mod packing;
 pub(crate) mod queue;
 pub(crate) mod record;

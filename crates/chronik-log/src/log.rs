@@ -12,6 +12,7 @@
 //!   record of each key stays.
 //! - `verifier`: checks batches. - `damage`: corrupt ranges and their repair. - `scrub`, `index_builder`:
 //!   checks a whole segment and rebuilds its indexes.
+//! - `gaps`: missing segments. - `owner`: whose a directory is.
 //! - `snapshots`: when the producer state is written, and which of its files stay.
 //! - `old_log`: what a replica keeps while it is rebuilt.
 //! - `state`: everything behind the lock.
@@ -27,9 +28,11 @@ mod compact;
 mod damage;
 mod eviction;
 mod expiry;
+mod gaps;
 mod import;
 mod index_builder;
 mod old_log;
+mod owner;
 mod read;
 mod recover;
 mod retention;
@@ -58,6 +61,7 @@ pub(crate) use compact::{CleanError, Cleanability, Pace, decode_cleaned, finish_
 pub use compact::{CleanupOffsets, Compaction, CompactionProgress, CompactionRun, ReplicaStanding};
 pub use damage::Finding;
 pub use eviction::LocalRetention;
+pub(crate) use gaps::{SegmentBounds, read_gaps};
 pub use import::AppendImported;
 pub(crate) use old_log::find_old_logs;
 pub use read::{LogRead, region::FileRegion};
@@ -167,10 +171,7 @@ impl PartitionLog {
     }
 
     pub(crate) fn id(&self) -> LogId {
-        LogId {
-            topic_id: self.key.topic_id,
-            partition: self.key.partition,
-        }
+        self.key.id()
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
@@ -269,6 +270,7 @@ impl PartitionLog {
             let mut state = self.lock();
             state.config = config;
             state.grace.begin(now);
+            self.check_gaps(&mut state);
         }
         if compact {
             self.shared.cleaner.add_candidate(self.id(), self);

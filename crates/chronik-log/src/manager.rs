@@ -27,10 +27,11 @@ mod flush;
 mod housekeeper;
 mod integrity;
 mod journal_writer;
+mod names;
 mod recovery;
 mod remover;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -112,6 +113,10 @@ pub struct RecoveryReport {
     pub hole: Option<JournalHole>,
     /// Partition directories the journal does not know. They are left alone.
     pub strays: Vec<String>,
+    /// The logs that were taken from their own files; see [`LogManagerOptions::salvages`].
+    pub salvaged: Vec<PartitionKey>,
+    /// Whether the filesystem takes names that differ only in case for the same.
+    pub ignores_case: bool,
 }
 
 /// The logs of one data directory. Cheap to clone.
@@ -126,8 +131,7 @@ pub struct LogManager {
 #[derive(Debug, Default)]
 struct Logs {
     by_id: BTreeMap<LogId, Arc<PartitionLog>>,
-    /// Their directories' names.
-    names: BTreeSet<String>,
+    names: names::DirectoryNames,
 }
 
 #[derive(Debug)]
@@ -167,6 +171,7 @@ impl LogManager {
         let options_clean = options.cleaner_enable;
         let shared = Arc::new(Shared::new(env.clone(), options, layout));
         let recovered = recovery::recover(&shared, progress).await?;
+        let names = names::DirectoryNames::of(&recovered.logs, recovered.report.ignores_case);
         let logs: BTreeMap<_, _> = recovered
             .logs
             .into_iter()
@@ -176,14 +181,11 @@ impl LogManager {
         let writer = Writer::new(
             Arc::clone(&shared),
             Arc::clone(&callbacks),
-            recovered.position,
+            (recovered.position, recovered.header),
             logs.clone(),
             recovered.deleting,
         );
-        let logs = Arc::new(Mutex::new(Logs {
-            names: logs.values().map(|log| log.dir_name().to_owned()).collect(),
-            by_id: logs,
-        }));
+        let logs = Arc::new(Mutex::new(Logs { names, by_id: logs }));
         let (closing, closed) = tokio::sync::watch::channel(false);
         let (stop_cleaning, stopped) = tokio::sync::watch::channel(false);
         let remover = remover::run(Arc::clone(&shared), stopped.clone());
@@ -230,10 +232,7 @@ impl LogManager {
         config: LogConfig,
     ) -> Result<Arc<PartitionLog>, LogError> {
         let mut logs = self.logs.lock();
-        let id = LogId {
-            topic_id: key.topic_id,
-            partition: key.partition,
-        };
+        let id = key.id();
         if let Some(existing) = logs.by_id.get(&id) {
             return Err(if existing.is_offline() {
                 LogError::Offline(key.topic_partition())
@@ -241,8 +240,16 @@ impl LogManager {
                 LogError::Exists(key.topic_partition())
             });
         }
-        if logs.names.contains(&dir_name_of(&key.topic, key.partition)) {
-            return Err(LogError::NameTaken(key.topic_partition()));
+        let name = dir_name_of(&key.topic, key.partition);
+        match logs.names.owner(&name) {
+            Some(other) if other == name => return Err(LogError::NameTaken(key.topic_partition())),
+            Some(other) => {
+                return Err(LogError::CaseConflict(
+                    key.topic_partition(),
+                    other.to_owned(),
+                ));
+            }
+            None => {}
         }
         let log = Arc::new(PartitionLog::new(
             Arc::clone(&self.shared),
@@ -254,7 +261,7 @@ impl LogManager {
         if !log.enqueue_create() {
             return Err(LogError::Closed);
         }
-        logs.names.insert(log.dir_name().to_owned());
+        logs.names.insert(&name);
         logs.by_id.insert(id, Arc::clone(&log));
         Ok(log)
     }

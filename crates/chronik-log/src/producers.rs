@@ -28,6 +28,7 @@ use crate::error::AppendError;
 use crate::transactions::{AbortedTransaction, ControlRecord};
 
 pub(crate) use last_batches::LastBatches;
+pub(crate) use snapshot::is_torn;
 pub(crate) use snapshot::{Snapshot, decode, encode, encoded_bytes_min, file_name};
 use unstable::{Ended, UnstableTransactions};
 pub use verification::{TransactionalWrite, VerificationGuard};

@@ -53,10 +53,20 @@ impl fmt::Display for RaftStartError {
                 "the metadata log is corrupt: {} at byte {offset}: {why}. {MOVE_ASIDE}",
                 path.display()
             ),
+            Self::Unreadable {
+                path,
+                error: error @ DecodeError::UnsupportedVersion { .. },
+            } => {
+                write!(
+                    f,
+                    "cannot read {}: {error}. If no newer Chronik has run here, the file is corrupt. {MOVE_ASIDE}",
+                    path.display()
+                )
+            }
             Self::Unreadable { path, error } => {
                 write!(f, "cannot read {}: {error}", path.display())
             }
-            Self::Refused(why) => write!(f, "the metadata log cannot be used: {why}"),
+            Self::Refused(why) => write!(f, "the metadata log cannot be used: {why}. {MOVE_ASIDE}"),
         }
     }
 }

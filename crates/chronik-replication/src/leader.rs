@@ -7,6 +7,7 @@
 //! follower fetches ────────► on_fetch ─────────┼─► high watermark = min over the maximal ISR
 //! newer partition epoch ───► on_registration ──┤
 //! time, brokers change ────► check ────────────┼─► ISR proposal ──► controller ──► on_answer
+//! a follower has more ─────► yield_to ─────────┤
 //! own log is damaged ──────► resign ───────────┘
 //! ```
 //!
@@ -19,6 +20,7 @@
 mod isr;
 mod removal;
 mod replica;
+mod succession;
 
 use std::time::Duration;
 
@@ -34,6 +36,7 @@ pub use isr::IsrProposal;
 use isr::Pending;
 pub use removal::{Absences, RemovalReview};
 use replica::Replica;
+pub use succession::LongerLog;
 
 /// A request that names another leader epoch than ours.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -134,6 +137,8 @@ pub struct Leader {
     pending: Option<Pending>,
     /// No proposal is sent before.
     quiet_until: Option<Instant>,
+    /// Nothing is appended or committed before, because a follower is to take over.
+    yields_until: Option<Instant>,
     /// Exclusive. Never decreases.
     high_watermark: Offset,
     log: LeaderLog,
@@ -171,6 +176,7 @@ impl Leader {
             elr: registration.elr.clone(),
             pending: None,
             quiet_until: None,
+            yields_until: None,
             high_watermark: known.min(log.durable_end),
             log,
             removal: Offset::ZERO,
@@ -261,7 +267,7 @@ impl Leader {
     /// Whether an append may happen now.
     pub fn check_append(&self, acks: Acks) -> Result<(), AppendRefused> {
         let (in_sync, required) = (self.isr.len(), self.settings.min_isr);
-        if acks == Acks::All && in_sync < required.0 {
+        if self.yields_until.is_some() || (acks == Acks::All && in_sync < required.0) {
             return Err(AppendRefused::NotEnoughReplicas { in_sync, required });
         }
         Ok(())
@@ -379,7 +385,7 @@ impl Leader {
     /// Moves the high watermark to what all of the maximal ISR hold. Below the minimal ISR it
     /// stays: that is why replicas in the ELR hold everything committed.
     fn advance(&mut self) -> Option<Offset> {
-        if self.isr.len() < self.settings.min_isr.0 {
+        if self.isr.len() < self.settings.min_isr.0 || self.yields_until.is_some() {
             return None;
         }
         let committed = self

@@ -43,6 +43,7 @@ pub use cleanup::{CleanupNotice, CleanupReport, CleanupStep, Compacted};
 pub use follower::{
     Diverging, FetchAnswer, FetchPosition, Follower, FollowerEffect, FollowerLog, Progress,
 };
+pub use leader::LongerLog;
 pub use leader::{
     Absences, EpochRefused, FetchRefused, FollowerFetch, FollowerProgress, IsrProposal, Leader,
     LeaderEffects, LeaderLog, LeaderSettings, RemovalReview,

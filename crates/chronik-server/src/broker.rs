@@ -8,6 +8,7 @@ pub(crate) mod budget_usage;
 pub(crate) mod fetch_session;
 mod log_bounds;
 mod log_ends;
+pub(crate) mod log_tails;
 pub(crate) mod message_format;
 pub(crate) mod node_reports;
 mod operations;

@@ -73,6 +73,8 @@ pub(crate) enum PeerApiKey {
     WallClock,
     /// Where a node's logs of offline partitions end.
     LogEnds,
+    /// The last epochs of replicas, for an election by log ends.
+    LogTails,
     /// The log start offsets and high watermarks of partitions that the node leads.
     LogBounds,
     /// A request that a node's console makes for its user.
@@ -112,13 +114,14 @@ impl PeerApiKey {
             Self::WallClock => 10_177,
             Self::LogEnds => 10_178,
             Self::LogBounds => 10_179,
+            Self::LogTails => 10_180,
             Self::Console => 10_190,
             Self::Session => 10_191,
             Self::Registry => 10_200,
         }
     }
 
-    const OWN: [Self; 22] = [
+    const OWN: [Self; 23] = [
         Self::Introduce,
         Self::Form,
         Self::Submit,
@@ -135,6 +138,7 @@ impl PeerApiKey {
         Self::WriteMarkers,
         Self::WallClock,
         Self::LogEnds,
+        Self::LogTails,
         Self::LogBounds,
         Self::Console,
         Self::Session,

@@ -5,6 +5,7 @@
 pub(crate) mod alter_partition;
 pub(crate) mod cleanup;
 pub(crate) mod credentials;
+pub(crate) mod elections;
 pub(crate) mod history;
 pub(crate) mod lifecycle;
 pub(crate) mod liveness_probe;

@@ -48,11 +48,13 @@ pub enum ChronikVersion {
     /// `chronik.table` and the topic configurations below it, and the requests of the table writer's principal.
     /// Nodes that support it serve DescribeTables.
     Tables = 15,
+    /// Elections by log ends, the disk faults of brokers, and the `segment-gaps` file of a compacted log.
+    DiskFaults = 16,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::Tables;
+    pub const NEWEST: Self = Self::DiskFaults;
 }

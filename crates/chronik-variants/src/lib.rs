@@ -134,6 +134,14 @@ pub enum BrokenVariant {
     PromotedWithoutLastRecords,
     /// A forced promotion aborts no open transaction.
     ForcedPromotionKeepsTransactions,
+    /// Recovery takes a journal that has lost its end for a torn one.
+    LostJournalEndIgnored,
+    /// A gap between two segments counts as one that compaction has left.
+    MissingSegmentIgnored,
+    /// The first eligible replica is elected, wherever the logs end.
+    ElectsWithoutLogEnds,
+    /// A follower forgets at a restart what was committed, and a leader never yields to a longer log.
+    CommittedForgotten,
 }
 
 #[cfg(not(feature = "sim"))]

@@ -10,7 +10,9 @@ use chronik_types::{
 };
 
 use super::operations::set_intent;
-use super::{assumed_index, check_broker_epoch, check_cluster, election, moves};
+use super::{
+    assumed_index, automatic_election, check_broker_epoch, check_cluster, election, moves,
+};
 use crate::election::Loss;
 use crate::error::{ApiError, ItemResult};
 use crate::image::{BrokerRegistration, MetadataImage, TopicImage};
@@ -183,7 +185,7 @@ fn withdraw(
             }
             let lost = loss(topic, id, state).map(|loss| (node, loss));
             let isr: Vec<_> = state.isr.iter().copied().filter(|n| *n != node).collect();
-            let rules = election(image, &topic.name, &is_active, lost);
+            let rules = automatic_election(image, &topic.name, &is_active, lost);
             push_change(topic.id, id, rules.change(state, &isr), records);
         }
     }
@@ -287,7 +289,7 @@ fn elect_leaderless(image: &MetadataImage, node: NodeId, records: &mut Vec<Metad
     for topic in image.topics() {
         for (id, state) in topic.partitions() {
             if state.leader.is_none() && state.replicas.contains(&node) {
-                let rules = election(image, &topic.name, &is_active, None);
+                let rules = automatic_election(image, &topic.name, &is_active, None);
                 push_change(topic.id, id, rules.change(state, &state.isr), records);
             }
         }

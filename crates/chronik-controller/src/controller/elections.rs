@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use chronik_types::{CollectBTree, ErrorCode, NodeId, PartitionId};
 
 use super::topics::excessive;
-use super::{assumed_index, election};
+use super::{assumed_index, automatic_election, election};
 use crate::durability::effective_min_isr;
 use crate::election::{Election, Unclean};
 use crate::error::{ApiError, ItemResult};
@@ -120,12 +120,15 @@ impl<'a> Elections<'a> {
         }
         let longest = self.longest_replica(topic, id, state)?;
         let is_active = |node| self.image.is_active(node) && longest.is_none_or(|n| n == node);
-        let rules = Election {
-            unclean: match self.kind {
-                ElectionType::Preferred => Unclean::Off,
-                ElectionType::Unclean => Unclean::Asked,
+        let rules = match self.kind {
+            ElectionType::Preferred => Election {
+                unclean: Unclean::Off,
+                ..automatic_election(self.image, &topic.name, &is_active, None)
             },
-            ..election(self.image, &topic.name, &is_active, None)
+            ElectionType::Unclean => Election {
+                unclean: Unclean::Asked,
+                ..election(self.image, &topic.name, &is_active, None)
+            },
         };
         let after = match self.kind {
             ElectionType::Preferred => rules.prefer(state),
@@ -205,7 +208,7 @@ pub(super) fn reconsider(image: &MetadataImage, records: &mut Vec<MetadataRecord
     };
     let mut changes = Vec::new();
     for topic in image.topics().filter(is_touched) {
-        let rules = election(&after, &topic.name, &is_active, None);
+        let rules = automatic_election(&after, &topic.name, &is_active, None);
         let earlier = image.explicit_min_isr(&topic.name);
         for (partition, state) in topic.partitions() {
             let needed = |min_isr| effective_min_isr(min_isr, state.replication_factor());

@@ -217,11 +217,15 @@ fn alter_one(
     if !known || proposed.len() != item.isr.len() || proposed.is_empty() {
         return refuse(ErrorCode::InvalidRequest);
     }
+    // The leader yields to a replica outside the ISR, which has records that the ISR lacks.
+    let is_yield = before.isr.iter().all(|node| !proposed.contains(node));
     let eligible = item.isr.iter().all(|(node, broker_epoch)| {
         image.broker(*node).is_some_and(|broker| {
             let is_of_this_broker_epoch =
                 broker_epoch.is_none_or(|broker_epoch| broker_epoch == broker.broker_epoch);
-            broker.is_active() && is_of_this_broker_epoch && may_follow(image, topic, before, *node)
+            broker.is_active()
+                && is_of_this_broker_epoch
+                && (is_yield || may_follow(image, topic, before, *node))
         })
     });
     if !eligible {
@@ -233,10 +237,16 @@ fn alter_one(
     }
     let is_active = |node| image.is_active(node);
     // Kafka's leaders never leave themselves out. Here one does whose log is damaged.
-    let lost = (!proposed.contains(&sender)).then_some((sender, Loss::Everything));
+    // The further records of an eligible replica may never have been committed.
+    let is_to_eligible = proposed.iter().all(|node| before.elr.contains(node));
+    let lost =
+        (!proposed.contains(&sender) && !is_to_eligible).then_some((sender, Loss::Everything));
     let rules = election(image, &topic.name, &is_active, lost);
     match rules.change(before, &isr) {
-        Some(after) => {
+        Some(mut after) => {
+            if is_yield && !is_to_eligible {
+                after.elr.retain(|node| !before.isr.contains(node));
+            }
             records.push(MetadataRecord::PartitionChanged {
                 topic: id,
                 partition: item.partition,

@@ -118,6 +118,19 @@ fn create_one(
             format!("Topic '{name}' collides with existing topic: {existing}"),
         ));
     }
+    if controller.settings.ignores_case
+        && let Some(existing) = image
+            .topics()
+            .find(|other| other.name.as_str().eq_ignore_ascii_case(name.as_str()))
+    {
+        return Err(ApiError::new(
+            ErrorCode::InvalidTopicException,
+            format!(
+                "Topic '{name}' collides with existing topic: {}, because the filesystem of node {} ignores case",
+                existing.name, controller.settings.node
+            ),
+        ));
+    }
     let mut configs = creation_configs(topic)?;
     let replicas = if topic.assignments.is_empty() {
         placed(controller, image, topic, random)?

@@ -59,6 +59,7 @@ kinds! {
     AlterPartitionReassignments = 15;
     Operate = 16;
     AdvanceMoves = 17;
+    CompleteElections = 18;
     // 30 is the envelope of `requester.rs`.
     CreateAcls = 31;
     DeleteAcls = 32;

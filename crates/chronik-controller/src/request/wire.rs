@@ -25,6 +25,7 @@ use super::{
 use crate::acl::{Acl, AclFilter};
 use crate::credentials::{AlterScramCredentials, AlterToken, CreateAdmin};
 use crate::log_ends;
+use crate::log_ends::choice::ChosenLeader;
 use crate::operation::Operate;
 use crate::quota::AlterClientQuotas;
 use crate::record::{
@@ -71,6 +72,7 @@ impl ControllerRequest {
             Self::CreateAdmin(request) => request.write(&mut w),
             Self::AlterToken(request) => request.write(&mut w),
             Self::BalanceLeaders => {}
+            Self::CompleteElections(chosen) => w.list(chosen.iter(), |w, chosen| chosen.write(w)),
             Self::RaiseInternalTopics { wanted } => {
                 w.list(wanted.iter(), |w, wanted| wanted.write(w));
             }
@@ -140,6 +142,7 @@ impl ControllerRequest {
             RequestKind::AdvanceMoves => Self::AdvanceMoves {
                 concurrent_max: r.u32()?,
             },
+            RequestKind::CompleteElections => Self::CompleteElections(r.list(ChosenLeader::read)?),
             RequestKind::RaiseInternalTopics => Self::RaiseInternalTopics {
                 wanted: r.list(WantedReplicas::read)?,
             },

@@ -48,6 +48,7 @@ impl ControllerResponse {
             Self::CreateAdmin(_) => RequestKind::CreateAdmin,
             Self::AlterToken(_) => RequestKind::AlterToken,
             Self::BalanceLeaders(_) => RequestKind::BalanceLeaders,
+            Self::CompleteElections { .. } => RequestKind::CompleteElections,
             Self::RaiseInternalTopics { .. } => RequestKind::RaiseInternalTopics,
             Self::UpdateFeatures(_) => RequestKind::UpdateFeatures,
             Self::Operate(_) => RequestKind::Operate,
@@ -117,6 +118,7 @@ impl ControllerResponse {
                 w.count(balanced.moved);
                 w.bool(balanced.are_more);
             }
+            Self::CompleteElections { elected } => w.count(*elected),
             Self::RaiseInternalTopics { added } => w.count(*added),
             Self::Operate(plan) => plan.write(w),
             Self::AdvanceMoves(advanced) => advanced.write(w),
@@ -182,6 +184,9 @@ impl ControllerResponse {
                 moved: r.u32()? as usize,
                 are_more: r.bool()?,
             }),
+            RequestKind::CompleteElections => Self::CompleteElections {
+                elected: r.u32()? as usize,
+            },
             RequestKind::RaiseInternalTopics => Self::RaiseInternalTopics {
                 added: r.u32()? as usize,
             },

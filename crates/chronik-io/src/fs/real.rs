@@ -3,7 +3,7 @@
 //! Calls that only touch the page cache run where they are made; whatever waits for the device
 //! runs on a [`Pool`] of this disk. Every call is retried on EINTR, every write is continued until
 //! all of it is taken. Files are made 0640 and directories 0750; a stricter umask narrows that.
-//! Many files are made durable by one `syncfs`, which also writes what nobody asked for: it pays
+//! Many files of one local filesystem are made durable by one `syncfs`, which also writes what nobody asked for: it pays
 //! only where the alternative is hundreds of flushes of the device.
 //! Absent: no io_uring.
 //! macOS is best effort: `F_FULLFSYNC` stands for `fdatasync`,
@@ -509,7 +509,7 @@ fn sync_directory(fd: &OwnedFd) -> io::Result<()> {
     }
 }
 
-/// Makes files durable that all lie on one filesystem.
+/// Makes files durable. A partition's directory may be a link to another filesystem.
 #[cfg(target_os = "linux")]
 fn sync_descriptors(files: &[Arc<dyn File>]) -> io::Result<()> {
     let no_descriptor = || io::Error::other("the file belongs to a different disk");
@@ -517,8 +517,25 @@ fn sync_descriptors(files: &[Arc<dyn File>]) -> io::Result<()> {
         .iter()
         .map(|file| file.descriptor().ok_or_else(no_descriptor));
     let fds = fds.collect::<io::Result<Vec<_>>>()?;
-    if fds.len() < MANY || !sync_filesystem(fds[0])? {
+    if fds.len() < MANY {
         return sync_together(&fds);
+    }
+    let mut by_device = std::collections::BTreeMap::<_, Vec<_>>::new();
+    for fd in fds {
+        by_device
+            .entry(rustix::fs::fstat(fd)?.st_dev)
+            .or_default()
+            .push(fd);
+    }
+    by_device
+        .values()
+        .try_for_each(|fds| sync_on_one_filesystem(fds))
+}
+
+#[cfg(target_os = "linux")]
+fn sync_on_one_filesystem(fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+    if fds.len() < MANY / 2 || !sync_filesystem(fds[0])? {
+        return sync_together(fds);
     }
     // Its result says nothing of single files (and before Linux 5.8 nothing at all).
     fds.iter().try_for_each(|fd| check_written_back(*fd))?;
@@ -541,9 +558,15 @@ fn sync_together(fds: &[BorrowedFd<'_>]) -> io::Result<()> {
 }
 
 /// The first call may tell of what another program failed to write; the second tells of this time.
-/// False where the system has no `syncfs`.
+/// False where the system has no `syncfs`, or where it is not known to make files durable: FUSE does not pass it on.
 #[cfg(target_os = "linux")]
 fn sync_filesystem(on: BorrowedFd<'_>) -> io::Result<bool> {
+    let kind = retry_on_intr(|| rustix::fs::fstatfs(on))
+        .ok()
+        .and_then(|stat| name_of(&stat));
+    if !matches!(kind, Some("ext4" | "xfs" | "btrfs")) {
+        return Ok(false);
+    }
     let sync = || retry_on_intr(|| rustix::fs::syncfs(on));
     match sync().or_else(|_| sync()) {
         Err(errno) if is_unsupported(errno) => Ok(false),
@@ -583,20 +606,23 @@ fn sync_range(fd: BorrowedFd<'_>, (offset, len): (i64, i64), flags: u32) -> io::
     }
 }
 
-/// Makes the names in directories of one filesystem durable; returns those that are not there.
+/// Makes the names in directories durable; returns those that are not there.
 #[cfg(target_os = "linux")]
 fn sync_directories(dirs: Vec<PathBuf>) -> io::Result<Vec<PathBuf>> {
     let is_many = dirs.len() >= MANY;
-    let (mut missing, mut is_synced) = (Vec::new(), false);
+    let (mut missing, mut synced_devices) = (Vec::new(), Vec::new());
     for dir in dirs {
-        let done = match is_synced {
-            true => std::fs::metadata(&dir).map(drop),
-            false => open_directory(&dir).and_then(|fd| {
-                is_synced = is_many && sync_filesystem(fd.as_fd())?;
-                // Also after `syncfs`: only this reports a filesystem journal that was aborted.
-                sync_directory(&fd)
-            }),
-        };
+        let done = open_directory(&dir).and_then(|fd| {
+            let device = rustix::fs::fstat(&fd)?.st_dev;
+            if synced_devices.contains(&device) {
+                return Ok(());
+            }
+            if is_many && sync_filesystem(fd.as_fd())? {
+                synced_devices.push(device);
+            }
+            // Also after `syncfs`: only this reports a filesystem journal that was aborted.
+            sync_directory(&fd)
+        });
         match done {
             Err(error) if error.kind() == io::ErrorKind::NotFound => missing.push(dir),
             done => done?,
@@ -643,7 +669,11 @@ fn mode_bits(mode: u32) -> rustix::fs::RawMode {
 
 #[cfg(target_os = "linux")]
 fn kind_of(path: &Path) -> Option<&'static str> {
-    let stat = retry_on_intr(|| rustix::fs::statfs(path)).ok()?;
+    name_of(&retry_on_intr(|| rustix::fs::statfs(path)).ok()?)
+}
+
+#[cfg(target_os = "linux")]
+fn name_of(stat: &rustix::fs::StatFs) -> Option<&'static str> {
     // The field's type differs between architectures; the magic numbers are 32 bits.
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
     let magic = stat.f_type as u32;

@@ -212,10 +212,24 @@ impl SimDisk {
     /// Changes what the medium holds of a file; what was not synced of it is lost. False where there
     /// is no such file.
     pub fn damage(&self, path: &Path, damage: impl FnOnce(&mut Vec<u8>)) -> bool {
+        self.change_content(path, |content| content.damage(damage))
+    }
+
+    /// As [`SimDisk::damage`] under a running process: what was not synced stays in the page cache.
+    pub fn rot(&self, path: &Path, damage: impl FnOnce(&mut Vec<u8>)) -> bool {
+        self.change_content(path, |content| content.rot(damage))
+    }
+
+    /// Reads of what the medium holds of a file fail with EIO, until it is written again from its start.
+    pub fn make_unreadable(&self, path: &Path) -> bool {
+        self.change_content(path, content::Content::make_unreadable)
+    }
+
+    fn change_content(&self, path: &Path, change: impl FnOnce(&mut content::Content)) -> bool {
         let tree = &mut self.lock().tree;
         match tree.resolve(path).map(|id| &mut tree.inode(id).node) {
             Ok(Node::File(content)) => {
-                content.damage(damage);
+                change(content);
                 true
             }
             _ => false,

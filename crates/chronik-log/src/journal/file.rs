@@ -64,7 +64,7 @@ impl FileHeader {
     }
 
     /// Reads a header; `Ok(None)` for a file that was prepared but never used, or whose header
-    /// was torn.
+    /// is torn or corrupt; `scan/end.rs` tells these apart.
     pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<Option<Self>, OpenError> {
         let Some(mut input) = bytes.get(..HEADER_BYTES) else {
             return Ok(None);
@@ -142,7 +142,11 @@ impl JournalFile {
     }
 
     /// Opens every journal file of a directory, by slot.
-    pub(crate) fn open_all(disk: &dyn Disk, dir: &Path) -> Result<Vec<Self>, FileError> {
+    pub(crate) fn open_all(
+        disk: &dyn Disk,
+        dir: &Path,
+        mode: OpenMode,
+    ) -> Result<Vec<Self>, FileError> {
         let mut files = Vec::new();
         for entry in disk.list(dir).map_err(|e| FileError::new("list", dir, e))? {
             let Some(slot) = entry.name.strip_suffix(SUFFIX).and_then(|s| s.parse().ok()) else {
@@ -150,7 +154,7 @@ impl JournalFile {
             };
             let path = dir.join(&entry.name);
             let file = disk
-                .open(&path, OpenMode::ReadWrite)
+                .open(&path, mode)
                 .map_err(|e| FileError::new("open", &path, e))?;
             files.push(Self {
                 slot,
@@ -185,6 +189,13 @@ impl JournalFile {
             .commit_uncached(vec![zeros], 0)
             .await
             .map_err(|e| FileError::new("write and sync", &self.path, e))
+    }
+
+    /// Whether the header is neither valid nor erased.
+    pub(crate) fn has_corrupt_header(&self) -> bool {
+        let bytes = read_up_to(&*self.file, 0, HEADER_BYTES).unwrap_or_default();
+        matches!(FileHeader::decode(&self.path, &bytes), Ok(None))
+            && bytes.iter().any(|byte| *byte != 0)
     }
 
     pub(crate) fn header(&self) -> Result<Option<FileHeader>, OpenError> {

@@ -6,15 +6,19 @@
 //! goes on behind it, so that what is missing can be named partition by partition.
 //! Payloads stay in their files; only their places are kept.
 
-use std::collections::BTreeMap;
+pub(crate) mod end;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use chronik_io::fs::read_up_to;
 use chronik_types::{Durability, LeaderEpoch, Offset, TopicName};
+use chronik_variants::BrokenVariant;
 
 use super::file::{FRAMES_AT, FileHeader, JournalFile};
 use super::frame::{FRAME_ALIGN, FRAME_HEADER_BYTES, FrameHeader, frame_bytes};
+use super::mark::JournalMark;
 use super::record::{LogId, RECORD_HEADER_BYTES, Record, RecordHeader, State};
 use crate::error::{FileError, OpenError};
 use crate::read_ahead::{READ_AHEAD_BYTES, ReadAhead};
@@ -88,6 +92,12 @@ pub(crate) struct Scanned {
     pub(crate) partitions: BTreeMap<LogId, Traced>,
     pub(crate) deleted: BTreeMap<LogId, TopicName>,
     pub(crate) hole: Option<JournalHole>,
+    /// What shows that the journal has lost synced frames at its end.
+    pub(crate) lost_end: Option<String>,
+    /// Whether the newest file's header is the mark's copy, because its own is corrupt.
+    pub(crate) has_restored_header: bool,
+    /// Logs with operations before any record that names them.
+    unnamed: BTreeSet<LogId>,
     /// The sequence after the last valid frame.
     pub(crate) next_frame: u64,
     pub(crate) frames: u64,
@@ -98,7 +108,11 @@ pub(crate) struct Scanned {
 
 impl Scanned {
     /// Reads all files of a journal, counting the bytes into `progress`.
-    pub(crate) fn read(files: Vec<JournalFile>, progress: &AtomicU64) -> Result<Self, OpenError> {
+    pub(crate) fn read(
+        files: Vec<JournalFile>,
+        mark: Option<JournalMark>,
+        progress: &AtomicU64,
+    ) -> Result<Self, OpenError> {
         let mut scanned = Self::default();
         let mut by_sequence = BTreeMap::new();
         for file in files {
@@ -110,6 +124,18 @@ impl Scanned {
                 }
                 None => scanned.dead.push(file),
             }
+        }
+        let is_checked = !BrokenVariant::LostJournalEndIgnored.is_active();
+        if let Some(JournalMark { slot, header, .. }) = mark.filter(|_| is_checked)
+            && by_sequence.range(header.sequence..).next().is_none()
+            && let Some(at) = scanned
+                .dead
+                .iter()
+                .position(|file| u64::from(file.slot) == slot)
+            && end::sequence_of_frames(&scanned.dead[at])? == Some(header.sequence)
+        {
+            by_sequence.insert(header.sequence, (header, scanned.dead.remove(at)));
+            scanned.has_restored_header = true;
         }
         // Down from the newest to the first one that is superseded or gone.
         let first_live = by_sequence
@@ -129,8 +155,19 @@ impl Scanned {
             .live
             .first()
             .map_or(1, |(header, _)| header.first_frame);
-        scanned.walk(progress)?;
+        let end = scanned.walk(progress)?;
+        scanned.lost_end = scanned.find_lost_end(end, mark)?.filter(|_| is_checked);
         Ok(scanned)
+    }
+
+    /// Whether a record names the log, as one that exists or was deleted.
+    pub(crate) fn knows(&self, id: &LogId) -> bool {
+        self.partitions.contains_key(id) || self.deleted.contains_key(id)
+    }
+
+    /// Whether there are operations of a log that no record names.
+    pub(crate) fn has_unknown_logs(&self) -> bool {
+        self.unnamed.iter().any(|id| !self.knows(id))
     }
 
     /// The greatest file sequence seen.
@@ -145,7 +182,8 @@ impl Scanned {
             .map_err(|e| FileError::new("read", &file.path, e))
     }
 
-    fn walk(&mut self, progress: &AtomicU64) -> Result<(), OpenError> {
+    /// Returns the position after the last valid frame of the newest file.
+    fn walk(&mut self, progress: &AtomicU64) -> Result<u64, OpenError> {
         let mut at = (0, FRAMES_AT);
         while at.0 < self.live.len() {
             progress.store(self.bytes, Ordering::Relaxed);
@@ -165,7 +203,7 @@ impl Scanned {
                 continue;
             }
             let Some((behind, frame)) = self.behind_hole(at)? else {
-                return Ok(());
+                break;
             };
             if self.hole.is_none() {
                 self.hole = Some(JournalHole {
@@ -180,7 +218,7 @@ impl Scanned {
             self.next_frame = frame;
             at = behind;
         }
-        Ok(())
+        Ok(at.1)
     }
 
     /// The first place behind an invalid frame where the journal proves that it had been durable.
@@ -321,6 +359,7 @@ impl Scanned {
             Record::Epoch { epoch, start } => Operation::Epoch { epoch, start },
         };
         let Some(traced) = self.partitions.get_mut(&id) else {
+            self.unnamed.insert(id);
             return;
         };
         traced.seen_after_hole = true;

@@ -374,10 +374,7 @@ impl PartitionLog {
         let bytes = chronik_io::fs::read_up_to(&*file, 0, 256)
             .map_err(|e| FileError::new("read", &path, e))?;
         let text = String::from_utf8_lossy(&bytes);
-        let owner = text
-            .lines()
-            .find_map(|line| line.strip_prefix("topic_id: "));
-        Ok(match owner {
+        Ok(match super::owner::topic_id_in(&text) {
             None => DirOwner::Torn,
             Some(owner) if owner == self.key.topic_id.to_string() => DirOwner::Own,
             Some(_) => DirOwner::Another,
@@ -430,6 +427,9 @@ impl PartitionLog {
             // Retention and recovery roll on a full disk too. A checkpoint writes the indexes later.
             unless_out_of_space(active.finish(shared))?;
             self.snapshot_for_roll(state)?;
+            if state.segments.len() == 1 {
+                self.begin_gaps(state);
+            }
             if state.class == Durability::QuorumMemory {
                 shared.housekeeper.request_checkpoint();
             }

@@ -45,6 +45,7 @@ use swap::AbortedRecords;
 pub(crate) use swap::finish_swaps;
 use transactions::{ABORTED_MAX, Aborted, Observed};
 
+use super::gaps::SegmentBounds;
 use super::segment::{Segment, file_name};
 use super::{Gate, PartitionLog, State};
 use crate::batch::checksum;
@@ -327,6 +328,9 @@ impl PartitionLog {
             base: segment.base,
             path: segment.path.clone(),
             size: segment.size,
+            required_end: state
+                .segment_of(segment.base)
+                .and_then(|at| state.required_end(at)),
         };
         // No other history can end where the very first epoch begins.
         let later_epochs = state
@@ -495,6 +499,15 @@ impl PartitionLog {
             Ok(()) if worth_it => self.sync_cleaned(&mut rewrite).await,
             done => done,
         };
+        let bounds = SegmentBounds {
+            base: first.base,
+            bytes: rewrite.cleaned.size,
+            next: group.last().map_or(first.next, |last| last.next),
+        };
+        let result = match result {
+            Ok(()) if worth_it => self.allow_gap(bounds).await.map_err(CleanError::from),
+            done => done,
+        };
         if result.is_err() || !worth_it {
             self.discard(rewrite.cleaned);
             result?;
@@ -508,7 +521,7 @@ impl PartitionLog {
     }
 
     /// The old segments go only when the new one is there, so it must not take what others need.
-    fn check_room(&self) -> Result<(), CleanError> {
+    pub(super) fn check_room(&self) -> Result<(), CleanError> {
         let least = self.shared.options.cleaner_free_bytes_min;
         let space = self.shared.env.disk.space(&self.dir);
         // A filesystem that does not tell is tried.

@@ -4,7 +4,9 @@
 //! Findings are in memory only; after a restart a read or the scrub finds them again.
 //!
 //! - `repair`: puts another replica's batches in the place of a corrupt range.
+//! - `refill`: the same for a range at the end of a closed segment, such as a missing segment.
 
+mod refill;
 mod repair;
 
 use chronik_io::fs::read_up_to;
@@ -227,7 +229,7 @@ impl PartitionLog {
         }
     }
 
-    fn add_finding(&self, state: &mut State, damage: &Damage) {
+    pub(super) fn add_finding(&self, state: &mut State, damage: &Damage) {
         let (from, upto) = (damage.offsets.start, damage.offsets.end);
         if let Some(known) = state.findings.get_mut(&from) {
             known.upto = upto;
@@ -246,7 +248,12 @@ impl PartitionLog {
         };
         state.findings.insert(from, finding);
         self.shared.integrity.add_damaged(self.id());
-        tracing::error!(event = "segment_corrupt", path = %damage.path.display(), position = damage.bytes.start, %from, %upto, "a range of the segment is corrupt");
+        let what = if damage.bytes.is_empty() {
+            "records are missing after the end of the segment: it was cut short, or a segment file was removed"
+        } else {
+            "a range of the segment is corrupt"
+        };
+        tracing::error!(event = "segment_corrupt", path = %damage.path.display(), position = damage.bytes.start, %from, %upto, "{what}");
     }
 
     pub(super) fn forget_finding(&self, state: &mut State, from: Offset) {

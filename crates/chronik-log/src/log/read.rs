@@ -81,6 +81,8 @@ struct ReadPosition {
     next_base: Option<Offset>,
     /// Exclusive: no batch of the segment reaches beyond.
     end: Offset,
+    /// Whether the last batch must end there.
+    must_reach_end: bool,
 }
 
 /// Where in the file the search begins.
@@ -277,6 +279,7 @@ impl PartitionLog {
         let next_base = state.segments.get(at + 1).map(|segment| segment.base);
         let end = next_base.unwrap_or(state.log_end);
         let marked = state.marked(from);
+        let must_reach_end = state.required_end(at).is_some();
         let Some(segment) = state.segments.get_mut(at) else {
             return Ok(None);
         };
@@ -299,6 +302,7 @@ impl PartitionLog {
             generations,
             next_base,
             end,
+            must_reach_end,
         }))
     }
 
@@ -337,6 +341,7 @@ impl PartitionLog {
                 position
             }
         };
+        let mut reached = from;
         while position < place.size {
             let mut bytes = place.read(position, want, wanted.may_wait)?;
             let mut at = 0;
@@ -345,6 +350,7 @@ impl PartitionLog {
                     Some(header) if wanted.starts_by(&header, from) => break Some(header),
                     Some(header) => {
                         at += header.size;
+                        reached = header.next_offset();
                         if at > bytes.len() {
                             break None;
                         }
@@ -384,6 +390,9 @@ impl PartitionLog {
                 place.file.will_need(position, ahead);
             }
             return Ok(Some((read, position)));
+        }
+        if place.must_reach_end && reached < place.end {
+            return Err(place.corrupt(position));
         }
         Ok(None)
     }

@@ -9,6 +9,7 @@
 mod compacted;
 mod leader_epochs;
 mod producers;
+mod salvage;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -73,6 +74,8 @@ pub enum Loss {
         /// Where the batch begins.
         base_offset: Offset,
     },
+    /// The filesystem ignores case, and its directory belongs to the partition with this name.
+    SharedDirectory(String),
     /// It was offline before.
     Before,
 }
@@ -100,6 +103,10 @@ impl fmt::Display for Loss {
                     "the log ends at offset {log_end}, but the journal continues at {base_offset}"
                 )
             }
+            Self::SharedDirectory(other) => write!(
+                f,
+                "the filesystem ignores case, and its directory belongs to {other}"
+            ),
             Self::Before => f.write_str("it was marked corrupt at an earlier start"),
         }
     }
@@ -122,9 +129,11 @@ pub(crate) struct Found {
     cut: Offset,
     /// Whether nothing in the files is of use.
     empty: bool,
-    log_start: Offset,
+    pub(crate) log_start: Offset,
     pub(crate) appends: Vec<Surviving>,
     epochs: Vec<(LeaderEpoch, Offset)>,
+    /// Whether the files count before the journal; see `salvage`.
+    is_salvage: bool,
 }
 
 impl Found {
@@ -146,6 +155,7 @@ impl Found {
             log_start: state.log_start,
             appends: Vec::new(),
             epochs: Vec::new(),
+            is_salvage: false,
             state,
         };
         for operation in traced.operations.values() {
@@ -185,6 +195,28 @@ impl Found {
             Operation::LogStart { start } => self.log_start = self.log_start.max(start),
             Operation::Epoch { epoch, start } => self.epochs.push((epoch, start)),
         }
+    }
+
+    /// Fails if the segment of the recovery point is missing or shorter than what was synced of it.
+    pub(crate) fn check_synced_bytes(
+        &self,
+        segment: Offset,
+        files: &[chronik_io::fs::DirEntry],
+    ) -> Result<(), Failed> {
+        let (point, file) = (self.state.recovery_point, file_name(segment, ".log"));
+        let bytes = files
+            .iter()
+            .find(|entry| entry.name == file)
+            .map_or(0, |entry| entry.len);
+        let is_needed = !self.empty && self.cut >= point.offset && self.log_start <= point.offset;
+        if is_needed && bytes < point.position {
+            return Err(Failed::Lost(Loss::ShortFile {
+                file,
+                bytes,
+                durable: point.position,
+            }));
+        }
+        Ok(())
     }
 
     /// Payload bytes that will be journaled again, and how many records.
@@ -246,6 +278,9 @@ impl PartitionLog {
         let found = advanced.as_ref().unwrap_or(found);
         let keeps_tail = log.keeps_tail(found)?;
         log.open_files(&mut state, found, keeps_tail, now)?;
+        if !found.empty && state.directory.is_own {
+            log.load_gaps(&mut state, found.log_start, now)?;
+        }
         let first = state
             .segments
             .front()
@@ -283,7 +318,9 @@ impl PartitionLog {
         known.log_start = found.log_start;
         keep(0, Record::State(known))?;
         for append in &found.appends {
-            log.redo(&mut state, append, fetch, keep, now)?;
+            if !found.is_salvage || append.base_offset == state.log_end {
+                log.redo(&mut state, append, fetch, keep, now)?;
+            }
         }
         // One that is not the latest has begun before what was appended since, which knows it; to
         // assign it again would end those that came later.
@@ -406,6 +443,10 @@ impl PartitionLog {
             // It is set aside when this log needs the name.
             state.directory.is_own = false;
             return Ok(());
+        }
+        // Before any file is removed, so that a salvage still finds the later segments.
+        if let Some(last) = last {
+            found.check_synced_bytes(last, &entries)?;
         }
         let mut bases = Vec::new();
         for entry in &entries {
@@ -530,9 +571,11 @@ impl PartitionLog {
         let count = state.segments.len();
         let segments = state.segments.iter_mut().map(Mutex::new);
         let segments: Vec<_> = segments.enumerate().collect();
-        map_in_parallel(&segments, threads, |(at, segment)| {
+        let ends = map_in_parallel(&segments, threads, |(at, segment)| {
             self.reload_timestamps(&mut segment.lock(), at + 1 == count)
         })?;
+        drop(segments);
+        state.note_segment_ends(&ends);
         Ok(())
     }
 
@@ -678,12 +721,13 @@ impl PartitionLog {
     }
 
     /// The greatest timestamp of a segment: from its time index and the batches after its last
-    /// entry. Requests a scrub, which rebuilds the indexes, if one of them looks wrong.
+    /// entry. Requests a scrub, which rebuilds the indexes, if one of them looks wrong. Returns the offset after its
+    /// last batch, unless a corrupt one hides that.
     pub(super) fn reload_timestamps(
         &self,
         segment: &mut Segment,
         is_active: bool,
-    ) -> Result<(), FileError> {
+    ) -> Result<Option<Offset>, FileError> {
         let shared = &*self.shared;
         segment.max_timestamp = segment
             .times
@@ -698,13 +742,17 @@ impl PartitionLog {
         let scan = segment.scan(shared)?;
         // After a crash every log's tail is read at once, so the disk's bandwidth is the limit.
         let read_through_max = 64 << 10;
-        let greatest_from = |position, mut greatest: Option<(i64, Offset)>| {
-            scan.headers_reading_through(read_through_max, position, |header, _| {
-                if greatest.is_none_or(|greatest| header.max_timestamp > greatest.0) {
-                    greatest = Some((header.max_timestamp, header.last_offset()));
-                }
-                true
-            })?;
+        let mut end = Some(segment.base);
+        let mut greatest_from = |position, mut greatest: Option<(i64, Offset)>| {
+            let stopped =
+                scan.headers_reading_through(read_through_max, position, |header, _| {
+                    end = Some(header.next_offset());
+                    if greatest.is_none_or(|greatest| header.max_timestamp > greatest.0) {
+                        greatest = Some((header.max_timestamp, header.last_offset()));
+                    }
+                    true
+                })?;
+            end = end.filter(|_| stopped == scan.size);
             Ok::<_, FileError>(greatest)
         };
         let from = segment.seek(shared, |entry| u64::from(entry.position) <= believed)?;
@@ -723,11 +771,11 @@ impl PartitionLog {
             greatest = greatest_from(0, None)?;
         }
         let has_entries = segment.size > INDEXED_BYTES_MIN || segment.offsets.len() > 0;
-        if !is_intact || (!is_active && from == 0 && has_entries) {
+        if !is_intact || end.is_none() || (!is_active && from == 0 && has_entries) {
             self.request_scrub(segment.base);
         }
         segment.max_timestamp = greatest;
         segment.load_first_timestamp(shared)?;
-        Ok(())
+        Ok(end)
     }
 }

@@ -24,8 +24,8 @@ pub struct SegmentScrub {
     indexes: Option<IndexCheck>,
     /// The greatest timestamp that the log knows of those bytes.
     max_timestamp: Option<(i64, Offset)>,
-    /// Whether the segment is closed and its time index does not end with that timestamp.
-    lacks_last_time: bool,
+    /// Whether an index is unreadable, or the segment is closed and its time index does not end with that timestamp.
+    has_wrong_index: bool,
 }
 
 impl PartitionLog {
@@ -47,14 +47,24 @@ impl PartitionLog {
         drop(state);
         let disk = &*self.shared.env.disk;
         let last_time = times.last().map(|entry| entry.timestamp);
-        let indexes = IndexCheck::new(built, offsets.entries(disk)?, times.entries(disk)?);
+        let entries = match offsets
+            .entries(disk)
+            .and_then(|offsets| Ok((offsets, times.entries(disk)?)))
+        {
+            Err(error) if error.is_of_device() => None,
+            entries => Some(entries?),
+        };
+        let is_unreadable = entries.is_none();
+        let (offsets, times) = entries.unwrap_or_default();
+        let indexes = IndexCheck::new(built, offsets, times);
         Ok(Some(SegmentScrub {
             log: Arc::clone(self),
             contents,
             verifier,
             indexes: Some(indexes),
             max_timestamp,
-            lacks_last_time: is_closed && last_time != max_timestamp.map(|max| max.0),
+            has_wrong_index: is_unreadable
+                || (is_closed && last_time != max_timestamp.map(|max| max.0)),
         }))
     }
 
@@ -104,7 +114,7 @@ impl SegmentScrub {
         let Some(indexes) = self.indexes.take() else {
             return Ok(());
         };
-        let is_wrong = self.lacks_last_time || self.max_timestamp != indexes.built.max_timestamp;
+        let is_wrong = self.has_wrong_index || self.max_timestamp != indexes.built.max_timestamp;
         let found = match is_wrong {
             true => IndexState::Wrong,
             false => indexes.state(),

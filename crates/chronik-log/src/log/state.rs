@@ -12,6 +12,7 @@ use super::closed::ClosedSegments;
 use super::compact::Cleaning;
 use super::damage::Finding;
 use super::expiry::Grace;
+use super::gaps::Gaps;
 use super::read::Mark;
 use super::recover::RebuiltProducers;
 use super::segment::Segment;
@@ -118,6 +119,7 @@ pub(super) struct Directory {
     pub(super) is_made: bool,
     /// Whether names in it changed since its last sync.
     pub(super) names_dirty: bool,
+    pub(super) gaps: Gaps,
 }
 
 /// How far the files are synced.

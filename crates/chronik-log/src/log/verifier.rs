@@ -71,6 +71,8 @@ pub(super) struct Verifier {
     previous: Option<Header>,
     /// In a log that was never compacted: the last offset that the segment's indexes name.
     indexed_last: Option<Offset>,
+    /// Whether the last batch must end at `end`.
+    pub(super) must_reach_end: bool,
     index: Index<OffsetEntry>,
     log_start: Offset,
     epochs: LeaderEpochs,
@@ -94,7 +96,18 @@ impl PartitionLog {
             return Ok(None);
         };
         // A descriptor of its own, so that a scrub does not leave every segment open.
-        let file = self.shared.env.disk.open(&segment.path, OpenMode::Read);
+        let open = |mode| self.shared.env.disk.open(&segment.path, mode);
+        let file = match open(OpenMode::Read) {
+            // The new file reads as one corrupt range, which a repair fills.
+            Err(e)
+                if e.kind() == std::io::ErrorKind::NotFound
+                    && next_base.is_some()
+                    && state.gate == super::state::Gate::Open =>
+            {
+                open(OpenMode::CreateNew)
+            }
+            opened => opened,
+        };
         let indexed = segment.offsets.last().map(|entry| entry.relative);
         let indexed = indexed.max(segment.times.last().map(|entry| entry.relative));
         let indexed = indexed.filter(|_| !state.may_have_gaps());
@@ -109,6 +122,7 @@ impl PartitionLog {
             next: segment.base,
             previous: None,
             indexed_last: indexed.map(|relative| segment.base.plus(i64::from(relative))),
+            must_reach_end: state.required_end(at).is_some(),
             index: segment.offsets.clone(),
             log_start: state.log_start,
             epochs: state.epochs.clone(),
@@ -124,7 +138,15 @@ impl PartitionLog {
         for _ in 0..SEEK_ATTEMPTS {
             let is_before = |entry: &OffsetEntry| i64::from(entry.relative) <= relative_max;
             let found = verifier.index.last_where(&*self.shared.env.disk, is_before);
-            let Some(entry) = found? else { break };
+            let entry = match found {
+                Ok(Some(entry)) => entry,
+                Ok(None) => break,
+                Err(error) if error.is_of_device() => {
+                    self.request_scrub(verifier.base);
+                    break;
+                }
+                Err(error) => return Err(error),
+            };
             let (position, relative) = (u64::from(entry.position), i64::from(entry.relative));
             if let Some(header) = verifier.intact_at(position)?
                 && header.last_offset() == verifier.base.plus(relative)
@@ -156,7 +178,8 @@ impl Verifier {
         let position = self.position;
         if position >= self.size {
             let lost = self.next..self.end;
-            let is_cut_short = self.indexed_last.is_some_and(|last| lost.contains(&last));
+            let is_cut_short = self.indexed_last.is_some_and(|last| lost.contains(&last))
+                || (self.must_reach_end && !lost.is_empty());
             return Ok(is_cut_short.then(|| self.skip_to(position, self.end)));
         }
         if let Some(header) = self.intact_at(position)? {

@@ -61,6 +61,15 @@ impl LogManager {
         self.shared.integrity.scrub_requested.notified().await;
     }
 
+    /// Compacted logs record their gaps from now on. No release that would leave those files outdated may open the
+    /// directory again.
+    pub fn enable_gap_files(&self) {
+        self.shared
+            .integrity
+            .stores_gaps
+            .store(true, Ordering::Relaxed);
+    }
+
     /// Counts a completed pass of the scrub.
     pub fn note_scrub_pass(&self) {
         let passes = &self.shared.integrity.scrub_passes;

@@ -28,6 +28,7 @@ use super::chooser::{Chooser, Commit, ENOUGH_BYTES, Way};
 use crate::error::FileError;
 use crate::journal::file::{FRAMES_AT, FileHeader};
 use crate::journal::frame::{FRAME_ALIGN, frame_bytes};
+use crate::journal::mark::{self, JournalMark, MarkFile};
 use crate::journal::packing::{Fit, Frames, Position};
 use crate::journal::queue::Next;
 use crate::journal::record::{LogId, Record};
@@ -45,6 +46,9 @@ pub(super) struct Writer {
     shared: Arc<Shared>,
     callbacks: Arc<Callbacks>,
     position: Position,
+    /// In the file of `position`.
+    mark: JournalMark,
+    mark_file: Arc<MarkFile>,
     /// Frames below are durable.
     durable_frames: u64,
     /// Whether the last window has no frame after it yet.
@@ -76,13 +80,24 @@ impl Writer {
     pub(super) fn new(
         shared: Arc<Shared>,
         callbacks: Arc<Callbacks>,
-        position: Position,
+        (position, header): (Position, FileHeader),
         logs: BTreeMap<LogId, Arc<PartitionLog>>,
         deleting: BTreeMap<String, (LogId, TopicName)>,
     ) -> Self {
         let catalog_bytes = logs.values().map(|log| state_bytes(log)).sum();
         shared.journal.files.set_catalog_bytes(catalog_bytes);
+        let mark = JournalMark {
+            next_frame: position.frame_sequence,
+            ..JournalMark::new(&position.file, header)
+        };
+        let mark_file = MarkFile::new(
+            Arc::clone(&shared.env.disk),
+            shared.layout.root.join(mark::FILE_NAME),
+        );
+        mark_file.set(mark.numbers());
         Self {
+            mark,
+            mark_file: Arc::new(mark_file),
             chooser: Chooser::new(shared.options.bypass_bytes),
             shared,
             callbacks,
@@ -100,7 +115,13 @@ impl Writer {
 
     /// Runs until the queue is closed and empty.
     pub(super) async fn run(mut self) {
-        if let Err(error) = self.serve().await {
+        let mark_file = Arc::clone(&self.mark_file);
+        let served = tokio::select! {
+            biased;
+            served = self.serve() => served,
+            never = mark_file.run() => never,
+        };
+        if let Err(error) = served {
             let reason = format!("the journal failed: {error}");
             self.shared.env.exit.fatal(ExitCode::Storage, &reason).await;
         }
@@ -132,6 +153,7 @@ impl Writer {
                     if self.cover_owed {
                         self.cover().await?;
                     }
+                    self.mark_file.store().await;
                     return Ok(());
                 }
             }
@@ -511,7 +533,9 @@ impl Writer {
             frames.add(*id, 0, record);
         }
         frames.prepend(header.encode());
+        self.mark = JournalMark::new(&self.position.file, header);
         self.write(frames, FRAMES_AT).await?;
+        self.mark_file.hurry();
         self.shared.housekeeper.wake();
         Ok(true)
     }
@@ -547,6 +571,10 @@ impl Writer {
         self.position.at += bytes;
         self.position.frame_sequence = next_sequence;
         self.durable_frames = next_sequence;
+        if frames.records > 0 {
+            self.mark.next_frame = next_sequence;
+            self.mark_file.set(self.mark.numbers());
+        }
         self.cover_owed = true;
         let took = self.shared.env.clock.now().since(started);
         self.shared.stats.window(bytes, frames.records, took);

@@ -9,13 +9,15 @@
 //! checkpoint, and only their states are written, to a journal file that is not in use. So does a journal with
 //! more to redo than two checkpoints' worth, as after a burst, whose copy would double the time of the start.
 
+mod damage;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use chronik_io::MOVE_ASIDE;
+use chronik_io::fs::{OpenMode, ignores_case};
 use chronik_io::sync::Mutex;
 use chronik_io::task::map_in_parallel;
 use chronik_types::TopicName;
@@ -25,12 +27,14 @@ use crate::error::{FileError, OpenError, unless_out_of_space};
 use crate::journal::file::{FRAMES_AT, FileHeader, JournalFile};
 use crate::journal::files::spare_bytes;
 use crate::journal::frame::{FRAME_ALIGN, frame_bytes};
+use crate::journal::mark::JournalMark;
 use crate::journal::packing::{Frames, Position};
 use crate::journal::record::{LogId, Record, State};
+use crate::journal::scan::end::synced_sequence;
 use crate::journal::scan::{Scanned, Traced};
 use crate::log::{
-    Failed, Found, Loss, OWNER_FILE, PartitionKey, PartitionLog, Shared, dir_name_of,
-    find_old_logs, finish_swaps, is_partition_dir,
+    Failed, Found, Loss, PartitionKey, PartitionLog, Shared, dir_name_of, find_old_logs,
+    finish_swaps, is_partition_dir,
 };
 use crate::manager::checkpoint_files::{CLEAN_SHUTDOWN, closed_with_broker_epoch};
 use crate::shared::remover::Deletion;
@@ -39,6 +43,7 @@ use crate::shared::remover::Deletion;
 pub(super) struct Recovered {
     pub(super) logs: Vec<Arc<PartitionLog>>,
     pub(super) position: Position,
+    pub(super) header: FileHeader,
     pub(super) deleting: BTreeMap<String, (LogId, TopicName)>,
     pub(super) report: RecoveryReport,
 }
@@ -78,6 +83,7 @@ pub(super) async fn recover(
         Ok::<_, FileError>(Recovered {
             logs,
             position,
+            header,
             deleting,
             report,
         })
@@ -108,7 +114,7 @@ pub(super) async fn recover(
     }
     recovered.report.logs = recovered.logs.len() - recovered.report.offline.len();
     for (key, loss) in &recovered.report.offline {
-        tracing::error!(event = "log_offline", partition = %key.topic_partition(), "the log is corrupt and offline: {loss}; it will be replicated again if another node has a complete replica");
+        tracing::error!(event = "log_offline", partition = %key.topic_partition(), "the log is corrupt and offline: {loss}; it will be replicated again if another node has a complete replica; otherwise stop the node and run `chronik log salvage`");
     }
     Ok(recovered)
 }
@@ -156,6 +162,8 @@ struct Replayed {
 struct Old {
     live: Vec<JournalFile>,
     dead: Vec<JournalFile>,
+    /// Those that a salvage could not use.
+    lost: Vec<JournalFile>,
     damaged: bool,
 }
 
@@ -164,15 +172,30 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
     let disk = &*shared.env.disk;
     let dir = shared.layout.journal();
     progress.begin("reading the journal");
-    let files = JournalFile::open_all(disk, &dir)?;
+    let mut files = JournalFile::open_all(disk, &dir, OpenMode::ReadWrite)?;
     let slot = files
         .iter()
         .map(|file| file.slot)
         .max()
         .map_or(1, |slot| slot + 1);
-    let mut scanned = Scanned::read(files, &progress.journal_bytes)?;
-    if scanned.live.is_empty() {
-        check_is_new(shared)?;
+    let (mark, salvages) = (
+        JournalMark::read(disk, &shared.layout.root),
+        shared.options.salvages,
+    );
+    let is_unreadable =
+        |file: &mut JournalFile| salvages && matches!(file.header(), Err(OpenError::File(_)));
+    let mut lost_files: Vec<_> = files.extract_if(.., is_unreadable).collect();
+    let mut scanned = Scanned::read(files, mark, &progress.journal_bytes)?;
+    let is_untrusted = damage::check_journal(shared, &mut scanned)?;
+    log_damage(&scanned);
+    let newest = scanned.last_sequence();
+    let is_lost =
+        |file: &mut JournalFile| is_untrusted && !matches!(synced_sequence(file, newest), Ok(None));
+    lost_files.extend(scanned.dead.extract_if(.., is_lost));
+    let ignores_case = ignores_case(disk, &shared.layout.root, "journal");
+    let mut conflicts = BTreeMap::new();
+    if ignores_case {
+        conflicts = damage::case_conflicts(shared, &scanned);
     }
     progress
         .journal_bytes
@@ -185,10 +208,13 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         .partitions
         .iter()
         .map(|(id, traced)| {
+            let loss = conflicts
+                .remove(id)
+                .or_else(|| loss_of(traced, scanned.hole.is_some()));
             (
                 *id,
                 Found::new(traced),
-                loss_of(traced, scanned.hole.is_some()),
+                loss.or_else(|| is_untrusted.then_some(Loss::Unproven)),
             )
         })
         .collect();
@@ -196,7 +222,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
     found.sort_by_key(|(_, found, _)| Reverse(found.state.recovery_point.offset));
     progress.begin("preallocating a journal file");
     let redone_bytes: u64 = found.iter().map(|(_, found, _)| found.size().0).sum();
-    let is_copied = redone_bytes / 2 <= shared.options.checkpoint_bytes;
+    let is_copied = !salvages && redone_bytes / 2 <= shared.options.checkpoint_bytes;
     let bytes = new_file_bytes(shared, &found, scanned.deleted.len(), is_copied);
     // A power cut may have taken the records from the segments too.
     let left = shared.options.cleaner_free_bytes_min;
@@ -211,7 +237,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         Some(file) => file,
         None => reuse_file(shared, &mut scanned, &found, slot)?,
     };
-    let sequence = scanned.last_sequence() + 1;
+    let sequence = newest.max(mark.map_or(0, |mark| mark.header.sequence)) + 1;
     let position = Position {
         file,
         file_sequence: sequence,
@@ -222,6 +248,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
 
     progress.begin("recovering the logs");
     let threads = shared.options.recovery_threads;
+    let salvaged = Mutex::new(BTreeSet::new());
     let outcomes = map_in_parallel(&found, threads, |(id, found, loss)| {
         let key = PartitionKey {
             topic: found.state.name.clone(),
@@ -233,6 +260,14 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
             Some(loss) => Err(Failed::Lost(loss.clone())),
             None => recover_log(shared, &key, found, &scanned, &fresh, *id),
         });
+        let outcome = match outcome {
+            Err(Failed::Lost(loss)) if salvages && !matches!(loss, Loss::SharedDirectory(_)) => {
+                salvaged.lock().insert(key.clone());
+                let found = found.salvaged(&files_of(shared, &key)?);
+                recover_log(shared, &key, &found, &scanned, &fresh, *id)
+            }
+            outcome => outcome,
+        };
         match outcome {
             Ok(log) => Ok(Ok(Arc::new(log))),
             Err(Failed::Lost(loss)) => Ok(Err((key, loss))),
@@ -264,7 +299,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
     }
     offline.sort_by_key(|(key, _)| key.topic_partition());
     progress.begin("checking for deleted and stray directories");
-    let deleting = delete_directories(shared, &scanned, &recovered_logs)?;
+    let deleting = delete_directories(shared, &scanned, &recovered_logs, ignores_case)?;
     let strays = strays(shared, &recovered_logs)?;
     let clean = appends_redone == 0 && scanned.hole.is_none() && has_clean_mark(shared)?;
     let closed_with_broker_epoch = if clean {
@@ -273,7 +308,9 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         None
     };
     // What was damaged before has been kept aside then.
-    let damaged = scanned.hole.is_some() || offline.iter().any(|(_, loss)| *loss != Loss::Before);
+    let is_new = |loss: &Loss| !matches!(loss, Loss::Before | Loss::SharedDirectory(_));
+    let damaged =
+        is_untrusted || scanned.hole.is_some() || offline.iter().any(|(_, loss)| is_new(loss));
     let report = RecoveryReport {
         logs: 0,
         offline,
@@ -284,8 +321,11 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         appends_redone,
         hole: scanned.hole.clone(),
         strays,
+        salvaged: salvaged.into_inner().into_iter().collect(),
+        ignores_case,
     };
     let old = Old {
+        lost: lost_files,
         live: scanned.live.into_iter().map(|live| live.1).collect(),
         dead: scanned.dead,
         damaged,
@@ -339,22 +379,31 @@ fn reuse_file(
     JournalFile::prepare(&*shared.env.disk, &shared.layout.journal(), slot, needed)
 }
 
-/// A journal is durable before the first partition is made. Partitions without one would pass for whole
-/// and empty, and other replicas would be cut to match (I1).
-fn check_is_new(shared: &Shared) -> Result<(), OpenError> {
-    for name in strays(shared, &[])? {
-        let owner = shared.layout.root.join(&name).join(OWNER_FILE);
-        let is_partition = shared.env.disk.exists(&owner);
-        if is_partition.map_err(|e| FileError::new("check for", &owner, e))? {
-            return Err(OpenError::DamagedJournal {
-                path: shared.layout.journal(),
-                reason: format!(
-                    "it has no readable file, but the data directory has partitions, such as {name}. {MOVE_ASIDE}"
-                ),
-            });
-        }
+fn log_damage(scanned: &Scanned) {
+    if let Some(hole) = &scanned.hole {
+        tracing::error!(
+            event = "journal_damaged",
+            file = hole.file,
+            position = hole.position,
+            "a range of the journal is corrupt; the logs that may have had records there go offline"
+        );
     }
-    Ok(())
+    if let Some((_, file)) = scanned.live.last().filter(|_| scanned.has_restored_header) {
+        tracing::warn!(event = "journal_header_restored", path = %file.path.display(), "the header of the newest journal file is corrupt; using its copy, so no record is lost");
+    }
+}
+
+fn files_of(
+    shared: &Shared,
+    key: &PartitionKey,
+) -> Result<Vec<chronik_io::fs::DirEntry>, FileError> {
+    let dir = shared
+        .layout
+        .partition(&dir_name_of(&key.topic, key.partition));
+    match shared.env.disk.list(&dir) {
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed.map_err(|e| FileError::new("list", &dir, e)),
+    }
 }
 
 fn recover_log(
@@ -490,6 +539,7 @@ fn retire(shared: &Shared, old: Old) -> Result<Vec<JournalFile>, FileError> {
     let disk = &*shared.env.disk;
     let mut free = Vec::new();
     let live = old.live.into_iter().map(|file| (file, old.damaged));
+    let live = live.chain(old.lost.into_iter().map(|file| (file, true)));
     for (file, keep_aside) in live.chain(old.dead.into_iter().map(|file| (file, false))) {
         let failed = |action| {
             let path = file.path.clone();
@@ -500,7 +550,10 @@ fn retire(shared: &Shared, old: Old) -> Result<Vec<JournalFile>, FileError> {
             to.push(".damaged");
             disk.rename(&file.path, to.as_ref())
                 .map_err(failed("rename"))?;
-        } else if file.bytes >= 8 * FRAME_ALIGN {
+        } else if file.bytes >= 8 * FRAME_ALIGN
+            && file.bytes.is_multiple_of(FRAME_ALIGN)
+            && !file.has_corrupt_header()
+        {
             free.push(file);
         } else {
             disk.remove_file(&file.path).map_err(failed("remove"))?;
@@ -515,14 +568,15 @@ fn delete_directories(
     shared: &Shared,
     scanned: &Scanned,
     logs: &[Arc<PartitionLog>],
+    ignores_case: bool,
 ) -> Result<BTreeMap<String, (LogId, TopicName)>, FileError> {
     let disk = &*shared.env.disk;
     let root = &shared.layout.root;
     let mut deleting = BTreeMap::new();
-    let in_use: BTreeSet<&str> = logs.iter().map(|log| log.dir_name()).collect();
+    let in_use = super::names::DirectoryNames::of(logs, ignores_case);
     for (id, name) in &scanned.deleted {
         let dir_name = dir_name_of(name, id.partition);
-        let taken = in_use.contains(dir_name.as_str());
+        let taken = in_use.owner(&dir_name).is_some();
         let dir = shared.layout.partition(&dir_name);
         if !taken
             && disk

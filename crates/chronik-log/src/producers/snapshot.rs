@@ -264,6 +264,15 @@ fn minus(last: i32, delta: i32) -> i32 {
     }
 }
 
+/// Whether a file that [`decode`] refuses looks as a power cut leaves it: it ends at a sector's boundary, or has a sector of zeros.
+pub(crate) fn is_torn(bytes: &[u8]) -> bool {
+    const SECTOR_BYTES: usize = 512;
+    bytes.len().is_multiple_of(SECTOR_BYTES)
+        || bytes
+            .chunks(SECTOR_BYTES)
+            .any(|sector| sector.iter().all(|byte| *byte == 0))
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::VecDeque;

@@ -1,7 +1,7 @@
 //! Which logs have corrupt ranges, and which segments are to be scrubbed ahead of their turn.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use chronik_io::sync::Mutex;
 use chronik_types::Offset;
@@ -22,6 +22,8 @@ pub(crate) struct Integrity {
     pub(crate) ranges_repaired: AtomicU64,
     pub(crate) ranges_found: AtomicU64,
     pub(crate) scrub_passes: AtomicU64,
+    /// Whether logs write their `segment-gaps` files.
+    pub(crate) stores_gaps: AtomicBool,
 }
 
 impl Integrity {

@@ -1,12 +1,13 @@
 //! Reading the segments back at start.
 //!
 //! Keeps I13: the log ends at the first batch that is not whole, if that is in the last segment and
-//! no later batch follows it; then the rest is zeroed and synced before anything relies on it.
+//! no later batch follows it; then the rest is zeroed and synced before anything relies on it. A log that ends
+//! before its sync mark is refused, and stays as it is.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use chronik_io::fs::{Disk, File, OpenMode, read_up_to};
+use chronik_io::fs::{Disk, File, OpenMode, SyncMark, read_up_to};
 
 use super::frame::{
     BATCH_HEADER_LEN, FileHeader, HEADER_LEN, Item, holds_later_batch, read_batch,
@@ -16,6 +17,8 @@ use super::memory::Memory;
 use crate::error::RaftStartError;
 
 const SUFFIX: &str = ".raftlog";
+/// The [`SyncMark`] of the log: the number after that of a synced batch with an entry or a vote.
+pub(crate) const MARK_FILE: &str = "synced";
 
 /// A segment that holds something.
 #[derive(Debug)]
@@ -67,6 +70,18 @@ pub(crate) async fn recover(disk: &dyn Disk, dir: &Path) -> Result<Recovered, Ra
 /// which must be writable because a full disk has no space for a new segment.
 async fn read_segments(disk: &dyn Disk, dir: &Path) -> Result<Option<Recovered>, RaftStartError> {
     let paths = segments(disk, dir)?;
+    let [synced] = SyncMark::read(disk, &dir.join(MARK_FILE)).unwrap_or([0]);
+    let check_end = |path: &Path, offset: u64, next: Option<u64>| match next.unwrap_or(0) {
+        next if next < synced => Err(RaftStartError::Damaged {
+            path: path.to_owned(),
+            offset,
+            why: format!("it ends after {next} writes, but {synced} were synced"),
+        }),
+        _ => Ok(()),
+    };
+    if paths.is_empty() {
+        check_end(dir, 0, None)?;
+    }
     let mut items = Vec::new();
     let mut closed = Vec::new();
     let mut tail = None;
@@ -81,7 +96,11 @@ async fn read_segments(disk: &dyn Disk, dir: &Path) -> Result<Option<Recovered>,
         let len = file.len().map_err(io_error("read", path))?;
         let len = usize::try_from(len).unwrap_or(usize::MAX);
         let bytes = read_up_to(file.as_ref(), 0, len).map_err(io_error("read", path))?;
-        let Some(read) = read_segment(path, *sequence, &bytes, last, &mut expected)? else {
+        let read = read_segment(path, *sequence, &bytes, last, &mut expected)?;
+        if last {
+            check_end(path, read.as_ref().map_or(0, |read| read.end), expected)?;
+        }
+        let Some(read) = read else {
             // Its creation was cut off before anything in it counted.
             disk.remove_file(path).map_err(io_error("remove", path))?;
             disk.sync_dir(dir).await.map_err(io_error("sync", dir))?;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use chronik_io::fs::OpenMode;
+use chronik_io::fs::{OpenMode, SyncMark};
 use chronik_io::{Env, ExitCode};
 use chronik_types::codec::Writer;
 use chronik_variants::BrokenVariant;
@@ -19,7 +19,7 @@ use openraft::storage::IOFlushed;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::frame::{BATCH_HEADER_LEN, HEADER_LEN, Item, batch_header, file_header};
-use super::recovery::{Recovered, Segment, Tail, segment_path};
+use super::recovery::{MARK_FILE, Recovered, Segment, Tail, segment_path};
 use crate::error::is_transient;
 use crate::types::{LogId, TypeConfig, Vote};
 
@@ -64,6 +64,7 @@ pub(crate) struct LogWriter {
     /// truncates entries that this node acknowledged and does not know to be committed: the log must
     /// keep them until the snapshot is durable, and the purge says that it is.
     truncations: Writer,
+    mark: Arc<SyncMark<1>>,
 }
 
 /// What a new segment starts with, so that older ones can go.
@@ -80,6 +81,8 @@ struct Gathered {
     body: Writer,
     max_index: Option<u64>,
     purge: bool,
+    has_vote: bool,
+    is_flush: bool,
     flushed: Vec<(IOFlushed<TypeConfig>, LogId)>,
     waiting: Vec<oneshot::Sender<()>>,
 }
@@ -93,6 +96,7 @@ impl LogWriter {
         recovered: Recovered,
     ) -> Self {
         Self {
+            mark: Arc::new(SyncMark::new(Arc::clone(&env.disk), dir.join(MARK_FILE))),
             env,
             dir,
             segment_bytes,
@@ -112,7 +116,16 @@ impl LogWriter {
     }
 
     /// Runs until every sender is gone and everything is written.
-    pub(crate) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
+    pub(crate) async fn run(self, commands: mpsc::UnboundedReceiver<Command>) {
+        let mark = Arc::clone(&self.mark);
+        tokio::select! {
+            biased;
+            () = self.serve(commands) => {}
+            _ = mark.run() => {}
+        }
+    }
+
+    async fn serve(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         while let Some(command) = commands.recv().await {
             let (mut gathered, durable) = (Gathered::default(), self.state);
             self.gather(command, &mut gathered);
@@ -126,6 +139,13 @@ impl LogWriter {
                 let reason = format!("cannot write the metadata log: {error}");
                 self.env.exit.fatal(ExitCode::Storage, &reason).await;
             }
+            let is_synced = !BrokenVariant::MetadataWithoutSync.is_active();
+            if is_synced && (gathered.has_vote || gathered.max_index.is_some()) {
+                self.mark.set([self.next_batch]);
+            }
+            if gathered.is_flush {
+                self.mark.store().await;
+            }
             self.finish(gathered);
         }
     }
@@ -136,6 +156,7 @@ impl LogWriter {
             Command::Vote(vote, done) => {
                 Item::Vote(vote).write(body);
                 self.state.vote = Some(vote);
+                gathered.has_vote = true;
                 gathered.waiting.push(done);
             }
             Command::Append {
@@ -169,7 +190,10 @@ impl LogWriter {
                 self.state.purged = self.state.purged.max(Some(upto));
                 gathered.purge = true;
             }
-            Command::Flush(done) => gathered.waiting.push(done),
+            Command::Flush(done) => {
+                gathered.is_flush = true;
+                gathered.waiting.push(done);
+            }
         }
     }
 

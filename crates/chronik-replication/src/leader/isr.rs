@@ -54,6 +54,7 @@ impl Leader {
     /// [`Self::next_check`], and when a broker that holds a replica was registered, fenced or
     /// unfenced.
     pub fn check(&mut self, now: Instant, brokers: Brokers<'_>) -> LeaderEffects {
+        self.yields_until.take_if(|until| *until <= now);
         let durability = self.settings.durability;
         let awaited = |f: &Replica| {
             f.broker_epoch.is_some()
@@ -87,7 +88,10 @@ impl Leader {
                 None
             }
         });
-        expiries.chain(self.quiet_until).min()
+        expiries
+            .chain(self.quiet_until)
+            .chain(self.yields_until)
+            .min()
     }
 
     /// This replica is damaged: proposes an ISR without it, so that another member leads. Nothing is
@@ -186,7 +190,10 @@ impl Leader {
         (!is_same).then(|| self.propose_members(isr))
     }
 
-    fn propose_members(&mut self, isr: Vec<(NodeId, Option<BrokerEpoch>)>) -> IsrProposal {
+    pub(super) fn propose_members(
+        &mut self,
+        isr: Vec<(NodeId, Option<BrokerEpoch>)>,
+    ) -> IsrProposal {
         let proposal = IsrProposal {
             leader_epoch: self.epoch,
             partition_epoch: self.partition_epoch,

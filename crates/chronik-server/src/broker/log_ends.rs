@@ -83,7 +83,7 @@ impl Broker {
         Ok(encode_response(&ends))
     }
 
-    fn log_end(&self, (topic, partition): (TopicId, PartitionId)) -> LogEnd {
+    pub(super) fn log_end(&self, (topic, partition): (TopicId, PartitionId)) -> LogEnd {
         let log = self.replicas.logs().get(topic, partition);
         let end = log.as_ref().map(|log| log.end_as_leader().ok());
         let (last_epoch, offset) = end.flatten().unwrap_or((None, Offset::ZERO));

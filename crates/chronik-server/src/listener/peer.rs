@@ -25,7 +25,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use self::admission::Standing;
 use super::{forwarded, sessions};
-use crate::broker::node_reports;
+use crate::broker::{log_tails, node_reports};
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::clock_check;
 use crate::metadata::controller_client;
@@ -426,6 +426,7 @@ async fn control(context: &PeerContext, peer: Identity, request: Request) -> Res
         Some(PeerApiKey::Session) => Box::pin(sessions::respond(&context.node, body)).await,
         Some(PeerApiKey::WallClock) => Ok(clock_check::respond(&context.node.env.clock)),
         Some(PeerApiKey::LogEnds) => context.node.serve_log_ends(body),
+        Some(PeerApiKey::LogTails) => log_tails::respond(&context.node, body),
         Some(PeerApiKey::LogBounds) => context.node.serve_log_bounds(body),
         Some(PeerApiKey::Survey) => Ok(context.recovery.answer_survey()),
         Some(PeerApiKey::ReserveRecovery) => context.recovery.reserve_for(peer.member.node_id),

@@ -12,8 +12,9 @@ use crate::metadata::{clock_check, lost_voters, membership};
 use crate::services::Services;
 use crate::tasks::lifecycle::{self, PreviousRun};
 use crate::tasks::{
-    alter_partition, cleanup, credentials, history, liveness_probe, moves, partition_maintenance,
-    rebuilds, repair, retention, scrub, share, tls_renewal, transaction_markers, vote_offer,
+    alter_partition, cleanup, credentials, elections, history, liveness_probe, moves,
+    partition_maintenance, rebuilds, repair, retention, scrub, share, tls_renewal,
+    transaction_markers, vote_offer,
 };
 use crate::telemetry::stalls;
 
@@ -48,6 +49,7 @@ pub(super) fn spawn_cluster_tasks(
         "high watermark checkpoint",
         high_watermarks.keep(Arc::clone(replicas)),
     );
+    tasks.spawn("elections", elections::run(node(), raft.clone()));
     tasks.spawn("moves", moves::run(node(), raft.clone()));
     tasks.spawn("replica lag", Arc::clone(replicas).watch_deadlines());
     let (path, peers) = (broker.data_dir.path.clone(), Arc::clone(&broker.peers));

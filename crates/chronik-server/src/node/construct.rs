@@ -219,6 +219,7 @@ struct Storage {
     logs: LogManager,
     disk_space: Arc<DiskSpace>,
     has_partitions: bool,
+    ignores_case: bool,
     previous_run: Arc<PreviousRun>,
 }
 
@@ -250,6 +251,7 @@ impl Storage {
         disk_space.refresh();
         Ok(Self {
             has_partitions: !logs.all().is_empty(),
+            ignores_case: report.ignores_case,
             previous_run: Arc::new(storage::previous_run(&logs, &report)),
             data_dir,
             logs,
@@ -298,8 +300,12 @@ impl Cluster {
             Some(_) => config.broker_sessions,
             None => config.broker_sessions.without_peers(),
         }));
-        let controller =
-            controller_runtime::start(env, &raft, controller_of(config), Arc::clone(&sessions));
+        let controller = controller_runtime::start(
+            env,
+            &raft,
+            controller_of(config, storage),
+            Arc::clone(&sessions),
+        );
         let broker_epoch = watch::Sender::new(None);
         let formation = Formation::new(
             env.clone(),
@@ -518,7 +524,7 @@ async fn start_raft(
     RaftNode::start(options).await.map_err(StartError::Metadata)
 }
 
-fn controller_of(config: &NodeConfig) -> Controller {
+fn controller_of(config: &NodeConfig, storage: &Storage) -> Controller {
     Controller::new(ControllerSettings {
         default_partitions: config.num_partitions,
         default_replication_factor: config.default_replication_factor,
@@ -530,6 +536,7 @@ fn controller_of(config: &NodeConfig) -> Controller {
         group_limits: config.group_protocols.numbers.clone(),
         has_store: config.remote_url.is_some(),
         has_table_store: config.table_url.is_some(),
+        ignores_case: storage.ignores_case,
         topic_defaults: (chronik_controller::tiering::DEFAULTS.into_iter())
             .filter_map(|name| Some((name.to_owned(), config.given(name)?.to_owned())))
             .collect_btree(),

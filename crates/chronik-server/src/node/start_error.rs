@@ -3,7 +3,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use chronik_io::MOVE_ASIDE;
+use chronik_io::{MOVE_ASIDE, is_device_error};
+use chronik_log::OpenError;
 use chronik_raft::RaftStartError;
 use chronik_settings::Endpoint;
 use chronik_settings::Voter;
@@ -19,7 +20,7 @@ pub enum StartError {
     /// The data directory cannot be used.
     DataDir(DataDirError),
     /// The logs cannot be recovered.
-    Log(chronik_log::OpenError),
+    Log(OpenError),
     /// The metadata log cannot be used.
     Metadata(RaftStartError),
     /// This data directory has partitions and no metadata log: with a new one they would be deleted.
@@ -39,6 +40,13 @@ pub enum StartError {
 impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::DataDir(error @ DataDirError::Io(_, _, cause)) if is_device_error(cause) => {
+                write!(f, "{error}. {MOVE_ASIDE}")
+            }
+            Self::Log(OpenError::File(error)) => with_remedy(f, error, &error.source),
+            Self::Metadata(error @ RaftStartError::Io { error: cause, .. }) => {
+                with_remedy(f, error, cause)
+            }
             Self::DataDir(error) => error.fmt(f),
             Self::Log(error) => error.fmt(f),
             Self::Metadata(error) => error.fmt(f),
@@ -64,3 +72,18 @@ impl fmt::Display for StartError {
 }
 
 impl std::error::Error for StartError {}
+
+fn with_remedy(
+    f: &mut fmt::Formatter<'_>,
+    error: &dyn fmt::Display,
+    cause: &std::io::Error,
+) -> fmt::Result {
+    match cause.kind() {
+        _ if is_device_error(cause) => write!(f, "{error}. {MOVE_ASIDE}"),
+        std::io::ErrorKind::PermissionDenied => write!(
+            f,
+            "{error}; give this user the file with chown and `chmod u+rw`"
+        ),
+        _ => error.fmt(f),
+    }
+}

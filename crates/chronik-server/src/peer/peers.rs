@@ -74,6 +74,32 @@ impl fmt::Debug for Peers {
 }
 
 impl Peers {
+    /// Sends each node its request at once, and returns the responses that arrive within `limit`.
+    pub(crate) async fn call_all(
+        self: &Arc<Self>,
+        (channel, key): (Channel, PeerApiKey),
+        requests: Vec<(NodeId, Bytes)>,
+        limit: std::time::Duration,
+    ) -> Vec<(NodeId, Bytes)> {
+        let calls = requests.into_iter().filter_map(|(node, body)| {
+            Some((
+                node,
+                self.call(node, &self.address(node)?, channel, key, body),
+            ))
+        });
+        let calls: Vec<_> = calls.collect();
+        let (mut timeout, mut responses) = (std::pin::pin!(tokio::time::sleep(limit)), Vec::new());
+        for (node, call) in calls {
+            tokio::select! {
+                biased;
+                response = call => responses.extend(response.ok().map(|body| (node, body))),
+                // The connection may be to a machine that has lost its power.
+                () = &mut timeout => self.hang_up(node, channel),
+            }
+        }
+        responses
+    }
+
     pub(crate) fn new(
         member: Member,
         cluster_id: watch::Receiver<Option<ClusterId>>,

@@ -76,7 +76,9 @@ pub(crate) fn of_read(error: &ReadError) -> ErrorCode {
 /// The code of a log that could not be changed.
 pub(crate) fn of_log(error: &LogError) -> ErrorCode {
     match error {
-        LogError::Exists(_) | LogError::NameTaken(_) => ErrorCode::UnknownServerError,
+        LogError::Exists(_) | LogError::NameTaken(_) | LogError::CaseConflict(..) => {
+            ErrorCode::UnknownServerError
+        }
         LogError::Offline(_) | LogError::File(_) | LogError::Corrupt(_) => {
             ErrorCode::KafkaStorageError
         }

@@ -1,7 +1,8 @@
 //! What this node knows to be committed, kept for its next start.
 //!
 //! A leader that comes back while nobody else is in sync cannot learn from others what is committed;
-//! it shows at least what it had shown. One small text file for all partitions, written some seconds
+//! it shows at least what it had shown. A follower does not truncate below it (I2).
+//! One small text file for all partitions, written some seconds
 //! after something was committed and at a stop:
 //!
 //! ```text
@@ -13,7 +14,7 @@
 //! ```
 //!
 //! The checksum has the form of a partition's line, so that earlier releases read the file; theirs have
-//! no checksum. It is never synced: an old or missing file only means that less is known. A line counts only if the
+//! no checksum. No commit waits for it: an old or missing file only means that less is known. A line counts only if the
 //! log has that very record, since a log may have been cut after the line was written.
 
 use std::collections::BTreeMap;
@@ -90,8 +91,7 @@ impl HighWatermarks {
         }
     }
 
-    /// What was known of a log that this node begins to lead; told once. Followers learn it from their
-    /// leader, and must not hold on to what an unclean election has ended.
+    /// What was known of a log that gets its first role in this process; returned once.
     pub(crate) fn take(&self, log: &PartitionLog) -> Offset {
         let key = (log.key().topic_id, log.key().partition);
         let mut before = self.before.lock();
@@ -122,7 +122,16 @@ impl HighWatermarks {
             // With many partitions it takes milliseconds, which no request should wait for.
             let (this, replicas) = (Arc::clone(&self), Arc::clone(&replicas));
             task::blocking(move || this.write(&replicas)).await;
+            // A failure only leaves an older file.
+            let _ = self.sync().await;
         }
+    }
+
+    async fn sync(&self) -> io::Result<()> {
+        let disk = &self.env.disk;
+        disk.open(&self.path, OpenMode::ReadWrite)?.sync().await?;
+        disk.sync_dir(self.path.parent().unwrap_or(&self.path))
+            .await
     }
 
     /// Writes it now, into the page cache.

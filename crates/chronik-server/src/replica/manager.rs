@@ -159,6 +159,9 @@ impl ReplicaManager {
         if image.has_level(ChronikVersion::Maintenance) {
             self.replication.enable_cleanup();
         }
+        if image.has_level(ChronikVersion::DiskFaults) {
+            self.logs.enable_gap_files();
+        }
         let deleted = delta.topics.iter().filter(|(_, change)| change.deleted);
         let gone = deleted.flat_map(|(id, _)| self.retire_topic(*id)).collect();
         // Durably gone before a topic of the same name takes the directory.

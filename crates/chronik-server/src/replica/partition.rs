@@ -239,6 +239,8 @@ struct State {
     led_since: LeaderEpoch,
     /// Whether some replica may still have a history that an unclean election has ended; for who leads.
     has_other_histories: bool,
+    /// Whether this replica was in an ISR with another one since the node's start.
+    is_confirmed: bool,
     /// When its followers are looked at again.
     checked_at: Option<Instant>,
     /// Exclusive end of what is known to be committed, as of the last change of roles.
@@ -305,6 +307,7 @@ impl Partition {
                 remote: tiering::Remote::default(),
                 led_since: LeaderEpoch::new(-1),
                 has_other_histories: false,
+                is_confirmed: false,
                 checked_at: None,
                 committed: Offset::ZERO,
                 high_watermarks,
@@ -346,6 +349,7 @@ impl Partition {
         let mut state = self.lock();
         let live = self.isr_candidates(&mut state, Some(&registration.isr));
         state.has_other_histories = unclean_epoch.is_some();
+        state.is_confirmed |= registration.isr.len() > 1;
         let settings = self.leader_settings(&state.rules);
         if let Role::Leader(leader) = &mut state.role
             && leader.epoch() == epoch
@@ -356,7 +360,6 @@ impl Partition {
             self.carry_out(&mut state, effects);
             return;
         }
-        // Only a new leader needs the checkpointed high watermark; followers get it from their leader.
         let known = self
             .committed(&state)
             .max(state.high_watermarks.take(&self.log));

@@ -12,9 +12,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use chronik_io::Env;
 use chronik_io::fs::{DirLock, OpenMode, read_up_to};
 use chronik_io::sync::Mutex;
+use chronik_io::{Env, MOVE_ASIDE};
 use chronik_raft::Member;
 use chronik_types::{ClusterId, CollectBTree, DirectoryId, NodeId};
 use tokio::sync::watch;
@@ -33,6 +33,8 @@ const OF_THE_SYSTEM: [&str; 7] = [
     ".gitkeep",
     ".keep",
 ];
+/// Begins a comment with the CRC-32C of the lines before it. Earlier releases wrote none, and skip it.
+const CHECKSUM: &str = "#chronik.checksum=";
 const FILE_BYTES_MAX: usize = 64 * 1024;
 
 /// An open data directory, held by its lock.
@@ -107,7 +109,11 @@ impl fmt::Display for DataDirError {
                 path.display()
             ),
             Self::Damaged(path, what) => {
-                write!(f, "{} cannot be read: {what}", path.join(FILE).display())
+                write!(
+                    f,
+                    "{} cannot be read: {what}. {MOVE_ASIDE}",
+                    path.join(FILE).display()
+                )
             }
             Self::Io(path, doing, error) => {
                 write!(f, "cannot {doing} {}: {error}", path.display())?;
@@ -151,6 +157,15 @@ impl DataDir {
             return Ok(Self::new(path, node, directory_id, membership, lock));
         }
         let entries = disk.list(path).map_err(io("list"))?;
+        if ["journal", "metadata"]
+            .iter()
+            .all(|name| entries.iter().any(|entry| entry.name == *name))
+        {
+            return Err(DataDirError::Damaged(
+                path.to_owned(),
+                "it is missing".to_owned(),
+            ));
+        }
         let ours = |name: &str| {
             matches!(name, ".lock" | "meta.properties.tmp") || OF_THE_SYSTEM.contains(&name)
         };
@@ -252,6 +267,7 @@ async fn write_identity(
         text += &format!("chronik.formed.by.node={}\n", by.node_id);
         text += &format!("chronik.formed.by.directory={}\n", by.directory_id);
     }
+    text += &checksum_line(&text);
     let temporary = path.join("meta.properties.tmp");
     let file = env.disk.open(&temporary, OpenMode::CreateOrOpen)?;
     file.set_len(0)?;
@@ -267,6 +283,13 @@ async fn write_identity(
         env.disk.sync_dir(parent).await?;
     }
     Ok(())
+}
+
+fn checksum_line(text: &str) -> String {
+    format!(
+        "{CHECKSUM}{:08x}\n",
+        chronik_log::checksum(text.replace('\r', "").as_bytes())
+    )
 }
 
 fn read_identity(
@@ -292,12 +315,25 @@ fn read_identity(
             .parse::<u32>()
             .map_err(|_| damaged(format!("{name} is not a number")))
     };
-    if !values.contains_key("chronik.format") {
+    if !values.contains_key("chronik.format")
+        && values.contains_key("version")
+        && !text.contains("chronik")
+    {
         return Err(DataDirError::Kafka(path.to_owned()));
     }
     let format = number("chronik.format")?;
     if format > DISK_FORMAT {
         return Err(DataDirError::Newer(path.to_owned(), format));
+    }
+
+    let is_intact = match text.find(CHECKSUM) {
+        Some(at) => text[at..].starts_with(checksum_line(&text[..at]).trim_end()),
+        None => true,
+    };
+    if !is_intact {
+        return Err(damaged(
+            "its checksum is wrong (if you have edited it, delete that line)".to_owned(),
+        ));
     }
     let node_of = |name: &str| {
         let number = value(name)?.parse().map(NodeId::new);

@@ -235,6 +235,16 @@ fn request_of(kind: RequestKind) -> BoxedStrategy<ControllerRequest> {
             .prop_map(Request::AlterPartitionReassignments)
             .boxed(),
         RequestKind::BalanceLeaders => Just(Request::BalanceLeaders).boxed(),
+        RequestKind::CompleteElections => vec(any::<u8>(), 36)
+            .prop_map(|mut bytes| {
+                bytes.push(1);
+                Request::CompleteElections(
+                    crate::ChosenLeader::read(&mut chronik_types::codec::Reader::new(&bytes))
+                        .into_iter()
+                        .collect(),
+                )
+            })
+            .boxed(),
         RequestKind::RaiseInternalTopics => vec(any::<(String, u32)>(), 0..3)
             .prop_map(|wanted| {
                 let one = |(topic, factor)| WantedReplicas {

@@ -117,6 +117,11 @@ fn response_of(kind: RequestKind) -> BoxedStrategy<ControllerResponse> {
             })
             .prop_map(Response::BalanceLeaders)
             .boxed(),
+        RequestKind::CompleteElections => any::<u16>()
+            .prop_map(|elected| Response::CompleteElections {
+                elected: elected.into(),
+            })
+            .boxed(),
         RequestKind::RaiseInternalTopics => any::<u32>()
             .prop_map(|added| Response::RaiseInternalTopics {
                 added: added as usize,

@@ -29,6 +29,8 @@ pub(super) struct Content {
     allocated: u64,
     /// Whether reads need not wait for the device.
     resident: bool,
+    /// Reads that begin in this range fail, until it is overwritten or cut off.
+    unreadable: std::ops::Range<u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -56,6 +58,21 @@ impl Content {
         self.resident
     }
 
+    pub(super) fn make_unreadable(&mut self) {
+        self.evict();
+        self.unreadable = 0..self.durable.len() as u64;
+    }
+
+    pub(super) fn is_unreadable(&self, offset: u64) -> bool {
+        self.unreadable.contains(&offset)
+    }
+
+    /// Changes the medium under a running process. What was not synced is still written later.
+    pub(super) fn rot(&mut self, damage: impl FnOnce(&mut Vec<u8>)) {
+        damage(&mut self.durable);
+        self.settle();
+    }
+
     pub(super) fn read(&mut self, buf: &mut [u8], offset: u64) -> usize {
         let from = index(offset).min(self.cache.len());
         let n = buf.len().min(self.cache.len() - from);
@@ -69,6 +86,9 @@ impl Content {
             return;
         }
         overwrite(&mut self.cache, offset, &data);
+        if offset <= self.unreadable.start {
+            self.unreadable.start = self.unreadable.start.max(offset + data.len() as u64);
+        }
         self.resident = true;
         self.allocated = self.allocated.max(offset + data.len() as u64);
         self.push(ChangeKind::Write { offset, data });
@@ -77,6 +97,7 @@ impl Content {
     pub(super) fn set_len(&mut self, to: u64) {
         let from = self.len();
         resize(&mut self.cache, index(to));
+        self.unreadable.end = self.unreadable.end.min(to);
         self.allocated = self.allocated.min(to);
         self.push(ChangeKind::Len { from, to });
     }

@@ -83,7 +83,9 @@ impl File for SimFile {
         let State { tree, faults, .. } = &mut *state;
         let inode = tree.inode(self.inode);
         inode.counters.reads += 1;
-        if faults.strike(Fault::ReadError, &inode.path).is_some() {
+        if faults.strike(Fault::ReadError, &inode.path).is_some()
+            || inode.content().is_unreadable(offset)
+        {
             return Err(Errno::IO.into());
         }
         let read = inode.content().read(buf, offset);

@@ -79,6 +79,8 @@ pub(super) struct Source {
     pub(super) path: PathBuf,
     /// Bytes of whole batches.
     pub(super) size: u64,
+    /// Where its last batch must end, so that compaction does not hide a missing segment.
+    pub(super) required_end: Option<Offset>,
 }
 
 impl Source {
@@ -156,6 +158,12 @@ impl Walk {
     pub(super) fn next(&mut self) -> Result<Vec<Met>, CleanError> {
         while let Some(source) = self.sources.get(self.at) {
             if self.position >= source.size {
+                if let Some(end) = source.required_end.filter(|end| self.end < *end) {
+                    return Err(source.corrupt(
+                        source.size,
+                        format!("records are missing before offset {end}"),
+                    ));
+                }
                 self.at += 1;
                 self.position = 0;
                 self.file = None;

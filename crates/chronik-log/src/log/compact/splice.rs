@@ -15,6 +15,7 @@ use super::source::{CHUNK_BYTES, Walk};
 use super::swap::AbortedRecords;
 use crate::batch::{Batches, HEADER_BYTES};
 use crate::error::{FileError, LogError};
+use crate::log::gaps::SegmentBounds;
 use crate::log::index_builder::IndexBuilder;
 use crate::log::segment::Segment;
 use crate::log::verifier::{Checked, Damage, Medium, Verifier};
@@ -36,6 +37,7 @@ impl PartitionLog {
             replacement.extend([0; HEADER_BYTES]);
         }
         let range = damage.bytes.clone();
+        let may_end_in_gap = !source.must_reach_end;
         let (mut rewrite, copied) = blocking(move || {
             let copied = copy(&mut rewrite, source, range, replacement.into());
             (rewrite, copied)
@@ -44,6 +46,15 @@ impl PartitionLog {
         let synced = match copied {
             Ok(()) => self.sync_cleaned(&mut rewrite).await,
             Err(error) => Err(error.into()),
+        };
+        let bounds = SegmentBounds {
+            base: facts.base,
+            bytes: rewrite.cleaned.size,
+            next: facts.next,
+        };
+        let synced = match synced {
+            Ok(()) if may_end_in_gap => self.allow_gap(bounds).await.map_err(Into::into),
+            done => done,
         };
         if let Err(error) = synced {
             self.discard(rewrite.cleaned);

@@ -216,14 +216,14 @@ pub(crate) async fn finish_swaps(shared: &Shared) -> Result<(), FileError> {
         .list(root)
         .map_err(|e| FileError::new("list", root, e))?;
     // Others' directories are not ours to look into, such as a filesystem's own `lost+found`.
-    let partitions = entries
-        .iter()
-        .filter(|entry| entry.is_dir && is_partition_dir(&entry.name));
+    let partitions = entries.iter().filter(|entry| is_partition_dir(&entry.name));
     for dir in partitions {
-        let dir = root.join(&dir.name);
-        let files = disk
-            .list(&dir)
-            .map_err(|e| FileError::new("list", &dir, e))?;
+        let (is_dir, dir) = (dir.is_dir, root.join(&dir.name));
+        let files = match disk.list(&dir) {
+            // Not a link to a directory either.
+            Err(_) if !is_dir => continue,
+            listed => listed.map_err(|e| FileError::new("list", &dir, e))?,
+        };
         for entry in &files {
             if let Some((base, end)) = parse_swap(&entry.name) {
                 tracing::info!(event = "compaction_finished", swap = entry.name, dir = %dir.display(), "completing an interrupted compaction");

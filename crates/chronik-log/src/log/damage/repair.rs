@@ -60,6 +60,7 @@ impl PartitionLog {
             }
             None => self.splice(&damage, &intact).await?,
         }
+        self.accept_gap(&damage, &intact).await?;
         let mut state = self.lock();
         state.cleaning.removal.on_compacted_batches();
         for (_, header) in headers(&intact.batches) {
@@ -100,14 +101,15 @@ impl PartitionLog {
         state.check_replacement(
             damage,
             intact,
-            is_exact(damage, intact) || state.may_have_gaps(),
+            // An imported log has gaps too, and missing bytes have no size to compare.
+            is_exact(damage, intact) || state.may_have_gaps() || damage.bytes.is_empty(),
         )
     }
 
     /// Writes the batches over the corrupt bytes, and returns the file to sync. `None` if they do not
     /// fit, or if the device refuses the write.
     fn overwrite(
-        &self,
+        self: &Arc<Self>,
         damage: &Damage,
         intact: &LogRead,
     ) -> Result<Option<Arc<dyn File>>, LogError> {
@@ -123,7 +125,7 @@ impl PartitionLog {
         let is_complete = intact.next_offset == damage.offsets.end;
         let leaves_rest = !is_complete && len + HEADER_BYTES as u64 <= space;
         if !is_exact(damage, intact) && !leaves_rest {
-            return Ok(None);
+            return self.refill(&mut state, damage, intact);
         }
         let path = &state.segments[state.segment_of(damage.segment).unwrap_or(0)].path;
         let file = self.shared.env.disk.open(path, OpenMode::ReadWrite);

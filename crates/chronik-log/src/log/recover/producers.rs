@@ -245,7 +245,9 @@ impl PartitionLog {
                 continue;
             };
             let Some(mut read) = producers::decode(&bytes).ok().filter(is_current) else {
-                tracing::warn!(event = "producer_snapshot_damaged", log = self.dir_name, %taken_at, "ignoring a corrupt producer snapshot");
+                if !producers::is_torn(&bytes) {
+                    tracing::warn!(event = "producer_snapshot_damaged", log = self.dir_name, %taken_at, "ignoring a corrupt producer snapshot");
+                }
                 continue;
             };
             if !read.has_times {

@@ -223,6 +223,7 @@ impl PartitionLog {
         }
         if replay.has_transactions || state.transactions.aborted_end > state.log_start {
             state.transactions.unverified = replay.unverified;
+            state.directory.gaps.has_replayed_transactions = true;
             for base in replay.corrupt_segments {
                 self.request_scrub(base);
             }
@@ -244,6 +245,15 @@ impl PartitionLog {
         replay.has_transactions = true;
         let replayed = self.finish_replay(state, replay);
         state.producers.adopt_transactions(replayed);
+        // A replay does not notice a missing segment.
+        if let Some(end) = state
+            .findings
+            .values()
+            .map(|finding| finding.upto)
+            .rfind(|end| state.is_segment_base(*end))
+        {
+            state.doubt_transactions_below(end);
+        }
         state.charge_producers();
         // The next checkpoint writes a snapshot with the new digests.
         state.snapshot_files.newest = None;
@@ -347,7 +357,8 @@ impl PartitionLog {
         // A corrupt header that a replay has read may have opened a transaction.
         let open = state.producers.first_open_transaction();
         let is_due = is_transactional || open.is_some_and(|first| damage.offsets.contains(&first));
-        let may_restore_aborted = is_transactional && state.may_have_gaps();
+        let may_restore_aborted = is_transactional
+            && (state.may_have_gaps() || state.is_segment_base(damage.offsets.end));
         let transactions = &mut state.transactions;
         transactions.is_rebuild_due |= is_due;
         let unverified = transactions.unverified.clone();
@@ -392,6 +403,20 @@ impl State {
     pub(in crate::log) fn offsets_of(&self, at: usize) -> Range<Offset> {
         let next = self.segments.get(at + 1);
         self.segments[at].base..next.map_or(self.log_end, |next| next.base)
+    }
+
+    fn is_segment_base(&self, offset: Offset) -> bool {
+        self.segment_of(offset)
+            .is_some_and(|at| self.segments[at].base == offset)
+    }
+
+    /// Markers are missing before `end`, so no earlier transaction's outcome is known until a repair.
+    pub(in crate::log) fn doubt_transactions_below(&mut self, end: Offset) {
+        self.transactions.unverified = Some(hull(
+            self.transactions.unverified.take(),
+            self.log_start.min(end)..end,
+        ));
+        self.transactions.invalidate_views();
     }
 
     /// Empties the indexes in memory.

@@ -11,6 +11,7 @@ use chronik_replication::{
     EpochRefused, FetchPosition, Follower, FollowerEffect, FollowerLog, Progress,
 };
 use chronik_types::{Durability, Instant, LeaderEpoch, NodeId, Offset};
+use chronik_variants::BrokenVariant;
 
 use super::cleanup::RebuildStep;
 use super::{CurrentLeader, Partition, PartitionError, Positions, Role, State};
@@ -100,17 +101,22 @@ impl Partition {
         let leader = CurrentLeader::of(told);
         let mut state = self.lock();
         state.followed_isr.clone_from(&told.isr);
+        state.is_confirmed |= told.isr.contains(&self.replication.node);
         if let Role::Follower { leader: known, .. } = &state.role
             && *known == leader
         {
             return;
+        }
+        let mut committed = self.committed(&state);
+        if !BrokenVariant::CommittedForgotten.is_active() {
+            committed = committed.max(state.high_watermarks.take(&self.log));
         }
         // Who slept while the partition went elsewhere and came back has kept its log, and knows nothing
         // of what was committed since: whatever the leader lacks may go.
         let known = match told.adding.contains(&self.replication.node) {
             true => Offset::ZERO,
             // A log that began anew while the last epoch ended holds less than it had deleted.
-            false => self.committed(&state).min(self.log.offsets().log_end),
+            false => committed.min(self.log.offsets().log_end),
         };
         state.leave(self.key());
         state.committed = known;
@@ -268,7 +274,7 @@ impl Partition {
                 truncate_to,
                 high_watermark,
             } => {
-                tracing::error!(event = "committed_data_missing", partition = %self.name(), %truncate_to, %high_watermark, "the leader lacks committed records that this follower has; refusing to truncate the log");
+                tracing::error!(event = "committed_data_missing", partition = %self.name(), %truncate_to, %high_watermark, "the leader lacks committed records that this follower has; refusing to truncate the log. To give them up, move this node's data directory aside and restart it");
                 AfterFetch::Changing
             }
         }

@@ -7,7 +7,7 @@ use chronik_log::ReadError;
 use chronik_protocol::BatchIter;
 use chronik_replication::{
     Diverging, EpochRefused, FetchAnswer, FetchRefused, FollowerFetch, IsrProposal, Leader,
-    LeaderEffects, Registration,
+    LeaderEffects, LongerLog, Registration,
 };
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
 use chronik_variants::BrokenVariant;
@@ -110,6 +110,16 @@ impl Partition {
                 .log
                 .epoch_end(last)
                 .ok_or(ReplicaFetchError::OutOfRange { log_start })?;
+            let longer = LongerLog {
+                node: handle.node,
+                broker_epoch: handle.broker_epoch,
+                diverges_at: end_offset,
+                high_watermark: held.high_watermark,
+            };
+            if end_offset < held.log_end && self.yields_to(&mut state, &longer) {
+                // The follower fetches again, and truncates nothing meanwhile.
+                return Err(ReplicaFetchError::Code(ErrorCode::NotLeaderOrFollower));
+            }
             let diverges = epoch < last || end_offset < held.log_end;
             if diverges && !BrokenVariant::NoTruncation.is_active() {
                 return Err(ReplicaFetchError::Diverges(Diverging { epoch, end_offset }));
@@ -130,6 +140,26 @@ impl Partition {
         state.followers.retain(|other| other.node != handle.node);
         state.followers.push(handle);
         Ok(())
+    }
+
+    /// Hands the partition over if this log may have lost what the follower has, and no unclean election explains that.
+    fn yields_to(&self, state: &mut State, longer: &LongerLog) -> bool {
+        let (now, live) = (
+            self.replication.clock.now(),
+            self.replication.all_live_brokers(),
+        );
+        let (is_confirmed, is_explained) = (state.is_confirmed, state.has_other_histories);
+        let leader = state.leader().ok().filter(|_| !is_explained);
+        let Some(effects) = leader.and_then(|leader| {
+            leader.yield_to(now, longer, is_confirmed, &|node| live.get(&node).copied())
+        }) else {
+            return false;
+        };
+        if effects.proposal.is_some() && longer.high_watermark > longer.diverges_at {
+            tracing::error!(event = "leader_incomplete", partition = %self.name(), log_end = %longer.diverges_at, successor = %longer.node, "this node's disk has lost committed records; handing the leadership to a replica that has them");
+        }
+        self.carry_out(state, effects);
+        true
     }
 
     /// Where a follower without records begins: the log may start inside a batch, and batches are

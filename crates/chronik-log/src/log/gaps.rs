@@ -1,0 +1,246 @@
+//! Tells a gap that compaction has left between two segments from a segment that is missing or cut short (I13).
+//!
+//! A segment begins where the log ended, so the last batch of a closed segment ends at the next one's base offset.
+//! Only a rewrite changes that, and it first lists its result in the partition's `segment-gaps`:
+//!
+//! ```text
+//! 0                                            the version
+//! <base offset> <bytes> <next base offset>     a segment that may end in a gap; outdated lines do no harm
+//! <CRC-32C of the lines above, in hexadecimal>
+//! ```
+//! Any other gap is a corrupt range, which another replica fills. Absent: a compacted log without a valid file, as
+//! from before level 16, has all of its gaps accepted until its next compaction.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use chronik_io::ExitCode;
+use chronik_io::fs::{Disk, OpenMode, read_up_to};
+use chronik_types::{Offset, Timestamp};
+use chronik_variants::BrokenVariant;
+
+use super::PartitionLog;
+use super::segment::Segment;
+use super::state::{Gate, State, Written};
+use super::verifier::Damage;
+use crate::batch::checksum;
+use crate::error::{FileError, unless_out_of_space};
+
+const FILE_NAME: &str = "segment-gaps";
+/// The log may start inside a batch, so a stand-in for its first segment begins this many offsets earlier.
+const BATCH_OFFSETS_MAX: i64 = 1 << 26;
+
+/// A closed segment and its successor.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct SegmentBounds {
+    pub(crate) base: Offset,
+    pub(crate) bytes: u64,
+    pub(crate) next: Offset,
+}
+
+/// What a log knows of the gaps between its segments.
+#[derive(Debug, Default)]
+pub(super) struct Gaps {
+    /// The segments that may end in a gap, if that is known.
+    listed: Option<BTreeSet<SegmentBounds>>,
+    /// The gaps that recovery has seen. They are checked once the log has its topic's settings.
+    unchecked: Vec<Range<Offset>>,
+    /// Whether transactions were derived from the batches, and so may lack the markers in a gap.
+    pub(super) has_replayed_transactions: bool,
+}
+
+impl State {
+    pub(super) fn bounds_of(&self, at: usize) -> Option<SegmentBounds> {
+        let (segment, next) = (self.segments.get(at)?, self.segments.get(at + 1)?);
+        Some(SegmentBounds {
+            base: segment.base,
+            bytes: segment.size,
+            next: next.base,
+        })
+    }
+
+    /// Whether a gap behind a closed segment shows damage, unless it is listed.
+    pub(super) fn knows_its_gaps(&self) -> bool {
+        self.directory.gaps.listed.is_some() || !self.may_have_gaps()
+    }
+
+    /// The offset at which the last batch of a segment must end; `None` if it may end earlier.
+    pub(super) fn required_end(&self, at: usize) -> Option<Offset> {
+        let bounds = self.bounds_of(at)?;
+        let is_listed = self
+            .directory
+            .gaps
+            .listed
+            .as_ref()
+            .is_some_and(|listed| listed.contains(&bounds));
+        // A segment begins behind a gap that is too long for its index.
+        let is_out_of_reach = !self.segments[at].can_hold(bounds.next.plus(BATCH_OFFSETS_MAX));
+        let is_required =
+            self.knows_its_gaps() && !is_listed && !is_out_of_reach && bounds.next > self.log_start;
+        (is_required && !BrokenVariant::MissingSegmentIgnored.is_active()).then_some(bounds.next)
+    }
+
+    /// Recovery has read where the last batch of each segment ends.
+    pub(super) fn note_segment_ends(&mut self, ends: &[Option<Offset>]) {
+        for (at, end) in ends.iter().enumerate() {
+            if let (Some(end), Some(bounds)) = (*end, self.bounds_of(at))
+                && (bounds.base..bounds.next).contains(&end)
+            {
+                self.directory.gaps.unchecked.push(end..bounds.next);
+            }
+        }
+    }
+}
+
+impl PartitionLog {
+    /// Reads the list. Missing first segments get an empty stand-in, so that the log start offset does not pass them.
+    pub(super) fn load_gaps(
+        &self,
+        state: &mut State,
+        log_start: Offset,
+        now: Timestamp,
+    ) -> Result<(), FileError> {
+        if state.segments.len() > 1 {
+            state.directory.gaps.listed = read_gaps(&*self.shared.env.disk, &self.dir);
+        }
+        let first = state.segments.front().map_or(log_start, |first| first.base);
+        let is_synced = state.log_end >= first;
+        if first <= log_start || !is_synced || BrokenVariant::MissingSegmentIgnored.is_active() {
+            return Ok(());
+        }
+        let base = log_start.plus(-BATCH_OFFSETS_MAX).max(Offset::ZERO);
+        if state.segments.len() == 1 {
+            state.directory.gaps.listed = Some(BTreeSet::new());
+        }
+        self.remove_segment_files(base)?;
+        let mut stand_in = Segment::new(&self.dir, base, now.as_millis());
+        stand_in.file_to_write(&self.shared)?;
+        state.segments.push_front(stand_in);
+        state.directory.gaps.unchecked.push(log_start..first);
+        Ok(())
+    }
+
+    /// Reports the gaps that recovery has seen and that compaction does not explain.
+    pub(super) fn check_gaps(&self, state: &mut State) {
+        for gap in std::mem::take(&mut state.directory.gaps.unchecked) {
+            let at = state.segment_of(gap.start).unwrap_or(0);
+            if state.required_end(at) != Some(gap.end) {
+                continue;
+            }
+            let segment = &state.segments[at];
+            let damage = Damage {
+                offsets: gap.start.max(state.log_start)..gap.end,
+                after: gap.start,
+                segment: segment.base,
+                bytes: segment.size..segment.size,
+                path: segment.path.clone(),
+                generations: state.generations(),
+            };
+            self.add_finding(state, &damage);
+            if state.directory.gaps.has_replayed_transactions {
+                state.doubt_transactions_below(gap.end);
+            }
+        }
+    }
+
+    /// Called when the only segment is closed: a compacted log has no gap between segments yet.
+    pub(super) fn begin_gaps(&self, state: &mut State) {
+        if state.may_have_gaps() {
+            // Without the file, only the check is lost.
+            let _ = self.store_gaps(state, BTreeSet::new());
+        }
+    }
+
+    /// Records durably that a segment may end in a gap. The caller holds the cleaner's lock, and writes no such segment before.
+    pub(super) async fn allow_gap(&self, bounds: SegmentBounds) -> Result<(), FileError> {
+        let written = {
+            let mut state = self.lock();
+            if matches!(state.gate, Gate::Deleted | Gate::Offline) || state.segments.is_empty() {
+                return Ok(());
+            }
+            let allowed = (0..state.segments.len()).filter(|at| state.required_end(*at).is_none());
+            let listed = allowed
+                .filter_map(|at| state.bounds_of(at))
+                .chain([bounds])
+                .collect();
+            self.store_gaps(&mut state, listed)?
+        };
+        if let Some((path, file, _)) = written
+            && let Err(e) = file.sync().await
+        {
+            let reason = FileError::new("sync", &path, e).to_string();
+            self.shared.env.exit.fatal(ExitCode::Storage, &reason).await;
+        }
+        Ok(())
+    }
+
+    fn store_gaps(
+        &self,
+        state: &mut State,
+        listed: BTreeSet<SegmentBounds>,
+    ) -> Result<Option<Written>, FileError> {
+        let mut written = None;
+        if self.shared.integrity.stores_gaps.load(Ordering::Relaxed) {
+            written =
+                unless_out_of_space(self.write_whole(FILE_NAME, encode(&listed).into_bytes()))?;
+        }
+        if written.is_none() {
+            self.remove_if_there(FILE_NAME)?;
+        }
+        state.directory.gaps.listed = Some(listed);
+        Ok(written)
+    }
+}
+
+/// The list in a partition's directory, if it has a valid one.
+pub(crate) fn read_gaps(disk: &dyn Disk, dir: &Path) -> Option<BTreeSet<SegmentBounds>> {
+    let file = disk.open(&dir.join(FILE_NAME), OpenMode::Read).ok()?;
+    let bytes = read_up_to(
+        &*file,
+        0,
+        usize::try_from(file.len().ok()?.min(64 << 20)).ok()?,
+    )
+    .ok()?;
+    decode(std::str::from_utf8(&bytes).ok()?)
+}
+
+fn encode(listed: &BTreeSet<SegmentBounds>) -> String {
+    let mut text = "0\n".to_owned();
+    for SegmentBounds { base, bytes, next } in listed {
+        text += &format!("{base} {bytes} {next}\n");
+    }
+    format!("{text}{:08x}\n", checksum(text.as_bytes()))
+}
+
+fn decode(text: &str) -> Option<BTreeSet<SegmentBounds>> {
+    let parse = |line: &str| {
+        let mut words = line.split(' ');
+        Some(SegmentBounds {
+            base: Offset::new(words.next()?.parse().ok()?),
+            bytes: words.next()?.parse().ok()?,
+            next: Offset::new(words.next()?.parse().ok()?),
+        })
+    };
+    let listed = text.lines().filter_map(parse).collect();
+    (encode(&listed) == text).then_some(listed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_list_is_read_and_a_changed_one_is_not() {
+        let stored = "0\n5 4096 90\n21027709\n";
+        let bounds = SegmentBounds {
+            base: Offset::new(5),
+            bytes: 4096,
+            next: Offset::new(90),
+        };
+        assert_eq!(decode(stored), Some(BTreeSet::from([bounds])));
+        assert_eq!(decode(&stored.replace("90", "91")), None);
+        assert_eq!(decode("0\n"), None);
+    }
+}

@@ -1,0 +1,56 @@
+//! Takes a log from its own files, where the journal cannot vouch for it.
+//!
+//! It is recovered as a `quorum-memory` log: its last segment is kept up to the first bad batch. The node then
+//! reports that the newest records may be missing, and gives the log its topic's durability again.
+
+use chronik_io::fs::DirEntry;
+use chronik_types::{Durability, Offset};
+
+use super::Found;
+use crate::journal::record::RecoveryPoint;
+use crate::log::compact::CLEANED_FILE;
+
+impl Found {
+    /// What to recover instead from a directory with these files.
+    pub(crate) fn salvaged(&self, files: &[DirEntry]) -> Self {
+        let segments: Vec<_> = files
+            .iter()
+            .filter_map(|file| {
+                let base = file.name.strip_suffix(".log")?.parse().ok()?;
+                Some((Offset::new(base), file.len))
+            })
+            .collect();
+        let (known, last) = (
+            self.state.recovery_point,
+            segments.last().map(|last| last.0),
+        );
+        // Compaction changes the positions in closed segments.
+        let may_be_rewritten =
+            known.segment != last && files.iter().any(|file| file.name == CLEANED_FILE);
+        let is_there = segments
+            .iter()
+            .any(|(base, bytes)| Some(*base) == known.segment && *bytes >= known.position);
+        let is_valid = is_there && !may_be_rewritten && !self.empty && self.cut == known.offset;
+        let point = if is_valid && (known.segment == last || !self.appends.is_empty()) {
+            known
+        } else {
+            RecoveryPoint {
+                offset: last.unwrap_or(self.cut),
+                segment: last,
+                position: 0,
+            }
+        };
+        let mut found = self.clone();
+        found.state.class = Durability::QuorumMemory;
+        found.state.offline = false;
+        found.state.recovery_point = point;
+        found.cut = point.offset;
+        found.empty = last.is_none();
+        found.log_start = self
+            .log_start
+            .max(segments.first().map_or(point.offset, |first| first.0));
+        found.epochs.clear();
+        found.is_salvage = true;
+        found
+    }
+}

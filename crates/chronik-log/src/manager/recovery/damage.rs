@@ -1,0 +1,93 @@
+//! What recovery does with a journal that cannot account for the partition directories.
+//!
+//! It refuses before it cuts any log (I1, I13). A salvage goes on, and takes the logs from their own files.
+
+use std::collections::BTreeMap;
+
+use chronik_io::MOVE_ASIDE;
+use chronik_types::Durability;
+
+use crate::error::{FileError, OpenError};
+use crate::journal::record::LogId;
+use crate::journal::scan::{Scanned, Traced};
+use crate::log::{Loss, OWNER_FILE, PartitionKey, Shared, dir_name_of, is_partition_dir};
+
+/// Fails if logs would pass for complete and are not. A salvage returns true instead, and adds the partitions that only
+/// their directories show.
+pub(super) fn check_journal(shared: &Shared, scanned: &mut Scanned) -> Result<bool, OpenError> {
+    if scanned.lost_end.is_none() && scanned.hole.is_none() && !scanned.live.is_empty() {
+        return Ok(false);
+    }
+    let (disk, root) = (&*shared.env.disk, &shared.layout.root);
+    let mut entries = disk
+        .list(root)
+        .map_err(|e| FileError::new("list", root, e))?;
+    entries.retain(|entry| {
+        is_partition_dir(&entry.name)
+            && disk
+                .exists(&root.join(&entry.name).join(OWNER_FILE))
+                .unwrap_or(true)
+    });
+    let keys = entries
+        .iter()
+        .filter_map(|entry| PartitionKey::of_directory(disk, root, &entry.name));
+    let unknown: Vec<_> = keys.filter(|key| !scanned.knows(&key.id())).collect();
+    let reason = match (entries.first(), &scanned.lost_end, &scanned.hole) {
+        // A journal is durable before the first partition is made.
+        (Some(first), ..) if scanned.live.is_empty() => format!(
+            "it has no readable file, but the data directory has partitions, such as {}",
+            first.name
+        ),
+        (_, Some(reason), _) => reason.clone(),
+        (_, _, Some(hole)) if scanned.has_unknown_logs() || !unknown.is_empty() => format!(
+            "a corrupt range at byte {} of {} hides which partitions exist",
+            hole.position, hole.file
+        ),
+        _ => return Ok(false),
+    };
+    if !shared.options.salvages {
+        let root = root.display();
+        return Err(OpenError::DamagedJournal {
+            path: shared.layout.journal(),
+            reason: format!(
+                "{reason}. {MOVE_ASIDE}, or keep what the segments hold with `chronik log salvage '{root}'`"
+            ),
+        });
+    }
+    for key in unknown {
+        // The journal may know an earlier topic of this name.
+        scanned
+            .partitions
+            .retain(|id, traced| id.partition != key.partition || traced.name != key.topic);
+        scanned
+            .partitions
+            .insert(key.id(), Traced::new(key.topic, Durability::QuorumFsync));
+    }
+    Ok(true)
+}
+
+/// On a filesystem that ignores case: the logs whose directory belongs to a log with a name in another case.
+pub(super) fn case_conflicts(shared: &Shared, scanned: &Scanned) -> BTreeMap<LogId, Loss> {
+    let mut by_directory = BTreeMap::<_, Vec<_>>::new();
+    for (id, traced) in &scanned.partitions {
+        let name = dir_name_of(&traced.name, id.partition);
+        by_directory
+            .entry(name.to_ascii_lowercase())
+            .or_default()
+            .push((*id, name));
+    }
+    let mut conflicts = BTreeMap::new();
+    for (directory, mut logs) in by_directory.into_iter().filter(|(_, logs)| logs.len() > 1) {
+        let owner = PartitionKey::of_directory(&*shared.env.disk, &shared.layout.root, &directory)
+            .map(|key| key.id());
+        let (_, name) = logs.remove(
+            logs.iter()
+                .position(|(id, _)| Some(*id) == owner)
+                .unwrap_or(0),
+        );
+        for (id, _) in logs {
+            conflicts.insert(id, Loss::SharedDirectory(name.clone()));
+        }
+    }
+    conflicts
+}

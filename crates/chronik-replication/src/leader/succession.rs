@@ -1,0 +1,64 @@
+//! A leader whose disk has lost records hands the partition to a follower that still has them.
+//!
+//! Keeps I1 and I2: it does so only while the follower also has all that this leader may have committed. Absent: two
+//! logs that each have committed records of their own. The follower keeps its log then, and reports it.
+
+use std::time::Duration;
+
+use chronik_types::{BrokerEpoch, Instant, NodeId, Offset};
+use chronik_variants::BrokenVariant;
+
+use super::{Leader, LeaderEffects};
+use crate::registration::Brokers;
+
+/// How long the leader holds still for a follower that stops fetching before it has taken over.
+const YIELD_WAIT: Duration = Duration::from_secs(1);
+
+/// A follower whose log goes on where the leader's ends or diverges.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LongerLog {
+    /// The follower.
+    pub node: NodeId,
+    /// Its broker epoch.
+    pub broker_epoch: BrokerEpoch,
+    /// Where it would have to truncate.
+    pub diverges_at: Offset,
+    /// What it knows to be committed.
+    pub high_watermark: Offset,
+}
+
+impl Leader {
+    /// `Some` if the follower is to lead instead of truncating; call it again at each of its fetches. `is_confirmed`
+    /// says whether another replica has agreed with this log since the node's start.
+    pub fn yield_to(
+        &mut self,
+        now: Instant,
+        longer: &LongerLog,
+        is_confirmed: bool,
+        brokers: Brokers<'_>,
+    ) -> Option<LeaderEffects> {
+        let LongerLog {
+            node,
+            broker_epoch,
+            diverges_at,
+            high_watermark,
+        } = *longer;
+        let has_all_of_ours = diverges_at >= self.high_watermark.max(self.epoch_start);
+        let may_have_committed =
+            !is_confirmed && self.elr.contains(&node) && diverges_at == self.log.log_end;
+        let is_replica = self.followers.iter().any(|follower| follower.node == node);
+        let must_yield =
+            is_replica && has_all_of_ours && (high_watermark > diverges_at || may_have_committed);
+        if !must_yield || BrokenVariant::CommittedForgotten.is_active() {
+            return None;
+        }
+        self.yields_until = Some(now + YIELD_WAIT);
+        let may_propose = self.pending.is_none()
+            && self.quiet_until.is_none_or(|until| until <= now)
+            && brokers(node) == Some(broker_epoch);
+        Some(LeaderEffects {
+            high_watermark: None,
+            proposal: may_propose.then(|| self.propose_members(vec![(node, Some(broker_epoch))])),
+        })
+    }
+}

@@ -1,0 +1,102 @@
+//! Collects the log tails that a pending election compares. The message needs level 16 of `chronik.version`.
+//!
+//! ```text
+//! request:  version u8, list of (topic id, partition i32)
+//! response: version u8, list of log tails in the order of the request
+//! ```
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_controller::{LogTail, PendingElection};
+use chronik_types::{NodeId, Offset};
+
+use super::Broker;
+use super::message_format::MessageFormat;
+use crate::peer::{Channel, PeerApiKey};
+use crate::replica::replication::TopicIdPartition;
+
+const FORMAT: MessageFormat = MessageFormat {
+    what: "a message about log tails",
+    version: 0,
+};
+const RESPONSE_MAX: Duration = Duration::from_secs(3);
+/// A log that is more leader epochs behind has not only lost its last moments.
+const EPOCHS_MAX: usize = 8;
+
+/// The tails of the nodes that respond in time.
+pub(crate) async fn collect(
+    node: &Arc<Broker>,
+    elections: &[PendingElection],
+) -> BTreeMap<(NodeId, TopicIdPartition), LogTail> {
+    let mut wanted = BTreeMap::<_, Vec<_>>::new();
+    for election in elections {
+        for replica in election.nodes() {
+            wanted
+                .entry(replica)
+                .or_default()
+                .push((election.topic, election.partition));
+        }
+    }
+    let me = node.config.node_id;
+    let own = wanted.remove(&me).unwrap_or_default();
+    let requests = wanted
+        .iter()
+        .map(|(replica, logs)| (*replica, FORMAT.encode_partitions(logs)));
+    let mut tails = BTreeMap::new();
+    for (replica, response) in node
+        .peers
+        .call_all(
+            (Channel::Control, PeerApiKey::LogTails),
+            requests.collect(),
+            RESPONSE_MAX,
+        )
+        .await
+    {
+        let reported = FORMAT
+            .decode(&response, |r| r.list(LogTail::read))
+            .unwrap_or_default();
+        tails.extend(
+            wanted[&replica]
+                .iter()
+                .map(|log| (replica, *log))
+                .zip(reported),
+        );
+    }
+    tails.extend(own.into_iter().map(|log| ((me, log), tail_of(node, log))));
+    tails
+}
+
+/// Responds to the controller.
+pub(crate) fn respond(node: &Broker, body: &[u8]) -> Result<Bytes, String> {
+    let logs = FORMAT
+        .decode_partitions(body)
+        .map_err(|error| error.to_string())?;
+    Ok(FORMAT.encode(|w| w.list(logs.iter(), |w, log| tail_of(node, *log).write(w))))
+}
+
+fn tail_of(node: &Broker, key: TopicIdPartition) -> LogTail {
+    let mut tail = LogTail {
+        end: node.log_end(key),
+        log_start: Offset::ZERO,
+        is_intact: true,
+        epoch_ends: Vec::new(),
+    };
+    let Some(log) = node.replicas.logs().get(key.0, key.1) else {
+        return tail;
+    };
+    let offsets = log.offsets();
+    tail.log_start = offsets.log_start;
+    tail.is_intact = log.findings().is_empty();
+    // A replica that is being rebuilt would lead with its old log.
+    if !log.cleanup_offsets().has_old_log {
+        let mut end = offsets.durable_end;
+        for (epoch, start) in log.epochs().into_iter().rev().take(EPOCHS_MAX) {
+            tail.epoch_ends.push((epoch, end));
+            end = end.min(start);
+        }
+    }
+    tail
+}

@@ -1,0 +1,93 @@
+//! On the controller: collects the log ends of partitions whose ISR is empty, and has their leaders elected.
+//!
+//! Keeps I12: a replica that is down or silent delays an election by [`REPLICA_WAIT`] and one request.
+//! Absent: the choice (`chronik-controller`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::{ControllerRequest, ControllerResponse, PendingElection};
+use chronik_raft::RaftNode;
+use chronik_types::{ChronikVersion, CollectBTree};
+
+use crate::broker::{Broker, log_tails};
+
+/// How long an election waits for replicas that may be starting too.
+const REPLICA_WAIT: Duration = Duration::from_secs(2);
+const RETRY: Duration = Duration::from_millis(100);
+/// Partitions in one request, whose records must fit one entry of the metadata log.
+const ELECTIONS_MAX: usize = 2000;
+
+/// Runs for ever. Has a timer only while an election is pending.
+pub(crate) async fn run(node: Arc<Broker>, raft: RaftNode) {
+    let (mut images, mut leadership) = (raft.image(), raft.leadership());
+    let key = |election: &PendingElection| (election.topic, election.partition);
+    let mut deadlines = BTreeMap::new();
+    loop {
+        let (image, now) = (
+            Arc::clone(&images.borrow_and_update()),
+            node.env.clock.now(),
+        );
+        let mut pending = Vec::new();
+        if leadership.borrow_and_update().is_local && image.has_level(ChronikVersion::DiskFaults) {
+            pending.extend(image.pending_elections());
+        }
+        let deadline_of = |key| {
+            (
+                key,
+                deadlines.get(&key).copied().unwrap_or(now + REPLICA_WAIT),
+            )
+        };
+        deadlines = pending.iter().map(key).map(deadline_of).collect_btree();
+        let is_overdue = |election: &PendingElection| deadlines[&key(election)] <= now;
+        pending.retain(|election| election.has_enough_replicas || is_overdue(election));
+        for part in pending.chunks(ELECTIONS_MAX) {
+            elect(&node, part, is_overdue).await;
+        }
+        tokio::select! {
+            biased;
+            Ok(()) = images.changed() => {}
+            Ok(()) = leadership.changed() => {}
+            () = tokio::time::sleep(RETRY), if !deadlines.is_empty() => {}
+            // The node is ending.
+            else => std::future::pending().await,
+        }
+    }
+}
+
+async fn elect(
+    node: &Arc<Broker>,
+    pending: &[PendingElection],
+    is_overdue: impl Fn(&PendingElection) -> bool,
+) {
+    let tails = log_tails::collect(node, pending).await;
+    let chosen = pending.iter().filter_map(|election| {
+        let tail_of = |replica| tails.get(&(replica, (election.topic, election.partition)));
+        let have_all_reported = election.nodes().all(|replica| tail_of(replica).is_some());
+        election
+            .choose(tail_of)
+            .filter(|_| have_all_reported || is_overdue(election))
+    });
+    let chosen: Vec<_> = chosen.collect();
+    if chosen.is_empty() {
+        return;
+    }
+    let submitted = node
+        .controller
+        .submit(ControllerRequest::CompleteElections(chosen));
+    // Whatever is not elected is pending again.
+    if let Ok(Ok((
+        _,
+        ControllerResponse::CompleteElections {
+            elected: elected @ 1..,
+        },
+    ))) = tokio::time::timeout(REPLICA_WAIT * 5, submitted).await
+    {
+        tracing::info!(
+            event = "elected_by_log_ends",
+            elected,
+            "elected the replicas with the longest logs for partitions that had no replica in sync"
+        );
+    }
+}
