@@ -166,6 +166,20 @@ pub trait File: Debug + Send + Sync + 'static {
     fn is_resident(&self, _offset: u64, _len: usize) -> bool {
         false
     }
+    /// From now on the file is appended to through this handle, which keeps track for [`File::is_as_written`].
+    fn track_appends(&self) {}
+
+    /// Whether the cached bytes from `offset` on are still those that this handle wrote, and were not read back from the
+    /// device. False where that cannot be told.
+    fn is_as_written(&self, _offset: u64) -> bool {
+        false
+    }
+
+    /// [`File::read_resident`] within a range that [`File::is_resident`] has just confirmed, without asking again.
+    fn read_confirmed(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
+        self.read_resident(buf, offset)
+    }
+
     /// Tells it from the other files of its filesystem, whatever its name becomes; `None` where that
     /// is not known.
     fn identity(&self) -> Option<u64> {

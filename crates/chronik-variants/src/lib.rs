@@ -142,6 +142,8 @@ pub enum BrokenVariant {
     ElectsWithoutLogEnds,
     /// A follower forgets at a restart what was committed, and a leader never yields to a longer log.
     CommittedForgotten,
+    /// Consumers get batches from the device unverified.
+    ReadsNotVerified,
 }
 
 #[cfg(not(feature = "sim"))]

@@ -29,6 +29,8 @@ use super::{DirEntry, DirLock, Disk, File, IoFuture, OpenMode, Space};
 pub(super) mod direct;
 #[cfg(target_os = "linux")]
 mod page_cache;
+#[cfg(target_os = "linux")]
+mod provenance;
 mod relocate;
 
 /// The name of the file in a directory that carries the directory's lock.
@@ -92,6 +94,8 @@ impl Disk for RealDisk {
             direct_buffer: Arc::clone(&self.direct_buffer),
             #[cfg(target_os = "linux")]
             direct: std::sync::OnceLock::new(),
+            #[cfg(target_os = "linux")]
+            provenance: std::sync::OnceLock::new(),
         }))
     }
 
@@ -205,6 +209,24 @@ struct RealFile {
     /// Few files need it.
     #[cfg(target_os = "linux")]
     direct: std::sync::OnceLock<Arc<direct::Direct>>,
+    /// Set by [`File::track_appends`].
+    #[cfg(target_os = "linux")]
+    provenance: std::sync::OnceLock<provenance::Provenance>,
+}
+
+impl RealFile {
+    /// Called before a read; false if that is known to need the device.
+    #[cfg(target_os = "linux")]
+    fn note_read(&self, offset: u64, len: u64) -> bool {
+        self.provenance
+            .get()
+            .is_none_or(|provenance| provenance.check_read(&self.fd, offset, len))
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn note_read(&self, _offset: u64, _len: u64) -> bool {
+        true
+    }
 }
 
 impl File for RealFile {
@@ -213,6 +235,7 @@ impl File for RealFile {
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.note_read(offset, buf.len() as u64);
         let mut filled = 0;
         while filled < buf.len() {
             let at = offset + filled as u64;
@@ -225,7 +248,33 @@ impl File for RealFile {
     }
 
     fn read_resident(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
-        read_resident(&self.fd, buf, offset)
+        if !self.note_read(offset, buf.len() as u64) {
+            return Ok(None);
+        }
+        self.read_confirmed(buf, offset)
+    }
+
+    fn read_confirmed(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
+        let read = read_resident(&self.fd, buf, offset)?;
+        #[cfg(target_os = "linux")]
+        if let Some(provenance) = self.provenance.get().filter(|_| read.is_none()) {
+            provenance.note_miss(offset + buf.len() as u64);
+        }
+        Ok(read)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn track_appends(&self) {
+        if let Some(provenance) = provenance::Provenance::new(&self.fd) {
+            self.provenance.get_or_init(|| provenance);
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn is_as_written(&self, offset: u64) -> bool {
+        self.provenance
+            .get()
+            .is_some_and(|provenance| provenance.is_as_written(&self.fd, offset))
     }
 
     #[cfg(target_os = "linux")]
@@ -255,6 +304,7 @@ impl File for RealFile {
     fn will_need(&self, offset: u64, len: u64) {
         /// Linux shortens a longer request to the device's read-ahead size, whose default this is.
         const STEP: u64 = 128 << 10;
+        self.note_read(offset, len);
         for done in (0..len.div_ceil(STEP)).map(|step| step * STEP) {
             let len = std::num::NonZeroU64::new(STEP.min(len - done));
             // A hint that is not taken costs nothing.
@@ -264,6 +314,7 @@ impl File for RealFile {
 
     /// Without zeroing the buffer first.
     fn read_new(&self, len: usize, offset: u64) -> io::Result<Vec<u8>> {
+        self.note_read(offset, len as u64);
         let mut buf = Vec::with_capacity(len);
         while buf.len() < len {
             let at = offset + buf.len() as u64;
@@ -466,6 +517,14 @@ fn read_resident(fd: &OwnedFd, buf: &mut [u8], offset: u64) -> io::Result<Option
         match retry_on_intr(|| rustix::io::preadv2(fd, &mut rest, at, ReadWriteFlags::NOWAIT)) {
             Ok(0) => break,
             Ok(n) => filled += n,
+            // tmpfs and overlayfs may lack the flag.
+            Err(errno)
+                if is_unsupported(errno) && page_cache::is_resident(fd, at, rest[0].len()) =>
+            {
+                return Ok(Some(
+                    filled + retry_on_intr(|| rustix::io::preadv(fd, &mut rest, at))?,
+                ));
+            }
             // A filesystem that cannot tell is read where it may block.
             Err(errno) if errno == Errno::AGAIN || is_unsupported(errno) => return Ok(None),
             Err(error) => return Err(error.into()),

@@ -164,8 +164,9 @@ impl PartitionLog {
     /// Whether batches that were read for a consumer show no sign of damage.
     #[must_use]
     pub fn looks_intact(&self, from: Offset, read: &LogRead) -> bool {
-        let may_have_gaps = read.batches.is_empty() || self.lock().may_have_gaps();
-        read.checksums_fit() && (may_have_gaps || self.is_in_sequence(from, read))
+        let batches = headers(&read.batches).map(|(_, header)| header);
+        chronik_variants::BrokenVariant::ReadsNotVerified.is_active()
+            || (read.checksums_fit() && self.lock().are_in_place(from, batches))
     }
 
     /// No batch has a later epoch than the partition's `current` one. If a single batch has, its header
@@ -264,6 +265,26 @@ impl PartitionLog {
 }
 
 impl State {
+    /// Checks what no CRC covers of consecutive batches that were read at `from`: their base offsets and epochs.
+    pub(super) fn are_in_place(
+        &self,
+        from: Offset,
+        batches: impl Iterator<Item = crate::batch::Header>,
+    ) -> bool {
+        let (mut next, may_have_gaps) = (from, self.may_have_gaps());
+        batches.enumerate().all(|(at, header)| {
+            let follows = match header
+                .base_offset
+                .cmp(&std::mem::replace(&mut next, header.next_offset()))
+            {
+                std::cmp::Ordering::Less => at == 0,
+                std::cmp::Ordering::Equal => true,
+                std::cmp::Ordering::Greater => may_have_gaps,
+            };
+            follows && self.epochs.agree_with(&header, self.log_start)
+        })
+    }
+
     fn repair_end(&self, damage: &Damage) -> Offset {
         let finding = self.findings.get(&damage.offsets.start);
         let target = finding.and_then(|finding| finding.truncation);

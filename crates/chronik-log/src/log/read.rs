@@ -9,6 +9,7 @@
 //! Reads for consumers omit them, because kafka-go fails on two in a row. Only an empty batch at
 //! the end of the range is returned, by itself, so that the consumer's position reaches the end.
 
+mod checksums;
 pub(super) mod region;
 
 use std::path::PathBuf;
@@ -204,6 +205,27 @@ impl PartitionLog {
             may_wait: false,
             omits_empty_batches: true,
         };
+        self.read_if_resident(from, wanted)
+    }
+
+    /// [`Self::read`] of at least one batch, if all of it is in the page cache.
+    pub fn read_resident_for_follower(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+        upto: Offset,
+    ) -> Result<Option<LogRead>, ReadError> {
+        let wanted = Wanted {
+            bytes_max,
+            upto,
+            at_least_one: true,
+            may_wait: false,
+            omits_empty_batches: false,
+        };
+        self.read_if_resident(from, wanted)
+    }
+
+    fn read_if_resident(&self, from: Offset, wanted: Wanted) -> Result<Option<LogRead>, ReadError> {
         match self.read_wanted(from, wanted) {
             Ok(read) => Ok(Some(read)),
             Err(Missed::Failed(error)) => Err(error),
@@ -242,9 +264,9 @@ impl PartitionLog {
                 if state.generations() != generations {
                     continue;
                 }
-                // An empty read may have skipped empty batches, which a follower at `from` needs.
+                // An empty read may have skipped empty batches, or ended inside a batch.
                 if let Ok(Some((read, position))) = &read
-                    && !(wanted.omits_empty_batches && read.batches.is_empty())
+                    && !read.batches.is_empty()
                 {
                     state.mark(
                         from,
@@ -319,7 +341,7 @@ impl PartitionLog {
         let mut want = (bytes_max as u64).saturating_add(LOOK_BYTES);
         let mut position = match &place.start {
             Start::At(position) => {
-                want = (bytes_max as u64).max(LOOK_BYTES);
+                want = (bytes_max.saturating_add(HEADER_BYTES) as u64).max(LOOK_BYTES);
                 *position
             }
             Start::Behind(position) => *position,
@@ -341,16 +363,23 @@ impl PartitionLog {
                 position
             }
         };
-        let mut reached = from;
+        let mut reached = match place.start {
+            Start::At(_) => Some(from),
+            Start::Behind(_) | Start::Indexed(_) => None,
+        };
         while position < place.size {
             let mut bytes = place.read(position, want, wanted.may_wait)?;
             let mut at = 0;
             let first = loop {
                 match Header::parse(&bytes[at..]) {
+                    // No CRC covers the base offset, and a lower one would have the batch skipped.
+                    Some(header) if Some(header.base_offset) < reached => {
+                        return Err(place.corrupt(position + at as u64));
+                    }
                     Some(header) if wanted.starts_by(&header, from) => break Some(header),
                     Some(header) => {
                         at += header.size;
-                        reached = header.next_offset();
+                        reached = Some(header.next_offset());
                         if at > bytes.len() {
                             break None;
                         }
@@ -378,11 +407,17 @@ impl PartitionLog {
                 return Ok(Some((LogRead::nothing(from), position)));
             }
             if bytes.len() - at < first.size {
-                let want = first.size.max(bytes_max) as u64;
+                let want = first.size.max(bytes_max).saturating_add(HEADER_BYTES) as u64;
                 bytes = place.read(position, want, wanted.may_wait)?;
                 at = 0;
             }
             let read = whole_batches(bytes.slice(at..), first.size.max(bytes_max), from, upto);
+            let following = Header::parse(&bytes[at + read.batches.len()..]);
+            if read.batches.is_empty()
+                || following.is_some_and(|next| next.base_offset < read.next_offset)
+            {
+                return Err(place.corrupt(position));
+            }
             position += read.batches.len() as u64;
             if wanted.may_wait {
                 // Whoever reads from the disk reads on: the next part shall be there by then.
@@ -391,7 +426,7 @@ impl PartitionLog {
             }
             return Ok(Some((read, position)));
         }
-        if place.must_reach_end && reached < place.end {
+        if place.must_reach_end && reached < Some(place.end) {
             return Err(place.corrupt(position));
         }
         Ok(None)

@@ -132,6 +132,7 @@ impl Segment {
             .disk
             .open(&self.path, OpenMode::CreateOrOpen)
             .map_err(|e| FileError::new("open", &self.path, e))?;
+        file.track_appends();
         shared.descriptors.note_opened();
         if shared.descriptors.are_scarce() {
             shared.housekeeper.wake();
@@ -150,6 +151,10 @@ impl Segment {
             .disk
             .open(&self.path, OpenMode::Read)
             .map_err(|e| FileError::new("open", &self.path, e))
+    }
+
+    pub(super) fn open_file(&self) -> Option<Arc<dyn File>> {
+        self.file.clone()
     }
 
     /// Whether its file can be written without opening it.

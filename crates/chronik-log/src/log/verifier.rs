@@ -97,7 +97,9 @@ impl PartitionLog {
         };
         // A descriptor of its own, so that a scrub does not leave every segment open.
         let open = |mode| self.shared.env.disk.open(&segment.path, mode);
-        let file = match open(OpenMode::Read) {
+        // The segment's own descriptor notes what a read brings into the page cache.
+        let shared_file = segment.open_file().filter(|_| medium == Medium::PageCache);
+        let file = match shared_file.map_or_else(|| open(OpenMode::Read), Ok) {
             // The new file reads as one corrupt range, which a repair fills.
             Err(e)
                 if e.kind() == std::io::ErrorKind::NotFound

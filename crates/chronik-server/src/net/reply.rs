@@ -1,7 +1,7 @@
 //! What is left to send of a reply: bytes in memory, and between them records that lie in files.
 //!
 //! Records go from the page cache to the socket without a copy. Where that cannot be done, as when
-//! a client is so slow that their pages are gone, they are read on a thread of the pool.
+//! a client is so slow that their pages are gone, they are read and verified on a thread of the pool.
 //! With TLS they are read in chunks, together with the bytes between them, and encrypted.
 //! Absent: how long a client may take (`reply_writer`).
 
@@ -96,13 +96,11 @@ impl Reply {
                 break;
             };
             let ((file, position), count) = (region.place(), space.len().min(region.len()));
-            let read = match file.read_resident(&mut space[..count], position) {
-                // Some file systems, such as tmpfs, have no `RWF_NOWAIT`.
-                Ok(None) if file.is_resident(position, count) => {
-                    file.read_at(&mut space[..count], position).map(Some)
-                }
-                read => read,
-            };
+            // Even a read that does not wait would begin to fetch missing pages.
+            if region.is_evicted() || !file.is_resident(position, count) {
+                break;
+            }
+            let read = file.read_confirmed(&mut space[..count], position);
             // `Self::read` reports errors and truncations.
             if !read.is_ok_and(|read| read == Some(count)) || !region.is_valid() {
                 break;
@@ -120,6 +118,9 @@ impl Reply {
                 _ => Ok(Sent::Some),
             };
         };
+        if region.is_evicted() {
+            return Ok(Sent::MustRead);
+        }
         let ((file, position), len) = (region.place(), region.len().min(SEND_BYTES_MAX));
         let Some(sent) = send_file(socket, file, position, len, || region.is_valid()).await? else {
             return Ok(Sent::MustRead);
@@ -139,7 +140,7 @@ impl Reply {
             return Ok(self.rope.into_bytes());
         }
         task::blocking(move || {
-            for (region, behind) in self.regions {
+            for (mut region, behind) in self.regions {
                 self.rope.push(region.read(region.len())?);
                 behind.into_iter().for_each(|chunk| self.rope.push(chunk));
             }
@@ -150,8 +151,12 @@ impl Reply {
 
     /// Brings the next records into memory. After an error the frame cannot be completed.
     pub(super) async fn read(&mut self) -> io::Result<()> {
-        if let Some(region) = self.regions.front().map(|(region, _)| region.clone()) {
-            let bytes = task::blocking(move || region.read(REGION_READ_BYTES)).await?;
+        if let Some((front, _)) = self.regions.front_mut() {
+            let mut region = front.clone();
+            let bytes;
+            (bytes, *front) =
+                task::blocking(move || region.read(REGION_READ_BYTES).map(|bytes| (bytes, region)))
+                    .await?;
             let len = bytes.len();
             self.rope.push(bytes);
             self.advance_region(len);

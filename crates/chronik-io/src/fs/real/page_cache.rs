@@ -87,3 +87,32 @@ pub(super) fn detach(fd: &OwnedFd, offset: u64) -> io::Result<()> {
         done => done,
     }
 }
+
+/// As [`is_resident`], but pages that are being read count too. From Linux 6.5 on it takes one system call and no mapping.
+pub(super) fn is_cached(fd: &OwnedFd, offset: u64, len: usize) -> bool {
+    /// The number of `cachestat` on amd64 and arm64.
+    const CACHESTAT: libc::c_long = 451;
+    let (range, mut counts) = ([offset, len as u64], [0_u64; 5]);
+    // SAFETY: the arrays have the layouts of `struct cachestat_range` and `struct cachestat`, and outlive the call.
+    #[allow(unsafe_code)]
+    let result = unsafe {
+        libc::syscall(
+            CACHESTAT,
+            fd.as_raw_fd(),
+            range.as_ptr(),
+            counts.as_mut_ptr(),
+            0,
+        )
+    };
+    let page = page_bytes();
+    let pages = (offset + len as u64).div_ceil(page) - offset / page;
+    // overlayfs counts no pages, because its lower file has them.
+    (result == 0 && counts[0] == pages) || is_resident(fd, offset, len)
+}
+
+pub(super) fn page_bytes() -> u64 {
+    // SAFETY: the call takes no memory of ours.
+    #[allow(unsafe_code)]
+    let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
+    u64::try_from(bytes).unwrap_or(BLOCK_BYTES as u64)
+}

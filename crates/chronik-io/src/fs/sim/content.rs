@@ -29,6 +29,8 @@ pub(super) struct Content {
     allocated: u64,
     /// Whether reads need not wait for the device.
     resident: bool,
+    /// Bytes below have left the page cache at some time.
+    evicted_end: u64,
     /// Reads that begin in this range fail, until it is overwritten or cut off.
     unreadable: std::ops::Range<u64>,
 }
@@ -52,6 +54,10 @@ impl Content {
 
     pub(super) fn allocated(&self) -> u64 {
         self.allocated
+    }
+
+    pub(super) fn is_as_written(&self, offset: u64) -> bool {
+        offset >= self.evicted_end
     }
 
     pub(super) fn is_resident(&self) -> bool {
@@ -145,6 +151,7 @@ impl Content {
             change.apply(&mut self.cache);
         }
         self.resident = false;
+        self.evicted_end = self.len();
     }
 
     /// Damages the medium. A dirty page hides it until the page is gone; a sync heals it.

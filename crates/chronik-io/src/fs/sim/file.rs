@@ -106,6 +106,11 @@ impl File for SimFile {
         self.read_at(buf, offset).map(Some)
     }
 
+    fn is_as_written(&self, offset: u64) -> bool {
+        self.live()
+            .is_ok_and(|mut state| state.tree.inode(self.inode).content().is_as_written(offset))
+    }
+
     fn identity(&self) -> Option<u64> {
         Some(self.inode)
     }

@@ -5,6 +5,8 @@
 //! is unusual is left to the read, which has the errors. Two things take bytes from a file: the
 //! remover, which waits for `FileRegions`, and a truncation. One that reaches what was lent makes the
 //! segment's loans void, because records that are not committed may take their place (I2).
+//!
+//! Batches that may have come from the device are verified first, and again if they are evicted before they are sent.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use bytes::Bytes;
 use chronik_io::fs::{File, read_up_to};
 use chronik_types::Offset;
 
-use super::{Mark, ReadPosition, Start};
+use super::{Mark, ReadPosition, Start, checksums};
 use crate::batch::{HEADER_BYTES, Header};
 use crate::log::{PartitionLog, State};
 use crate::shared::regions::Ticket;
@@ -36,6 +38,9 @@ pub struct FileRegion {
     position: u64,
     len: usize,
     next_offset: Offset,
+    /// [`Self::read`] has verified the batches below this position, where one begins.
+    verified_end: u64,
+    is_evicted: bool,
     is_invalidated: Arc<AtomicBool>,
     _ticket: Arc<Ticket>,
 }
@@ -77,18 +82,35 @@ impl FileRegion {
         !self.is_invalidated.load(Ordering::SeqCst)
     }
 
-    /// A copy of the first bytes, at most `bytes_max`; an error if they are there no more. May wait
+    /// Whether pages were read back from the device. All that is left must go through [`Self::read`] then.
+    #[must_use]
+    pub fn is_evicted(&self) -> bool {
+        self.is_evicted
+    }
+
+    /// A verified copy of the first bytes, at most `bytes_max`; an error if they are gone or corrupt. May wait
     /// for the disk.
-    pub fn read(&self, bytes_max: usize) -> io::Result<Bytes> {
+    pub fn read(&mut self, bytes_max: usize) -> io::Result<Bytes> {
         let len = self.len.min(bytes_max);
+        self.is_evicted = true;
+        let (rest, upto) = (
+            self.verified_end..self.position + self.len as u64,
+            self.position + len as u64,
+        );
+        let verified =
+            checksums::verify(rest, upto, |buf, at| self.file.read_at(buf, at).map(Some));
         let bytes = read_up_to(&*self.file, self.position, len)?;
         if !self.is_valid() {
             return Err(io::Error::other("the log was truncated during the read"));
         }
-        match bytes.len() == len {
-            true => Ok(bytes),
-            false => Err(io::Error::other("the segment was deleted during the read")),
+        if bytes.len() < len {
+            return Err(io::Error::other("the segment was deleted during the read"));
         }
+        self.verified_end += verified?
+            .iter()
+            .map(|header| header.size as u64)
+            .sum::<u64>();
+        Ok(bytes)
     }
 }
 
@@ -106,6 +128,14 @@ impl PartitionLog {
     ) -> Option<FileRegion> {
         let place = self.find(from, upto).ok()??;
         let (position, len, next) = place.measure(from, bytes_max, upto)?;
+        let end = position + len as u64;
+        let mut verified = Vec::new();
+        if !place.file.is_as_written(position) || !self.lock().findings.is_empty() {
+            verified = checksums::verify(position..end, end, |buf, at| {
+                place.file.read_confirmed(buf, at)
+            })
+            .ok()?;
+        }
         // Each may be the last to hold a descriptor. Counted before the look below, so that the
         // remover cannot come between.
         let max = self.shared.options.open_files_max / 8;
@@ -115,8 +145,10 @@ impl PartitionLog {
             .regions
             .ticket(place.file.identity()?, max)?;
         let mut state = self.lock();
-        let end = position + len as u64;
-        if state.generations() != place.generations || state.is_in_short_tail(place.base, end) {
+        if state.generations() != place.generations
+            || !state.are_in_place(from, verified.into_iter())
+            || state.is_in_short_tail(place.base, end)
+        {
             return None;
         }
         let at = state.segment_of(place.base)?;
@@ -133,6 +165,8 @@ impl PartitionLog {
             position,
             len,
             next_offset: next,
+            verified_end: position,
+            is_evicted: false,
             is_invalidated,
             _ticket: Arc::new(ticket),
         })
@@ -170,11 +204,16 @@ impl ReadPosition {
         };
         let left = usize::try_from(self.size.checked_sub(position)?).ok()?;
         let most = left.min(bytes_max);
+
         if most < REGION_BYTES_MIN || !self.file.is_resident(position, most) {
             return None;
         }
         let (mut len, mut next) = (0, from);
-        for header in self.resident_headers(position) {
+        let mut reached = matches!(self.start, Start::At(_)).then_some(from);
+        for header in self.resident_headers(position, position + most as u64) {
+            if Some(header.base_offset) < reached.replace(header.next_offset()) {
+                return None;
+            }
             if len == 0 && header.next_offset() <= from {
                 position += header.size as u64;
                 continue;
@@ -191,13 +230,23 @@ impl ReadPosition {
     }
 
     /// The headers of whole batches from `position` on, up to one that is damaged or not in memory.
-    fn resident_headers(&self, mut position: u64) -> impl Iterator<Item = Header> {
+    /// The bytes below `resident_end` were in memory just now.
+    fn resident_headers(
+        &self,
+        mut position: u64,
+        resident_end: u64,
+    ) -> impl Iterator<Item = Header> {
         let (mut window, mut at, mut want) = (Vec::new(), 0, HEADER_BYTES);
         std::iter::from_fn(move || {
             let left = usize::try_from(self.size - position).ok()?;
             if at + HEADER_BYTES > window.len() {
                 window.resize(want.min(left), 0);
-                let read = self.file.read_resident(&mut window, position).ok()??;
+                let read = if position + window.len() as u64 <= resident_end {
+                    self.file.read_confirmed(&mut window, position)
+                } else {
+                    self.file.read_resident(&mut window, position)
+                };
+                let read = read.ok()??;
                 window.truncate(read);
                 at = 0;
             }

@@ -1,5 +1,5 @@
 //! Reads for consumers and followers. Keeps I2: a consumer gets nothing at or above the high watermark,
-//! and a follower no corrupt batch. Keeps I8: `read_committed` ends at the last stable offset.
+//! and neither gets a corrupt batch. Keeps I8: `read_committed` ends at the last stable offset.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -104,7 +104,7 @@ impl Partition {
             return Ok(Records::Copied(Bytes::new()));
         }
         let read = match self.log.is_recent(from) {
-            true => self.read_recent(request, upto),
+            true => self.read_checked(request, upto).await,
             false => {
                 let clock = &self.replication.clock;
                 if self.log.is_journal_busy() {
@@ -112,7 +112,7 @@ impl Partition {
                     throttle.note_write(clock.now());
                 }
                 let _turn = throttle.turn(clock).await;
-                let read = self.read_cold(request, upto).await;
+                let read = self.read_checked(request, upto).await;
                 read.inspect(|records| throttle.spend(clock.now(), records.len()))
             }
         };
@@ -207,14 +207,13 @@ impl Partition {
         let is_recent = log.is_recent(from);
         if has_sent
             && is_recent
-            && let Ok(read) = log.read(from, bytes_max, upto, true)
+            && let Ok(Some(read)) = log.read_resident_for_follower(from, bytes_max, upto)
             && log.is_in_sequence(from, &read)
         {
             return Ok(read);
         }
         task::blocking(move || {
             if has_sent
-                && !is_recent
                 && let Ok(read) = log.read(from, bytes_max, upto, true)
                 && log.is_in_sequence(from, &read)
                 && read.checksums_fit()
@@ -244,28 +243,9 @@ impl Partition {
         self.log.epoch_end(epoch)
     }
 
-    /// Reads what was appended lately, and so is in the page cache.
-    fn read_recent(&self, request: ReadRequest, upto: Offset) -> Result<Records, ReadError> {
-        let ReadRequest {
-            from,
-            max_bytes,
-            at_least_one,
-            ..
-        } = request;
-        if !request.is_copied
-            && let Some(region) = self.log.read_zero_copy(from, max_bytes, upto)
-        {
-            return Ok(Records::ZeroCopy(region));
-        }
-        let read = self
-            .log
-            .read_for_consumer(from, max_bytes, upto, at_least_one)?;
-        Ok(Records::Copied(read.batches))
-    }
-
-    /// Reads older records: here if they are in the page cache, else on a blocking thread, so that
+    /// Reads intact records: here if they are in the page cache, else on a blocking thread, so that
     /// a read from the disk never delays another client.
-    async fn read_cold(&self, request: ReadRequest, upto: Offset) -> Result<Records, ReadError> {
+    async fn read_checked(&self, request: ReadRequest, upto: Offset) -> Result<Records, ReadError> {
         let ReadRequest {
             from,
             max_bytes,

@@ -1,0 +1,74 @@
+//! Which cached pages of an appended file have never left memory.
+//!
+//! The kernel says only whether a page is cached now. So every read through the writing descriptor first checks that,
+//! and notes a miss. That descriptor leaves the access time alone, which therefore shows the reads of any other one.
+//! Absent: on a volume mounted with `noatime`, another program can bring evicted pages back unnoticed.
+
+use std::os::fd::OwnedFd;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use rustix::fs::{OFlags, Stat};
+
+use super::page_cache;
+use crate::sync::Mutex;
+
+/// The largest page of any supported platform: a read brings whole pages.
+const PAGE_BYTES_MAX: u64 = 64 << 10;
+
+#[derive(Debug)]
+pub(super) struct Provenance {
+    /// Bytes below may have come from the device.
+    reread_end: AtomicU64,
+    /// The access time, in nanoseconds, when it was last checked.
+    accessed: Mutex<i128>,
+}
+
+impl Provenance {
+    pub(super) fn new(fd: &OwnedFd) -> Option<Self> {
+        // If the file is another user's, its own reads count as foreign ones, which only costs time.
+        let _ = rustix::fs::fcntl_setfl(fd, OFlags::NOATIME);
+        let stat = rustix::fs::fstat(fd).ok()?;
+        Some(Self {
+            reread_end: AtomicU64::new(stat.st_size.cast_unsigned()),
+            accessed: Mutex::new(access_time(&stat)),
+        })
+    }
+
+    /// Called before a read. False if it would fetch pages that count as written; they no longer do.
+    pub(super) fn check_read(&self, fd: &OwnedFd, offset: u64, len: u64) -> bool {
+        let (start, end) = (
+            offset.max(self.reread_end.load(Ordering::SeqCst)),
+            offset.saturating_add(len),
+        );
+        let is_cached = start >= end
+            || usize::try_from(end - start).is_ok_and(|len| page_cache::is_cached(fd, start, len));
+        if !is_cached {
+            self.note_miss(end);
+        }
+        is_cached
+    }
+
+    pub(super) fn note_miss(&self, end: u64) {
+        self.reread_end
+            .fetch_max(end.saturating_add(PAGE_BYTES_MAX), Ordering::SeqCst);
+    }
+
+    pub(super) fn is_as_written(&self, fd: &OwnedFd, offset: u64) -> bool {
+        let mut accessed = self.accessed.lock();
+        let Ok(stat) = rustix::fs::fstat(fd) else {
+            return false;
+        };
+        if std::mem::replace(&mut *accessed, access_time(&stat)) != *accessed {
+            self.note_miss(stat.st_size.cast_unsigned());
+        }
+        drop(accessed);
+        // An append to an evicted file reads its last page back, but not the one before.
+        let before = offset.checked_sub(page_cache::page_bytes());
+        before.is_some_and(|before| page_cache::is_cached(fd, before, 1))
+            && offset >= self.reread_end.load(Ordering::SeqCst)
+    }
+}
+
+fn access_time(stat: &Stat) -> i128 {
+    i128::from(stat.st_atime) * 1_000_000_000 + i128::from(stat.st_atime_nsec)
+}

@@ -1,0 +1,62 @@
+//! Verifies the batches of a file region in small pieces, so that the region still needs no memory of its size.
+
+use std::io;
+use std::ops::Range;
+
+use crc_fast::{CrcAlgorithm, Digest};
+
+use crate::batch::{ATTRIBUTES_AT, HEADER_BYTES, Header};
+
+/// Read at a time: it stays in the processor's cache.
+const WINDOW_BYTES: usize = 64 << 10;
+
+/// The headers of the batches from the start of `range` on, whose CRCs all fit. The last one reaches `upto`, or ends the range.
+/// `read` fills a buffer from a position.
+pub(super) fn verify(
+    range: Range<u64>,
+    upto: u64,
+    read: impl Fn(&mut [u8], u64) -> io::Result<Option<usize>>,
+) -> io::Result<Vec<Header>> {
+    let corrupt = || io::Error::new(io::ErrorKind::InvalidData, "a batch is corrupt");
+    let load = |window: &mut Vec<u8>, position: u64| {
+        window.resize(
+            usize::try_from(range.end - position)
+                .unwrap_or(usize::MAX)
+                .min(WINDOW_BYTES),
+            0,
+        );
+        if read(window, position)? == Some(window.len()) {
+            Ok(())
+        } else {
+            Err(corrupt())
+        }
+    };
+    let (mut window, mut at, mut position, mut headers) = (Vec::new(), 0, range.start, Vec::new());
+    while position < upto.min(range.end) {
+        if at + HEADER_BYTES > window.len() {
+            load(&mut window, position)?;
+            at = 0;
+        }
+        let header = Header::parse(&window[at..])
+            .filter(|header| header.size as u64 <= range.end - position)
+            .ok_or_else(corrupt)?;
+        let (mut digest, mut done) = (Digest::new(CrcAlgorithm::Crc32Iscsi), ATTRIBUTES_AT);
+        at += ATTRIBUTES_AT;
+        while done < header.size {
+            if at == window.len() {
+                load(&mut window, position + done as u64)?;
+                at = 0;
+            }
+            let len = (window.len() - at).min(header.size - done);
+            digest.update(&window[at..at + len]);
+            at += len;
+            done += len;
+        }
+        if digest.finalize() != u64::from(header.crc) {
+            return Err(corrupt());
+        }
+        position += header.size as u64;
+        headers.push(header);
+    }
+    Ok(headers)
+}
