@@ -78,6 +78,12 @@ groups:
         annotations:
           summary: "Requests on {{ $labels.instance }} have waited for {{ $value }} s."
           description: "The node's /readyz says whether they wait for the disk or for memory."
+      - alert: ChronikDiskFault
+        expr: chronik_disk_fault > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has a fault: {{ $labels.cause }}."
+          description: "The node has given up its leaderships and ISRs where it could, and returns by itself when the disk works again."
       - alert: ChronikSlowDiskSync
         expr: histogram_quantile(0.99, rate(chronik_journal_sync_seconds_bucket[5m])) > 0.25
         for: 15m

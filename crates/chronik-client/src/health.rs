@@ -219,6 +219,7 @@ fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
         problems.push("has a full disk".to_owned());
     }
     if let Some(state) = overview.state_of(id) {
+        problems.extend_from_slice(&state.disk_faults);
         problems.extend_from_slice(&state.tls_faults);
     }
     let stalls = overview

@@ -286,6 +286,7 @@ fn election<'a>(
             false => Unclean::Off,
         },
         full: image.full_brokers().collect(),
+        faulty: image.disk_faults().map(|(node, _)| node).collect(),
         maintenance: image.brokers_in_maintenance().collect(),
         lost,
         pick: Pick::First,

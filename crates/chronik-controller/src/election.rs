@@ -12,7 +12,7 @@
 //!         (whoever asks for the preferred leader gets the first replica, if it is in the ISR and
 //!         active)
 //!         Within the ISR or ELR, a broker in maintenance comes after the others, and one with a
-//!         full disk last, also if it leads
+//!         faulty or full disk last, also if it leads
 //!         From level 16 on, a partition with an empty ISR waits, and its replicas' log ends decide
 //!         (`log_ends/choice.rs`)
 //! unclean: ISR becomes [it], and the leader epoch is noted: committed records may be missing. The note
@@ -41,6 +41,8 @@ pub(crate) struct Election<'a> {
     pub(crate) unclean: Unclean,
     /// Whose disks are full.
     pub(crate) full: Vec<NodeId>,
+    /// Whose disks have a fault.
+    pub(crate) faulty: Vec<NodeId>,
     /// The brokers in maintenance mode.
     pub(crate) maintenance: Vec<NodeId>,
     /// Who has lost data since it was in the ISR or ELR.
@@ -176,7 +178,11 @@ impl Election<'_> {
 
     /// Orders the brokers that could lead; the least leads.
     pub(crate) fn reluctance(&self, node: NodeId) -> impl Ord + use<> {
-        (self.full.contains(&node), self.maintenance.contains(&node))
+        (
+            self.full.contains(&node),
+            self.faulty.contains(&node),
+            self.maintenance.contains(&node),
+        )
     }
 
     /// Whether a replica has everything that was committed.
@@ -227,7 +233,9 @@ impl Election<'_> {
         }
         let preferred = before.preferred_leader();
         let may_lead = |node: NodeId| {
-            let is_spared = self.full.contains(&node) || self.maintenance.contains(&node);
+            let is_spared = self.full.contains(&node)
+                || self.faulty.contains(&node)
+                || self.maintenance.contains(&node);
             before.isr.contains(&node) && (self.is_active)(node) && !is_spared
         };
         if before.leader == preferred || !preferred.is_some_and(may_lead) {
@@ -285,6 +293,7 @@ mod tests {
                 min_isr: Some(min_isr),
                 unclean,
                 full: Vec::new(),
+                faulty: Vec::new(),
                 maintenance: Vec::new(),
                 lost: None,
                 pick: Pick::First,
@@ -368,6 +377,7 @@ mod tests {
                 min_isr: None,
                 unclean,
                 full: Vec::new(),
+                faulty: Vec::new(),
                 maintenance: Vec::new(),
                 lost: None,
                 pick: Pick::First,
@@ -402,6 +412,7 @@ mod tests {
             min_isr: Some(3),
             unclean: Unclean::Off,
             full: Vec::new(),
+            faulty: Vec::new(),
             maintenance: Vec::new(),
             lost: None,
             pick: Pick::First,

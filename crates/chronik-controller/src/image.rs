@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_types::{
-    BrokerEpoch, ChronikVersion, ClusterId, DirectoryId, Durability, LogIndex, NodeId, PartitionId,
-    ProducerId, TopicId, TopicName, Uuid,
+    BrokerEpoch, ChronikVersion, ClusterId, DirectoryId, DiskFault, Durability, LogIndex, NodeId,
+    PartitionId, ProducerId, TopicId, TopicName, Uuid,
 };
 use imbl::{OrdMap, Vector};
 
@@ -78,9 +78,22 @@ pub struct BrokerRegistration {
     pub shutting_down: bool,
     /// Whether its disk is full: it leads only what nobody else in sync can.
     pub disk_full: bool,
+    /// With a fault it leads, and is in an ISR, only where the partition needs it.
+    pub disk_fault: Option<DiskFault>,
 }
 
 impl BrokerRegistration {
+    /// Whether its disk is neither full nor faulty.
+    #[must_use]
+    pub const fn has_usable_disk(&self) -> bool {
+        !self.disk_full && self.disk_fault.is_none()
+    }
+
+    /// Whether the ISRs of a topic do without it where they can. Internal topics may use a full disk's reserve.
+    pub(crate) fn is_spared(&self, topic: &TopicName) -> bool {
+        self.disk_fault.is_some() || (self.disk_full && !topic.is_internal())
+    }
+
     /// Whether it may lead and be in sync.
     #[must_use]
     pub fn is_active(&self) -> bool {
@@ -196,6 +209,11 @@ impl MetadataImage {
     pub(crate) fn full_brokers(&self) -> impl Iterator<Item = NodeId> {
         let full = self.brokers().filter(|broker| broker.disk_full);
         full.map(|broker| broker.node)
+    }
+
+    pub(crate) fn disk_faults(&self) -> impl Iterator<Item = (NodeId, DiskFault)> {
+        self.brokers()
+            .filter_map(|broker| Some((broker.node, broker.disk_fault?)))
     }
 
     /// The recoveries from a lost majority, oldest first.

@@ -15,8 +15,8 @@ use std::fmt;
 
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{
-    BrokerEpoch, ChronikVersion, ClusterId, DirectoryId, Durability, LeaderEpoch, NodeId,
-    PartitionEpoch, PartitionId, ProducerId, TopicId, TopicName, Uuid,
+    BrokerEpoch, ChronikVersion, ClusterId, DirectoryId, DiskFault, Durability, LeaderEpoch,
+    NodeId, PartitionEpoch, PartitionId, ProducerId, TopicId, TopicName, Uuid,
 };
 
 use crate::acl::Acl;
@@ -62,6 +62,13 @@ pub enum MetadataRecord {
         node: NodeId,
         /// Whether it takes no records.
         full: bool,
+    },
+    /// A broker's disk has a fault, or no longer has one.
+    BrokerDiskFaultChanged {
+        /// Which broker.
+        node: NodeId,
+        /// What is wrong.
+        fault: Option<DiskFault>,
     },
     /// A broker is gone for good.
     BrokerRemoved {
@@ -277,6 +284,7 @@ mod kind {
     pub(super) const QUORUM_RECOVERED: u8 = 20;
     pub(super) const ACL_CHANGED: u8 = 30;
     pub(super) const CLIENT_QUOTA_CHANGED: u8 = 45;
+    pub(super) const BROKER_DISK_FAULT_CHANGED: u8 = 50;
 }
 
 /// The newest version of a kind that is read.
@@ -292,6 +300,7 @@ impl MetadataRecord {
     pub(crate) fn level(&self) -> ChronikVersion {
         match self.kind() {
             ..=kind::BROKER_DISK_CHANGED => ChronikVersion::Initial,
+            kind::BROKER_DISK_FAULT_CHANGED => ChronikVersion::DiskFaults,
             kind::ACL_CHANGED.. => ChronikVersion::Security,
             _ => ChronikVersion::Operations,
         }
@@ -303,6 +312,7 @@ impl MetadataRecord {
             Self::FeatureLevelSet { .. } => kind::FEATURE_LEVEL_SET,
             Self::BrokerRegistered(_) => kind::BROKER_REGISTERED,
             Self::BrokerChanged { .. } => kind::BROKER_CHANGED,
+            Self::BrokerDiskFaultChanged { .. } => kind::BROKER_DISK_FAULT_CHANGED,
             Self::BrokerDiskChanged { .. } => kind::BROKER_DISK_CHANGED,
             Self::BrokerRemoved { .. } => kind::BROKER_REMOVED,
             Self::QuorumRecovered(_) => kind::QUORUM_RECOVERED,
@@ -371,6 +381,10 @@ impl MetadataRecord {
                 w.node(*node);
                 w.bool(*fenced);
                 w.bool(*shutting_down);
+            }
+            Self::BrokerDiskFaultChanged { node, fault } => {
+                w.node(*node);
+                DiskFault::write(*fault, w);
             }
             Self::BrokerDiskChanged { node, full } => {
                 w.node(*node);
@@ -466,6 +480,10 @@ impl MetadataRecord {
                 fenced: r.bool()?,
                 shutting_down: r.bool()?,
             },
+            kind::BROKER_DISK_FAULT_CHANGED => Self::BrokerDiskFaultChanged {
+                node: r.node()?,
+                fault: DiskFault::read(r)?,
+            },
             kind::BROKER_DISK_CHANGED => Self::BrokerDiskChanged {
                 node: r.node()?,
                 full: r.bool()?,
@@ -535,6 +553,7 @@ fn kind_name(kind: u8) -> Option<&'static str> {
         kind::FEATURE_LEVEL_SET => "FeatureLevelSet",
         kind::BROKER_REGISTERED => "BrokerRegistered",
         kind::BROKER_CHANGED => "BrokerChanged",
+        kind::BROKER_DISK_FAULT_CHANGED => "BrokerDiskFaultChanged",
         kind::BROKER_DISK_CHANGED => "BrokerDiskChanged",
         kind::BROKER_REMOVED => "BrokerRemoved",
         kind::QUORUM_RECOVERED => "QuorumRecovered",

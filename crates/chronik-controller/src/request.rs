@@ -10,8 +10,8 @@ mod wire;
 use std::collections::BTreeMap;
 
 use chronik_types::{
-    BrokerEpoch, ClusterId, DirectoryId, Durability, LeaderEpoch, NodeId, PartitionEpoch,
-    PartitionId, TopicId, Uuid,
+    BrokerEpoch, ClusterId, DirectoryId, DiskFault, Durability, LeaderEpoch, NodeId,
+    PartitionEpoch, PartitionId, TopicId, Uuid,
 };
 
 use crate::acl::{Acl, AclFilter};
@@ -100,7 +100,10 @@ impl ControllerRequest {
         match self {
             Self::CreateCluster(_) => 0,
             Self::UpdateBrokerStatus(update) => match update.status {
-                WantedStatus::Fenced | WantedStatus::ShuttingDown | WantedStatus::DiskFull => 0,
+                WantedStatus::Fenced
+                | WantedStatus::ShuttingDown
+                | WantedStatus::DiskFull
+                | WantedStatus::DiskFault(_) => 0,
                 WantedStatus::Unfenced | WantedStatus::DiskFreed => 3,
             },
             Self::AlterPartition(_) => 1,
@@ -226,6 +229,8 @@ pub enum WantedStatus {
     DiskFull,
     /// It may lead everything again.
     DiskFreed,
+    /// Its disk has this fault, or none any more. Needs level 16.
+    DiskFault(Option<DiskFault>),
 }
 
 /// A broker's status is to change.

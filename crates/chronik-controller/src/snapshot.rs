@@ -42,6 +42,12 @@ impl MetadataImage {
         records.extend(recoveries.map(MetadataRecord::QuorumRecovered));
         let acls = self.acls.iter().cloned();
         records.extend(acls.map(|acl| MetadataRecord::AclChanged { acl, exists: true }));
+        records.extend(self.disk_faults().map(|(node, fault)| {
+            MetadataRecord::BrokerDiskFaultChanged {
+                node,
+                fault: Some(fault),
+            }
+        }));
         let version = match records.is_empty() {
             true => partitions.map(|state| state.version()).max().unwrap_or(1) + 1,
             false => 4,
@@ -185,6 +191,7 @@ fn read_broker(r: &mut Reader<'_>, version: u8) -> Result<BrokerRegistration, De
         fenced: broker.fenced,
         shutting_down: r.bool()?,
         disk_full: version >= 2 && r.bool()?,
+        disk_fault: None,
     })
 }
 

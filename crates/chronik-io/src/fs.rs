@@ -126,6 +126,11 @@ pub trait Disk: Debug + Send + Sync + 'static {
     fn lock_dir(&self, path: &Path) -> io::Result<Box<dyn DirLock>>;
     /// How full the filesystem is.
     fn space(&self, path: &Path) -> io::Result<Space>;
+    /// How many more files the filesystem can hold, where it has such a limit.
+    fn free_inodes(&self, _path: &Path) -> Option<u64> {
+        None
+    }
+
     /// The filesystem's kind, such as `ext4`, `tmpfs` or `nfs`, where it is known.
     fn kind(&self, path: &Path) -> Option<&'static str>;
 }
@@ -166,7 +171,8 @@ pub trait File: Debug + Send + Sync + 'static {
     fn is_resident(&self, _offset: u64, _len: usize) -> bool {
         false
     }
-    /// From now on the file is appended to through this handle, which keeps track for [`File::is_as_written`].
+    /// From now on the file is appended to through this handle, which keeps track for [`File::is_as_written`]
+    /// and [`Disk::space`].
     fn track_appends(&self) {}
 
     /// Whether the cached bytes from `offset` on are still those that this handle wrote, and were not read back from the

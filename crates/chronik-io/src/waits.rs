@@ -23,6 +23,8 @@ pub enum WaitCause {
     Checkpoint,
     /// A write and sync on the data directory's device.
     DataDisk,
+    /// A read from the data directory's device.
+    DiskRead,
     /// A free file descriptor.
     FileDescriptors,
     /// The part of the memory budget for requests.
@@ -37,11 +39,12 @@ pub enum WaitCause {
 
 impl WaitCause {
     /// Every cause.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::JournalSpace,
         Self::JournalWrite,
         Self::Checkpoint,
         Self::DataDisk,
+        Self::DiskRead,
         Self::FileDescriptors,
         Self::RequestMemory,
         Self::ResponseMemory,
@@ -57,6 +60,7 @@ impl WaitCause {
             Self::JournalWrite => "journal_write",
             Self::Checkpoint => "checkpoint",
             Self::DataDisk => "data_disk",
+            Self::DiskRead => "disk_read",
             Self::FileDescriptors => "file_descriptors",
             Self::RequestMemory => "request_memory",
             Self::ResponseMemory => "response_memory",

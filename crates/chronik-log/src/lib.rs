@@ -36,7 +36,8 @@ pub use log::{
     StableView,
 };
 pub use manager::{
-    DurableListener, IntegrityStats, LogManager, Progress, RecoveryReport, StableOffsets,
+    DiskActivity, DurableListener, IntegrityStats, LogManager, Progress, RecoveryReport,
+    StableOffsets,
 };
 pub use producers::{ActiveProducer, TransactionalWrite, VerificationGuard};
 pub use stats::{LogStats, SYNC_MICROS_BOUNDS};

@@ -22,6 +22,7 @@ mod callbacks;
 mod checkpoint_files;
 mod chooser;
 mod cleaner;
+mod disk_activity;
 mod expiry;
 mod flush;
 mod housekeeper;
@@ -52,6 +53,7 @@ use crate::log::{CompactionRun, Loss, PartitionKey, PartitionLog, Scope, Shared,
 use crate::stats::LogStats;
 use callbacks::Callbacks;
 pub use callbacks::{DurableListener, StableOffsets};
+pub use disk_activity::DiskActivity;
 pub use integrity::IntegrityStats;
 use journal_writer::Writer;
 

@@ -24,6 +24,7 @@ pub(crate) struct Counters {
     sync_buckets: [AtomicU64; SYNC_MICROS_BOUNDS.len() + 1],
     pub(crate) bypassed_bytes: AtomicU64,
     pub(crate) journal_waits: AtomicU64,
+    pub(crate) appends_without_space: AtomicU64,
     pub(crate) checkpoints: AtomicU64,
     pub(crate) checkpoint_syncs: AtomicU64,
     pub(crate) files_recycled: AtomicU64,
@@ -119,6 +120,14 @@ impl Counters {
         self.sync_micros.fetch_add(micros, Ordering::Relaxed);
         let bucket = SYNC_MICROS_BOUNDS.partition_point(|bound| *bound < micros);
         self.sync_buckets[bucket].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The number of the journal's commits, and the time that they took.
+    pub(crate) fn commits(&self) -> (u64, Duration) {
+        (
+            self.windows.load(Ordering::Relaxed),
+            Duration::from_micros(self.sync_micros.load(Ordering::Relaxed)),
+        )
     }
 
     pub(crate) fn read(&self) -> LogStats {

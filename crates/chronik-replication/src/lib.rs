@@ -33,6 +33,7 @@
 mod acks;
 mod backlog_sync;
 mod cleanup;
+mod disk_monitor;
 mod follower;
 mod leader;
 mod registration;
@@ -40,6 +41,7 @@ mod registration;
 pub use acks::{Acks, AppendRefused, MinIsr};
 pub use backlog_sync::{BacklogSync, Replicated};
 pub use cleanup::{CleanupNotice, CleanupReport, CleanupStep, Compacted};
+pub use disk_monitor::{DiskLatency, DiskMonitor};
 pub use follower::{
     Diverging, FetchAnswer, FetchPosition, Follower, FollowerEffect, FollowerLog, Progress,
 };

@@ -7,6 +7,7 @@ mod api;
 mod append;
 mod broker;
 mod coordinator;
+mod disk_health;
 mod listener;
 mod metadata;
 mod net;

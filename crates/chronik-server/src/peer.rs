@@ -75,6 +75,8 @@ pub(crate) enum PeerApiKey {
     LogEnds,
     /// The last epochs of replicas, for an election by log ends.
     LogTails,
+    /// How long a node's disk takes.
+    DiskLatency,
     /// The log start offsets and high watermarks of partitions that the node leads.
     LogBounds,
     /// A request that a node's console makes for its user.
@@ -115,13 +117,14 @@ impl PeerApiKey {
             Self::LogEnds => 10_178,
             Self::LogBounds => 10_179,
             Self::LogTails => 10_180,
+            Self::DiskLatency => 10_181,
             Self::Console => 10_190,
             Self::Session => 10_191,
             Self::Registry => 10_200,
         }
     }
 
-    const OWN: [Self; 23] = [
+    const OWN: [Self; 24] = [
         Self::Introduce,
         Self::Form,
         Self::Submit,
@@ -139,6 +142,7 @@ impl PeerApiKey {
         Self::WallClock,
         Self::LogEnds,
         Self::LogTails,
+        Self::DiskLatency,
         Self::LogBounds,
         Self::Console,
         Self::Session,

@@ -5,7 +5,6 @@
 pub(crate) mod client_budgets;
 pub(crate) mod cold_read_throttle;
 pub(crate) mod data_dir;
-pub(crate) mod disk_probe;
 pub(crate) mod disk_space;
 pub(crate) mod memory_budget;
 pub(crate) mod pace;

@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::broker::Broker;
+use crate::disk_health::DiskHealth;
 use crate::registry::Registry;
 use crate::remote::Remote;
 use crate::share::Shares;
@@ -11,6 +12,7 @@ use crate::tables::Tables;
 
 pub(crate) struct Services {
     pub(crate) broker: Arc<Broker>,
+    pub(crate) disk_health: DiskHealth,
     pub(crate) registry: Arc<Registry>,
     pub(crate) remote: Arc<Remote>,
     pub(crate) shares: Arc<Shares>,

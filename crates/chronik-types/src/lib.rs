@@ -10,6 +10,7 @@ pub mod codec;
 mod collect;
 mod debug;
 mod decimal;
+mod disk_fault;
 mod error_code;
 mod group_protocol;
 mod id;
@@ -24,6 +25,7 @@ pub use chronik_version::ChronikVersion;
 pub use collect::CollectBTree;
 pub use debug::IS_DEBUG_BUILD;
 pub use decimal::Decimal;
+pub use disk_fault::DiskFault;
 pub use error_code::ErrorCode;
 pub use group_protocol::{GroupProtocol, REBALANCE_STARTED};
 pub use id::{

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use chronik_types::{
-    BrokerEpoch, CollectBTree, Durability, ErrorCode, NodeId, PartitionId, TopicId,
+    BrokerEpoch, ChronikVersion, CollectBTree, Durability, ErrorCode, NodeId, PartitionId, TopicId,
 };
 
 use super::operations::set_intent;
@@ -241,32 +241,57 @@ pub(super) fn update_status(
                 push_status(node, fenced, true, records);
             }
         }
-        WantedStatus::DiskFull => update_disk(image, node, true, records),
-        WantedStatus::DiskFreed => update_disk(image, node, false, records),
+        WantedStatus::DiskFull => {
+            update_disk(image, node, |broker| broker.disk_full = true, records)
+        }
+        WantedStatus::DiskFreed => {
+            update_disk(image, node, |broker| broker.disk_full = false, records)
+        }
+        WantedStatus::DiskFault(_) if !image.has_level(ChronikVersion::DiskFaults) => {
+            return Err(ApiError::bare(ErrorCode::UnsupportedVersion));
+        }
+        WantedStatus::DiskFault(fault) => {
+            update_disk(image, node, |broker| broker.disk_fault = fault, records)
+        }
     }
     Ok(())
 }
 
-/// What a broker with a full disk leads goes to who is in sync and has room, and likewise what others
-/// like it lead to a broker that has room again. It takes no more records of users, so it leaves the
-/// ISR of their topics where enough others are in it: nobody is to wait until it lags.
-fn update_disk(image: &MetadataImage, node: NodeId, full: bool, records: &mut Vec<MetadataRecord>) {
-    // The partitions are looked at in either case: their changes may take several entries.
-    if image.broker(node).is_some_and(|broker| broker.disk_full) != full {
+/// A broker with a full or faulty disk hands its leaderships to replicas with a better one, and takes those of worse
+/// ones. It leaves each ISR that has `min.insync.replicas` without it, so that no write waits until it lags.
+fn update_disk(
+    image: &MetadataImage,
+    node: NodeId,
+    change: impl FnOnce(&mut BrokerRegistration),
+    records: &mut Vec<MetadataRecord>,
+) {
+    let Some(before) = image.broker(node) else {
+        return;
+    };
+    let mut broker = before.clone();
+    change(&mut broker);
+    let (full, fault) = (broker.disk_full, broker.disk_fault);
+    if full != before.disk_full {
         records.push(MetadataRecord::BrokerDiskChanged { node, full });
     }
+    if fault != before.disk_fault {
+        records.push(MetadataRecord::BrokerDiskFaultChanged { node, fault });
+    }
+    // The partitions are checked in any case: their changes may take several entries.
     let is_active = |node| image.is_active(node);
     for topic in image.topics() {
         let mut rules = election(image, &topic.name, &is_active, None);
         // The image is the one before.
         rules.full.retain(|other| *other != node);
         rules.full.extend(full.then_some(node));
+        rules.faulty.retain(|other| *other != node);
+        rules.faulty.extend(fault.map(|_| node));
         for (id, state) in topic.partitions() {
             if !state.isr.contains(&node) {
                 continue;
             }
             let mut isr = state.isr.clone();
-            isr.retain(|member| *member != node || !full || topic.name.is_internal());
+            isr.retain(|member| *member != node || !broker.is_spared(&topic.name));
             if isr.len() < image.min_isr(&topic.name, state) {
                 isr.clone_from(&state.isr);
             }

@@ -171,18 +171,17 @@ pub(super) fn alter(
 }
 
 /// Whether a replica may be in the ISR. A broker whose disk is full joins that of a user's topic only while
-/// it is below `min.insync.replicas`, so that open transactions can end.
+/// it is below `min.insync.replicas`, so that open transactions can end. With a faulty disk that holds for every topic.
 pub(super) fn may_follow(
     image: &MetadataImage,
     topic: &TopicImage,
     state: &PartitionRegistration,
     node: NodeId,
 ) -> bool {
-    let is_full = image.broker(node).is_some_and(|broker| broker.disk_full);
-    !is_full
-        || topic.name.is_internal()
-        || state.isr.contains(&node)
-        || state.isr.len() < image.min_isr(&topic.name, state)
+    let is_spared = image
+        .broker(node)
+        .is_some_and(|broker| broker.is_spared(&topic.name));
+    !is_spared || state.isr.contains(&node) || state.isr.len() < image.min_isr(&topic.name, state)
 }
 
 /// Kafka's order of checks, so that a stale leader and a stale controller are told apart.
@@ -232,9 +231,7 @@ fn alter_one(
         return refuse(ErrorCode::IneligibleReplica);
     }
     let mut isr: Vec<_> = item.isr.iter().map(|(node, _)| *node).collect();
-    if !topic.name.is_internal() {
-        drop_full_followers(image, &mut isr, before, image.min_isr(&topic.name, before));
-    }
+    drop_spared_followers(image, topic, &mut isr, before);
     let is_active = |node| image.is_active(node);
     // Kafka's leaders never leave themselves out. Here one does whose log is damaged.
     // The further records of an eligible replica may never have been committed.
@@ -258,20 +255,26 @@ fn alter_one(
     }
 }
 
-/// Removes the followers with a full disk that `isr` does not need, those that are joining first. The high
+/// Removes the followers with a full or faulty disk that `isr` does not need, those that are joining first. The high
 /// watermark would otherwise wait for them until they lag. Once all new replicas of a reassignment are in
 /// sync, those that it removes do not count: it could never end without the full ones.
-fn drop_full_followers(
+fn drop_spared_followers(
     image: &MetadataImage,
+    topic: &TopicImage,
     isr: &mut Vec<NodeId>,
     before: &PartitionRegistration,
-    min_isr: usize,
 ) {
+    let min_isr = image.min_isr(&topic.name, before);
+    let spared = || {
+        image
+            .brokers()
+            .filter(|broker| broker.is_spared(&topic.name))
+    };
     let (former, target) = (before.former_replicas(), before.target_replicas());
     let is_ending = (target.iter()).all(|node| former.contains(node) || isr.contains(node));
     let counts = |node: &&NodeId| !is_ending || target.contains(node);
     for is_member in [false, true] {
-        for node in image.full_brokers() {
+        for node in spared().map(|broker| broker.node) {
             let is_chosen = before.leader != Some(node) && before.isr.contains(&node) == is_member;
             if is_chosen && isr.iter().filter(counts).count() > min_isr {
                 isr.retain(|other| *other != node);

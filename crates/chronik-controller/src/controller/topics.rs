@@ -399,7 +399,11 @@ pub(super) fn new_partitions(
     first: PartitionId,
     placements: Vec<Vec<NodeId>>,
 ) -> impl Iterator<Item = MetadataRecord> {
-    let full: Vec<_> = image.full_brokers().collect();
+    let has_usable_disk = |node| {
+        image
+            .broker(node)
+            .is_some_and(|broker| broker.has_usable_disk())
+    };
     (first.get()..).zip(placements).map(move |(id, replicas)| {
         let isr: Vec<_> = replicas
             .iter()
@@ -410,10 +414,12 @@ pub(super) fn new_partitions(
             topic,
             partition: PartitionId::new(id),
             registration: PartitionRegistration {
-                leader: isr
-                    .iter()
-                    .copied()
-                    .min_by_key(|node| (full.contains(node), image.node_intent(*node).maintenance)),
+                leader: isr.iter().copied().min_by_key(|node| {
+                    (
+                        !has_usable_disk(*node),
+                        image.node_intent(*node).maintenance,
+                    )
+                }),
                 replicas,
                 isr,
                 leader_epoch,

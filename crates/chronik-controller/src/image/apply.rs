@@ -127,6 +127,12 @@ impl MetadataImage {
                     delta.brokers.insert(*node);
                 }
             }
+            MetadataRecord::BrokerDiskFaultChanged { node, fault } => {
+                if let Some(broker) = self.brokers.get_mut(node) {
+                    Arc::make_mut(broker).disk_fault = *fault;
+                    delta.brokers.insert(*node);
+                }
+            }
             MetadataRecord::BrokerRemoved { node } => {
                 if self.brokers.remove(node).is_some() {
                     delta.brokers.insert(*node);
@@ -207,6 +213,7 @@ impl MetadataImage {
         let before = self.brokers.get(&broker.node);
         let before = before.filter(|_| broker.amends.is_some());
         let shutting_down = before.is_some_and(|before| before.shutting_down);
+        let disk_fault = before.and_then(|before| before.disk_fault);
         let disk_full = before.is_some_and(|before| before.disk_full);
         self.brokers.insert(
             broker.node,
@@ -223,6 +230,7 @@ impl MetadataImage {
                 fenced: broker.fenced,
                 shutting_down,
                 disk_full,
+                disk_fault,
             }),
         );
     }

@@ -11,8 +11,8 @@ mod tests;
 
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{
-    BrokerEpoch, ClusterId, CollectBTree, DirectoryId, LeaderEpoch, PartitionEpoch, PartitionId,
-    TopicId,
+    BrokerEpoch, ClusterId, CollectBTree, DirectoryId, DiskFault, LeaderEpoch, PartitionEpoch,
+    PartitionId, TopicId,
 };
 
 use super::{
@@ -258,7 +258,11 @@ impl WantedStatus {
             Self::ShuttingDown => 2,
             Self::DiskFull => 3,
             Self::DiskFreed => 4,
+            Self::DiskFault(_) => 5,
         });
+        if let Self::DiskFault(fault) = self {
+            DiskFault::write(fault, w);
+        }
     }
 
     fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -268,6 +272,7 @@ impl WantedStatus {
             2 => Ok(Self::ShuttingDown),
             3 => Ok(Self::DiskFull),
             4 => Ok(Self::DiskFreed),
+            5 => DiskFault::read(r).map(Self::DiskFault),
             _ => Err(DecodeError::Invalid {
                 what: "broker status",
             }),

@@ -30,6 +30,8 @@ pub(super) mod direct;
 #[cfg(target_os = "linux")]
 mod page_cache;
 #[cfg(target_os = "linux")]
+mod preallocation;
+#[cfg(target_os = "linux")]
 mod provenance;
 mod relocate;
 
@@ -56,6 +58,8 @@ pub struct RealDisk {
     pool: Arc<Pool>,
     #[cfg(target_os = "linux")]
     direct_buffer: Arc<direct::Buffer>,
+    #[cfg(target_os = "linux")]
+    preallocation: Arc<preallocation::Preallocation>,
 }
 
 impl RealDisk {
@@ -92,6 +96,8 @@ impl Disk for RealDisk {
             pool: Arc::clone(&self.pool),
             #[cfg(target_os = "linux")]
             direct_buffer: Arc::clone(&self.direct_buffer),
+            #[cfg(target_os = "linux")]
+            preallocation: Arc::clone(&self.preallocation),
             #[cfg(target_os = "linux")]
             direct: std::sync::OnceLock::new(),
             #[cfg(target_os = "linux")]
@@ -186,11 +192,24 @@ impl Disk for RealDisk {
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
-        let stat = retry_on_intr(|| rustix::fs::statvfs(path))?;
-        Ok(Space {
-            available: stat.f_bavail.saturating_mul(stat.f_frsize),
-            total: stat.f_blocks.saturating_mul(stat.f_frsize),
-        })
+        let reported = || {
+            let stat = retry_on_intr(|| rustix::fs::statvfs(path))?;
+            Ok(Space {
+                available: stat.f_bavail.saturating_mul(stat.f_frsize),
+                total: stat.f_blocks.saturating_mul(stat.f_frsize),
+            })
+        };
+        #[cfg(target_os = "linux")]
+        return self.preallocation.space(path, reported);
+        #[cfg(not(target_os = "linux"))]
+        reported()
+    }
+
+    fn free_inodes(&self, path: &Path) -> Option<u64> {
+        let stat = retry_on_intr(|| rustix::fs::statvfs(path)).ok()?;
+        // Other filesystems have no limit, or make their numbers up.
+        (stat.f_files > 0 && matches!(kind_of(path), Some("ext4" | "xfs" | "tmpfs" | "overlayfs")))
+            .then_some(stat.f_favail)
     }
 
     fn kind(&self, path: &Path) -> Option<&'static str> {
@@ -206,6 +225,8 @@ struct RealFile {
     pool: Arc<Pool>,
     #[cfg(target_os = "linux")]
     direct_buffer: Arc<direct::Buffer>,
+    #[cfg(target_os = "linux")]
+    preallocation: Arc<preallocation::Preallocation>,
     /// Few files need it.
     #[cfg(target_os = "linux")]
     direct: std::sync::OnceLock<Arc<direct::Direct>>,
@@ -265,6 +286,9 @@ impl File for RealFile {
 
     #[cfg(target_os = "linux")]
     fn track_appends(&self) {
+        if rustix::fs::fstatfs(&self.fd).is_ok_and(|stat| name_of(&stat) == Some("xfs")) {
+            self.preallocation.add(&self.fd);
+        }
         if let Some(provenance) = provenance::Provenance::new(&self.fd) {
             self.provenance.get_or_init(|| provenance);
         }

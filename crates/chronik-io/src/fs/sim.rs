@@ -526,6 +526,11 @@ impl State {
         if faults.strike(Fault::WriteError, &inode.path).is_some() {
             return Err(Errno::IO.into());
         }
+        if offset + asked > inode.content().allocated()
+            && faults.strike(Fault::QuotaExceeded, &inode.path).is_some()
+        {
+            return Err(Errno::DQUOT.into());
+        }
         let mut left = asked;
         let mut result = Ok(());
         if faults.strike(Fault::ShortWrite, &inode.path).is_some() {

@@ -196,6 +196,14 @@ impl Files {
         inner.live.front().map_or(sequence, |oldest| oldest.0)
     }
 
+    /// The file being written, if it has been removed from its directory.
+    pub(crate) fn removed_file(&self) -> Option<PathBuf> {
+        let (sequence, current) = self.inner.lock().live.back()?.clone();
+        let is_removed = matches!(self.disk.exists(&current.path), Ok(false))
+            && sequence == self.current_sequence();
+        is_removed.then_some(current.path)
+    }
+
     /// The sequence of the file being written.
     pub(crate) fn current_sequence(&self) -> u64 {
         self.inner.lock().live.back().map_or(0, |current| current.0)

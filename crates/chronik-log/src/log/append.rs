@@ -208,6 +208,10 @@ impl PartitionLog {
         let segments = state.segments.len();
         self.check_descriptors(state)?;
         self.write_batches(state, &batches, now).map_err(|error| {
+            self.shared
+                .stats
+                .appends_without_space
+                .fetch_add(error.is_out_of_space().into(), Ordering::Relaxed);
             if error.is_full() {
                 return AppendError::Storage(error);
             }
@@ -443,6 +447,16 @@ impl PartitionLog {
 }
 
 impl PartitionLog {
+    /// The file that appends go to, if it has been removed from its directory.
+    pub(crate) fn removed_segment(&self) -> Option<std::path::PathBuf> {
+        let state = self.lock();
+        let active = state
+            .segments
+            .back()
+            .filter(|active| state.gate == Gate::Open && active.is_open())?;
+        matches!(self.shared.env.disk.exists(&active.path), Ok(false)).then(|| active.path.clone())
+    }
+
     pub(super) fn check_open(&self, state: &State) -> Result<(), AppendError> {
         match state.gate {
             // What the last checkpoint does not see would be called safe all the same.

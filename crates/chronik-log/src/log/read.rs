@@ -180,6 +180,7 @@ impl PartitionLog {
     }
 
     fn read_waiting(&self, from: Offset, wanted: Wanted) -> Result<LogRead, ReadError> {
+        let _waiting = self.shared.env.waiting_for(chronik_io::WaitCause::DiskRead);
         match self.read_wanted(from, wanted) {
             Ok(read) => Ok(read),
             Err(Missed::Failed(error)) => Err(error),

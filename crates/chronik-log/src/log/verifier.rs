@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_io::fs::{File, OpenMode};
+use chronik_io::{Env, WaitCause};
 use chronik_types::Offset;
 use crc_fast::{CrcAlgorithm, Digest};
 
@@ -77,6 +78,7 @@ pub(super) struct Verifier {
     log_start: Offset,
     epochs: LeaderEpochs,
     medium: Medium,
+    env: Env,
     window: Bytes,
     window_position: u64,
 }
@@ -129,6 +131,7 @@ impl PartitionLog {
             log_start: state.log_start,
             epochs: state.epochs.clone(),
             medium,
+            env: self.shared.env.clone(),
             window: Bytes::new(),
             window_position: 0,
         }))
@@ -312,6 +315,7 @@ impl Verifier {
 
     /// False if the device failed.
     fn read(&self, buffer: &mut [u8], position: u64) -> Result<bool, FileError> {
+        let _waiting = self.env.waiting_for(WaitCause::DiskRead);
         let read = match self.medium {
             Medium::PageCache => self.file.read_at(buffer, position),
             Medium::Device => self.file.read_uncached(buffer, position),

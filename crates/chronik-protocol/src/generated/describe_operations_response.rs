@@ -91,6 +91,8 @@ pub struct OperatedNode {
     pub stall: Option<Str>,
     /// v0+, tag 0
     pub tls_faults: Vec<Str>,
+    /// v0+, tag 1
+    pub disk_faults: Vec<Str>,
 }
 
 impl Wire for OperatedNode {
@@ -113,6 +115,7 @@ impl Wire for OperatedNode {
         m.stall = d.read()?;
         d.tags(true, |d, tag| match tag {
             0 => d.tagged(&mut m.tls_faults),
+            1 => d.tagged(&mut m.disk_faults),
             _ => Ok(false),
         })?;
         Ok(m)
@@ -135,6 +138,9 @@ impl Wire for OperatedNode {
         let tags = e.begin_tags(true);
         if !self.tls_faults.is_empty() {
             e.tagged(tags, 0, &self.tls_faults)?;
+        }
+        if !self.disk_faults.is_empty() {
+            e.tagged(tags, 1, &self.disk_faults)?;
         }
         Ok(())
     }

@@ -134,6 +134,12 @@ fn nodes(survey: &Survey, moves: &[DescribedMove]) -> Vec<OperatedNode> {
             out_of_sync_replicas: count(image.out_of_sync_replicas(node)),
             restart_blockers: blockers.into_iter().map(Str::from).collect(),
             stall: message(drain_stall(survey, node, moves)),
+            disk_faults: (image
+                .broker(node)
+                .and_then(|broker| broker.disk_fault)
+                .into_iter())
+            .map(|fault| Str::from(format!("has a disk fault ({}): {fault}", fault.name())))
+            .collect(),
             tls_faults: survey.tls_faults(node).into_iter().map(Str::from).collect(),
         }
     });

@@ -427,6 +427,7 @@ async fn control(context: &PeerContext, peer: Identity, request: Request) -> Res
         Some(PeerApiKey::WallClock) => Ok(clock_check::respond(&context.node.env.clock)),
         Some(PeerApiKey::LogEnds) => context.node.serve_log_ends(body),
         Some(PeerApiKey::LogTails) => log_tails::respond(&context.node, body),
+        Some(PeerApiKey::DiskLatency) => Ok(context.node.disk_health.respond()),
         Some(PeerApiKey::LogBounds) => context.node.serve_log_bounds(body),
         Some(PeerApiKey::Survey) => Ok(context.recovery.answer_survey()),
         Some(PeerApiKey::ReserveRecovery) => context.recovery.reserve_for(peer.member.node_id),

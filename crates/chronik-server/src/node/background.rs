@@ -5,7 +5,6 @@ use std::sync::Arc;
 use chronik_io::task::Owners;
 use chronik_raft::RaftNode;
 
-use crate::broker::Broker;
 use crate::listener::table_source::TableSource;
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::{clock_check, lost_voters, membership};
@@ -20,12 +19,22 @@ use crate::telemetry::stalls;
 
 /// The tasks that keep the node in its cluster and its replicas in sync.
 pub(super) fn spawn_cluster_tasks(
-    broker: &Arc<Broker>,
+    services: &Arc<Services>,
     raft: &RaftNode,
     sessions: Arc<BrokerSessions>,
     previous_run: &Arc<PreviousRun>,
     tasks: &mut Owners,
 ) {
+    // Once a second with the default session.
+    let (own, quorum, interval) = (
+        Arc::clone(services),
+        raft.clone(),
+        sessions.timing().stall_max / 7,
+    );
+    tasks.spawn("disk health", async move {
+        own.disk_health.run(quorum, interval).await
+    });
+    let broker = &services.broker;
     let (env, replicas) = (&broker.env, &broker.replicas);
     let node = || Arc::clone(broker);
     let lifecycle = lifecycle::run(

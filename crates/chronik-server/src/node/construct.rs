@@ -26,6 +26,7 @@ use crate::broker::producer_ids::ProducerIds;
 use crate::broker::{Addresses, Broker, Refusals};
 use crate::coordinator::registry::RegistryCoordinator;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
+use crate::disk_health::DiskHealth;
 use crate::listener::http::gateway::Console;
 use crate::listener::http::{self, Pages};
 use crate::listener::{self, peer::PeerContext};
@@ -129,7 +130,13 @@ pub(super) async fn node(
     }
     tasks.spawn("formation", cluster.formation.run());
     let (raft, previous_run) = (cluster.raft, storage.previous_run);
-    background::spawn_cluster_tasks(&broker, &raft, cluster.sessions, &previous_run, &mut tasks);
+    background::spawn_cluster_tasks(
+        &services,
+        &raft,
+        cluster.sessions,
+        &previous_run,
+        &mut tasks,
+    );
     background::spawn_local_tasks(&services, &mut tasks);
     for (endpoint, listener) in broker.config.listeners.iter().zip(cluster.kafka_listeners) {
         let name = endpoint.name.clone().into();
@@ -444,6 +451,7 @@ fn services(
     );
     Services {
         broker: Arc::clone(broker),
+        disk_health: DiskHealth::new(Arc::clone(broker)),
         shares: Arc::new(shares),
         tables: Tables::new(Arc::clone(broker), tables),
         remote,

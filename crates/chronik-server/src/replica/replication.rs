@@ -59,9 +59,11 @@ pub(crate) struct Replication {
     /// What is committed, for the next start.
     pub(crate) high_watermarks: Arc<HighWatermarks>,
     live: RwLock<LiveBrokers>,
-    /// Those of them that take records of users: whose disks have room.
+    /// Those of them whose disks have no fault.
+    without_fault: RwLock<LiveBrokers>,
+    /// Those of these that take records of users: whose disks have room.
     with_disk_space: RwLock<LiveBrokers>,
-    /// The others.
+    /// The live brokers whose disks are full.
     full: RwLock<Vec<NodeId>>,
     left: RwLock<RecentlyFenced>,
     /// ISRs for the controller to write.
@@ -94,6 +96,7 @@ impl Replication {
             disk_space,
             high_watermarks,
             live: RwLock::default(),
+            without_fault: RwLock::default(),
             with_disk_space: RwLock::default(),
             full: RwLock::default(),
             left: RwLock::default(),
@@ -121,7 +124,7 @@ impl Replication {
     /// Who may come to be in sync with a topic's partitions.
     pub(crate) fn live_brokers(&self, topic: &TopicName) -> LiveBrokers {
         if topic.is_internal() {
-            return self.all_live_brokers();
+            return Arc::clone(&self.without_fault.read());
         }
         let with_disk_space = self.with_disk_space.read();
         Arc::clone(&with_disk_space)
@@ -161,7 +164,12 @@ impl Replication {
         set(&self.live, live);
         let full = active().filter(|broker| broker.disk_full);
         *self.full.write() = full.map(|broker| broker.node).collect();
-        let with_disk_space = active().filter(|broker| !broker.disk_full);
+        let without_fault = active().filter(|broker| broker.disk_fault.is_none());
+        set(
+            &self.without_fault,
+            without_fault.map(broker_epoch).collect_btree(),
+        );
+        let with_disk_space = active().filter(|broker| broker.has_usable_disk());
         set(
             &self.with_disk_space,
             with_disk_space.map(broker_epoch).collect_btree(),

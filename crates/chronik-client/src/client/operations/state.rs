@@ -60,6 +60,8 @@ pub struct NodeState {
     pub stall: Option<String>,
     /// What is wrong with its TLS files, each as the end of a sentence about the node.
     pub tls_faults: Vec<String>,
+    /// The same for its disk.
+    pub disk_faults: Vec<String>,
     /// `None` if it has no store, or did not respond.
     pub backup: Option<NodeBackup>,
 }
@@ -145,6 +147,7 @@ impl NodeState {
             restart_blockers: blockers.map(ToString::to_string).collect(),
             stall: node.stall.map(|stall| stall.to_string()),
             backup,
+            disk_faults: node.disk_faults.iter().map(ToString::to_string).collect(),
             tls_faults: node.tls_faults.iter().map(ToString::to_string).collect(),
         }
     }

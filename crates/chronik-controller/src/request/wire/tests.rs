@@ -72,6 +72,8 @@ fn update_broker_status() -> impl Strategy<Value = UpdateBrokerStatus> {
         WantedStatus::Fenced,
         WantedStatus::ShuttingDown,
         WantedStatus::DiskFull,
+        WantedStatus::DiskFault(None),
+        WantedStatus::DiskFault(Some(chronik_types::DiskFault::Quota)),
         WantedStatus::DiskFreed,
     ]);
     (node(), broker_epoch(), status).prop_map(|(node, broker_epoch, status)| UpdateBrokerStatus {

@@ -14,6 +14,8 @@ pub enum Fault {
     ReadError,
     /// Writes fail with EIO and write nothing.
     WriteError,
+    /// Writes that need space fail with EDQUOT, although the disk shows free space.
+    QuotaExceeded,
     /// Half of a write is written, then it fails as a write that is taken no further.
     ShortWrite,
     /// Syncs fail with EIO. What they covered is clean, readable until evicted, and not durable.

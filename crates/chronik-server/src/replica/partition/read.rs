@@ -104,16 +104,22 @@ impl Partition {
             return Ok(Records::Copied(Bytes::new()));
         }
         let read = match self.log.is_recent(from) {
-            true => self.read_checked(request, upto).await,
+            true => {
+                self.within_epoch(positions.leader_epoch, self.read_checked(request, upto))
+                    .await?
+            }
             false => {
                 let clock = &self.replication.clock;
                 if self.log.is_journal_busy() {
                     // Producers that wait for a slow sync send nothing meanwhile.
                     throttle.note_write(clock.now());
                 }
-                let _turn = throttle.turn(clock).await;
-                let read = self.read_checked(request, upto).await;
-                read.inspect(|records| throttle.spend(clock.now(), records.len()))
+                let read = async {
+                    let _turn = throttle.turn(clock).await;
+                    let read = self.read_checked(request, upto).await;
+                    read.inspect(|records| throttle.spend(clock.now(), records.len()))
+                };
+                self.within_epoch(positions.leader_epoch, read).await?
             }
         };
         let read = match read {
@@ -128,6 +134,30 @@ impl Partition {
                 Ok(Records::Copied(Bytes::new()))
             }
             read => read.map_err(|error| self.read_failed(&error)),
+        }
+    }
+
+    /// Gives up a slow read when the leader changes, so that the consumer of a hanging disk finds the new one.
+    async fn within_epoch<T>(
+        &self,
+        epoch: LeaderEpoch,
+        read: impl Future<Output = T>,
+    ) -> Result<T, ErrorCode> {
+        let moved = async {
+            loop {
+                tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+                if self
+                    .current_leader()
+                    .is_none_or(|leader| leader.epoch != epoch)
+                {
+                    break;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            read = read => Ok(read),
+            () = moved => Err(ErrorCode::NotLeaderOrFollower),
         }
     }
 

@@ -4,7 +4,6 @@
 //! so that other brokers take over. They do not wait for any other step of the lifecycle.
 //! Absent: sending them (`metadata/heartbeat_sender.rs`).
 
-use std::path::Path;
 use std::sync::Arc;
 
 use chronik_io::{WaitCause, task};
@@ -17,7 +16,6 @@ use crate::broker::Broker;
 use crate::metadata::broker_sessions::{BrokerSessions, PAUSE};
 use crate::metadata::duplicate_node_id::end_as_replaced;
 use crate::metadata::heartbeat_sender::HeartbeatSender;
-use crate::resources::disk_probe::DiskProbe;
 
 /// Runs for ever, and reports in `disk_hangs` whether the heartbeats are paused for the disk.
 pub(super) async fn run(
@@ -42,32 +40,7 @@ pub(super) async fn run(
     tokio::select! {
         biased;
         () = check_health(node, &sessions, &healthy_at, &disk_hangs) => {}
-        () = probe_disk(node, &sessions) => {}
         () = sending => end_as_replaced(&node.env.exit).await,
-    }
-}
-
-/// Runs for ever: once a second with the default session, while another broker could take over.
-async fn probe_disk(node: &Broker, sessions: &BrokerSessions) {
-    let (clock, interval) = (&node.env.clock, sessions.timing().stall_max / 7);
-    let (env, mut images) = (&node.env, node.image.clone());
-    let mut data = DiskProbe::new(env, &node.data_dir.path, WaitCause::DataDisk);
-    let journal = Some(node.config.text("chronik.journal.dir")).filter(|dir| !dir.is_empty());
-    let mut journal =
-        journal.map(|dir| DiskProbe::new(env, Path::new(dir), WaitCause::JournalWrite));
-    loop {
-        let has_peer = images.wait_for(|image| has_others(image, node.config.node_id));
-        if has_peer.await.is_err() {
-            // The publisher is gone: the node is ending.
-            std::future::pending::<()>().await;
-        }
-        data.probe().await;
-        // At other times the journal's own writes show a hang.
-        let is_blocked = env.waits.oldest(WaitCause::JournalSpace).is_some();
-        if let Some(journal) = journal.as_mut().filter(|_| is_blocked) {
-            journal.probe().await;
-        }
-        clock.sleep_until(clock.now() + interval).await;
     }
 }
 

@@ -1,0 +1,72 @@
+//! The space that XFS sets aside behind the end of growing files.
+//!
+//! It can be as much again as the files hold. `statvfs` counts it as used, but XFS takes it back when a write needs it.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use crate::fs::Space;
+use crate::sync::Mutex;
+
+/// With more files than this, measuring takes at most a twentieth of the time.
+const ALWAYS_MEASURED_MAX: usize = 256;
+
+/// The open files on XFS that are appended to. Closing a file frees its share.
+#[derive(Debug, Default)]
+pub(super) struct Preallocation {
+    files: Mutex<Vec<Weak<OwnedFd>>>,
+    /// By device: the last result, and until when it is used.
+    measured: Mutex<BTreeMap<u64, (Space, Instant)>>,
+}
+
+impl Preallocation {
+    pub(super) fn add(&self, fd: &Arc<OwnedFd>) {
+        let mut files = self.files.lock();
+        if files.len() == files.capacity() {
+            files.retain(|file| file.strong_count() > 0);
+            let open = files.len();
+            files.reserve(open);
+        }
+        files.push(Arc::downgrade(fd));
+    }
+
+    /// What `reported` says of the filesystem at `path`, with the preallocated bytes as available.
+    pub(super) fn space(
+        &self,
+        path: &Path,
+        reported: impl Fn() -> io::Result<Space>,
+    ) -> io::Result<Space> {
+        if self.files.lock().is_empty() {
+            return reported();
+        }
+        let (device, began) = (rustix::fs::stat(path)?.st_dev, Instant::now());
+        if let Some((space, _)) = self
+            .measured
+            .lock()
+            .get(&device)
+            .filter(|(_, until)| began < *until)
+        {
+            return Ok(*space);
+        }
+        let files = self.files.lock().clone();
+        let stats = files
+            .iter()
+            .filter_map(|file| rustix::fs::fstat(file.upgrade()?).ok());
+        let unused = stats.filter(|stat| stat.st_dev == device).map(|stat| {
+            (stat.st_blocks.cast_unsigned() * 512)
+                .saturating_sub(stat.st_size.cast_unsigned().next_multiple_of(4096))
+        });
+        let unused: u64 = unused.sum();
+        let mut space = reported()?;
+        space.available = (space.available + unused).min(space.total);
+        if files.len() > ALWAYS_MEASURED_MAX {
+            let lasts = (began.elapsed() * 20).min(std::time::Duration::from_millis(500));
+            self.measured.lock().insert(device, (space, began + lasts));
+        }
+        Ok(space)
+    }
+}

@@ -1,0 +1,56 @@
+//! What the logs have seen of their disk, for the node's check of its health.
+
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::LogManager;
+
+/// Logs whose files one call checks.
+const CHECKED_LOGS_MAX: usize = 512;
+
+/// Counters since the start. Reading them takes no lock, so a hanging write does not block it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct DiskActivity {
+    /// Commits of the journal.
+    pub commits: u64,
+    /// The time that they took.
+    pub commit_time: Duration,
+    /// Bytes appended to all logs.
+    pub appended_bytes: u64,
+    /// Appends for which the filesystem had no space.
+    pub appends_without_space: u64,
+}
+
+impl LogManager {
+    /// See [`DiskActivity`].
+    #[must_use]
+    pub fn disk_activity(&self) -> DiskActivity {
+        let (commits, commit_time) = self.shared.stats.commits();
+        DiskActivity {
+            commits,
+            commit_time,
+            appended_bytes: self.shared.appended.load(Ordering::Relaxed),
+            appends_without_space: self
+                .shared
+                .stats
+                .appends_without_space
+                .load(Ordering::Relaxed),
+        }
+    }
+
+    /// The journal file that is being written, if the next start would not find it.
+    #[must_use]
+    pub fn removed_journal_file(&self) -> Option<PathBuf> {
+        self.shared.journal.files.removed_file()
+    }
+
+    /// The same for the segments that are being written. Each `round` checks another part of many logs. May block.
+    #[must_use]
+    pub fn removed_segment(&self, round: usize) -> Option<PathBuf> {
+        let logs = self.shared.housekeeper.dirty();
+        let mut parts = logs.chunks(CHECKED_LOGS_MAX);
+        let part = parts.nth(round.checked_rem(parts.len())?)?;
+        part.iter().find_map(|log| log.removed_segment())
+    }
+}

@@ -1,0 +1,206 @@
+//! Decides whether this node's disk is so much worse than its peers' that the node should step aside.
+//!
+//! ```text
+//! healthy ── a failure, or 8 times the peers' latency in three quarters of the samples ──► faulty
+//! faulty ─── no failure, and below 4 times their latency, for the whole probation ───────► healthy
+//! ```
+//! Its own low samples are compared with the peers' high ones, so disks that slow down together never differ. The
+//! probation doubles with each relapse. Absent: measuring, and what the controller does about a fault.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use chronik_types::{DiskFault, Instant};
+
+/// Samples that are compared: six seconds.
+const SAMPLES: usize = 12;
+/// Shorter latencies are no fault, whatever the peers have. Consumers load only their leader's disk, so reads get more.
+const HARMLESS: DiskLatency = DiskLatency {
+    sync: Duration::from_millis(100),
+    read: Duration::from_secs(1),
+};
+const FACTOR: u32 = 8;
+const PROBATION_MIN: Duration = Duration::from_secs(10);
+/// Also the time without a relapse after which the probation is the shortest again.
+const PROBATION_MAX: Duration = Duration::from_secs(640);
+
+/// How long a disk takes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct DiskLatency {
+    /// For a write and its sync.
+    pub sync: Duration,
+    /// For a read.
+    pub read: Duration,
+}
+
+/// The health of one node's disk.
+#[derive(Debug, Default)]
+pub struct DiskMonitor {
+    samples: VecDeque<DiskLatency>,
+    /// With the time at which it last showed.
+    fault: Option<(DiskFault, Instant)>,
+    probation: Duration,
+    recovered_at: Option<Instant>,
+}
+
+impl DiskMonitor {
+    /// The time between two samples.
+    pub const INTERVAL: Duration = Duration::from_millis(500);
+
+    /// Adds the newest sample.
+    pub fn record(&mut self, sample: DiskLatency) {
+        if self.samples.len() == SAMPLES {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(sample);
+    }
+
+    /// What is wrong now.
+    pub fn fault(&self) -> Option<DiskFault> {
+        self.fault.map(|(fault, _)| fault)
+    }
+
+    /// What the peers compare their disks with; `None` just after the start.
+    pub fn reported(&self) -> Option<DiskLatency> {
+        (self.samples.len() == SAMPLES).then(|| ranked(self.samples.iter(), SAMPLES * 3 / 4))
+    }
+
+    /// Whether the disk is slow enough for the peers' latencies to matter.
+    pub fn needs_peers(&self) -> bool {
+        self.slowness(&[DiskLatency::default()]).is_some()
+    }
+
+    /// Called after each sample, with a failure since the last call, and with what the peers report if they are needed.
+    pub fn update(&mut self, now: Instant, failure: Option<DiskFault>, peers: &[DiskLatency]) {
+        match (failure.or_else(|| self.slowness(peers)), self.fault) {
+            (Some(fault), None) => {
+                let is_relapse = self
+                    .recovered_at
+                    .is_some_and(|at| now.since(at) < PROBATION_MAX);
+                self.probation = if is_relapse {
+                    (self.probation * 2).min(PROBATION_MAX)
+                } else {
+                    PROBATION_MIN
+                };
+                self.fault = Some((fault, now));
+            }
+            // Two causes that take turns do not change the metadata at every sample.
+            (Some(fault), Some((known, seen_at)))
+                if fault == known || now.since(seen_at) >= PROBATION_MIN / 2 =>
+            {
+                self.fault = Some((fault, now))
+            }
+            (None, Some((_, seen_at))) if now.since(seen_at) >= self.probation => {
+                self.fault = None;
+                self.recovered_at = Some(now);
+            }
+            (Some(_) | None, _) => {}
+        }
+    }
+
+    fn slowness(&self, peers: &[DiskLatency]) -> Option<DiskFault> {
+        if self.samples.len() < SAMPLES || peers.is_empty() {
+            return None;
+        }
+        let (rank, margin) = if self.fault.is_some() {
+            (SAMPLES / 2, 2)
+        } else {
+            (SAMPLES / 4, 1)
+        };
+        let own = ranked(self.samples.iter(), rank);
+        // The slowest peer counts, because the replicas of a busy topic are slow together. Among many, one may be sick too.
+        let peer = ranked(
+            peers.iter(),
+            peers.len() - 1 - usize::from(peers.len() >= 4),
+        );
+        let is_slow = |of: fn(DiskLatency) -> Duration| {
+            of(own).saturating_mul(margin) >= of(HARMLESS).max(of(peer).saturating_mul(FACTOR))
+        };
+        if is_slow(|latency| latency.sync) {
+            return Some(DiskFault::SlowSyncs);
+        }
+        is_slow(|latency| latency.read).then_some(DiskFault::SlowReads)
+    }
+}
+
+/// The latencies with `rank` shorter ones before them.
+fn ranked<'a>(latencies: impl Iterator<Item = &'a DiskLatency>, rank: usize) -> DiskLatency {
+    let (mut syncs, mut reads): (Vec<_>, Vec<_>) = latencies
+        .map(|latency| (latency.sync, latency.read))
+        .unzip();
+    DiskLatency {
+        sync: *syncs.select_nth_unstable(rank).1,
+        read: *reads.select_nth_unstable(rank).1,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The seconds at which a node's fault begins and ends, given each node's sync latency in ms at each second.
+    fn changes(nodes: usize, latency: impl Fn(usize, u64) -> u64) -> Vec<(usize, u64)> {
+        let mut monitors: Vec<_> = (0..nodes).map(|_| DiskMonitor::default()).collect();
+        let mut changes = Vec::new();
+        for tick in 0..600 {
+            for node in 0..nodes {
+                let others = (0..nodes).filter(|other| *other != node);
+                let peers: Vec<_> = others
+                    .filter_map(|other| monitors[other].reported())
+                    .collect();
+                let monitor = &mut monitors[node];
+                let before = monitor.fault();
+                monitor.record(DiskLatency {
+                    sync: Duration::from_millis(latency(node, tick / 2)),
+                    read: Duration::ZERO,
+                });
+                monitor.update(Instant::from_nanos(tick * 500_000_000), None, &peers);
+                if monitor.fault() != before {
+                    changes.push((node, tick / 2));
+                }
+            }
+        }
+        changes
+    }
+
+    fn slow_if(is_slow: bool) -> u64 {
+        if is_slow { 2000 } else { 1 }
+    }
+
+    #[test]
+    fn a_slow_disk_is_faulty_within_seconds_and_returns_after_its_probation() {
+        assert_eq!(
+            changes(3, |node, second| slow_if(
+                node == 1 && (20..60).contains(&second)
+            )),
+            [(1, 24), (1, 72)]
+        );
+        assert_eq!(
+            changes(5, |node, second| slow_if(node < 2 && second >= 20)),
+            [(0, 24), (1, 24)]
+        );
+    }
+
+    #[test]
+    fn nothing_changes_for_disks_that_are_slow_together_or_briefly_or_harmlessly() {
+        assert_eq!(
+            changes(3, |node, second| slow_if(
+                (20..60).contains(&(second + node as u64))
+            )),
+            []
+        );
+        assert_eq!(changes(9, |node, _| slow_if(node < 3)), []);
+        assert_eq!(
+            changes(3, |node, second| slow_if(node == 0 && second % 10 < 3)),
+            []
+        );
+        assert_eq!(changes(3, |node, _| if node == 0 { 60 } else { 1 }), []);
+        assert_eq!(changes(1, |_, _| 2000), []);
+    }
+
+    #[test]
+    fn a_disk_that_keeps_relapsing_stays_out() {
+        let changes = changes(3, |node, second| slow_if(node == 0 && second % 30 >= 20));
+        assert_eq!(changes, [(0, 24), (0, 42), (0, 54)]);
+    }
+}

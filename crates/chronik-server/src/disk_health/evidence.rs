@@ -1,0 +1,108 @@
+//! Turns what the probes and the logs have seen since the last sample into a latency and a failure.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_io::fs::OpenMode;
+use chronik_io::{WaitCause, is_out_of_space, task};
+use chronik_log::DiskActivity;
+use chronik_replication::DiskLatency;
+use chronik_types::DiskFault;
+
+use super::probe::Probes;
+use crate::broker::Broker;
+
+/// A new partition takes six inodes, and a checkpoint some more.
+const FREE_INODES_MIN: u64 = 16;
+const SPACE_PROBE_FILE: &str = "disk-probe.tmp";
+const SPACE_PROBE_BYTES: usize = 1 << 20;
+
+/// The logs' counters at the last sample.
+#[derive(Default)]
+pub(super) struct Evidence {
+    activity: DiskActivity,
+}
+
+impl Evidence {
+    /// `known` is the fault that the disk has so far.
+    pub(super) async fn sample(
+        &mut self,
+        node: &Broker,
+        probes: &Probes,
+        known: Option<DiskFault>,
+    ) -> (DiskLatency, Option<DiskFault>) {
+        let (env, logs, now) = (&node.env, node.replicas.logs(), node.env.clock.now());
+        let before = std::mem::replace(&mut self.activity, logs.disk_activity());
+        let commits = u32::try_from(self.activity.commits - before.commits).unwrap_or(u32::MAX);
+        let commit = (self.activity.commit_time - before.commit_time)
+            .checked_div(commits)
+            .unwrap_or_default();
+        let waited = |cause| {
+            env.waits
+                .oldest(cause)
+                .map_or(Duration::ZERO, |since| now.since(since))
+        };
+        let probed = probes.latency();
+        let latency = DiskLatency {
+            sync: probed
+                .sync
+                .max(commit)
+                .max(waited(WaitCause::DataDisk))
+                .max(waited(WaitCause::JournalWrite)),
+            read: probed.read.max(waited(WaitCause::DiskRead)),
+        };
+        let has_failed = self.activity.appends_without_space > before.appends_without_space;
+        (
+            latency,
+            shortage(node, has_failed, known)
+                .await
+                .or_else(|| probes.failure()),
+        )
+    }
+}
+
+/// A lack of space that the volume's free bytes do not show.
+async fn shortage(
+    node: &Broker,
+    has_append_failed: bool,
+    known: Option<DiskFault>,
+) -> Option<DiskFault> {
+    let lacks_inodes = node
+        .env
+        .disk
+        .free_inodes(&node.data_dir.path)
+        .is_some_and(|free| free < FREE_INODES_MIN);
+    if !lacks_inodes && !has_append_failed && known != Some(DiskFault::Quota) {
+        return None;
+    }
+    node.disk_space.refresh();
+    if node.disk_space.is_full() {
+        return None;
+    }
+    if lacks_inodes {
+        return Some(DiskFault::NoInodes);
+    }
+    let is_short = has_append_failed
+        || write_new_file(node)
+            .await
+            .is_err_and(|error| is_out_of_space(&error));
+    is_short.then_some(DiskFault::Quota)
+}
+
+/// Without appends, nothing else would show that a quota is still used up.
+async fn write_new_file(node: &Broker) -> io::Result<()> {
+    let (disk, path) = (
+        Arc::clone(&node.env.disk),
+        node.data_dir.path.join(SPACE_PROBE_FILE),
+    );
+    task::blocking(move || {
+        let written = disk
+            .open(&path, OpenMode::CreateOrOpen)?
+            .write_at(&[Bytes::from(vec![1; SPACE_PROBE_BYTES])], 0);
+        let removed = disk.remove_file(&path);
+        written.and(removed)
+    })
+    .await
+}

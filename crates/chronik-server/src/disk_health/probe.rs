@@ -1,0 +1,150 @@
+//! Writes and reads one byte on each of the node's devices, about once a second while another broker could take over.
+//!
+//! That is the same work on every node, whatever its load. The journal's own writes do not show a hang of the data
+//! directory, which may be on another device, nor one of its own device while it waits for a file.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_io::fs::{File, OpenMode};
+use chronik_io::sync::Mutex;
+use chronik_io::{Env, WaitCause, is_out_of_space, is_too_many_open_files, task};
+use chronik_replication::DiskLatency;
+use chronik_types::DiskFault;
+
+use crate::broker::Broker;
+
+const FILE_NAME: &str = "disk-probe";
+/// So many failures in a row are a fault.
+const FAILURES_MAX: u32 = 3;
+
+/// The probes of a node.
+pub(super) struct Probes {
+    write: Probe,
+    read: Probe,
+    /// Only for a journal in a directory of its own.
+    journal: Option<Probe>,
+}
+
+struct Probe {
+    path: PathBuf,
+    /// A probe for [`WaitCause::DiskRead`] reads; any other writes and syncs.
+    cause: WaitCause,
+    last: Mutex<Outcome>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Outcome {
+    took: Duration,
+    failures_in_a_row: u32,
+}
+
+impl Probes {
+    pub(super) fn new(node: &Broker) -> Self {
+        let probe = |dir: &Path, cause| Probe {
+            path: dir.join(FILE_NAME),
+            cause,
+            last: Mutex::default(),
+        };
+        let journal = Some(node.config.text("chronik.journal.dir")).filter(|dir| !dir.is_empty());
+        Self {
+            write: probe(&node.data_dir.path, WaitCause::DataDisk),
+            read: probe(&node.data_dir.path, WaitCause::DiskRead),
+            journal: journal.map(|dir| probe(Path::new(dir), WaitCause::JournalWrite)),
+        }
+    }
+
+    /// Runs for ever. A probe that hangs does not stop the others.
+    pub(super) async fn run(&self, node: &Broker, interval: Duration) {
+        let journal = async {
+            if let Some(journal) = &self.journal {
+                journal.run(node, interval).await;
+            }
+        };
+        tokio::join!(biased; self.write.run(node, interval), self.read.run(node, interval), journal);
+    }
+
+    fn writes(&self) -> impl Iterator<Item = Outcome> {
+        self.journal
+            .iter()
+            .chain([&self.write])
+            .map(|probe| *probe.last.lock())
+    }
+
+    pub(super) fn latency(&self) -> DiskLatency {
+        DiskLatency {
+            sync: self
+                .writes()
+                .map(|last| last.took)
+                .max()
+                .unwrap_or_default(),
+            read: self.read.last.lock().took,
+        }
+    }
+
+    pub(super) fn failure(&self) -> Option<DiskFault> {
+        if self
+            .writes()
+            .any(|last| last.failures_in_a_row >= FAILURES_MAX)
+        {
+            return Some(DiskFault::WriteErrors);
+        }
+        (self.read.last.lock().failures_in_a_row >= FAILURES_MAX).then_some(DiskFault::ReadErrors)
+    }
+}
+
+impl Probe {
+    async fn run(&self, node: &Broker, interval: Duration) {
+        let (clock, mut images, mut file) = (&node.env.clock, node.image.clone(), None);
+        loop {
+            while super::peers(node, &images.borrow_and_update())
+                .next()
+                .is_none()
+            {
+                *self.last.lock() = Outcome::default();
+                if images.changed().await.is_err() {
+                    // The node is ending.
+                    return;
+                }
+            }
+            let began = clock.now();
+            let result = self.attempt(&node.env, &mut file).await;
+            // These say nothing about the device.
+            let is_harmless = |error: &io::Error| {
+                is_out_of_space(error)
+                    || is_too_many_open_files(error)
+                    || error.kind() == io::ErrorKind::PermissionDenied
+            };
+            let failures_in_a_row = match result {
+                Err(error) if !is_harmless(&error) => {
+                    self.last.lock().failures_in_a_row.saturating_add(1)
+                }
+                Ok(()) | Err(_) => 0,
+            };
+            *self.last.lock() = Outcome {
+                took: clock.now().since(began),
+                failures_in_a_row,
+            };
+            clock.sleep_until(clock.now() + interval).await;
+        }
+    }
+
+    async fn attempt(&self, env: &Env, open: &mut Option<Arc<dyn File>>) -> io::Result<()> {
+        let _waiting = env.waiting_for(self.cause);
+        let (disk, path) = (Arc::clone(&env.disk), self.path.clone());
+        let file =
+            match open.clone() {
+                Some(file) => file,
+                None => Arc::clone(open.insert(
+                    task::blocking(move || disk.open(&path, OpenMode::CreateOrOpen)).await?,
+                )),
+            };
+        if self.cause == WaitCause::DiskRead {
+            return task::blocking(move || file.read_uncached(&mut [0], 0).map(drop)).await;
+        }
+        file.commit(vec![Bytes::from_static(b"\n")], 0).await
+    }
+}
