@@ -18,7 +18,7 @@ pub mod backup;
 mod blows;
 mod compacted;
 pub(crate) mod completion;
-mod corruption;
+pub(crate) mod corruption;
 mod disks;
 pub mod groups;
 mod keys;

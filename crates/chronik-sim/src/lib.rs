@@ -23,6 +23,7 @@ mod guards {
 mod backup;
 mod clients;
 pub mod cluster_scenario;
+pub mod damage;
 pub mod event_log;
 mod lying_disk;
 mod machine;

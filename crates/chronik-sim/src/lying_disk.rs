@@ -21,6 +21,10 @@ pub(crate) struct LyingDisk {
 
 impl Disk for LyingDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
+        // The node would refuse to start with a journal that ends before its mark.
+        if path.ends_with("journal-synced") {
+            return Err(io::ErrorKind::NotFound.into());
+        }
         let file = self.honest.open(path, mode)?;
         if path.to_string_lossy().contains(self.about) {
             return Ok(Arc::new(LyingFile(file)));

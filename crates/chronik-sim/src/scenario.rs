@@ -3,7 +3,7 @@
 use tracing::Level;
 
 use crate::cluster_scenario::{self, Kind};
-use crate::{Report, Variant, node_scenario};
+use crate::{Report, Variant, damage, node_scenario};
 
 /// A scenario with random faults.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -24,6 +24,10 @@ pub enum Scenario {
     Backup,
     /// [`cluster_scenario::migration`]
     Migration,
+    /// [`damage`]
+    Damage,
+    /// [`damage::lost_tail`]
+    LostTail,
 }
 
 impl Scenario {
@@ -39,6 +43,8 @@ impl Scenario {
             Self::Registry => "registry",
             Self::Backup => "backup",
             Self::Migration => "migration",
+            Self::Damage => "damage",
+            Self::LostTail => "lost-tail",
         }
     }
 
@@ -54,6 +60,8 @@ impl Scenario {
             Self::Registry => cluster_scenario::registry::run(seed, only, level),
             Self::Backup => cluster_scenario::backup::run(seed, only, level),
             Self::Migration => cluster_scenario::migration::run(seed, only, level),
+            Self::Damage => damage::run(seed, level),
+            Self::LostTail => damage::lost_tail::run(seed, level),
         }
     }
 }

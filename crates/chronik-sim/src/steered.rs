@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::MetadataImage;
+use chronik_io::fs::SimDisk;
 use chronik_io::fs::sim::Fault;
 use chronik_server::Inspector;
 use chronik_types::{ChronikVersion, NodeId};
@@ -26,7 +27,7 @@ use crate::world::{Stuck, World};
 
 /// The nodes, with their clients and their time.
 pub struct Nodes<'w, 's> {
-    world: &'w mut World<'s>,
+    pub(crate) world: &'w mut World<'s>,
     clients: &'w Clients,
     /// How many clients the test has had.
     asked: u32,
@@ -40,6 +41,12 @@ pub fn run(
     steps: impl FnOnce(&mut Nodes<'_, '_>) -> Result<(), Stuck>,
 ) -> Report {
     run_with_spares(seed, machines, machines, level, steps)
+}
+
+/// A seed whose nodes have the default sessions, lag and `min.insync.replicas`, and take metadata snapshots early.
+#[must_use]
+pub const fn with_defaults(seed: u64) -> u64 {
+    seed * 420 + 11
 }
 
 /// As [`run`], with `machines` in all, of which the first `founders` form the cluster.
@@ -90,6 +97,25 @@ impl Nodes<'_, '_> {
     /// The process of a node dies.
     pub fn kill(&mut self, node: NodeId) {
         self.world.kill_for_good(place(node));
+    }
+
+    /// A node stops cleanly.
+    pub fn stop(&mut self, node: NodeId) -> Result<(), Stuck> {
+        self.world.stop_cleanly(place(node))?;
+        self.world.machines[place(node)].restart_at = Some(Duration::MAX);
+        Ok(())
+    }
+
+    /// A node's machine loses its power.
+    pub fn cut_power(&mut self, node: NodeId) {
+        self.world.machines[place(node)].restart_at = Some(Duration::MAX);
+        self.world.cut_power(place(node));
+    }
+
+    /// A node's disk, to inject faults.
+    #[must_use]
+    pub fn disk(&self, node: NodeId) -> SimDisk {
+        self.world.machines[place(node)].disk.clone()
     }
 
     /// A node may exit with these words; it then starts again with an empty disk.
@@ -221,6 +247,20 @@ impl Nodes<'_, '_> {
     ) -> Result<Arc<MetadataImage>, Stuck> {
         self.until_some(otherwise, |nodes| {
             shown_by_all(nodes).filter(|image| is_so(image))
+        })
+    }
+
+    /// What any node shows, as soon as it is as it should be.
+    pub fn until_any_shows(
+        &mut self,
+        otherwise: &str,
+        is_so: impl Fn(&MetadataImage) -> bool,
+    ) -> Result<Arc<MetadataImage>, Stuck> {
+        self.until_some(otherwise, |nodes| {
+            nodes
+                .iter()
+                .filter_map(Inspector::image)
+                .find(|image| is_so(image))
         })
     }
 

@@ -94,6 +94,11 @@ pub const CASES: &[Case] = &[
     case("promotion-rewinds-groups", BrokenVariant::PromotionRewindsGroups, Migration, 20),
     case("promoted-without-last-records", BrokenVariant::PromotedWithoutLastRecords, Migration, 20),
     case("forced-promotion-keeps-transactions", BrokenVariant::ForcedPromotionKeepsTransactions, Migration, 20),
+    case("lost-journal-end-ignored", BrokenVariant::LostJournalEndIgnored, Scenario::Damage, 600),
+    case("missing-segment-ignored", BrokenVariant::MissingSegmentIgnored, Scenario::Damage, 600),
+    case("reads-not-verified", BrokenVariant::ReadsNotVerified, Scenario::Damage, 600),
+    case("elects-without-log-ends", BrokenVariant::ElectsWithoutLogEnds, Scenario::LostTail, 40),
+    case("committed-forgotten", BrokenVariant::CommittedForgotten, Scenario::LostTail, 20),
 ];
 
 const fn case(name: &'static str, variant: BrokenVariant, scenario: Scenario, seeds: u64) -> Case {

@@ -464,7 +464,7 @@ impl World<'_> {
         Ok(())
     }
 
-    fn stop_cleanly(&mut self, at: usize) -> Result<(), Stuck> {
+    pub(crate) fn stop_cleanly(&mut self, at: usize) -> Result<(), Stuck> {
         if !self.until_started(at)? {
             return Ok(());
         }

@@ -15,7 +15,7 @@ use chronik_sim::variants::{self, CASES, Case};
 use chronik_sim::{Report, Scenario};
 use tracing::Level;
 
-const USAGE: &str = "usage: sim [node | cluster | transactions | absences | groups | registry | backup | migration] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
+const USAGE: &str = "usage: sim [node | cluster | transactions | absences | groups | registry | backup | migration | damage | matrix | lost-tail] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
        sim variants [NAME...]
   node          one node only
   cluster       three nodes only
@@ -25,6 +25,9 @@ const USAGE: &str = "usage: sim [node | cluster | transactions | absences | grou
   registry      three nodes with clients of the schema registry only
   backup        three nodes with a backup, sweeps and restores only
   migration     three nodes whose topics move to another cluster only
+  damage        one damaged file only; each seed is a cell of the matrix
+  matrix        all cells of that matrix
+  lost-tail     a disk that loses its last writes in a power cut of all nodes only
   variants      search for the named broken variants, or all; fail if one is not found
   --variant NAME  run the seeds with this broken variant
   --seed N      run one seed
@@ -101,6 +104,8 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
             Scenario::Registry,
             Scenario::Backup,
             Scenario::Migration,
+            Scenario::Damage,
+            Scenario::LostTail,
         ],
         seeds: 1..=20,
         time: None,
@@ -121,6 +126,12 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
             "registry" => asked.scenarios = vec![Scenario::Registry],
             "backup" => asked.scenarios = vec![Scenario::Backup],
             "migration" => asked.scenarios = vec![Scenario::Migration],
+            "damage" => asked.scenarios = vec![Scenario::Damage],
+            "matrix" => {
+                asked.scenarios = vec![Scenario::Damage];
+                seeds = Some(1..=chronik_sim::damage::CELLS);
+            }
+            "lost-tail" => asked.scenarios = vec![Scenario::LostTail],
             "--seed" => {
                 let seed = number(&value()?)?;
                 seeds = Some(seed..=seed);

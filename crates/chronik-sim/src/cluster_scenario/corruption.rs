@@ -105,7 +105,7 @@ pub(super) fn flip_bytes(disk: &SimDisk, rng: &Rng) -> String {
 }
 
 /// Waits until the scrub has had time to find the damage, and every log of the node is intact.
-pub(super) fn until_repaired(world: &mut World<'_>, at: usize) -> Result<(), Stuck> {
+pub(crate) fn until_repaired(world: &mut World<'_>, at: usize) -> Result<(), Stuck> {
     for _ in 0..SCRUB_WAITS_MAX {
         world.run_for(SCRUB_WAIT)?;
         let replicas = world.machines[at].inspector().map(|node| node.replicas());

@@ -3,6 +3,7 @@
 mod absences;
 mod backup;
 mod bandwidth;
+mod damage;
 mod groups;
 mod migration;
 mod registry;

@@ -8,6 +8,7 @@ mod distance;
 mod metadata;
 mod operations;
 mod quorum;
+mod sick_disk;
 mod start;
 
 use std::ops::RangeInclusive;

@@ -1,0 +1,186 @@
+//! One file of one node is damaged, and no acknowledged record is lost or changed (I1, I13).
+//!
+//! Each seed is one cell of the matrix: a kind of file, a harm, a moment and the node's role. The node heals, or
+//! exits with the advice to move its directory aside, which the run follows. A single node refuses or reports.
+//!
+//! - `files`: the kinds of file and the harms. - `records`: what is written and read.
+//! - `lost_tail`: damage that no node can see by itself.
+
+mod files;
+pub mod lost_tail;
+mod records;
+
+use std::time::Duration;
+
+use chronik_types::NodeId;
+use tracing::Level;
+
+use self::files::{HARMS, Harm, TARGETS, Target};
+use self::records::{KEYED, PLAIN, Records};
+use crate::cluster_scenario::corruption;
+use crate::machine::{node_at, place};
+use crate::run::Report;
+use crate::steered::{self, Nodes};
+use crate::world::Stuck;
+
+const REMEDY: &str = "Move the data directory aside and restart";
+const MOMENTS: [Moment; 3] = [Moment::AfterStop, Moment::AfterPowerCut, Moment::Running];
+const ROLES: [Role; 3] = [Role::Leader, Role::Follower, Role::Alone];
+/// The seeds from 1 to this one are the whole matrix. Later ones repeat it with other timings.
+pub const CELLS: u64 = (TARGETS.len() * HARMS.len() * MOMENTS.len() * ROLES.len()) as u64;
+/// A prime above [`CELLS`], so that few seeds are spread over all of it.
+const STRIDE: u64 = 7919;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Moment {
+    AfterStop,
+    AfterPowerCut,
+    Running,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Role {
+    /// The preferred leader. It stops last and starts first.
+    Leader,
+    Follower,
+    /// A single node.
+    Alone,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Cell {
+    target: Target,
+    harm: Harm,
+    moment: Moment,
+    role: Role,
+}
+
+impl Cell {
+    fn of(seed: u64) -> Self {
+        let mut rest = usize::try_from(seed % CELLS * STRIDE % CELLS).unwrap_or(0);
+        let mut next = |count: usize| {
+            let at = rest % count;
+            rest /= count;
+            at
+        };
+        Self {
+            target: TARGETS[next(TARGETS.len())],
+            harm: HARMS[next(HARMS.len())],
+            moment: MOMENTS[next(MOMENTS.len())],
+            role: ROLES[next(ROLES.len())],
+        }
+    }
+}
+
+/// Runs the cell of a seed.
+#[must_use]
+pub fn run(seed: u64, level: Level) -> Report {
+    let cell = Cell::of(seed);
+    let machines = if cell.role == Role::Alone { 1 } else { 3 };
+    let mut report = steered::run(steered::with_defaults(seed), machines, level, |nodes| {
+        play(nodes, cell)
+    });
+    for violation in &mut report.violations {
+        *violation += &format!(" ({cell:?})");
+    }
+    report
+}
+
+fn play(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
+    nodes.note(&format!("{cell:?}"));
+    let mut records = fill(nodes)?;
+    let topic = if cell.target.dir.starts_with(KEYED) {
+        KEYED
+    } else {
+        PLAIN
+    };
+    let mut order = replicas_of(nodes, topic)?;
+    let victim = order[if cell.role == Role::Follower { 2 } else { 0 }];
+    match cell.moment {
+        Moment::AfterStop => order.iter().rev().try_for_each(|node| nodes.stop(*node))?,
+        Moment::AfterPowerCut => order.iter().for_each(|node| nodes.cut_power(*node)),
+        Moment::Running => {}
+    }
+    let since = nodes.world.recorder.noted();
+    let machine = &mut nodes.world.machines[place(victim)];
+    machine.disk_changes += 1;
+    machine.may_end = true;
+    machine.may_refuse = (cell.role != Role::Alone).then_some(REMEDY);
+    let what = files::damage(&machine.disk, cell)?;
+    nodes.note(&what);
+    if cell.moment == Moment::Running {
+        if cell.role != Role::Alone {
+            records.check(nodes)?;
+            records.write(nodes, 1)?;
+        }
+        nodes.run_for(Duration::from_secs(1))?;
+        // Damage that the running node has not met shows at its next start.
+        nodes.kill(victim);
+        order = vec![victim];
+    }
+    if cell.role == Role::Alone {
+        return restart_alone(nodes, &records, since);
+    }
+    // The first two form a majority. In half of the runs, the second has missed the last metadata.
+    if order.len() == 3 && nodes.draw(2) == 0 {
+        order.swap(1, 2);
+    }
+    for (node, delay) in order.iter().zip([0, 200, 3000]) {
+        nodes
+            .world
+            .start_node_after(place(*node), Duration::from_millis(delay));
+    }
+    records.check(nodes)?;
+    records.write(nodes, 1)?;
+    nodes.until_whole()?;
+    corruption::until_repaired(nodes.world, place(victim))?;
+    replicas_of(nodes, topic)?;
+    records.check(nodes)
+}
+
+/// Gives each node every kind of file, an obsolete journal file, and records that only its journal has.
+fn fill(nodes: &mut Nodes<'_, '_>) -> Result<Records, Stuck> {
+    nodes.set("transaction.state.log.num.partitions", "1");
+    nodes.start_all()?;
+    let mut records = Records::create(nodes, None)?;
+    records.write(nodes, 6)?;
+    for node in replicas_of(nodes, PLAIN)? {
+        nodes.stop(node)?;
+        nodes.start(node);
+        nodes.until_ready()?;
+        nodes.until_whole()?;
+    }
+    records.write(nodes, 1)?;
+    // Until the sync marks have all of it; `lost_tail` has the time before.
+    nodes.run_for(Duration::from_millis(1200))?;
+    Ok(records)
+}
+
+/// The replicas of a topic's partition, once all are in sync and the first one leads.
+fn replicas_of(nodes: &mut Nodes<'_, '_>, topic: &str) -> Result<Vec<NodeId>, Stuck> {
+    let settled = |image: &chronik_controller::MetadataImage| {
+        let (_, state) = image.topic(topic)?.partitions().next()?;
+        let is_settled = state.isr.len() == state.replicas.len()
+            && state.leader == state.replicas.first().copied();
+        is_settled.then(|| state.replicas.clone())
+    };
+    let image = nodes.until_all_show("the preferred replica does not lead", |image| {
+        settled(image).is_some()
+    })?;
+    Ok(settled(&image).unwrap_or_default())
+}
+
+/// A single node serves every record, or has logged why not.
+fn restart_alone(nodes: &mut Nodes<'_, '_>, records: &Records, since: usize) -> Result<(), Stuck> {
+    nodes.start(node_at(0));
+    // Time for the scrub.
+    nodes.run_for(Duration::from_secs(4))?;
+    let reports = [REMEDY, "event=\"log_offline\"", "event=\"segment_corrupt\""];
+    if reports
+        .iter()
+        .any(|words| nodes.world.recorder.has_noted(since, words))
+    {
+        return Ok(());
+    }
+    records.check(nodes)
+}

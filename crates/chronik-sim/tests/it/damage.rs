@@ -1,0 +1,48 @@
+//! The matrix of damaged files, and the two defences against a lost tail.
+
+use chronik_sim::variants::Case;
+use chronik_sim::{Report, Scenario};
+use tracing::Level;
+
+use crate::{assert_clean, seeds};
+
+/// A sample; `cargo xtask sim matrix` runs all cells.
+#[test]
+fn no_damaged_file_costs_a_record() {
+    for seed in 1..=24 {
+        assert_clean(
+            "damage",
+            seed,
+            &Scenario::Damage.run(seed, None, Level::INFO),
+        );
+    }
+}
+
+fn lost_tail(seed: u64) -> Report {
+    Scenario::LostTail.run(seed, None, Level::INFO)
+}
+
+#[test]
+fn a_tail_that_one_disk_has_lost_survives_on_the_others() {
+    for seed in seeds(6, 1..=60) {
+        assert_clean("lost-tail", seed, &lost_tail(seed));
+    }
+}
+
+#[test]
+fn each_defence_against_a_lost_tail_holds_without_the_other() {
+    let without = |name, seed| {
+        let report = Case::named(name).unwrap().variant.run(|| lost_tail(seed));
+        assert_clean(&format!("lost-tail --variant {name}"), seed, &report);
+        report
+    };
+    // In these seeds the followers have checkpointed their high watermarks.
+    let has_yielded = (3..=90).step_by(3).any(|seed| {
+        without("committed-forgotten", seed);
+        without("elects-without-log-ends", seed)
+            .log
+            .text()
+            .contains("event=\"leader_incomplete\"")
+    });
+    assert!(has_yielded, "no seed elects the shorter log");
+}
