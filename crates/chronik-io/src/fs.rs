@@ -85,6 +85,11 @@ pub trait Disk: Debug + Send + Sync + 'static {
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
     /// Whether a file or directory is there.
     fn exists(&self, path: &Path) -> io::Result<bool>;
+    /// Whether `path` is known to lead to nothing, or to another file than the open one.
+    fn is_unlinked(&self, path: &Path, _file: &dyn File) -> bool {
+        matches!(self.exists(path), Ok(false))
+    }
+
     /// Makes the names in a directory durable.
     fn sync_dir(&self, path: &Path) -> IoFuture<()>;
     /// [`File::sync`] of every file, opened by this disk. Far cheaper than one by one when they are

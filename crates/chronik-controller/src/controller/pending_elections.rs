@@ -52,7 +52,8 @@ impl MetadataImage {
             topic: topic.id,
             partition,
             partition_epoch: state.partition_epoch,
-            has_enough_replicas: are_all_running || (!is_unclean && candidates.len() > 1),
+            has_enough_replicas: are_all_running
+                || state.elr.iter().filter(|node| is_active(**node)).count() > 1,
             is_unclean,
             candidates,
         })

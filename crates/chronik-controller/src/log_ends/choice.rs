@@ -2,7 +2,8 @@
 //!
 //! After a restart of all replicas, a disk that has lost its last synced records looks like one whose last write was
 //! torn. Only another replica shows the difference, so the longest log leads. Keeps I1: a replica that is not
-//! eligible leads only if its log contains that of the best eligible one.
+//! eligible leads only if its log contains that of the best eligible one. Absent: if it has also missed the last deletion of
+//! records, it does not lead, although the eligible one may have lost its tail.
 //!
 //! ```text
 //! log tail:      log end, log start i64, is intact bool, list of (leader epoch i32, its end i64)

@@ -153,6 +153,18 @@ impl Disk for RealDisk {
         }
     }
 
+    fn is_unlinked(&self, path: &Path, file: &dyn File) -> bool {
+        match (
+            rustix::fs::stat(path),
+            file.descriptor().map(rustix::fs::fstat),
+        ) {
+            (Ok(named), Some(Ok(open))) => {
+                (named.st_dev, named.st_ino) != (open.st_dev, open.st_ino)
+            }
+            (named, _) => matches!(named, Err(Errno::NOENT | Errno::NOTDIR)),
+        }
+    }
+
     fn sync_dir(&self, path: &Path) -> IoFuture<()> {
         let path = path.to_path_buf();
         self.pool.run(Urgency::Background, move || {

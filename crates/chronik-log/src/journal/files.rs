@@ -199,7 +199,7 @@ impl Files {
     /// The file being written, if it has been removed from its directory.
     pub(crate) fn removed_file(&self) -> Option<PathBuf> {
         let (sequence, current) = self.inner.lock().live.back()?.clone();
-        let is_removed = matches!(self.disk.exists(&current.path), Ok(false))
+        let is_removed = self.disk.is_unlinked(&current.path, &*current.file)
             && sequence == self.current_sequence();
         is_removed.then_some(current.path)
     }

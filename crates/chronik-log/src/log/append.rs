@@ -450,11 +450,12 @@ impl PartitionLog {
     /// The file that appends go to, if it has been removed from its directory.
     pub(crate) fn removed_segment(&self) -> Option<std::path::PathBuf> {
         let state = self.lock();
-        let active = state
-            .segments
-            .back()
-            .filter(|active| state.gate == Gate::Open && active.is_open())?;
-        matches!(self.shared.env.disk.exists(&active.path), Ok(false)).then(|| active.path.clone())
+        let active = state.segments.back().filter(|_| state.gate == Gate::Open)?;
+        self.shared
+            .env
+            .disk
+            .is_unlinked(&active.path, &*active.open_file()?)
+            .then(|| active.path.clone())
     }
 
     pub(super) fn check_open(&self, state: &State) -> Result<(), AppendError> {

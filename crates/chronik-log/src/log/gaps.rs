@@ -9,7 +9,8 @@
 //! <CRC-32C of the lines above, in hexadecimal>
 //! ```
 //! Any other gap is a corrupt range, which another replica fills. Absent: a compacted log without a valid file, as
-//! from before level 16, has all of its gaps accepted until its next compaction.
+//! from before level 16, has all of its gaps accepted until its next compaction. A truncation into a gap, followed by a
+//! roll, counts as a corrupt range until another replica has confirmed the gap.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -80,6 +81,17 @@ impl State {
         let is_required =
             self.knows_its_gaps() && !is_listed && !is_out_of_reach && bounds.next > self.log_start;
         (is_required && !BrokenVariant::MissingSegmentIgnored.is_active()).then_some(bounds.next)
+    }
+
+    /// An empty first segment is as old as its successor, so that it does not hold up retention.
+    pub(super) fn date_stand_in(&mut self) {
+        if let Some(next) = self.segments.get(1).filter(|_| self.segments[0].size == 0) {
+            let time = next
+                .first_timestamp
+                .filter(|time| *time >= 0)
+                .unwrap_or(next.written_at);
+            self.segments[0].written_at = self.segments[0].written_at.min(time);
+        }
     }
 
     /// Recovery has read where the last batch of each segment ends.

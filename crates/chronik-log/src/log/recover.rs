@@ -132,8 +132,8 @@ pub(crate) struct Found {
     pub(crate) log_start: Offset,
     pub(crate) appends: Vec<Surviving>,
     epochs: Vec<(LeaderEpoch, Offset)>,
-    /// Whether the files count before the journal; see `salvage`.
-    is_salvage: bool,
+    /// In a salvage, where the synced records ended. A wrong checksum below is a corrupt range, and not the log's end.
+    salvaged_from: Option<Offset>,
 }
 
 impl Found {
@@ -155,7 +155,7 @@ impl Found {
             log_start: state.log_start,
             appends: Vec::new(),
             epochs: Vec::new(),
-            is_salvage: false,
+            salvaged_from: None,
             state,
         };
         for operation in traced.operations.values() {
@@ -280,6 +280,7 @@ impl PartitionLog {
         log.open_files(&mut state, found, keeps_tail, now)?;
         if !found.empty && state.directory.is_own {
             log.load_gaps(&mut state, found.log_start, now)?;
+            state.date_stand_in();
         }
         let first = state
             .segments
@@ -318,7 +319,7 @@ impl PartitionLog {
         known.log_start = found.log_start;
         keep(0, Record::State(known))?;
         for append in &found.appends {
-            if !found.is_salvage || append.base_offset == state.log_end {
+            if found.salvaged_from.is_none() || append.base_offset == state.log_end {
                 log.redo(&mut state, append, fetch, keep, now)?;
             }
         }
@@ -655,7 +656,7 @@ impl PartitionLog {
         state.log_end = point.offset;
         for at in first..state.segments.len() {
             let follows = at == first || state.segments[at].base == state.log_end;
-            if !follows || !self.keep_untrusted(state, at)? {
+            if !follows || !self.keep_untrusted(state, at, found.salvaged_from)? {
                 let gone = if follows { at + 1 } else { at };
                 for segment in state.segments.drain(gone..).collect::<Vec<_>>() {
                     self.remove_segment(segment)?;
@@ -669,7 +670,12 @@ impl PartitionLog {
 
     /// Takes into a segment what its file has behind the bytes believed so far. False if it had
     /// to be cut.
-    fn keep_untrusted(&self, state: &mut State, at: usize) -> Result<bool, FileError> {
+    fn keep_untrusted(
+        &self,
+        state: &mut State,
+        at: usize,
+        synced_end: Option<Offset>,
+    ) -> Result<bool, FileError> {
         /// Headers held at a time.
         const NOTES_MAX: usize = 4096;
         let shared = &*self.shared;
@@ -689,7 +695,7 @@ impl PartitionLog {
             let stopped = segment.scan(shared)?.batches(good, |_, header, bytes| {
                 let fits = notes.len() < NOTES_MAX
                     && header.base_offset >= end
-                    && header.checksum_fits(bytes);
+                    && (Some(header.next_offset()) <= synced_end || header.checksum_fits(bytes));
                 if fits {
                     end = header.next_offset();
                     notes.push(*header);

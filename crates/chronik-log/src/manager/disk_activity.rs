@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::LogManager;
 
 /// Logs whose files one call checks.
-const CHECKED_LOGS_MAX: usize = 512;
+const CHECKED_LOGS_MAX: usize = 128;
 
 /// Counters since the start. Reading them takes no lock, so a hanging write does not block it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

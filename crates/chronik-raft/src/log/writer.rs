@@ -221,6 +221,12 @@ impl LogWriter {
         let header = batch_header(self.next_batch, &body);
         bufs.extend([header, body]);
         let tail = self.tail.as_mut().expect("a segment is open after a roll");
+        if self.env.disk.is_unlinked(&tail.segment.path, &*tail.file) {
+            return Err(std::io::Error::other(format!(
+                "{} was removed or replaced",
+                tail.segment.path.display()
+            )));
+        }
         let end = tail.end;
         assert_eq!(
             has_rolled,

@@ -1,4 +1,4 @@
-//! Ends a node whose journal file or active segment has been removed, alone or with its directory.
+//! Ends a node whose journal file, metadata log or active segment has been removed or replaced, alone or with its directory.
 //!
 //! Writes and syncs of an open file still succeed then, so the node would acknowledge records that no start finds (I1).
 
@@ -9,12 +9,13 @@ use crate::broker::Broker;
 
 /// Runs for ever.
 pub(super) async fn watch(node: &Broker) {
-    let (logs, mut appended) = (node.replicas.logs(), 0);
+    let logs = node.replicas.logs();
     for round in 0.. {
         tokio::time::sleep(DiskMonitor::INTERVAL).await;
-        let mut removed = logs.removed_journal_file();
-        let before = std::mem::replace(&mut appended, logs.disk_activity().appended_bytes);
-        if removed.is_none() && appended != before {
+        let mut removed = logs
+            .removed_journal_file()
+            .or_else(|| removed_metadata_log(node));
+        if removed.is_none() && logs.disk_activity().appended_bytes > 0 {
             let logs = logs.clone();
             removed = task::blocking(move || logs.removed_segment(round)).await;
         }
@@ -25,5 +26,13 @@ pub(super) async fn watch(node: &Broker) {
             );
             node.env.exit.fatal(ExitCode::Storage, &reason).await;
         }
+        // A failure is tried again in the next round.
+        let _ = node.data_dir.restore_identity(&node.env).await;
     }
+}
+
+/// The log checks its own file too, but only when the metadata changes.
+fn removed_metadata_log(node: &Broker) -> Option<std::path::PathBuf> {
+    let dir = node.data_dir.path.join("metadata");
+    matches!(node.env.disk.exists(&dir), Ok(false)).then_some(dir)
 }

@@ -231,6 +231,15 @@ impl DataDir {
         *self.membership.lock().await
     }
 
+    /// Writes `meta.properties` again if it was removed, because no node would start without it.
+    pub(crate) async fn restore_identity(&self, env: &Env) -> io::Result<()> {
+        let membership = self.membership.lock().await;
+        if env.disk.exists(&self.path.join(FILE))? {
+            return Ok(());
+        }
+        write_identity(env, &self.path, self.node, *membership, self.directory_id).await
+    }
+
     /// Makes it part of a cluster, durably, if `may` agrees to what it has agreed to before. Returns
     /// what it belongs to now.
     pub(crate) async fn join(

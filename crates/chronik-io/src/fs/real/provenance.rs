@@ -2,7 +2,7 @@
 //!
 //! The kernel says only whether a page is cached now. So every read through the writing descriptor first checks that,
 //! and notes a miss. That descriptor leaves the access time alone, which therefore shows the reads of any other one.
-//! Absent: on a volume mounted with `noatime`, another program can bring evicted pages back unnoticed.
+//! On a volume mounted with `noatime` nothing can be told. Absent: a program that reads with `O_NOATIME`.
 
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,6 +25,13 @@ pub(super) struct Provenance {
 
 impl Provenance {
     pub(super) fn new(fd: &OwnedFd) -> Option<Self> {
+        if rustix::fs::fstatvfs(fd)
+            .ok()?
+            .f_flag
+            .contains(rustix::fs::StatVfsMountFlags::NOATIME)
+        {
+            return None;
+        }
         // If the file is another user's, its own reads count as foreign ones, which only costs time.
         let _ = rustix::fs::fcntl_setfl(fd, OFlags::NOATIME);
         let stat = rustix::fs::fstat(fd).ok()?;

@@ -1,6 +1,6 @@
 //! Takes a log from its own files, where the journal cannot vouch for it.
 //!
-//! It is recovered as a `quorum-memory` log: its last segment is kept up to the first bad batch. The node then
+//! It is recovered as a `quorum-memory` log: its unsynced tail is kept up to the first bad batch. The node then
 //! reports that the newest records may be missing, and gives the log its topic's durability again.
 
 use chronik_io::fs::DirEntry;
@@ -27,6 +27,17 @@ impl Found {
         // Compaction changes the positions in closed segments.
         let may_be_rewritten =
             known.segment != last && files.iter().any(|file| file.name == CLEANED_FILE);
+        // A power cut may have taken from the segments whatever the journal still has.
+        let first_append = self
+            .appends
+            .first()
+            .map(|append| append.base_offset)
+            .filter(|_| !may_be_rewritten);
+        let unsynced = segments
+            .iter()
+            .map(|segment| segment.0)
+            .rfind(|base| Some(*base) <= first_append)
+            .or(last);
         let is_there = segments
             .iter()
             .any(|(base, bytes)| Some(*base) == known.segment && *bytes >= known.position);
@@ -35,8 +46,8 @@ impl Found {
             known
         } else {
             RecoveryPoint {
-                offset: last.unwrap_or(self.cut),
-                segment: last,
+                offset: unsynced.unwrap_or(self.cut),
+                segment: unsynced,
                 position: 0,
             }
         };
@@ -50,7 +61,7 @@ impl Found {
             .log_start
             .max(segments.first().map_or(point.offset, |first| first.0));
         found.epochs.clear();
-        found.is_salvage = true;
+        found.salvaged_from = Some(self.cut);
         found
     }
 }

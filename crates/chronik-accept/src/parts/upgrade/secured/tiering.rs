@@ -106,7 +106,7 @@ impl<'a> Tiering<'a> {
                 self.written.len() * PARTITIONS as usize,
             );
             outcome.judge(
-                &format!("the table with {phase}"),
+                format!("the table with {phase}"),
                 "one row for each record",
                 format!("{rows} rows for {records} records"),
                 *rows == records,
