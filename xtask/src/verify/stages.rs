@@ -270,6 +270,22 @@ pub(super) const STAGES: &[Stage] = &[
         minutes_max: 20,
         run: |run| fuzz::run_stage(&run.log, run.deadline),
     },
+    Stage {
+        name: "xfs",
+        about: "the tests of power cuts, full disks and truncation on XFS",
+        after: &["setup", "build", "test", "fuzz"],
+        is_long: true,
+        minutes_max: 20,
+        run: xfs,
+    },
+    Stage {
+        name: "matrix",
+        about: "the simulation damages every kind of file in every way",
+        after: &["build", "simbuild", "sim", "variants", "xfs"],
+        is_long: true,
+        minutes_max: 60,
+        run: |run| simulator(run, &["matrix"]),
+    },
 ];
 
 /// The stages of `--quick`.
@@ -458,6 +474,45 @@ fn test(run: &Run) -> Result<(), String> {
     all([
         run.cargo(for_tests(on_tested(["test", "--no-fail-fast"]))),
         rdkafka_tests("--no-fail-fast").and_then(|test| run.cargo(test)),
+    ])
+}
+
+/// Runs the tests that depend on the filesystem with their own volumes, and their temporary directories, on XFS.
+fn xfs(run: &Run) -> Result<(), String> {
+    const TESTS: [&str; 10] = [
+        "disk::",
+        "disks::",
+        "_volumes::",
+        "power::",
+        "rot::",
+        "journal_dir::",
+        "zero_copy::",
+        "region::",
+        "restart::",
+        "conformance::",
+    ];
+    let (image, dir) = (
+        crate::process::target().join("xfs.img"),
+        crate::process::target().join("tmp"),
+    );
+    let tool = |program: &str, flags: &[&str], paths: &[&std::path::Path]| {
+        let mut command = crate::process::command(program);
+        crate::process::run_logged(command.args(flags).args(paths), &run.log, run.deadline)
+    };
+    crate::process::create_dir(&dir)?;
+    tool("truncate", &["-s", "16G"], &[&image])?;
+    tool("mkfs.xfs", &["-qf"], &[&image])?;
+    tool("mount", &["-o", "loop"], &[&image, &dir])?;
+    let mut tests = for_tests(on_tested(["test", "--no-fail-fast", "--tests"]));
+    tests
+        .arg("--")
+        .args(TESTS)
+        .env("TEST_FILESYSTEM", "xfs")
+        .env("TMPDIR", &dir);
+    all([
+        run.cargo(tests),
+        tool("umount", &["-l"], &[&dir]),
+        tool("rm", &[], &[&image]),
     ])
 }
 

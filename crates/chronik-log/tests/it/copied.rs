@@ -75,7 +75,7 @@ async fn consumers_are_sent_an_empty_batch_only_alone_at_the_end_of_the_log() {
     assert_eq!(read(2, 1), [6]);
     assert_eq!(read(14, 1 << 20), [16]);
     let region = log.read_zero_copy(Offset::ZERO, 1 << 20, end).unwrap();
-    assert_eq!(bases(&region.read(1 << 20).unwrap()), [0]);
+    assert_eq!(bases(&region.clone().read(1 << 20).unwrap()), [0]);
     assert_eq!(read_all(&log), batches, "followers get every batch");
     manager.close().await.unwrap();
 }

@@ -11,6 +11,7 @@ mod derived_table;
 mod expiry;
 mod faults;
 mod full_disk;
+mod gaps;
 mod growth;
 mod inspect;
 mod journal;

@@ -54,7 +54,7 @@ async fn a_loan_has_what_a_read_returns() {
                 match region {
                     Some(region) => {
                         assert!(
-                            region.read(ALL).unwrap() == read.batches,
+                            region.clone().read(ALL).unwrap() == read.batches,
                             "{from} to {upto}"
                         );
                         lent += 1;
@@ -75,7 +75,12 @@ async fn loans_follow_each_other_and_only_headers_are_read_for_them() {
     let regions = [0, 1, 2, 3].map(|n| read_zero_copy(n).unwrap());
     // Each but the last has also looked at the batch that did not fit.
     assert_eq!(world.disk.counters("*.log").bytes_read, 23 * 61);
-    assert!(regions.map(|region| region.read(ALL).unwrap()).concat() == read_all(&log));
+    assert!(
+        regions
+            .map(|region| region.clone().read(ALL).unwrap())
+            .concat()
+            == read_all(&log)
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,7 +106,7 @@ async fn a_loan_ends_before_a_damaged_header_and_needs_memory() {
 #[tokio::test(start_paused = true)]
 async fn a_truncation_makes_a_loan_void_if_it_reaches_it() {
     let (_world, _manager, log) = log_of(&[10_000; 10]).await;
-    let region = log
+    let mut region = log
         .read_zero_copy(Offset::ZERO, ALL, Offset::new(18))
         .unwrap();
     log.truncate(Offset::new(18)).await.unwrap();
@@ -122,7 +127,7 @@ async fn a_deleted_file_waits_for_its_own_loans_but_not_for_ever() {
         });
         let files: Vec<_> = files.collect();
         let is_cut = |n: usize| files[n].len().unwrap() == 16 << 10;
-        let region = lend_all(&log).unwrap();
+        let mut region = lend_all(&log).unwrap();
         drop(lend_all(&log));
         let key = log.key();
         manager.delete(key.topic_id, key.partition).await.unwrap();

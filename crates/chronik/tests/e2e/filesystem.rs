@@ -17,7 +17,14 @@ pub(crate) const SMALL_FILES: &str =
 
 /// With these options the kernel writes by itself only every ten minutes: what is on the disk was
 /// synced.
-const UNHURRIED: &str = "loop,commit=600";
+/// XFS has no such option, and waits 30 seconds.
+fn unhurried() -> &'static str {
+    if Kind::under_test() == Kind::Xfs {
+        "loop"
+    } else {
+        "loop,commit=600"
+    }
+}
 
 /// Whether this test can do what only root may; what that is, and that it cannot, is said by name.
 pub(crate) fn is_root(test: &str, may: &str) -> bool {
@@ -34,6 +41,35 @@ pub(crate) fn skip(test: &str, why: &str) {
     eprintln!("skipped {test}: {why}");
 }
 
+/// Whether a program is installed; if not, the test is skipped by name.
+pub(crate) fn has_program(test: &str, program: &str) -> bool {
+    let is_installed = Command::new(program).arg("-V").output().is_ok();
+    if !is_installed {
+        skip(test, &format!("{program} is not installed"));
+    }
+    is_installed
+}
+
+/// The filesystems that an image can have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Ext4,
+    Xfs,
+    /// Through FUSE.
+    Exfat,
+}
+
+impl Kind {
+    /// `cargo xtask verify --full` also runs the tests with `TEST_FILESYSTEM=xfs`.
+    fn under_test() -> Self {
+        if std::env::var_os("TEST_FILESYSTEM").is_some_and(|kind| kind == "xfs") {
+            Self::Xfs
+        } else {
+            Self::Ext4
+        }
+    }
+}
+
 /// Runs a command that has to succeed.
 pub(crate) fn run(command: &mut Command) {
     let output = command.output();
@@ -42,7 +78,7 @@ pub(crate) fn run(command: &mut Command) {
     assert!(output.status.success(), "{command:?}: {error}");
 }
 
-/// ext4 of 64 MiB unless stated otherwise, unmounted when dropped.
+/// ext4 or XFS of 64 MiB unless stated otherwise, unmounted when dropped.
 pub(crate) struct Filesystem {
     /// Where the image and the mount point are.
     dir: tempfile::TempDir,
@@ -51,12 +87,22 @@ pub(crate) struct Filesystem {
 impl Filesystem {
     /// None where this user may not mount.
     pub(crate) fn new(test: &str) -> Option<Self> {
-        Self::ext4(test, 64 * MIB)
+        Self::sized(test, 64 * MIB)
     }
 
     /// The same with a size of the caller's.
-    pub(crate) fn ext4(test: &str, bytes: u64) -> Option<Self> {
-        Self::mounted(test, "loop", bytes)
+    pub(crate) fn sized(test: &str, bytes: u64) -> Option<Self> {
+        Self::mounted(test, Kind::under_test(), "loop", bytes)
+    }
+
+    pub(crate) fn xfs(test: &str, bytes: u64) -> Option<Self> {
+        Self::mounted(test, Kind::Xfs, "loop", bytes)
+    }
+
+    /// One that ignores case, and that `syncfs` does not reach.
+    pub(crate) fn exfat(test: &str) -> Option<Self> {
+        has_program(test, "mount.exfat-fuse")
+            .then(|| Self::mounted(test, Kind::Exfat, "loop", 256 * MIB))?
     }
 
     /// A tmpfs; none where this user may not mount.
@@ -83,11 +129,17 @@ impl Filesystem {
 
     /// One whose power can be cut; none where this user may not mount.
     pub(crate) fn with_power(test: &str) -> Option<Self> {
-        Self::mounted(test, UNHURRIED, 64 * MIB)
+        Self::mounted(test, Kind::under_test(), unhurried(), 64 * MIB)
     }
 
-    fn mounted(test: &str, options: &str, bytes: u64) -> Option<Self> {
-        if !is_root(test, "mount a filesystem") {
+    fn mounted(test: &str, kind: Kind, options: &str, bytes: u64) -> Option<Self> {
+        let (name, mkfs, flags): (_, _, &[_]) = match kind {
+            Kind::Ext4 => ("ext4", "mkfs.ext4", &["-q", "-m", "0"]),
+            // A size below 300 MiB needs this flag.
+            Kind::Xfs => ("xfs", "mkfs.xfs", &["-q", "--unsupported"]),
+            Kind::Exfat => ("exfat-fuse", "mkfs.exfat", &[]),
+        };
+        if !is_root(test, "mount a filesystem") || !has_program(test, mkfs) {
             return None;
         }
         let filesystem = Self { dir: data_dir() };
@@ -95,16 +147,14 @@ impl Filesystem {
         let file = std::fs::File::create(&image).unwrap();
         file.set_len(bytes).unwrap();
         std::fs::create_dir(filesystem.path()).unwrap();
-        run(Command::new("mkfs.ext4")
-            .args(["-q", "-m", "0"])
-            .arg(&image));
-        filesystem.mount(options);
+        run(Command::new(mkfs).args(flags).arg(&image));
+        filesystem.mount(name, options);
         Some(filesystem)
     }
 
-    fn mount(&self, options: &str) {
+    fn mount(&self, kind: &str, options: &str) {
         run(Command::new("mount")
-            .args(["-o", options])
+            .args(["-t", kind, "-o", options])
             .args([self.image(), self.path()]));
     }
 
@@ -178,7 +228,7 @@ impl Filesystem {
     pub(crate) fn go_on_from_the_copy(&self) {
         run(Command::new("umount").arg(self.path()));
         std::fs::rename(self.image().with_extension("copy"), self.image()).unwrap();
-        self.mount(UNHURRIED);
+        self.mount("auto", unhurried());
         let kept = std::fs::read(self.unsynced()).unwrap_or_default();
         assert!(kept.is_empty(), "a power cut without a loss proves nothing");
     }

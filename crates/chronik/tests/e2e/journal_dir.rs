@@ -75,7 +75,7 @@ async fn write_and_recover(data: &Path, while_running: impl Fn()) {
 
 #[tokio::test]
 async fn the_journal_takes_no_page_cache_under_load_or_after_a_recovery() {
-    let Some(disk) = Filesystem::ext4("the journal's pages", 512 * MIB) else {
+    let Some(disk) = Filesystem::sized("the journal's pages", 512 * MIB) else {
         return;
     };
     let cached_pages = || {

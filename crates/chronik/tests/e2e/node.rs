@@ -163,8 +163,18 @@ pub(crate) fn ended(child: &mut Child) -> Option<i32> {
 
 /// A directory on a real disk, gone with the test.
 pub(crate) fn data_dir() -> tempfile::TempDir {
+    // Tests put it into command lines and URLs, where a space or a `#` would need quoting.
+    let in_clone = env!("CARGO_TARGET_TMPDIR");
+    let is_plain = in_clone
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
     tempfile::Builder::new()
         .prefix("chronik-e2e-")
-        .tempdir_in(env!("CARGO_TARGET_TMPDIR"))
+        .tempdir_in(if is_plain { in_clone } else { "/var/tmp" })
         .unwrap()
+}
+
+/// Whether a line is the warning about data in a temporary directory, where [`data_dir`] may well be.
+pub(crate) fn is_about_temporary_data(line: &str) -> bool {
+    line.contains("which the system empties")
 }

@@ -119,7 +119,7 @@ async fn a_full_tmpfs_of_128_mib_restarts_serves_reads_and_frees_what_is_deleted
 
 #[tokio::test]
 async fn a_full_ext4_of_128_mib_restarts_serves_reads_and_frees_what_is_deleted() {
-    if let Some(disk) = Filesystem::ext4("a full ext4", 128 * MIB) {
+    if let Some(disk) = Filesystem::sized("a full ext4", 128 * MIB) {
         survives_being_full(&disk).await;
     }
 }

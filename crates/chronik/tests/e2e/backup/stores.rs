@@ -86,7 +86,7 @@ fn a_directory_that_had_to_be_created_is_a_warning() {
 
 #[test]
 fn a_store_that_hangs_delays_no_client_and_no_start() {
-    let Some(disk) = Filesystem::ext4("a hanging store", 32 * MIB) else {
+    let Some(disk) = Filesystem::sized("a hanging store", 32 * MIB) else {
         return;
     };
     let site = Site::with_store(disk.data(), data_dir());

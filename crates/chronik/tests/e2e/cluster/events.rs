@@ -9,7 +9,8 @@ type Told = BTreeMap<String, BTreeSet<usize>>;
 
 /// What a busy machine may make of any fault: somebody was late, and tried again.
 /// A node that is not taken in yet sends clients elsewhere.
-const LATE: [&str; 8] = [
+const LATE: [&str; 9] = [
+    "disk_fault",
     "decision_rejected",
     "members_not_changed",
     "not_handed_over",
@@ -46,7 +47,8 @@ impl Cluster {
         let is_meant = |line: &str| {
             // Nodes in network namespaces listen without authentication on other addresses than loopback.
             let is_bad = matches!(level(line), Some("WARN" | "ERROR"))
-                && event(line) != Some("open_listener");
+                && event(line) != Some("open_listener")
+                && !crate::node::is_about_temporary_data(line);
             event(line).is_some_and(|event| {
                 is_named(event) || (is_bad && !LATE.contains(&event) && !may.contains(&event))
             })

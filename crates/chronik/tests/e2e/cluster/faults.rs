@@ -20,6 +20,8 @@ mod network;
 mod power;
 mod processes;
 mod recovery;
+mod rot;
+mod sick;
 mod strangers;
 
 use super::load::{Load, TOPIC};

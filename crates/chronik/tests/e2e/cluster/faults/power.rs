@@ -41,13 +41,8 @@ async fn the_power_of_all_three_is_cut_again_and_again() {
         load.goes_on().await;
     }
     load.finish(&cluster).await;
-    // A snapshot of producers is written without haste; an older one serves as well. A commit may come
-    // while the first node is in sync alone.
-    let may = &[
-        "broker_fenced",
-        "group_append_failed",
-        "producer_snapshot_damaged",
-    ];
+    // A commit may come while the first node is in sync alone.
+    let may = &["broker_fenced", "group_append_failed"];
     cluster.assert_told(&[], may).await;
 }
 

@@ -1,0 +1,80 @@
+//! Missing segments: they are found, refilled at the cost of their own bytes, and do not hold up retention.
+
+use std::sync::Arc;
+
+use chronik_log::{LogConfig, LogManager, PartitionLog, ReadError};
+use chronik_types::{Durability, Offset, Timestamp};
+
+use crate::support::{RealWorld, read_all, write};
+
+const END: Offset = Offset::new(100);
+
+fn config() -> LogConfig {
+    LogConfig {
+        segment_bytes: 2500,
+        retention_ms: Some(1000),
+        ..LogConfig::default()
+    }
+}
+
+/// Ten segments of two batches, from offset 2 on, without those of these base offsets.
+async fn without(missing: &[i64]) -> (RealWorld, LogManager, Arc<PartitionLog>) {
+    let (world, manager, log) = RealWorld::with_log(Durability::QuorumFsync, config()).await;
+    for fill in 0..20 {
+        write(&log, 5, &[fill; 200]);
+    }
+    manager.flush().await;
+    log.set_log_start(Offset::new(2)).await.unwrap();
+    manager.close().await.unwrap();
+    for base in missing {
+        for suffix in ["log", "index", "timeindex"] {
+            let _ = std::fs::remove_file(world.file(&format!("orders-0/{base:020}.{suffix}")));
+        }
+    }
+    let (manager, log) = world.reopen().await;
+    log.set_config(config());
+    (world, manager, log)
+}
+
+#[tokio::test]
+async fn missing_segments_are_corrupt_ranges_until_they_are_refilled() {
+    let (_other_world, _other_manager, other) = without(&[]).await;
+    let (world, manager, log) = without(&[0, 40, 50, 60]).await;
+    let ranges: Vec<_> = log
+        .findings()
+        .iter()
+        .map(|finding| (finding.from.get(), finding.upto.get()))
+        .collect();
+    assert_eq!(ranges, [(2, 10), (40, 70)]);
+    assert!(matches!(
+        log.read(Offset::new(45), 1 << 20, END, true),
+        Err(ReadError::Corrupt { .. })
+    ));
+    while let Some(finding) = log.findings().first() {
+        let damage = log.locate_damage(finding.from).unwrap().unwrap();
+        log.repair(
+            damage,
+            other.read_verified(finding.from, 1, finding.upto).unwrap(),
+        )
+        .await
+        .unwrap();
+    }
+    manager.close().await.unwrap();
+    let (_manager, log) = world.reopen().await;
+    log.set_config(config());
+    assert_eq!(log.findings(), []);
+    assert_eq!(log.segments(), other.segments());
+    assert_eq!(read_all(&log), read_all(&other));
+}
+
+#[tokio::test]
+async fn a_missing_first_segment_expires_with_its_successor() {
+    let (world, manager, _) = without(&[0]).await;
+    manager.close().await.unwrap();
+    let (_manager, log) = world.reopen().await;
+    log.set_config(config());
+    log.apply_retention(Timestamp::from_millis(1_700_000_002_000), END)
+        .await
+        .unwrap();
+    assert!(log.offsets().log_start >= Offset::new(90));
+}

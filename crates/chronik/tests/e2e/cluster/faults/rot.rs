@@ -1,0 +1,181 @@
+//! Damaged files on the leader of three nodes with default settings: a sample of the simulation's matrix, read by librdkafka.
+
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::Path;
+
+use rustix::fs::{Advice, OFlags};
+
+use super::super::{Cluster, Told};
+use crate::kcat;
+use crate::sick_disk::{cut, files, log_command, newest_journal_file};
+
+impl Cluster {
+    /// Has the preferred replica of the topic's only partition lead, once all are in sync, and returns it.
+    pub(super) async fn preferred_leader(&self, topic: &str) -> usize {
+        self.until_all_tell(&[1, 2, 3], &[topic], |told| told.in_sync(3))
+            .await;
+        self.node(1).run(
+            &format!("cluster elect-leaders --topic {topic} --partition 0"),
+            "",
+        );
+        let is_led = |told: &Told| {
+            told.partitions
+                .values()
+                .all(|partition| partition.leader == partition.replicas[0])
+        };
+        let told = self.until_all_tell(&[1, 2, 3], &[topic], is_led).await;
+        usize::try_from(told.partitions[&(topic.to_owned(), 0)].leader).unwrap()
+    }
+
+    fn stop(&mut self, id: usize) {
+        assert_eq!(self.take(id).terminate(), Some(0));
+    }
+}
+
+/// Leaves the access time alone, as a rotting device does.
+fn open(path: &Path) -> std::fs::File {
+    let flags = OFlags::NOATIME.bits().cast_signed();
+    std::fs::File::options()
+        .read(true)
+        .write(true)
+        .custom_flags(flags)
+        .open(path)
+        .unwrap()
+}
+
+fn flip(path: &Path, at: u64) {
+    let (file, mut byte) = (open(path), [0]);
+    file.read_exact_at(&mut byte, at).unwrap();
+    file.write_all_at(&[byte[0] ^ 1], at).unwrap();
+}
+
+pub(super) fn evict(path: &Path) {
+    let file = open(path);
+    file.sync_all().unwrap();
+    rustix::fs::fadvise(&file, 0, None, Advice::DontNeed).unwrap();
+}
+
+/// Stops a cluster whose last records came after a rolling restart, damages its leader, and starts that first. It must
+/// log `words`; if they advise it, its directory is moved aside.
+async fn survives(harm: fn(&Path), words: &str) {
+    if !kcat::is_installed("a damaged leader") {
+        return;
+    }
+    let mut cluster = Cluster::start();
+    let all = cluster.nodes.bootstrap();
+    cluster
+        .node(1)
+        .run("topic create t --partitions 1 -c segment.bytes=1048576", "");
+    kcat::produce(&all, "t", 0..7100, 50);
+    for id in 1..=3 {
+        cluster.stop(id);
+        cluster.restart(id);
+        cluster.preferred_leader("t").await;
+    }
+    kcat::produce(&all, "t", 7100..8000, 50);
+    let leader = cluster.preferred_leader("t").await;
+    let ([first, second], data) = (cluster.others(leader), cluster.data_dir(leader));
+    cluster.stop(first);
+    cluster.stop(second);
+    cluster.stop(leader);
+    harm(&data);
+    assert_eq!(log_command("check", &data).0, 3);
+    cluster.launch(leader);
+    cluster.launch(first);
+    cluster.until_told(leader, words).await;
+    if words.contains("aside") {
+        assert_eq!(cluster.take(leader).ended(), Some(3));
+        cluster.empty(leader);
+        cluster.launch(leader);
+    }
+    cluster.restart(second);
+    kcat::assert_holds(&all, "t", 0..8000);
+    cluster
+        .node(second)
+        .run("cluster status --wait-healthy 60s", "");
+    cluster.preferred_leader("t").await;
+    kcat::assert_holds(&all, "t", 0..8000);
+    cluster.stop(leader);
+    assert_eq!(log_command("check", &data).0, 0);
+}
+
+#[tokio::test]
+async fn a_wrong_bit_in_the_header_of_the_journal_costs_no_record() {
+    survives(
+        |data| flip(&newest_journal_file(data), 20),
+        "journal_header_restored",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_journal_that_was_cut_short_costs_no_record() {
+    survives(
+        |data| cut(&newest_journal_file(data), 64 << 10),
+        "Move the data directory aside",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn missing_segments_are_fetched_from_another_replica() {
+    let remove = |data: &Path| {
+        let segments = files(&data.join("t-0"), "log");
+        for at in [0, 3, 4] {
+            std::fs::remove_file(&segments[at]).unwrap();
+        }
+    };
+    survives(remove, "segment_corrupt").await;
+}
+
+#[tokio::test]
+async fn a_last_segment_that_was_cut_short_is_replicated_again() {
+    survives(
+        |data| cut(files(&data.join("t-0"), "log").last().unwrap(), 1000),
+        "log_offline",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn no_consumer_gets_a_value_that_has_rotted_on_the_device() {
+    if !kcat::is_installed("rotten values") {
+        return;
+    }
+    let mut cluster = Cluster::start_with("chronik.scrub.bytes.per.second = 0\n");
+    let all = cluster.nodes.bootstrap();
+    for (topic, per_batch) in [("recent", 100), ("read-by-another", 100), ("old", 2)] {
+        cluster
+            .node(1)
+            .run(&format!("topic create {topic} --partitions 1"), "");
+        kcat::produce(&all, topic, 0..8000, per_batch);
+        let leader = cluster.preferred_leader(topic).await;
+        if topic == "old" {
+            cluster.stop(leader);
+            cluster.restart(leader);
+            cluster.preferred_leader(topic).await;
+        }
+        let segment = files(&cluster.data_dir(leader).join(format!("{topic}-0")), "log").remove(0);
+        // From the second fetch on, whose bytes are read ahead.
+        for near in (0..8).map(|at| 1_500_000 + at * 800_000) {
+            let mut bytes = [0; 500];
+            open(&segment).read_exact_at(&mut bytes, near).unwrap();
+            flip(
+                &segment,
+                near + bytes
+                    .windows(9)
+                    .position(|bytes| bytes == b".........")
+                    .unwrap() as u64
+                    + 4,
+            );
+        }
+        evict(&segment);
+        if topic == "read-by-another" {
+            std::fs::read(&segment).unwrap();
+        }
+        kcat::assert_holds(&all, topic, 0..8000);
+        cluster
+            .until_told(leader, &format!("partition={topic}-0 from="))
+            .await;
+    }
+}

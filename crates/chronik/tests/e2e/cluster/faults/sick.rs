@@ -1,0 +1,165 @@
+//! One node of three with default settings has a disk that is slow or fails. `strace` delays or fails its system calls.
+
+use std::process::{Child, Command, Stdio};
+
+use super::super::{Cluster, Told};
+use super::rot::evict;
+use crate::filesystem::{Filesystem, MIB, has_program, is_root};
+use crate::kcat;
+use crate::sick_disk::files;
+
+/// Lasts until it is dropped.
+struct Injection(Child);
+
+impl Injection {
+    /// Strikes the calls on these files of the data directory, or on all files.
+    fn begin(cluster: &Cluster, id: usize, call: &str, effect: &str, paths: &[&str]) -> Self {
+        let mut strace = Command::new("strace");
+        strace.args([
+            "-f",
+            "-o/dev/null",
+            &format!("-e{call}"),
+            &format!("-einject={call}:{effect}"),
+            &format!("-p{}", cluster.node(id).pid()),
+        ]);
+        for path in paths {
+            strace
+                .arg("-P")
+                .arg(cluster.data_dir(id).canonicalize().unwrap().join(path));
+        }
+        let mut child = strace.stderr(Stdio::piped()).spawn().unwrap();
+        let mut lines =
+            std::io::BufRead::lines(std::io::BufReader::new(child.stderr.as_mut().unwrap()));
+        assert!(lines.any(|line| line.unwrap().contains("attached")));
+        Self(child)
+    }
+}
+
+impl Drop for Injection {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// A cluster with 100 records in the topic `t`, and that topic's leader.
+async fn start(test: &str) -> Option<(Cluster, usize)> {
+    if !is_root(test, "trace another process")
+        || !has_program(test, "strace")
+        || !kcat::is_installed(test)
+    {
+        return None;
+    }
+    let cluster = Cluster::start();
+    cluster.node(1).run("topic create t --partitions 1", "");
+    kcat::produce(&cluster.nodes.bootstrap(), "t", 0..100, 100);
+    let leader = cluster.preferred_leader("t").await;
+    Some((cluster, leader))
+}
+
+async fn until_aside(cluster: &Cluster, sick: usize, cause: &str) {
+    let others = cluster.others(sick);
+    let is_aside = |told: &Told| {
+        told.in_sync(2)
+            && told
+                .partitions
+                .values()
+                .all(|partition| !partition.isr.contains(&i32::try_from(sick).unwrap()))
+    };
+    cluster.until_all_tell(&others, &["t"], is_aside).await;
+    let (code, status) = cluster.node(others[0]).command(&["cluster", "status"]);
+    assert!(
+        code == Some(1) && status.contains(&format!("node {sick} has a disk fault ({cause})")),
+        "{status}"
+    );
+    assert_eq!(
+        cluster
+            .node(sick)
+            .metric(&format!("chronik_disk_fault{{cause=\"{cause}\"}}")),
+        1.0
+    );
+}
+
+async fn until_back(cluster: &Cluster, sick: usize, records: usize) {
+    cluster.until_told(sick, "event=\"disk_recovered\"").await;
+    cluster
+        .node(sick)
+        .run("cluster status --wait-healthy 60s", "");
+    cluster.node(sick).run("cluster elect-leaders", "");
+    kcat::assert_holds(&cluster.nodes.bootstrap(), "t", 0..records);
+}
+
+#[tokio::test]
+async fn a_follower_whose_syncs_take_two_seconds_leaves_the_isr_and_returns() {
+    let Some((cluster, leader)) = start("slow syncs").await else {
+        return;
+    };
+    let [sick, _] = cluster.others(leader);
+    let slow = Injection::begin(&cluster, sick, "fdatasync", "delay_enter=2s", &[]);
+    until_aside(&cluster, sick, "slow_syncs").await;
+    // Five batches are in flight at a time, so with that follower this would take minutes.
+    kcat::produce(&cluster.address(leader), "t", 100..600, 1);
+    drop(slow);
+    until_back(&cluster, sick, 600).await;
+}
+
+#[tokio::test]
+async fn a_leader_whose_quota_is_used_up_fails_over() {
+    let Some((cluster, sick)) = start("a quota").await else {
+        return;
+    };
+    let segment = format!("t-0/{:020}.log", 0);
+    let quota = Injection::begin(
+        &cluster,
+        sick,
+        "pwritev",
+        "error=EDQUOT",
+        &[&segment, "disk-probe.tmp"],
+    );
+    kcat::produce(&cluster.nodes.bootstrap(), "t", 100..3000, 100);
+    until_aside(&cluster, sick, "quota").await;
+    drop(quota);
+    until_back(&cluster, sick, 3000).await;
+}
+
+#[tokio::test]
+async fn the_consumers_of_a_leader_whose_reads_hang_go_on_with_another() {
+    let Some((cluster, sick)) = start("hanging reads").await else {
+        return;
+    };
+    if rustix::fs::statfs(cluster.data_dir(sick)).unwrap().f_type == 0x0102_1994 {
+        return crate::filesystem::skip("hanging reads", "tmpfs has no device to read from");
+    }
+    evict(&files(&cluster.data_dir(sick).join("t-0"), "log")[0]);
+    let hang = Injection::begin(
+        &cluster,
+        sick,
+        "pread64",
+        "delay_enter=600s",
+        &[&format!("t-0/{:020}.log", 0)],
+    );
+    kcat::assert_holds(&cluster.nodes.bootstrap(), "t", 0..100);
+    until_aside(&cluster, sick, "slow_reads").await;
+    drop(hang);
+    until_back(&cluster, sick, 100).await;
+}
+
+#[tokio::test]
+async fn a_leader_without_inodes_fails_over() {
+    let test = "a disk without inodes";
+    let Some(disk) = Filesystem::tmpfs(test, 256 * MIB).filter(|_| kcat::is_installed(test)) else {
+        return;
+    };
+    let mut cluster = Cluster::new();
+    cluster.put_on(&disk, 3);
+    cluster.start_all();
+    cluster.node(1).run("topic create t --partitions 6", "");
+    disk.remount("nr_inodes=200");
+    assert!(
+        (0..200).any(|name| std::fs::File::create(disk.path().join(name.to_string())).is_err())
+    );
+    kcat::produce(&cluster.nodes.bootstrap(), "t", 0..3000, 100);
+    until_aside(&cluster, 3, "no_inodes").await;
+    disk.remount("nr_inodes=10000");
+    until_back(&cluster, 3, 3000).await;
+}
