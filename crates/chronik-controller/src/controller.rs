@@ -304,7 +304,12 @@ fn automatic_election<'a>(
     if image.has_level(ChronikVersion::DiskFaults)
         && !BrokenVariant::ElectsWithoutLogEnds.is_active()
     {
-        rules.pick = Pick::AfterLogEnds;
+        let lost = image
+            .brokers()
+            .filter(|broker| image.is_lost_voter(broker.node, broker.directory_id));
+        rules.pick = Pick::AfterLogEnds {
+            lost_voters: lost.map(|broker| broker.node).collect(),
+        };
     }
     rules
 }

@@ -51,12 +51,12 @@ pub(crate) struct Election<'a> {
 }
 
 /// Which replica leads when the ISR is empty and an election is possible.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Pick {
     /// The first one that may.
     First,
-    /// None yet, unless there is only one replica.
-    AfterLogEnds,
+    /// None yet, unless there is only one log to compare. A recovery has given up the logs of `lost_voters`.
+    AfterLogEnds { lost_voters: Vec<NodeId> },
     /// The one that the log ends have shown.
     Chosen(NodeId),
 }
@@ -114,10 +114,15 @@ impl Election<'_> {
                 leader = self.elect_uncleanly(before, &after);
                 is_unclean = leader.is_some();
             }
-            let leader = match self.pick {
-                Pick::AfterLogEnds if after.replicas.len() > 1 => None,
-                Pick::First | Pick::AfterLogEnds => leader,
-                Pick::Chosen(node) => leader.and(Some(node)),
+            let leader = match &self.pick {
+                Pick::First => leader,
+                Pick::AfterLogEnds { lost_voters } => {
+                    let has_log = |node: &&NodeId| {
+                        !after.adding.contains(node) && !lost_voters.contains(node)
+                    };
+                    leader.filter(|_| after.replicas.iter().filter(has_log).count() <= 1)
+                }
+                Pick::Chosen(node) => leader.and(Some(*node)),
             };
             is_unclean &= leader.is_some();
             after.isr.extend(leader);

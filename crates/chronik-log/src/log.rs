@@ -61,7 +61,7 @@ pub(crate) use compact::{CleanError, Cleanability, Pace, decode_cleaned, finish_
 pub use compact::{CleanupOffsets, Compaction, CompactionProgress, CompactionRun, ReplicaStanding};
 pub use damage::Finding;
 pub use eviction::LocalRetention;
-pub(crate) use gaps::{SegmentBounds, read_gaps};
+pub(crate) use gaps::{FILE_NAME as GAPS_FILE, SegmentBounds, read_gaps};
 pub use import::AppendImported;
 pub(crate) use old_log::find_old_logs;
 pub use read::{LogRead, region::FileRegion};

@@ -29,7 +29,7 @@ const ROLES: [Role; 3] = [Role::Leader, Role::Follower, Role::Alone];
 /// The seeds from 1 to this one are the whole matrix. Later ones repeat it with other timings.
 pub const CELLS: u64 = (TARGETS.len() * HARMS.len() * MOMENTS.len() * ROLES.len()) as u64;
 /// A prime above [`CELLS`], so that few seeds are spread over all of it.
-const STRIDE: u64 = 7919;
+const STRIDE: u64 = 5113;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Moment {

@@ -3,6 +3,7 @@
 mod acls;
 mod brokers;
 mod capacity;
+mod disks;
 mod elections;
 mod features;
 mod imports;
@@ -123,12 +124,43 @@ impl World {
     }
 
     fn submit(&mut self, request: ControllerRequest) -> ControllerResponse {
+        let response = self.submit_alone(request);
+        // As the server does, with logs that all end alike.
+        let end = crate::LogEnd {
+            is_usable: true,
+            last_epoch: None,
+            offset: chronik_types::Offset::ZERO,
+        };
+        let tail = crate::LogTail {
+            end,
+            log_start: end.offset,
+            is_intact: true,
+            epoch_ends: Vec::new(),
+        };
+        let chosen: Vec<_> = self
+            .image
+            .pending_elections()
+            .filter_map(|pending| pending.choose(|_| Some(&tail)))
+            .collect();
+        if self
+            .image
+            .has_level(chronik_types::ChronikVersion::DiskFaults)
+        {
+            for chosen in chosen {
+                self.submit_alone(ControllerRequest::CompleteElections(vec![chosen]));
+            }
+        }
+        response
+    }
+
+    /// Leaves elections by log ends pending.
+    fn submit_alone(&mut self, request: ControllerRequest) -> ControllerResponse {
         let mut batch = DecisionBatch::new(&self.controller, &self.image);
         batch.bytes_max = self.entry_bytes_max;
         let Ok(response) = batch.decide(&request, &mut self.random) else {
             assert!(!batch.is_empty(), "an empty batch has room for a part");
             self.write(batch.into_entry());
-            return self.submit(request);
+            return self.submit_alone(request);
         };
         if batch.is_empty() {
             return response;

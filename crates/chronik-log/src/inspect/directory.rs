@@ -13,7 +13,7 @@ use crate::error::OpenError;
 use crate::journal::file::JournalFile;
 use crate::journal::mark::JournalMark;
 use crate::journal::scan::Scanned;
-use crate::log::{Failed, Found, SegmentBounds, dir_name_of, read_gaps};
+use crate::log::{Failed, Found, GAPS_FILE, SegmentBounds, dir_name_of, read_gaps};
 
 /// What is known of the partition directories below the inspected path.
 #[derive(Default)]
@@ -141,7 +141,7 @@ impl Directories {
         for (&(base, bytes, end), &(next, ..)) in segments.iter().zip(segments.iter().skip(1)) {
             let is_allowed = match &listed {
                 Some(listed) => listed.contains(&SegmentBounds { base, bytes, next }),
-                None => has("cleaner-offset"),
+                None => has("cleaner-offset") || has(GAPS_FILE),
             };
             let from = end.unwrap_or(next).max(log_start.unwrap_or_default());
             let is_in_reach = i32::try_from(next.get() - base.get()).is_ok();

@@ -355,8 +355,15 @@ impl PartitionLog {
     /// A directory of our name from before: what is left of a creation that never became durable
     /// goes; what says it is another topic's is kept for the operator, as Kafka does.
     fn set_leftover_aside(&self) -> Result<(), FileError> {
-        // A file without an owner was torn by the crash; no file at all is not our way.
-        if self.dir_owner()?.is_ours() {
+        // A file without an owner was torn by the crash; so was a directory without any file.
+        let is_empty = || {
+            self.shared
+                .env
+                .disk
+                .list(&self.dir)
+                .is_ok_and(|entries| entries.is_empty())
+        };
+        if self.dir_owner()?.is_ours() || is_empty() {
             return self.shared.remover.rename_for_deletion(&self.dir_name);
         }
         if let Some(renamed) = self.shared.remover.rename_aside(&self.dir_name, "-stray")? {

@@ -29,7 +29,7 @@ use super::verifier::Damage;
 use crate::batch::checksum;
 use crate::error::{FileError, unless_out_of_space};
 
-const FILE_NAME: &str = "segment-gaps";
+pub(crate) const FILE_NAME: &str = "segment-gaps";
 /// The log may start inside a batch, so a stand-in for its first segment begins this many offsets earlier.
 const BATCH_OFFSETS_MAX: i64 = 1 << 26;
 
@@ -46,6 +46,8 @@ pub(crate) struct SegmentBounds {
 pub(super) struct Gaps {
     /// The segments that may end in a gap, if that is known.
     listed: Option<BTreeSet<SegmentBounds>>,
+    /// Whether the file exists. Without a valid list it still shows that the log was rewritten.
+    has_file: bool,
     /// The gaps that recovery has seen. They are checked once the log has its topic's settings.
     unchecked: Vec<Range<Offset>>,
     /// Whether transactions were derived from the batches, and so may lack the markers in a gap.
@@ -64,7 +66,8 @@ impl State {
 
     /// Whether a gap behind a closed segment shows damage, unless it is listed.
     pub(super) fn knows_its_gaps(&self) -> bool {
-        self.directory.gaps.listed.is_some() || !self.may_have_gaps()
+        let gaps = &self.directory.gaps;
+        gaps.listed.is_some() || !(gaps.has_file || self.may_have_gaps())
     }
 
     /// The offset at which the last batch of a segment must end; `None` if it may end earlier.
@@ -115,7 +118,9 @@ impl PartitionLog {
         now: Timestamp,
     ) -> Result<(), FileError> {
         if state.segments.len() > 1 {
-            state.directory.gaps.listed = read_gaps(&*self.shared.env.disk, &self.dir);
+            let disk = &*self.shared.env.disk;
+            state.directory.gaps.has_file = disk.exists(&self.dir.join(FILE_NAME)).unwrap_or(true);
+            state.directory.gaps.listed = read_gaps(disk, &self.dir);
         }
         let first = state.segments.front().map_or(log_start, |first| first.base);
         let is_synced = state.log_end >= first;
@@ -159,7 +164,7 @@ impl PartitionLog {
 
     /// Called when the only segment is closed: a compacted log has no gap between segments yet.
     pub(super) fn begin_gaps(&self, state: &mut State) {
-        if state.may_have_gaps() {
+        if state.may_have_gaps() && self.shared.integrity.stores_gaps.load(Ordering::Relaxed) {
             // Without the file, only the check is lost.
             let _ = self.store_gaps(state, BTreeSet::new());
         }
@@ -193,11 +198,14 @@ impl PartitionLog {
         state: &mut State,
         listed: BTreeSet<SegmentBounds>,
     ) -> Result<Option<Written>, FileError> {
-        let mut written = None;
-        if self.shared.integrity.stores_gaps.load(Ordering::Relaxed) {
-            written =
-                unless_out_of_space(self.write_whole(FILE_NAME, encode(&listed).into_bytes()))?;
-        }
+        // An older release would leave a list outdated, so until then the file is empty.
+        let is_enabled = self.shared.integrity.stores_gaps.load(Ordering::Relaxed);
+        let text = if is_enabled {
+            encode(&listed)
+        } else {
+            String::new()
+        };
+        let written = unless_out_of_space(self.write_whole(FILE_NAME, text.into_bytes()))?;
         if written.is_none() {
             self.remove_if_there(FILE_NAME)?;
         }

@@ -114,7 +114,13 @@ pub(super) async fn recover(
     }
     recovered.report.logs = recovered.logs.len() - recovered.report.offline.len();
     for (key, loss) in &recovered.report.offline {
-        tracing::error!(event = "log_offline", partition = %key.topic_partition(), "the log is corrupt and offline: {loss}; it will be replicated again if another node has a complete replica; otherwise stop the node and run `chronik log salvage`");
+        let remedy = match loss {
+            Loss::SharedDirectory(_) => "delete this topic",
+            _ => {
+                "it will be replicated again if another node has a complete replica; otherwise stop the node and run `chronik log salvage`"
+            }
+        };
+        tracing::error!(event = "log_offline", partition = %key.topic_partition(), "the log is corrupt and offline: {loss}; {remedy}");
     }
     Ok(recovered)
 }

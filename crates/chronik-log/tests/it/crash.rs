@@ -575,6 +575,7 @@ async fn a_journal_cut_at_every_byte_of_its_tail_gives_the_state_after_some_oper
         let mut torn = bytes.clone();
         torn[cut..].fill(0);
         write_file(&copy.disk, path, torn).await;
+        copy.remove_sync_mark();
         let (manager, report) = copy.open().await;
         assert_eq!(
             (report.hole, report.offline),

@@ -419,6 +419,7 @@ async fn compacted_segments_outlive_the_loss_of_the_checkpoint_that_allowed_thei
             expected.retain(|offset, _| *offset < upto.get());
             let disk = &replica.world.disk;
             disk.crash_losing_unsynced();
+            replica.world.remove_sync_mark();
             for (path, bytes) in journal {
                 write_file(disk, &path, bytes).await;
             }

@@ -40,20 +40,24 @@ async fn a_window_of_many_partitions_costs_one_sync_and_tells_the_listener_once(
         .collect();
     manager.flush().await;
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-    let before = world.disk.counters("*").syncs;
+    let marks = || world.disk.counters("*/journal-synced").syncs;
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    let marks_before = marks();
+    let before = world.disk.counters("*").syncs - marks_before;
     for log in &logs {
         write(log, 1, b"value");
         write(log, 1, b"value");
     }
     manager.flush().await;
-    assert_eq!(world.disk.counters("*").syncs - before, 1);
+    assert_eq!(world.disk.counters("*").syncs - marks() - before, 1);
     assert_eq!(*listener.0.lock().unwrap(), [100]);
     tokio::time::sleep(std::time::Duration::from_secs(60)).await;
     assert_eq!(
-        world.disk.counters("*").syncs - before,
+        world.disk.counters("*").syncs - marks() - before,
         2,
         "one frame covers the window, then rest"
     );
+    assert_eq!(marks() - marks_before, 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -219,4 +223,34 @@ async fn five_requests_in_flight_share_one_sync() {
     }
     let windows = manager.stats().windows - before;
     assert!(windows <= 125, "{windows} syncs for 500 appends");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_frames_show_a_corrupt_header_in_a_directory_without_a_sync_mark() {
+    let world = SimWorld::new();
+    world.open().await.0.close().await.unwrap();
+    let (manager, _) = world.open().await;
+    let log = manager
+        .create(key("t", 0), Durability::QuorumFsync, LogConfig::default())
+        .unwrap();
+    write(&log, 1, b"value");
+    manager.close().await.unwrap();
+    let (newest, _) = world
+        .journal_files()
+        .into_iter()
+        .max_by_key(|(_, bytes)| bytes[..16].to_vec())
+        .unwrap();
+    assert!(world.disk.flip_bit(&newest, 20, 0));
+    world.remove_sync_mark();
+    let opened = chronik_log::LogManager::open(
+        &world.env(),
+        crate::support::DIR.as_ref(),
+        crate::support::options(),
+    )
+    .await;
+    let refusal = opened.err().unwrap().to_string();
+    assert!(
+        refusal.contains("the header of its newest file"),
+        "{refusal}"
+    );
 }

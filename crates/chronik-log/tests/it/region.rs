@@ -75,12 +75,7 @@ async fn loans_follow_each_other_and_only_headers_are_read_for_them() {
     let regions = [0, 1, 2, 3].map(|n| read_zero_copy(n).unwrap());
     // Each but the last has also looked at the batch that did not fit.
     assert_eq!(world.disk.counters("*.log").bytes_read, 23 * 61);
-    assert!(
-        regions
-            .map(|region| region.clone().read(ALL).unwrap())
-            .concat()
-            == read_all(&log)
-    );
+    assert!(regions.map(|mut region| region.read(ALL).unwrap()).concat() == read_all(&log));
 }
 
 #[tokio::test(start_paused = true)]

@@ -256,9 +256,18 @@ impl SimWorld {
         options: LogManagerOptions,
     ) -> (LogManager, RecoveryReport) {
         self.make_dir().await;
-        LogManager::open(&self.env(), Path::new(DIR), options)
+        let opened = LogManager::open(&self.env(), Path::new(DIR), options)
             .await
-            .unwrap()
+            .unwrap();
+        opened.0.enable_gap_files();
+        opened
+    }
+
+    /// Without its sync mark, a journal that has lost its end looks torn.
+    pub(crate) fn remove_sync_mark(&self) {
+        self.disk
+            .remove_file(&Path::new(DIR).join("journal-synced"))
+            .unwrap();
     }
 
     /// The data directory itself is its owner's: durable before the logs are opened.

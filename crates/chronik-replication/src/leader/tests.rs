@@ -505,3 +505,36 @@ fn a_stale_replica_joins_the_isr_only_after_its_rebuild() {
         assert_eq!(leader.cleanup_notice(TWO, own).unwrap().is_stale, is_stale);
     }
 }
+
+#[test]
+fn a_leader_yields_to_a_follower_with_committed_records_unless_it_has_committed_others() {
+    let longer = |high_watermark| LongerLog {
+        node: THREE,
+        broker_epoch: BROKER_EPOCH,
+        diverges_at: at(7),
+        high_watermark: at(high_watermark),
+    };
+    let mut short = leader(&[ME], 0, 7, 1);
+    let mut continued = short.clone();
+    assert_eq!(short.yield_to(seconds(1), &longer(7), false, &all), None);
+
+    // While the follower is still fenced, the leader holds still.
+    assert_eq!(
+        short.yield_to(seconds(1), &longer(9), true, &|_| None),
+        Some(LeaderEffects::default())
+    );
+    assert!(short.check_append(Acks::Leader).is_err());
+    assert_eq!(short.next_check(), Some(seconds(2)));
+    let _ = short.check(seconds(2), &all);
+    assert!(short.check_append(Acks::Leader).is_ok());
+    assert_eq!(
+        members(&short.yield_to(seconds(3), &longer(9), true, &all).unwrap()),
+        [3]
+    );
+
+    assert_eq!(append(&mut continued, seconds(1), 8), Some(at(8)));
+    assert_eq!(
+        continued.yield_to(seconds(1), &longer(9), false, &all),
+        None
+    );
+}

@@ -62,6 +62,7 @@ async fn serve(config: NodeConfig, levels: Arc<logging::Levels>, summary: &Summa
         store: config.remote_url.as_ref().map(open),
         tables: crate::tables::of(&env, &config),
     };
+    let data_dir = config.data_dir.components().as_path().display().to_string();
     let node = Node::start_with(env, config, levels.clone(), plugins).await;
     let node = node.map_err(|error| {
         let code = match error {
@@ -75,7 +76,11 @@ async fn serve(config: NodeConfig, levels: Arc<logging::Levels>, summary: &Summa
             | StartError::NoSecret(_)
             | StartError::NotListed(..) => ExitCode::Usage,
         };
-        Failure::new(code, error.to_string())
+        let command = format!("aside and restart (`mv '{data_dir}' '{data_dir}.damaged'`)");
+        Failure::new(
+            code,
+            error.to_string().replace("aside and restart", &command),
+        )
     })?;
     let announce = async {
         let mut ready = std::pin::pin!(node.until_ready());

@@ -284,7 +284,7 @@ fn completions_are_printed_for_the_usual_shells() {
 #[test]
 fn data_in_a_temporary_directory_gets_a_warning() {
     let dir = tempfile::tempdir_in("/tmp").unwrap();
-    let warning = crate::node::Node::start(dir.path()).wait_for_line("log.dirs: ");
+    let warning = crate::node::Node::start(dir.path()).find_line("log.dirs: ");
     assert!(
         warning.contains("WARN") && crate::node::is_about_temporary_data(&warning),
         "{warning}"

@@ -70,6 +70,19 @@ impl<P: Borrow<Process>> Node<P> {
         self.deref().wait_for_line(text).unwrap()
     }
 
+    /// The same for a line that may have come before the last one that was waited for.
+    #[track_caller]
+    pub(crate) fn find_line(&self, text: &str) -> String {
+        let logged = self
+            .log
+            .lock()
+            .unwrap()
+            .iter()
+            .find(|line| line.contains(text))
+            .cloned();
+        logged.unwrap_or_else(|| self.wait_for_line(text))
+    }
+
     /// Runs a command of `chronik` against the node; returns its exit code and output.
     pub(crate) fn command(&self, args: &[&str]) -> (Option<i32>, String) {
         let output = Command::new(BINARY)

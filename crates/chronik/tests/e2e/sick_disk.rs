@@ -58,7 +58,7 @@ pub(crate) fn log_command(verb: &str, path: &Path) -> (i32, String) {
 #[track_caller]
 fn assert_refuses(data: &Path, words: &str) {
     let node = Node::spawn("127.0.0.1:0", data, &[]);
-    node.wait_for_line(words);
+    node.find_line(words);
     assert_eq!(node.ended(), Some(3));
 }
 
@@ -100,7 +100,7 @@ fn a_journal_that_has_lost_its_end_is_refused_and_a_salvage_keeps_the_segments()
             "{said}"
         );
         let node = Node::start(dir.path());
-        node.wait_for_line("event=\"durability_changed\"");
+        node.find_line("event=\"durability_changed\"");
         kcat::produce(&node.kafka, "t", 2500..2600, 20);
         kcat::assert_holds(&node.kafka, "t", 0..2600);
         assert_eq!(node.terminate(), Some(0));
@@ -166,11 +166,8 @@ fn a_missing_segment_is_reported_until_the_topic_is_trimmed_past_it() {
         let (code, said) = log_command("check", dir.path());
         assert!(code == 3 && said.contains("are missing"), "{said}");
         let node = Node::start(dir.path());
-        let upto = crate::node::field(
-            &node.wait_for_line("event=\"segment_not_repaired\""),
-            "upto",
-        )
-        .unwrap();
+        let upto =
+            crate::node::field(&node.find_line("event=\"segment_not_repaired\""), "upto").unwrap();
         assert_eq!(node.command(&["cluster", "status"]).0, Some(1));
         node.run(&format!("topic trim t --partition 0 --offset {upto}"), "");
         kcat::assert_holds(&node.kafka, "t", upto.parse().unwrap()..4000);
@@ -198,7 +195,7 @@ fn a_node_exits_when_its_directory_or_its_active_segment_is_removed() {
             );
         }
         node.signal(Signal::CONT);
-        node.wait_for_line("was removed while the node was writing to it");
+        node.find_line("was removed while the node was writing to it");
         assert_eq!(node.ended(), Some(5));
     }
 }
@@ -283,7 +280,7 @@ fn two_topics_never_share_a_directory_where_the_filesystem_ignores_case() {
             .arg(disk.data()),
     );
     let node = Node::start(&disk.data());
-    let line = node.wait_for_line("event=\"log_offline\"");
+    let line = node.find_line("event=\"log_offline\"");
     assert!(
         line.contains("T-0") && line.contains("belongs to t-0"),
         "{line}"

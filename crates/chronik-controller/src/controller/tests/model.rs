@@ -370,6 +370,10 @@ impl Model {
             19 if how % 3 == 0 => {
                 self.world.status(id, WantedStatus::DiskFreed);
             }
+            16 | 19 if how % 4 == 1 => {
+                let fault = (how % 8 == 1).then_some(chronik_types::DiskFault::SlowSyncs);
+                self.world.status(id, WantedStatus::DiskFault(fault));
+            }
             16 | 17 => {
                 self.world.status(id, WantedStatus::Fenced);
             }

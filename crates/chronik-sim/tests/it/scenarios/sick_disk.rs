@@ -104,7 +104,10 @@ fn nothing_moves_when_all_disks_are_slow() {
                 .all(|topic| Some(topic) == after.topic_by_id(topic.id))
         );
         assert!(after.brokers().all(|broker| broker.disk_fault.is_none()));
-        Ok(())
+        for node in ALL {
+            nodes.disk(node).heal_all();
+        }
+        nodes.end_clients()
     });
 }
 

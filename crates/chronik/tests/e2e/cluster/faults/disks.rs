@@ -48,6 +48,8 @@ async fn the_end_of_a_journal_is_damaged() {
     cluster.kill(damaged);
     let (file, frames) = journal(&cluster.data_dir(damaged));
     spoil(file, *frames.last().unwrap());
+    // A write that is torn is never in the sync mark.
+    std::fs::remove_file(cluster.data_dir(damaged).join("journal-synced")).unwrap();
     replaced(&cluster, &load, damaged).await;
     cluster.restart(damaged);
     load.finish(&cluster).await;

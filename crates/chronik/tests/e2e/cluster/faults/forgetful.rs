@@ -64,6 +64,8 @@ async fn half_of_a_metadata_log_is_cut_off() {
     let bytes = std::fs::read(&log).unwrap();
     let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     std::fs::write(log, &bytes[..end / 2]).unwrap();
+    // Without its sync mark the node starts, and only the controller knows what it had.
+    std::fs::remove_file(cluster.data_dir(cut).join("metadata/synced")).unwrap();
     ends_until_its_directory_is_moved(cluster, load, cut).await;
 }
 
@@ -80,6 +82,7 @@ async fn the_middle_of_a_journal_is_damaged() {
     cluster.restart(damaged);
     load.finish(&cluster).await;
     let told: &[(&str, &[usize])] = &[
+        ("journal_damaged", &[damaged]),
         ("log_offline", &[damaged]),
         ("damaged_log_replaced", &[damaged]),
     ];

@@ -148,7 +148,7 @@ async fn no_consumer_gets_a_value_that_has_rotted_on_the_device() {
         cluster
             .node(1)
             .run(&format!("topic create {topic} --partitions 1"), "");
-        kcat::produce(&all, topic, 0..8000, per_batch);
+        kcat::produce(&all, topic, 0..2400, per_batch);
         let leader = cluster.preferred_leader(topic).await;
         if topic == "old" {
             cluster.stop(leader);
@@ -157,7 +157,7 @@ async fn no_consumer_gets_a_value_that_has_rotted_on_the_device() {
         }
         let segment = files(&cluster.data_dir(leader).join(format!("{topic}-0")), "log").remove(0);
         // From the second fetch on, whose bytes are read ahead.
-        for near in (0..8).map(|at| 1_500_000 + at * 800_000) {
+        for near in (0..8).map(|at| 1_200_000 + at * 110_000) {
             let mut bytes = [0; 500];
             open(&segment).read_exact_at(&mut bytes, near).unwrap();
             flip(
@@ -173,7 +173,7 @@ async fn no_consumer_gets_a_value_that_has_rotted_on_the_device() {
         if topic == "read-by-another" {
             std::fs::read(&segment).unwrap();
         }
-        kcat::assert_holds(&all, topic, 0..8000);
+        kcat::assert_holds(&all, topic, 0..2400);
         cluster
             .until_told(leader, &format!("partition={topic}-0 from="))
             .await;

@@ -1,0 +1,154 @@
+//! Disk faults, and elections by log ends.
+
+use chronik_types::codec::{Reader, Writer};
+use chronik_types::{ChronikVersion, DiskFault, Offset};
+
+use super::*;
+use crate::{ChosenLeader, LogEnd, LogTail};
+
+const SLOW: WantedStatus = WantedStatus::DiskFault(Some(DiskFault::SlowSyncs));
+
+impl World {
+    fn leader_and_isr(&self, topic: &str) -> (Option<i32>, Vec<i32>) {
+        let (_, state) = self
+            .image
+            .topic(topic)
+            .unwrap()
+            .partitions()
+            .next()
+            .unwrap();
+        (
+            state.leader.map(NodeId::get),
+            state.isr.iter().map(|node| node.get()).collect(),
+        )
+    }
+
+    fn unfence_alone(&mut self, id: i32) {
+        let request = UpdateBrokerStatus {
+            node: node(id),
+            broker_epoch: self.broker_epoch(id),
+            status: WantedStatus::Unfenced,
+        };
+        self.submit_alone(ControllerRequest::UpdateBrokerStatus(request));
+    }
+
+    /// The outcome of the pending election if the logs of the nodes 1 to 3 end at these offsets.
+    fn choose_by(&self, ends: [i64; 3]) -> Vec<ChosenLeader> {
+        let epoch = chronik_types::LeaderEpoch::new(0);
+        let tails = ends.map(Offset::new).map(|offset| LogTail {
+            end: LogEnd {
+                is_usable: true,
+                last_epoch: Some(epoch),
+                offset,
+            },
+            log_start: Offset::ZERO,
+            is_intact: true,
+            epoch_ends: vec![(epoch, offset)],
+        });
+        let pending = self.image.pending_elections();
+        pending
+            .filter_map(|pending| {
+                pending.choose(|node| tails.get(usize::try_from(node.get() - 1).ok()?))
+            })
+            .collect()
+    }
+}
+
+/// The nodes 1 to 3 of one partition have been fenced in this order, so 2 and 3 are eligible.
+fn all_fenced() -> World {
+    let mut world = World::of_nodes(3);
+    world.manual("a", &[1, 2, 3]);
+    for id in 1..=3 {
+        world.status(id, WantedStatus::Fenced);
+    }
+    world
+}
+
+#[test]
+fn a_choice_by_log_ends_holds_only_for_the_broker_epoch_that_reported() {
+    let mut world = all_fenced();
+    world.unfence_alone(1);
+    world.unfence_alone(2);
+    assert!(
+        !world
+            .image
+            .pending_elections()
+            .next()
+            .unwrap()
+            .has_enough_replicas
+    );
+    let stale = world.choose_by([9, 8, 0]);
+    let mut registered = world.image.broker(node(1)).unwrap().clone();
+    registered.broker_epoch = BrokerEpoch::new(999);
+    world.image.brokers.insert(node(1), registered.into());
+    world.submit_alone(ControllerRequest::CompleteElections(stale));
+    assert_eq!(world.leader_and_isr("a"), (None, vec![]));
+    world.submit_alone(ControllerRequest::CompleteElections(
+        world.choose_by([9, 8, 0]),
+    ));
+    assert_eq!(world.leader_and_isr("a"), (Some(1), vec![1]));
+}
+
+#[test]
+fn an_automatic_unclean_election_takes_the_longest_running_log() {
+    let mut world = World::of_nodes(3);
+    world.manual("a", &[1, 2, 3]);
+    let configs = [
+        ("unclean.leader.election.enable", "true"),
+        ("min.insync.replicas", "1"),
+    ]
+    .map(|(name, value)| MetadataRecord::ConfigChanged {
+        resource: crate::ConfigResource::ClusterDefault,
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    });
+    world.write(MetadataEntry::decided(
+        world.image.last_decision().unwrap(),
+        configs.into(),
+    ));
+    for id in 1..=3 {
+        world.status(id, WantedStatus::Fenced);
+    }
+    world.unfence_alone(1);
+    world.unfence_alone(2);
+    world.submit_alone(ControllerRequest::CompleteElections(
+        world.choose_by([5, 8, 9]),
+    ));
+    assert_eq!(world.leader_and_isr("a"), (Some(2), vec![2]));
+}
+
+#[test]
+fn a_faulty_broker_leaves_only_the_isrs_that_do_not_need_it() {
+    let mut world = World::of_nodes(3);
+    world.manual("a", &[1, 2, 3]);
+    world.manual("alone", &[1]);
+    world.status(1, SLOW);
+    assert_eq!(world.leader_and_isr("a"), (Some(2), vec![2, 3]));
+    assert_eq!(world.leader_and_isr("alone"), (Some(1), vec![1]));
+    world.status(2, SLOW);
+    assert_eq!(world.leader_and_isr("a"), (Some(3), vec![2, 3]));
+    assert_eq!(
+        MetadataImage::decode(&world.image.encode()).unwrap(),
+        world.image
+    );
+}
+
+#[test]
+fn the_stored_record_of_a_disk_fault_is_read_and_needs_level_16() {
+    let stored = [50, 0, 0, 0, 0, 5, 0, 0, 0, 3, 6];
+    let record = MetadataRecord::read(&mut Reader::new(&stored)).unwrap();
+    assert_eq!(
+        record,
+        MetadataRecord::BrokerDiskFaultChanged {
+            node: node(3),
+            fault: Some(DiskFault::Quota)
+        }
+    );
+    let mut w = Writer::default();
+    record.write(&mut w);
+    assert_eq!(w.bytes, stored);
+    let mut world = World::at_level(ChronikVersion::Tables);
+    world.start(1);
+    world.status(1, SLOW);
+    assert_eq!(world.image.disk_faults().count(), 0);
+}
