@@ -234,14 +234,11 @@ fn alter_one(
     drop_spared_followers(image, topic, &mut isr, before);
     let is_active = |node| image.is_active(node);
     // Kafka's leaders never leave themselves out. Here one does whose log is damaged.
-    // The further records of an eligible replica may never have been committed.
-    let is_to_eligible = proposed.iter().all(|node| before.elr.contains(node));
-    let lost =
-        (!proposed.contains(&sender) && !is_to_eligible).then_some((sender, Loss::Everything));
+    let lost = (!proposed.contains(&sender)).then_some((sender, Loss::Everything));
     let rules = election(image, &topic.name, &is_active, lost);
     match rules.change(before, &isr) {
         Some(mut after) => {
-            if is_yield && !is_to_eligible {
+            if is_yield {
                 after.elr.retain(|node| !before.isr.contains(node));
             }
             records.push(MetadataRecord::PartitionChanged {

@@ -1,8 +1,7 @@
 //! A leader whose disk has lost records hands the partition to a follower that still has them.
 //!
 //! Keeps I1 and I2: it does so only while the follower also has all that this leader may have committed. Absent: two
-//! logs that each have committed records of their own. The follower keeps its log then, and reports it. A leader that
-//! yields to an eligible replica stays eligible, and leads again if that one fails before it has caught up.
+//! logs that each have committed records of their own. The follower keeps its log then, and reports it.
 
 use std::time::Duration;
 

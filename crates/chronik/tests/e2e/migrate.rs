@@ -124,7 +124,7 @@ fn the_commands_of_the_guide_work_as_written() {
     let script = lines.collect::<Vec<_>>().join("\n");
     let script = (script.replace("kafka1:9092", &pair.source.kafka))
         .replace("chronik1:9092", &pair.target.kafka)
-        .replace("chronik migrate", &format!("{BINARY} migrate"));
+        .replace("chronik migrate", &format!("'{BINARY}' migrate"));
     // The copy in the background must end by itself, with the promotion.
     let mut shell = Command::new("timeout");
     shell.args(["60", "bash", "-ec", &format!("{script}\nwait $!")]);

@@ -167,7 +167,7 @@ fn a_missing_segment_is_reported_until_the_topic_is_trimmed_past_it() {
         assert!(code == 3 && said.contains("are missing"), "{said}");
         let node = Node::start(dir.path());
         let upto =
-            crate::node::field(&node.find_line("event=\"segment_not_repaired\""), "upto").unwrap();
+            crate::node::field(&node.find_line("event=\"segment_not_repaired\""), "upto=").unwrap();
         assert_eq!(node.command(&["cluster", "status"]).0, Some(1));
         node.run(&format!("topic trim t --partition 0 --offset {upto}"), "");
         kcat::assert_holds(&node.kafka, "t", upto.parse().unwrap()..4000);
