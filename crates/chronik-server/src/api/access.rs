@@ -14,6 +14,7 @@ use chronik_types::{ErrorCode, TopicId, Uuid};
 
 use super::Context;
 use crate::security::audit::Caller;
+use crate::telemetry::health::Stage;
 
 /// Builds an API's response to a request that failed as a whole.
 pub(crate) type Denial<R> = fn(&Context, &R, ApiError) -> <R as Request>::Response;
@@ -172,6 +173,12 @@ impl Context {
             }
         }
         Ok(topic)
+    }
+
+    /// Whether a topic that this node does not know may exist all the same: a node that starts, above all on a new
+    /// disk, has not read the metadata log yet. Told "unknown topic", a librdkafka consumer skips to the end of the log.
+    pub(super) fn may_lack_topics(&self) -> bool {
+        self.node.health.stage() < Stage::Ready
     }
 
     /// Finds a topic that the client may describe, without logging a denial.

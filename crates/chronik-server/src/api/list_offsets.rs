@@ -178,6 +178,9 @@ async fn find(
     if !is_denied && !is_supported(asked.timestamp, context.version) {
         return Err(ErrorCode::UnsupportedVersion);
     }
+    if topic == Err(ErrorCode::UnknownTopicOrPartition) && context.may_lack_topics() {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
     let topic = topic?;
     let isolation = isolation.ok_or(ErrorCode::InvalidRequest)?;
     let number = PartitionId::new(asked.partition_index);

@@ -175,6 +175,9 @@ fn answer(
         (Err(ErrorCode::UnknownTopicOrPartition), Some(name)) if TopicName::new(name).is_err() => {
             ErrorCode::InvalidTopicException
         }
+        (Err(ErrorCode::UnknownTopicOrPartition), _) if context.may_lack_topics() => {
+            ErrorCode::LeaderNotAvailable
+        }
         (Err(code), _) => code,
     };
     MetadataResponseTopic {

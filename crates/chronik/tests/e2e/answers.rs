@@ -271,7 +271,7 @@ async fn records_of_compacted_and_internal_topics_are_not_deleted() {
 }
 
 /// Code, offset and epoch of each answer.
-async fn list_offsets(
+pub(crate) async fn list_offsets(
     connection: &Connection,
     topic: &str,
     asked: &[(i32, i64)],
