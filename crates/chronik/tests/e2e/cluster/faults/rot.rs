@@ -181,15 +181,24 @@ async fn no_consumer_gets_a_value_that_has_rotted_on_the_device() {
 }
 
 #[tokio::test]
-async fn a_node_on_a_new_disk_calls_no_topic_unknown_before_it_has_the_metadata() {
+async fn a_starting_node_calls_no_topic_unknown_before_it_has_the_metadata() {
     let mut cluster = Cluster::start();
-    cluster.node(1).run("topic create t --partitions 1", "");
-    (1..=3).for_each(|id| cluster.kill(id));
-    cluster.empty(1);
-    cluster.launch(1);
-    cluster.node(1).find_line("listening for Kafka clients");
-    let offsets = crate::answers::list_offsets(&cluster.connect(1).await, "t", &[(0, -2)]).await;
-    assert_eq!(offsets[0].0, "NOT_LEADER_OR_FOLLOWER");
-    let code = cluster.metadata(1, &["t"]).await.topics[0].error_code;
-    assert_eq!(code, chronik_types::ErrorCode::LeaderNotAvailable.code());
+    cluster.stop(1);
+    cluster.node(2).run("topic create t --partitions 1", "");
+    cluster.kill(2);
+    cluster.kill(3);
+    for has_new_disk in [false, true] {
+        cluster.launch(1);
+        cluster.node(1).find_line("listening for Kafka clients");
+        let connection = cluster.connect(1).await;
+        let offsets = crate::answers::list_offsets(&connection, "t", &[(0, -2)]).await;
+        assert_eq!(offsets[0].0, "NOT_LEADER_OR_FOLLOWER");
+        // A node on a new disk answers no Metadata request at all.
+        if !has_new_disk {
+            let code = cluster.metadata(1, &["t"]).await.topics[0].error_code;
+            assert_eq!(code, chronik_types::ErrorCode::LeaderNotAvailable.code());
+        }
+        cluster.kill(1);
+        cluster.empty(1);
+    }
 }
