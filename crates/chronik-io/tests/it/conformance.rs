@@ -345,7 +345,11 @@ async fn a_rename_follows_rules_about_directories(on: On) {
     let rename = |from: &str, to: &str| kind(on.disk.rename(&on.path(from), &on.path(to)));
     assert_eq!(rename("f", "empty"), Some(ErrorKind::IsADirectory));
     assert_eq!(rename("empty", "f"), Some(ErrorKind::NotADirectory));
-    assert_eq!(rename("empty", "full"), Some(ErrorKind::DirectoryNotEmpty));
+    // rename(2) allows both: ext4 answers ENOTEMPTY, and XFS answers EEXIST.
+    assert!(matches!(
+        rename("empty", "full"),
+        Some(ErrorKind::DirectoryNotEmpty | ErrorKind::AlreadyExists)
+    ));
     assert_eq!(
         rename("full", "full/below/x"),
         Some(ErrorKind::InvalidInput)
