@@ -67,11 +67,18 @@ async fn until_aside(cluster: &Cluster, sick: usize, cause: &str) {
                 .all(|partition| !partition.isr.contains(&i32::try_from(sick).unwrap()))
     };
     cluster.until_all_tell(&others, &["t"], is_aside).await;
-    let (code, status) = cluster.node(others[0]).command(&["cluster", "status"]);
-    assert!(
-        code == Some(1) && status.contains(&format!("node {sick} has a disk fault ({cause})")),
-        "{status}"
-    );
+    // A node that is fenced leaves the ISR before it has reported the cause.
+    let problem = format!("node {sick} has a disk fault ({cause})");
+    let is_named = || {
+        let (code, status) = cluster.node(others[0]).command(&["cluster", "status"]);
+        code == Some(1) && status.contains(&problem)
+    };
+    crate::cluster::in_time(&problem, async {
+        while !is_named() {
+            crate::cluster::pause().await;
+        }
+    })
+    .await;
     assert_eq!(
         cluster
             .node(sick)
