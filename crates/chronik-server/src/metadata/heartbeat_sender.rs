@@ -23,6 +23,14 @@ const RESPONSE_MAX: Duration = Duration::from_secs(2);
 /// Between two attempts while the controller does not respond.
 const RETRY: Duration = Duration::from_millis(100);
 
+/// The last time that the worker threads found the broker healthy.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HealthCheck {
+    pub(crate) at: Instant,
+    /// Whether a recent sync took longer than a heartbeat interval.
+    pub(crate) has_slow_syncs: bool,
+}
+
 /// The sender of one broker's heartbeats.
 pub(crate) struct HeartbeatSender {
     clock: Clock,
@@ -63,7 +71,7 @@ impl HeartbeatSender {
     pub(crate) async fn run(
         self,
         broker_epoch: BrokerEpoch,
-        healthy_at: watch::Receiver<Option<Instant>>,
+        healthy_at: watch::Receiver<Option<HealthCheck>>,
     ) {
         let timing = self.sessions.timing();
         let interval = timing.heartbeat_interval;
@@ -71,10 +79,14 @@ impl HeartbeatSender {
         loop {
             leadership.mark_unchanged();
             let began = self.clock.now();
-            let age = healthy_at.borrow().map(|at| began.since(at));
+            let check = *healthy_at.borrow();
             let round = async {
-                let outcome = match age.filter(|age| *age < timing.stall_max) {
-                    Some(age) => self.send(broker_epoch, age > interval * 2).await,
+                let outcome = match check.filter(|check| began.since(check.at) < timing.stall_max) {
+                    Some(check) => {
+                        let is_stalled =
+                            check.has_slow_syncs || began.since(check.at) > interval * 2;
+                        self.send(broker_epoch, is_stalled).await
+                    }
                     None => Outcome::Failed,
                 };
                 let pause = match outcome {
@@ -96,8 +108,8 @@ impl HeartbeatSender {
         }
     }
 
-    /// Sends one heartbeat. While the worker threads are stalled, this node does not notice a new
-    /// controller, so the heartbeat goes to all voters.
+    /// Sends one heartbeat. While the worker threads are stalled, or a vote waits for a slow sync, this node
+    /// does not notice a new controller, so the heartbeat goes to all voters.
     async fn send(&self, broker_epoch: BrokerEpoch, is_stalled: bool) -> Outcome {
         let (me, quorum) = (self.raft.member(), self.raft.metrics());
         let mut outcome = Outcome::Failed;

@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use chronik_io::{WaitCause, task};
 use chronik_raft::RaftNode;
-use chronik_types::Instant;
+
 use tokio::sync::watch;
 
 use super::has_others;
 use crate::broker::Broker;
 use crate::metadata::broker_sessions::{BrokerSessions, PAUSE};
 use crate::metadata::duplicate_node_id::end_as_replaced;
-use crate::metadata::heartbeat_sender::HeartbeatSender;
+use crate::metadata::heartbeat_sender::{HealthCheck, HeartbeatSender};
 
 /// Runs for ever, and reports in `disk_hangs` whether the heartbeats are paused for the disk.
 pub(super) async fn run(
@@ -30,7 +30,10 @@ pub(super) async fn run(
         unreachable!("the broker holds the sender");
     };
     let (clock, peers) = (node.env.clock.clone(), Arc::clone(&node.peers));
-    let healthy_at = watch::Sender::new(Some(clock.now()));
+    let healthy_at = watch::Sender::new(Some(HealthCheck {
+        at: clock.now(),
+        has_slow_syncs: false,
+    }));
     let sender = HeartbeatSender::new(clock, raft, Arc::clone(&sessions), peers);
     let sending = Box::pin(sender.run(broker_epoch, healthy_at.subscribe()));
     let sending: task::BoxFuture<'static, ()> = match node.addresses.internal {
@@ -48,11 +51,12 @@ pub(super) async fn run(
 async fn check_health(
     node: &Broker,
     sessions: &BrokerSessions,
-    healthy_at: &watch::Sender<Option<Instant>>,
+    healthy_at: &watch::Sender<Option<HealthCheck>>,
     disk_hangs: &watch::Sender<bool>,
 ) {
     let (clock, timing) = (&node.env.clock, sessions.timing());
     let (mut due, mut awake_since) = (clock.now(), clock.now());
+    let mut slow_until = None;
     loop {
         let now = clock.now();
         if now > due + PAUSE {
@@ -69,7 +73,13 @@ async fn check_health(
         let writing = writing.map(|time| time.min(now.since(awake_since)));
         let hangs =
             writing > Some(timing.stall_max) && has_others(&node.image(), node.config.node_id);
-        healthy_at.send_replace((!hangs).then_some(now));
+        if writing > Some(timing.heartbeat_interval) {
+            slow_until = Some(now + timing.stall_max);
+        }
+        healthy_at.send_replace((!hangs).then_some(HealthCheck {
+            at: now,
+            has_slow_syncs: Some(now) < slow_until,
+        }));
         let has_changed = disk_hangs.send_if_modified(|was| std::mem::replace(was, hangs) != hangs);
         if hangs && has_changed {
             tracing::error!(

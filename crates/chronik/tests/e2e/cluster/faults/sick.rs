@@ -67,7 +67,7 @@ async fn until_aside(cluster: &Cluster, sick: usize, cause: &str) {
                 .all(|partition| !partition.isr.contains(&i32::try_from(sick).unwrap()))
     };
     cluster.until_all_tell(&others, &["t"], is_aside).await;
-    // A node that is fenced leaves the ISR before it has reported the cause.
+
     let problem = format!("node {sick} has a disk fault ({cause})");
     let is_named = || {
         let (code, status) = cluster.node(others[0]).command(&["cluster", "status"]);
@@ -108,6 +108,21 @@ async fn a_follower_whose_syncs_take_two_seconds_leaves_the_isr_and_returns() {
     kcat::produce(&cluster.address(leader), "t", 100..600, 1);
     drop(slow);
     until_back(&cluster, sick, 600).await;
+}
+
+#[tokio::test]
+async fn a_controller_whose_syncs_take_two_seconds_hands_over_without_being_fenced() {
+    let Some((cluster, _)) = start("slow syncs").await else {
+        return;
+    };
+    let sick = cluster.controller(1).await;
+    let slow = Injection::begin(&cluster, sick, "fdatasync", "delay_enter=2s", &[]);
+    until_aside(&cluster, sick, "slow_syncs").await;
+    drop(slow);
+    until_back(&cluster, sick, 100).await;
+    assert_ne!(cluster.controller(sick).await, sick);
+    let log = cluster.node(sick).log.lock().unwrap().join("\n");
+    assert!(!log.contains("was_fenced"), "{log}");
 }
 
 #[tokio::test]
