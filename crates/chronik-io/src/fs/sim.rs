@@ -277,6 +277,13 @@ impl SimDisk {
         state.stop_at = Some(state.ops + ops.max(1));
     }
 
+    /// Undoes [`SimDisk::crash_after_ops`], and returns the operations that were left. `None` if it is too late.
+    pub fn cancel_crash(&self) -> Option<u64> {
+        let mut state = self.lock();
+        let stop_at = state.stop_at.take()?;
+        (!state.stopped).then(|| stop_at - state.ops)
+    }
+
     /// Whether the disk came to the operation that [`SimDisk::crash_after_ops`] set.
     #[must_use]
     pub fn is_stopped(&self) -> bool {

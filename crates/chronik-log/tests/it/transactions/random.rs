@@ -107,11 +107,10 @@ impl Coordinator {
         }
         self.high_watermark = node.log.offsets().log_end;
         let key = node.log.key();
-        let before = latest_values(node);
+        let before = with_power(node, latest_values);
         let cleaned = node.manager.clean(key.topic_id, key.partition).await;
-        // Another task may have met the power cut.
-        if !node.world.disk.is_stopped() {
-            assert_eq!(latest_values(node), before);
+        if let Some(after) = with_power(node, latest_values) {
+            assert_eq!(Some(after), before);
         }
         cleaned.is_ok()
     }
@@ -123,11 +122,17 @@ async fn sync_removals(node: &Node) -> bool {
     node.log.durability() == Durability::QuorumFsync || node.log.flush_to_disk().await.is_ok()
 }
 
+/// Postpones the power cut, which a background thread could otherwise reach during `read`. `None` after the cut.
+fn with_power<T>(node: &Node, read: impl FnOnce(&Node) -> T) -> Option<T> {
+    let disk = &node.world.disk;
+    let ops_left = disk.cancel_crash()?;
+    let value = read(node);
+    disk.crash_after_ops(ops_left);
+    Some(value)
+}
+
 /// By key, the offset of its last committed record.
 fn latest_values(node: &Node) -> BTreeMap<String, i64> {
-    if node.world.disk.is_stopped() {
-        return BTreeMap::new();
-    }
     let consumed = node.consume(node.log.offsets().log_start, 1 << 20);
     let by_key = consumed.into_iter().map(|(offset, (key, _))| (key, offset));
     by_key.collect()
@@ -190,8 +195,8 @@ async fn run(rounds: Vec<(Vec<Op>, u64)>, seed: u64) {
             }
             assert!(is_done, "{op:?}");
             if matches!(op, Op::Truncate(_) | Op::DeleteTenths(_) | Op::Compact) {
-                node.check();
-                check_sequences(&node);
+                with_power(&node, Node::check);
+                with_power(&node, check_sequences);
             }
         }
         world = node.world;
