@@ -576,7 +576,11 @@ impl PartitionLog {
             self.reload_timestamps(&mut segment.lock(), at + 1 == count)
         })?;
         drop(segments);
-        state.note_segment_ends(&ends);
+        // From the recovery point on, the segments of a `quorum-memory` log are still to be scanned.
+        let synced = state
+            .segments
+            .partition_point(|segment| segment.base < last);
+        state.note_segment_ends(&ends[..synced]);
         Ok(())
     }
 
@@ -655,7 +659,11 @@ impl PartitionLog {
         };
         state.log_end = point.offset;
         for at in first..state.segments.len() {
-            let follows = at == first || state.segments[at].base == state.log_end;
+            let base = state.segments[at].base;
+            // Without a recovery point in it, the first segment's name may be lost while a later one has survived.
+            let is_start = at == first
+                && (base <= state.log_end.max(found.log_start) || found.salvaged_from.is_some());
+            let follows = is_start || base == state.log_end;
             if !follows || !self.keep_untrusted(state, at, found.salvaged_from)? {
                 let gone = if follows { at + 1 } else { at };
                 for segment in state.segments.drain(gone..).collect::<Vec<_>>() {

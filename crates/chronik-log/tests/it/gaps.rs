@@ -78,3 +78,36 @@ async fn a_missing_first_segment_expires_with_its_successor() {
         .unwrap();
     assert!(log.offsets().log_start >= Offset::new(90));
 }
+
+#[tokio::test]
+async fn the_unsynced_segments_of_a_quorum_memory_log_are_kept_up_to_the_first_lost_one() {
+    for (is_checkpointed, is_first_lost, end) in
+        [(true, false, 30), (false, false, 30), (false, true, 0)]
+    {
+        let (world, manager, log) = RealWorld::with_log(Durability::QuorumMemory, config()).await;
+        manager.flush().await;
+        for fill in 0..6 {
+            write(&log, 5, &[fill; 200]);
+            if fill == 0 && is_checkpointed {
+                assert!(log.flush_to_disk().await.unwrap());
+            }
+        }
+        // As a kill leaves the files: no task has run since the last write.
+        let killed = RealWorld::new();
+        let copy = std::process::Command::new("cp")
+            .arg("-R")
+            .arg(world.path().join("."))
+            .arg(killed.path())
+            .status();
+        assert!(copy.unwrap().success());
+        if is_first_lost {
+            std::fs::remove_file(killed.file(&format!("orders-0/{:020}.log", 0))).unwrap();
+        }
+        let (_manager, log) = killed.reopen().await;
+        log.set_config(config());
+        assert_eq!(
+            (log.offsets().log_end.get(), log.findings().len()),
+            (end, 0)
+        );
+    }
+}
