@@ -5,6 +5,7 @@
 //! thread and a seed replays it. Nothing above this crate asks which world it is in.
 //! Absent: no knowledge of Kafka, logs or metadata.
 
+pub mod allocator;
 pub mod env;
 pub mod fs;
 mod machine;

@@ -6,6 +6,9 @@
 
 #[cfg(feature = "sim")]
 mod bandwidth;
+mod buffers;
+
+pub use buffers::{fix_receive_buffer, limit_unsent};
 
 use std::io;
 

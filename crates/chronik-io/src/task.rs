@@ -5,6 +5,7 @@
 
 mod low_priority;
 mod parallel;
+mod time_share;
 
 use std::any::Any;
 use std::future::{Future, poll_fn};
@@ -17,6 +18,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 pub use low_priority::at_low_priority;
 pub use parallel::map_in_parallel;
+pub use time_share::TimeShare;
 
 use crate::env::{Exit, ExitCode};
 use crate::panic;

@@ -168,7 +168,7 @@ pub struct MaintenanceOptions {
     /// `producer.id.expiration.ms`.
     pub producer_expiration_ms: u64,
     /// `log.cleaner.dedupe.buffer.size`: bytes of the map of keys at most, taken only while a log
-    /// is compacted; half as much again for a moment while the map grows.
+    /// is compacted.
     pub cleaner_dedupe_bytes: usize,
     /// `log.cleaner.backoff.ms`: how long the cleaner waits where something is held back by time;
     /// more than 0.
@@ -181,9 +181,9 @@ impl Default for MaintenanceOptions {
     fn default() -> Self {
         Self {
             producer_expiration_ms: 24 * 3_600_000,
-            cleaner_dedupe_bytes: 16 << 20,
+            cleaner_dedupe_bytes: 128 << 20,
             cleaner_backoff: Duration::from_secs(15),
-            cleaner_bytes_per_second: Some(64 << 20),
+            cleaner_bytes_per_second: None,
         }
     }
 }

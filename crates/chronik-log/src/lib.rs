@@ -32,8 +32,8 @@ pub use journal::scan::JournalHole;
 pub use log::{
     AppendAsLeader, AppendImported, Appended, CleanupOffsets, Compaction, CompactionProgress,
     CompactionRun, Damage, FileRegion, Finding, LocalRetention, LogOffsets, LogRead, Loss,
-    NextDeletion, PartitionKey, PartitionLog, ReplicaStanding, Retained, SegmentInfo, SegmentScrub,
-    StableView,
+    NextDeletion, PartitionKey, PartitionLog, ReadCursor, ReplicaStanding, Retained, SegmentInfo,
+    SegmentScrub, StableView,
 };
 pub use manager::{
     DiskActivity, DurableListener, IntegrityStats, LogManager, Progress, RecoveryReport,

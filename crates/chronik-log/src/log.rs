@@ -64,6 +64,7 @@ pub use eviction::LocalRetention;
 pub(crate) use gaps::{FILE_NAME as GAPS_FILE, SegmentBounds, read_gaps};
 pub use import::AppendImported;
 pub(crate) use old_log::find_old_logs;
+pub use read::cursor::ReadCursor;
 pub use read::{LogRead, region::FileRegion};
 pub use recover::Loss;
 pub(crate) use recover::{Failed, Found, dir_name_of, is_partition_dir};

@@ -77,6 +77,7 @@ use self::access::{Access, Needs};
 use self::allowed_topics::AllowedTopics;
 use self::throttle_time::ThrottleTime;
 use crate::broker::Broker;
+use crate::broker::fetch_session::LastFetch;
 use crate::net::{Frame, Reply};
 use crate::resources::memory_budget::Reservation;
 use crate::resources::request_budget::{RequestReservation, pending_produce_bytes};
@@ -246,6 +247,7 @@ impl<R> From<R> for Completed<R> {
 pub(crate) struct ConnectionInfo {
     /// Speeds up the authorization of repeated requests.
     pub(crate) allowed_topics: Mutex<AllowedTopics>,
+    pub(crate) last_fetch: LastFetch,
     /// The name of the listener it came in on.
     pub(crate) listener: Arc<str>,
     /// The listener's security protocol.

@@ -6,6 +6,7 @@ pub(crate) mod authentication;
 mod authorization;
 pub(crate) mod budget_usage;
 pub(crate) mod fetch_session;
+pub(crate) mod fetch_set;
 mod log_bounds;
 mod log_ends;
 pub(crate) mod log_tails;

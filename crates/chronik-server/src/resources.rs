@@ -4,8 +4,10 @@
 
 pub(crate) mod client_budgets;
 pub(crate) mod cold_read_throttle;
+pub(crate) mod connection_slots;
 pub(crate) mod data_dir;
 pub(crate) mod disk_space;
 pub(crate) mod memory_budget;
 pub(crate) mod pace;
+pub(crate) mod read_threads;
 pub(crate) mod request_budget;

@@ -9,6 +9,7 @@ pub(crate) mod elections;
 pub(crate) mod history;
 pub(crate) mod lifecycle;
 pub(crate) mod liveness_probe;
+pub(crate) mod memory;
 pub(crate) mod metadata_publisher;
 pub(crate) mod moves;
 pub(crate) mod partition_maintenance;

@@ -47,6 +47,8 @@ pub struct ReplicationRates {
     pub follower: Option<u64>,
     /// `chronik.moves.bytes.per.second`; never 0.
     pub moves: Option<u64>,
+    /// Whether that is the default, and not an operator's choice.
+    pub is_default_for_moves: bool,
 }
 
 /// What the controller's cluster operations obey.
@@ -151,6 +153,10 @@ impl<'a> BrokerSettings<'a> {
             values.find_map(|found| found.value.trim().parse::<u64>().ok())
         };
         ReplicationRates {
+            is_default_for_moves: self
+                .given("chronik.moves.bytes.per.second")
+                .next()
+                .is_none(),
             leader: rate("leader.replication.throttled.rate"),
             follower: rate("follower.replication.throttled.rate"),
             moves: rate("chronik.moves.bytes.per.second").filter(|rate| *rate > 0),
@@ -217,7 +223,7 @@ impl<'a> BrokerSettings<'a> {
             .next()
             .is_none()
         {
-            dedupe_bytes = dedupe_bytes.map(|bytes| bytes.min(self.config.memory_budget() / 4));
+            dedupe_bytes = Some(self.config.memory_budget() / 2 + self.config.spare_memory() / 16);
         }
         let rate = text("log.cleaner.io.max.bytes.per.second").parse::<f64>();
         MaintenanceOptions {
@@ -276,18 +282,22 @@ mod tests {
 
     #[test]
     fn the_upkeep_of_logs_obeys_what_is_told_and_what_is_set_later_wins() {
-        let given = [("log.cleaner.backoff.ms", "300"), (NAMES[3], "0")];
+        let given = [("log.cleaner.backoff.ms", "300"), (NAMES[3], "7")];
         let given = given.map(|(name, value)| (name.to_owned(), value.to_owned(), Source::File));
         let (default, own) = (NodeConfig::resolve([]), NodeConfig::resolve(given));
         let (default, own) = (default.expect("is legal"), own.expect("is legal"));
         let upkeep =
             |image: &MetadataImage, config| BrokerSettings { image, config }.log_maintenance();
         let nothing = MetadataImage::default();
-        assert_eq!(upkeep(&nothing, &default), MaintenanceOptions::default());
+        let derived = MaintenanceOptions {
+            cleaner_dedupe_bytes: default.memory_budget() / 2 + default.spare_memory() / 16,
+            ..MaintenanceOptions::default()
+        };
+        assert_eq!(upkeep(&nothing, &default), derived);
         let of_the_node = MaintenanceOptions {
             cleaner_backoff: Duration::from_millis(300),
-            cleaner_bytes_per_second: None,
-            ..MaintenanceOptions::default()
+            cleaner_bytes_per_second: Some(7),
+            ..derived
         };
         assert_eq!(upkeep(&nothing, &own), of_the_node);
         let set_later = MaintenanceOptions {

@@ -108,6 +108,8 @@ pub struct NodeConfig {
     pub producer_check_interval: Duration,
     /// `socket.request.max.bytes`
     pub request_bytes_max: usize,
+    /// `socket.receive.buffer.bytes`; `None` leaves it to the kernel.
+    pub socket_receive_bytes: Option<usize>,
     /// `chronik.partitions.per.node.max`.
     pub partitions_per_node_max: usize,
     /// `connections.max.idle.ms`; `None` never.
@@ -128,7 +130,7 @@ pub struct NodeConfig {
     pub memory_budget_bytes: Option<usize>,
     /// `chronik.produce.pipeline.max`
     pub produce_pipeline_max: usize,
-    /// `chronik.old.reads.bytes.per.second`; `None` is chosen at start, 0 is no limit.
+    /// `chronik.old.reads.bytes.per.second`; `None` and 0 are no limit.
     pub old_reads_bytes_per_second: Option<u64>,
     /// `chronik.remote.url`
     pub remote_url: Option<StoreUrl>,
@@ -337,6 +339,11 @@ impl NodeConfig {
                 read.parsed("producer.id.expiration.check.interval.ms")?,
             ),
             partitions_per_node_max: read.parsed("chronik.partitions.per.node.max")?,
+            socket_receive_bytes: usize::try_from(
+                read.parsed::<i64>("socket.receive.buffer.bytes")?,
+            )
+            .ok()
+            .filter(|bytes| *bytes > 0),
             request_bytes_max: read.parsed("socket.request.max.bytes")?,
             connection_idle_max: u64::try_from(idle).ok().map(Duration::from_millis),
             fetch_bytes_max: read.parsed("fetch.max.bytes")?,
@@ -406,6 +413,12 @@ impl NodeConfig {
             let quarter = chronik_io::memory_bytes().map_or(DEFAULT_MAX, |bytes| bytes / 4);
             usize::try_from(quarter.min(DEFAULT_MAX)).unwrap_or(usize::MAX)
         })
+    }
+
+    /// The memory above the first GiB, which the default budget is sized for. None of it is used if the budget is set.
+    pub fn spare_memory(&self) -> usize {
+        let memory = chronik_io::memory_bytes().filter(|_| self.memory_budget_bytes.is_none());
+        usize::try_from(memory.unwrap_or(0).saturating_sub(1 << 30)).unwrap_or(usize::MAX)
     }
 
     /// The text of a setting, where one was given.

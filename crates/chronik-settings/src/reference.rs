@@ -72,7 +72,6 @@ const KAFKA_DEFAULTS: &[(&str, &str)] = &[
     ("broker.session.timeout.ms", "`9000`"),
     ("default.replication.factor", "`1`"),
     ("listeners", "`PLAINTEXT://:9092`"),
-    ("log.cleaner.dedupe.buffer.size", "`134217728`"),
     ("log.cleaner.io.max.bytes.per.second", "unlimited"),
     ("log.dirs", "none"),
     ("min.insync.replicas", "`1`"),

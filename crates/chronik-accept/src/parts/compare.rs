@@ -10,6 +10,7 @@ mod floor;
 mod follower;
 mod ratios;
 mod stats;
+mod steady;
 mod targets;
 mod throughput;
 mod tls;
@@ -26,7 +27,7 @@ use crate::page_cache::PageCache;
 use crate::{Failure, Outcome, Setup, Size, Verdict, tools};
 
 pub(super) const NOTES: &str = "\
-The broker runs on core 0 and librdkafka on core 1. Kafka is one combined node with its default durability, the page
+The broker runs on core 0 and librdkafka on core 1; in `readers` nothing is pinned. Kafka is one combined node with its default durability, the page
 cache. The broker that is not measured is stopped with SIGSTOP, which keeps what the JVM has compiled. Kafka is warmed
 up with rounds of 1 GB until three agree within 10 % in speed and CPU. Pairs run in the order A B B A, and the first is discarded. The
 page cache is filled before each run, and records are read back before a figure counts. A GB is 10^9 bytes of payload,
@@ -38,6 +39,7 @@ Chronik's divided by Kafka's. A throughput target is met by the median, any othe
 const THROUGHPUT: &str = "throughput";
 const CAPPED: &str = "capped";
 const FOLLOWER: &str = "follower";
+const READERS: &str = "readers";
 const LATENCY: &str = "latency";
 const TAIL: &str = "tail";
 const TLS: &str = "tls";
@@ -58,6 +60,11 @@ pub(super) const PARTS: &[Part] = &[
         name: FOLLOWER,
         about: "twenty producers with a follower on that volume, without Kafka",
         run: |setup, size| run(setup, size, FOLLOWER),
+    },
+    Part {
+        name: READERS,
+        about: "consumers that catch up beside a steady load, and consumers of many partitions",
+        run: |setup, size| run(setup, size, READERS),
     },
     Part {
         name: LATENCY,
@@ -85,7 +92,7 @@ pub(super) const PARTS: &[Part] = &[
 #[derive(clap::Args, Clone, PartialEq, Debug, Default)]
 #[command(next_help_heading = "For `compare`; with any of them no page is written")]
 pub(crate) struct Options {
-    /// Measure only this row of `throughput` or `capped`, such as idempotent or twenty; may be repeated
+    /// Measure only this row of `throughput`, `capped` or `readers`, such as idempotent or twenty; may be repeated
     #[arg(long)]
     row: Vec<String>,
     /// Pairs of runs after the discarded first pair
@@ -132,7 +139,12 @@ const CLAIM_SECONDS: f64 = 20.5;
 impl Plan {
     fn of(setup: &Setup, size: Size, part: &str) -> Result<Self, String> {
         let (options, capped) = (&setup.compare, capped::ROWS.map(|row| row.name));
-        let rows = [&COMPARED.map(|row| row.name)[..], &capped].concat();
+        let rows = [
+            &COMPARED.map(|row| row.name)[..],
+            &capped,
+            &steady::ROWS.map(|row| row.name),
+        ]
+        .concat();
         if let Some(unknown) = options.row.iter().find(|it| !rows.contains(&it.as_str())) {
             return Err(format!(
                 "unknown row {unknown}; the rows are {}",
@@ -149,7 +161,7 @@ impl Plan {
             _ => (CLAIM_PAIRS, 20),
         };
         Ok(Self {
-            first_pair: usize::from(!is_full),
+            first_pair: usize::from(!is_full && (part != READERS || size == Size::Short)),
             pairs: options.pairs.unwrap_or(pairs),
             sustained_pairs: options.sustained_pairs.unwrap_or(usize::MAX),
             records: options.records.unwrap_or(records),
@@ -233,21 +245,25 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
     let tls = tls.transpose()?;
     let mut session = Session::new(&plan, client, dir);
     let settings = volume.as_ref().map_or(&[][..], |_| &capped::SETTINGS);
-    let chronik = Broker::chronik(setup, dir, tls.as_ref(), settings)?;
+    let chronik = Broker::chronik(setup, dir, tls.as_ref(), settings, part != READERS)?;
     session.warm(&chronik)?;
     chronik.node.pause()?;
-    let kafka = Broker::kafka(setup, dir, tls.as_ref())?;
+    let kafka = Broker::kafka(setup, dir, tls.as_ref(), part != READERS)?;
     let is_kafka_warm = session.warm(&kafka)?;
     kafka.node.pause()?;
 
+    let mut clients = (part == READERS)
+        .then(|| steady::Clients::start(setup))
+        .transpose()?;
     let turns = interleaved(2, plan.pairs + 1).enumerate();
     for (turn, system) in turns.skip(2 * plan.first_pair) {
         let (broker, pair) = ([&chronik, &kafka][system], turn / 2);
         broker.node.resume()?;
         session.settle(broker)?;
-        match (part, &tls, &volume) {
-            (_, Some(tls), _) => session.tls(broker, tls, pair)?,
-            (_, _, Some(volume)) => session.capped(broker, volume, runner, pair)?,
+        match (part, &tls, &volume, &mut clients) {
+            (.., Some(clients)) => session.steady(broker, clients, pair)?,
+            (_, Some(tls), ..) => session.tls(broker, tls, pair)?,
+            (_, _, Some(volume), _) => session.capped(broker, volume, runner, pair)?,
             (THROUGHPUT, ..) => session.throughput(broker, pair)?,
             (LATENCY, ..) => session.latency(broker, pair)?,
             (TAIL, ..) => session.tail(broker, pair)?,
@@ -262,6 +278,7 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
         }
     }
 
+    steady::judge(&session.runs, &mut outcome);
     capped::judge(&session.runs, &mut outcome);
     targets::judge(&session.runs, part, &mut outcome);
     if part == THROUGHPUT {

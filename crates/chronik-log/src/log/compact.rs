@@ -1,8 +1,8 @@
 //! Compaction of one log: of every key the last record stays, in closed segments that are synced,
 //! below the recovery point and below the last stable offset.
 //!
-//! A pass reads the dirty part into a map of keys (`build`), then rewrites the log's closed
-//! segments from its start up to where the map reaches, group by group (`rewrite`, `filter`), each
+//! A pass finds the records that the dirty part supersedes (`build`), then rewrites the log's closed
+//! segments from its start to the end of that part, group by group (`rewrite`, `filter`), each
 //! group taking its place at once and crash-safely (`swap`). The journal need not know: it holds
 //! nothing below the recovery point. `cleaner-offset` in the partition's directory says where the
 //! clean part ends; lost, cleaning starts over. `removal` says which tombstones and markers may go.
@@ -12,13 +12,14 @@
 
 mod build;
 mod filter;
-mod offset_map;
+mod key_map;
 mod pace;
 mod range;
 mod removal;
 mod rewrite;
 mod source;
 mod splice;
+mod superseded;
 mod swap;
 mod transactions;
 
@@ -28,12 +29,11 @@ use std::sync::Arc;
 use chronik_io::fs::OpenMode;
 use chronik_io::task::blocking;
 use chronik_io::{ExitCode, fs::read_up_to};
-use chronik_types::{Offset, Timestamp};
+use chronik_types::{Instant, Offset, Timestamp};
 
-use build::{Build, Step};
+use build::{Build, Input, Step};
 pub(super) use filter::shows_compaction;
 use filter::{Counted, Filter};
-use offset_map::OffsetMap;
 pub(crate) use pace::Pace;
 use range::{Decision, Dirtiness, Facts, Limits, decide, groups, measure};
 pub use removal::{CleanupOffsets, ReplicaStanding};
@@ -41,6 +41,7 @@ use removal::{Expiry, KeptMarkers, Removable, Removal};
 use rewrite::Rewrite;
 pub(crate) use source::CleanError;
 use source::{Source, Walk};
+use superseded::Superseded;
 use swap::AbortedRecords;
 pub(crate) use swap::finish_swaps;
 use transactions::{ABORTED_MAX, Aborted, Observed};
@@ -55,6 +56,9 @@ use crate::producers::LastBatches;
 
 /// The file in a partition's directory that says where its clean part ends.
 pub(super) const CLEANED_FILE: &str = "cleaner-offset";
+
+/// Hardly any record with a key of its own takes less, even compressed.
+const RECORD_BYTES_MIN: u64 = 12;
 
 /// How compacted a log is, and what its last compaction did.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -87,7 +91,7 @@ impl Compaction {
 pub struct CompactionProgress {
     /// Bytes that it has read.
     pub read_bytes: u64,
-    /// Bytes that it will have read at its end. It drops if not all keys fit into the map at once.
+    /// Bytes that it will have read at its end. It grows if not all keys fit into the map at once.
     pub total_bytes: u64,
 }
 
@@ -131,6 +135,8 @@ pub(super) struct Cleaning {
     pub(super) last_run: Option<CompactionRun>,
     /// The runs that have ended since the start, with or without success.
     pub(super) ended_runs: u64,
+    /// When the last of them ended.
+    pub(super) last_turn: Option<Instant>,
     pub(super) uncleanable: Option<String>,
     pub(super) removal: Removal,
     /// Whether the log is being rebuilt (`old_log`).
@@ -176,6 +182,11 @@ impl PartitionLog {
     pub fn ended_compactions(&self) -> Option<u64> {
         let cleaning = &self.lock().cleaning;
         cleaning.running.is_none().then_some(cleaning.ended_runs)
+    }
+
+    /// When the cleaner last worked on it.
+    pub(crate) fn last_cleaner_turn(&self) -> Option<Instant> {
+        self.lock().cleaning.last_turn
     }
 
     /// Whether compaction asks for keys and runs here.
@@ -249,7 +260,11 @@ impl PartitionLog {
         };
         let generation = plan.generation;
         self.lock().cleaning.running = Some(CompactionProgress::default());
-        let result = self.run(plan, pace).await;
+        let result = match self.run(plan, pace).await {
+            // Its directory was renamed between two steps.
+            Err(CleanError::File(_)) if self.is_deleted() => Err(CleanError::Changed),
+            result => result,
+        };
         self.judge(&result, generation);
         result.map(Some)
     }
@@ -258,6 +273,7 @@ impl PartitionLog {
         let mut state = self.lock();
         state.cleaning.running = None;
         state.cleaning.ended_runs += 1;
+        state.cleaning.last_turn = Some(self.shared.env.clock.now());
         match result {
             Ok(run) => state.cleaning.last_run = Some(*run),
             Err(CleanError::Changed) => {}
@@ -290,6 +306,7 @@ impl PartitionLog {
     fn note_read(&self, bytes: u64) {
         if let Some(running) = &mut self.lock().cleaning.running {
             running.read_bytes += bytes;
+            running.total_bytes = running.total_bytes.max(running.read_bytes);
         }
     }
 
@@ -364,10 +381,10 @@ impl PartitionLog {
         self.remove_snapshots_to_compact(upto)?;
         self.store_removal().await?;
         let mut filter = Filter {
-            codecs: built.codecs,
-            map: built.map,
+            codecs: built.input.codecs,
+            superseded: built.superseded,
             upto,
-            aborted: built.aborted,
+            aborted: built.input.aborted,
             last_batches: std::mem::take(&mut plan.last_batches),
             epoch_starts: std::mem::take(&mut plan.epoch_starts),
             now: plan.limits.now,
@@ -404,28 +421,36 @@ impl PartitionLog {
         Ok(run)
     }
 
-    /// The last offset of every key in the dirty part.
+    /// Finds the records that the dirty part supersedes.
     async fn build(self: &Arc<Self>, plan: &Plan, pace: &mut Pace) -> Result<Build, CleanError> {
         let (disk, rng) = (&self.shared.env.disk, &self.shared.env.rng);
-        let in_range = |facts: &Facts| facts.next > plan.dirty.first && facts.base < plan.dirty.end;
-        let closed = plan.segments.iter().zip(&plan.sources);
-        let sources: Vec<_> = closed
-            .filter(|(facts, _)| in_range(facts))
-            .map(|(_, source)| source.clone())
-            .collect();
+        let sources = |from: Offset, upto: Offset| {
+            let closed = plan.segments.iter().zip(&plan.sources);
+            closed
+                .filter(|(facts, _)| facts.next > from && facts.base < upto)
+                .map(|(_, source)| source.clone())
+                .collect()
+        };
+        let all_bytes = plan.dirty.dirty_bytes + plan.dirty.clean_bytes;
         // The dirty part for its keys, then everything to rewrite it.
-        self.has_to_read(plan.dirty.dirty_bytes * 2 + plan.dirty.clean_bytes);
+        self.has_to_read(plan.dirty.dirty_bytes + all_bytes);
         let aborted = self.find_aborted(plan).await?;
         let secret = [rng.next_u64(), rng.next_u64()];
-        let mut build = Build {
-            walk: Walk::new(disk, sources),
+        let input = Input {
+            disk: Arc::clone(disk),
             codecs: self.shared.codecs.clone(),
-            map: OffsetMap::new(self.shared.upkeep().cleaner_dedupe_bytes, secret),
+            clean: sources(Offset::ZERO, plan.dirty.first),
+            dirty: sources(plan.dirty.first, plan.dirty.end),
             aborted,
-            first: plan.dirty.first,
-            upto: plan.dirty.first,
-            end: plan.dirty.end,
+            clean_records: (plan.dirty.clean_bytes / RECORD_BYTES_MIN)
+                .min(plan.dirty.first.get().unsigned_abs()),
+            bytes_max: self.shared.upkeep().cleaner_dedupe_bytes,
         };
+        let mut build = Build::new(
+            input,
+            Superseded::new(plan.dirty.first, secret),
+            plan.dirty.end,
+        );
         loop {
             let (back, step) = blocking(move || {
                 let step = build.step();
@@ -435,6 +460,7 @@ impl PartitionLog {
             build = back;
             match step? {
                 Step::More(bytes) => self.spend(pace, bytes, 0).await?,
+                Step::Rounds(rounds) => self.has_to_read((rounds + 1) * all_bytes),
                 Step::Done => return Ok(build),
             }
         }

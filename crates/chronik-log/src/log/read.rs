@@ -10,6 +10,7 @@
 //! the end of the range is returned, by itself, so that the consumer's position reaches the end.
 
 mod checksums;
+pub(super) mod cursor;
 pub(super) mod region;
 
 use std::path::PathBuf;

@@ -1,9 +1,9 @@
-//! The cleaner: compacts the dirtiest log, then the next, one at a time.
+//! The cleaner: compacts the logs that are dirty enough in turn, one at a time.
 //!
 //! Woken by a closed segment, a finished checkpoint or changed settings, and by one timer only
 //! while something dirty is held back (by its age, by the recovery point, by a high watermark, or
-//! because the disk was full) or tombstones wait for their delete horizon. Any other log that nothing happens to costs nothing. What it reads and
-//! writes is bounded per second, and it waits while the journal has no room: clients come first.
+//! because the disk was full) or tombstones wait for their delete horizon. Any other log that nothing happens to costs nothing. It slows down while
+//! commits are slow, and waits while the journal has no room: clients come first.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -88,7 +88,7 @@ async fn round(
 /// What there is to do.
 #[derive(Default)]
 struct Found {
-    /// Dirtiest first.
+    /// The log whose last turn is longest ago comes first, and among new ones the dirtiest.
     dirty: Vec<Arc<PartitionLog>>,
     waiting: Vec<Arc<PartitionLog>>,
     wants_checkpoint: bool,
@@ -111,7 +111,9 @@ fn consider(shared: &Shared, callbacks: &Callbacks) -> Found {
             Cleanability::Not => {}
         }
     }
-    dirty.sort_by_key(|(millionths, _)| std::cmp::Reverse(*millionths));
+    dirty.sort_by_cached_key(|(millionths, log)| {
+        (log.last_cleaner_turn(), std::cmp::Reverse(*millionths))
+    });
     found.dirty = dirty.into_iter().map(|(_, log)| log).collect();
     found
 }

@@ -22,6 +22,17 @@ pub struct DiskActivity {
     pub appends_without_space: u64,
 }
 
+impl DiskActivity {
+    /// Whether the commits since `before` were slow enough that other work should leave them room.
+    #[must_use]
+    pub fn has_slow_commits_since(&self, before: &Self) -> bool {
+        crate::stats::are_commits_slow(
+            (before.commits, before.commit_time),
+            (self.commits, self.commit_time),
+        )
+    }
+}
+
 impl LogManager {
     /// See [`DiskActivity`].
     #[must_use]

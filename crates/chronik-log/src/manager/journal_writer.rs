@@ -436,6 +436,7 @@ impl Writer {
                         "{id:?} is deleted before its creation is durable"
                     );
                     self.logs.remove(&id);
+                    self.forget_deleted();
                     self.catalog_bytes -= state_bytes(&entry.log);
                     self.deleting
                         .insert(entry.log.dir_name().to_owned(), (id, name.clone()));

@@ -64,7 +64,9 @@ impl<L> HousekeeperState<L> {
     }
 
     pub(crate) fn dirty(&self) -> Vec<Arc<L>> {
-        let dirty = self.dirty.lock();
+        let mut dirty = self.dirty.lock();
+        // No checkpoint removes a deleted log, and its entry would keep its allocation.
+        dirty.retain(|_, log| log.strong_count() > 0);
         dirty.values().filter_map(Weak::upgrade).collect()
     }
 

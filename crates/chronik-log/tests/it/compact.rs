@@ -302,32 +302,106 @@ async fn a_producers_sequence_survives_the_loss_of_all_its_records() {
     assert!(append(&log, keyed(Codec::None, stamp(2), &record)).is_ok());
 }
 
-#[tokio::test]
-async fn a_map_too_small_for_the_keys_takes_several_passes() {
-    let world = RealWorld::new();
-    let options = LogManagerOptions {
+/// Appends `count` records whose keys repeat after 1,999, and returns the offset below which all segments are closed.
+fn fill_table(log: &Arc<PartitionLog>, count: usize, written: &mut Records) -> Offset {
+    for batch in 0..count / 50 {
+        let base = log.offsets().log_end.get();
+        let records: Vec<_> = (base..base + 50)
+            .map(|at| {
+                (
+                    format!("key {}", at * 7 % 1999),
+                    (at % 10 != 9).then(|| at.to_string()),
+                )
+            })
+            .collect();
+        append(log, keyed(Codec::ALL[batch % 5], None, &records)).unwrap();
+        written.extend((base..).zip(records));
+    }
+    log.segments().last().unwrap().base_offset
+}
+
+fn with_key_map(cleaner_dedupe_bytes: usize) -> LogManagerOptions {
+    LogManagerOptions {
         upkeep: MaintenanceOptions {
-            cleaner_dedupe_bytes: 24 * 20,
+            cleaner_dedupe_bytes,
             ..MaintenanceOptions::default()
         },
         ..by_hand()
-    };
-    let (manager, _) = world.open_with(options).await;
-    let log = create(&manager, Durability::QuorumFsync, compacted());
-    let mut written = Records::new();
-    fill(&log, 100, &mut written);
-    manager.checkpoint().await.unwrap();
-    let mut from = Offset::ZERO;
-    let mut passes = 0;
-    while let Some(run) = clean(&manager).await {
-        assert_eq!(run.from, from);
-        assert!(run.upto > from, "each pass gets further");
-        from = run.upto;
-        passes += 1;
-        assert!(is_compaction_of(&records_of(&read_all(&log)), &written));
     }
-    assert!(passes > 3, "{passes}");
-    assert_eq!(from, log.segments().last().unwrap().base_offset);
+}
+
+#[tokio::test]
+async fn keys_that_do_not_fit_cost_further_rewrites_only_beyond_sixteen_times_the_map() {
+    for (map_bytes, is_one_pass) in [(1 << 20, true), (10_000, true), (1_024, false)] {
+        let world = RealWorld::new();
+        let (manager, _) = world.open_with(with_key_map(map_bytes)).await;
+        let log = create(&manager, Durability::QuorumFsync, compacted());
+        let (mut written, mut from) = (Records::new(), Offset::ZERO);
+        // The second time, some records of the clean part are superseded and others are not.
+        for count in [3000, 1500] {
+            let closed = fill_table(&log, count, &mut written);
+            manager.checkpoint().await.unwrap();
+            let mut passes = 0;
+            while let Some(run) = clean(&manager).await {
+                assert!(
+                    run.from == from && run.upto > from,
+                    "each pass gets further"
+                );
+                from = run.upto;
+                passes += 1;
+            }
+            assert_eq!(
+                (from, passes == 1),
+                (closed, is_one_pass),
+                "{map_bytes} bytes"
+            );
+            let mut older = written.clone();
+            let mut expected = older.split_off(&closed.get());
+            expected.extend(last_of_each(&older));
+            assert!(records_of(&read_all(&log)) == expected, "{map_bytes} bytes");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_log_that_needs_many_passes_lets_a_cleaner_one_take_its_turn() {
+    let world = RealWorld::new();
+    let (manager, _) = world
+        .open_with(LogManagerOptions {
+            cleaner_enable: true,
+            ..with_key_map(1_024)
+        })
+        .await;
+    let eager = LogConfig {
+        min_cleanable_dirty_millionths: 0,
+        ..compacted()
+    };
+    let off = LogConfig {
+        cleanup_compact: false,
+        ..eager.clone()
+    };
+    let [small, large] = [0, 1].map(|partition| {
+        manager
+            .create(key("t", partition), Durability::QuorumFsync, off.clone())
+            .unwrap()
+    });
+    let until_cleaned = async |log: &PartitionLog, end| {
+        while log.compaction().cleaned_offset < end {
+            tokio::task::yield_now().await;
+        }
+    };
+    let end = fill_table(&small, 2_000, &mut Records::new());
+    manager.checkpoint().await.unwrap();
+    small.set_config(eager.clone());
+    until_cleaned(&small, end).await;
+    small.set_config(off);
+    fill_table(&small, 500, &mut Records::new());
+    let large_end = fill_table(&large, 10_000, &mut Records::new());
+    manager.checkpoint().await.unwrap();
+    large.set_config(eager.clone());
+    small.set_config(eager);
+    until_cleaned(&small, end.next()).await;
+    assert!(large.compaction().cleaned_offset.get() < large_end.get() / 4);
 }
 
 #[tokio::test]

@@ -88,7 +88,7 @@ impl Broker {
     }
 
     fn connection_budgets(&self) -> [BudgetUsage; 5] {
-        let (image, slots) = (self.image(), &self.budgets.connection_slots);
+        let (image, slots) = (self.image(), &self.budgets.connection_slots.regular);
         let (pool, shares) = (&self.budgets.connections, &self.budgets.share_sessions);
         let max = self.in_force(&image).broker("max.connections");
         let max = max.and_then(|max| max.text.trim().parse().ok());
@@ -99,8 +99,9 @@ impl Broker {
         [
             BudgetUsage::new(
                 ("connection_memory", slots.used(), slots.total()),
-                "close idle clients, or raise chronik.memory.budget.bytes",
-            ),
+                "close idle clients, or raise chronik.memory.budget.bytes and the open file limit",
+            )
+            .critical(),
             BudgetUsage::new(
                 ("connections", open, max.unwrap_or(0)),
                 "close idle clients, or raise max.connections",

@@ -6,55 +6,39 @@
 //! id n, epoch e ─► e is the session's: names what changed, answered with what changed, e + 1
 //! ```
 //!
-//! Pure but for the lock around the table. Keeps I14: slots are limited and a session's memory is
-//! charged; without room for one the client gets session id 0, which is always legal.
+//! Keeps I14: slots are limited and a session's memory is charged; without room for one the client
+//! gets session id 0, which is always legal. Absent: a session's partitions (`fetch_set`).
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use chronik_io::Rng;
-use chronik_io::sync::{Mutex, MutexGuard};
-use chronik_log::FileRegion;
-use chronik_protocol::Str;
-use chronik_protocol::generated::fetch_request::{FetchPartition, FetchRequest};
-use chronik_protocol::generated::fetch_response::PartitionData;
-use chronik_types::{ErrorCode, Instant, Uuid};
+use chronik_io::sync::Mutex;
+use chronik_protocol::generated::fetch_request::FetchRequest;
+use chronik_types::{ErrorCode, Instant};
+use tokio::sync::OwnedMutexGuard;
 
-use crate::resources::memory_budget::{Budget, Reservation};
+use super::fetch_set::FetchSet;
+use crate::resources::memory_budget::Budget;
 
 /// A session idle for this long may make room for another.
 const EVICT_AFTER: Duration = Duration::from_secs(120);
-/// Charged for each partition of a session, besides its copy of the topic's name.
-const PARTITION_BYTES: usize = 256;
+/// A session idle for this long is removed: twice the default of `max.poll.interval.ms`.
+const EXPIRE_AFTER: Duration = Duration::from_secs(600);
 
-/// One partition's part of a Fetch response.
-pub(crate) struct PartitionAnswer {
-    pub(crate) key: FetchKey,
-    pub(crate) data: PartitionData,
-    /// Its records, if they stay in their file until they are sent; `data` has none then.
-    pub(crate) region: Option<FileRegion>,
-}
+/// Locked by the fetch that uses it.
+type SharedSet = Arc<tokio::sync::Mutex<FetchSet>>;
 
-impl PartitionAnswer {
-    /// Bytes of records.
-    pub(crate) fn bytes(&self) -> usize {
-        let read = self.data.records.as_ref().map_or(0, Bytes::len);
-        self.region.as_ref().map_or(read, FileRegion::len)
+/// The partitions of a connection's last fetch without a session. librdkafka repeats them in every request.
+#[derive(Default)]
+pub(crate) struct LastFetch(Mutex<Option<SharedSet>>);
+
+impl std::fmt::Debug for LastFetch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("LastFetch")
     }
 }
-
-/// A partition as the client names it: by name before v13, by id from then on.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct FetchKey {
-    pub(crate) topic: Str,
-    pub(crate) topic_id: Uuid,
-    pub(crate) partition: i32,
-}
-
-/// One partition to look at.
-pub(crate) type Wanted = (FetchKey, FetchPartition);
 
 /// What a request turned into.
 pub(crate) struct Begun {
@@ -62,454 +46,234 @@ pub(crate) struct Begun {
     pub(crate) session: Option<i32>,
     /// Whether only what changed is answered.
     pub(crate) incremental: bool,
-    /// Everything to look at, in order.
-    pub(crate) wanted: Vec<Wanted>,
+    pub(crate) set: OwnedMutexGuard<FetchSet>,
 }
 
 /// All sessions of a node.
 pub(crate) struct FetchSessions {
     slots: usize,
+    budget: Budget,
+    rng: Rng,
+    /// Dropping a session locks its partitions, so that happens outside this lock.
     table: Mutex<BTreeMap<i32, Session>>,
 }
 
 struct Session {
     epoch: i32,
     uses_ids: bool,
-    partitions: BTreeMap<FetchKey, Cached>,
-    /// Where the next answer starts, so that a full answer does not starve the last partitions.
-    start: Option<FetchKey>,
+    set: SharedSet,
     last_used: Instant,
-    _charged: Reservation,
-}
-
-struct Cached {
-    request: FetchPartition,
-    /// High watermark, last stable offset and log start as last answered without an error.
-    answered: Option<(i64, i64, i64)>,
-    /// Given back when the partition is forgotten.
-    _charged: Reservation,
 }
 
 impl FetchSessions {
-    pub(crate) fn new(slots: usize) -> Self {
+    pub(crate) fn new(slots: usize, budget: Budget, rng: Rng) -> Self {
         Self {
             slots,
+            budget,
+            rng,
             table: Mutex::default(),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<i32, Session>> {
-        self.table.lock()
-    }
-
     /// Sessions open now.
     pub(crate) fn count(&self) -> usize {
-        self.lock().len()
+        self.table.lock().len()
     }
 
-    /// Finds or makes the session of a request and says what to look at.
+    /// Finds or makes the set of a request, and applies the request to it.
     pub(crate) fn begin(
         &self,
         now: Instant,
-        rng: &Rng,
-        budget: &Budget,
+        last: &LastFetch,
         version: i16,
-        request: FetchRequest,
+        request: &FetchRequest,
     ) -> Result<Begun, ErrorCode> {
-        let (id, epoch) = (request.session_id, request.session_epoch);
-        let mut table = self.lock();
-        if epoch > 0 {
-            let session = table
-                .get_mut(&id)
-                .ok_or(ErrorCode::FetchSessionIdNotFound)?;
-            let advanced = session.advance(now, budget, version, request);
-            if advanced == Err(ErrorCode::FetchSessionIdNotFound) {
-                // The client begins anew, and never names this one again.
-                table.remove(&id);
+        let (id, uses_ids) = (request.session_id, version >= 13);
+        if request.session_epoch > 0 {
+            let mut set = self.advance(now, uses_ids, request)?;
+            set.update(&request.topics, &request.forgotten_topics_data);
+            if !set.charge(&self.budget) {
+                // Kafka has no error for "no memory"; an unknown session makes the client begin anew.
+                self.remove(id);
+                return Err(ErrorCode::FetchSessionIdNotFound);
             }
-            self.check_invariants(&table, id);
-            return advanced.map(|wanted| Begun {
+            return Ok(Begun {
                 session: Some(id),
                 incremental: true,
-                wanted,
+                set,
             });
         }
-        table.remove(&id);
-        let wanted = partitions(request);
-        let session = (epoch == 0)
-            .then(|| self.open(&mut table, now, rng, budget, version, &wanted))
+        if id != 0 {
+            self.remove(id);
+        }
+        let kept = last.0.lock().take();
+        let kept = kept.and_then(|shared| shared.try_lock_owned().ok());
+        let mut set = kept.unwrap_or_else(|| {
+            SharedSet::default()
+                .try_lock_owned()
+                .expect("the lock is new")
+        });
+        set.replace(&request.topics);
+        let mut is_charged = set.charge(&self.budget);
+        while !is_charged && self.evict(now, EVICT_AFTER) {
+            is_charged = set.charge(&self.budget);
+        }
+        let shared = OwnedMutexGuard::mutex(&set);
+        let session = (is_charged && request.session_epoch == 0)
+            .then(|| self.open(now, uses_ids, shared))
             .flatten();
+        // Such a set only saves time, so it leaves part of the spare half to sessions and responses.
+        let is_spare = self.budget.used() <= self.budget.total() / 3;
+        if is_charged && is_spare && session.is_none() && !set.is_empty() {
+            *last.0.lock() = Some(Arc::clone(shared));
+        }
         Ok(Begun {
             session,
             incremental: false,
-            wanted,
+            set,
         })
     }
 
-    fn open(
+    /// Removes the sessions of clients that have gone without closing them.
+    pub(crate) fn expire(&self, now: Instant) {
+        while self.evict(now, EXPIRE_AFTER) {}
+    }
+
+    fn advance(
         &self,
-        table: &mut BTreeMap<i32, Session>,
         now: Instant,
-        rng: &Rng,
-        budget: &Budget,
-        version: i16,
-        wanted: &[Wanted],
-    ) -> Option<i32> {
-        if table.len() >= self.slots {
-            evict(table, now)?;
+        uses_ids: bool,
+        request: &FetchRequest,
+    ) -> Result<OwnedMutexGuard<FetchSet>, ErrorCode> {
+        let mut table = self.table.lock();
+        let session = table
+            .get_mut(&request.session_id)
+            .ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        if request.session_epoch != session.epoch {
+            return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
-        let (charge, partitions) = loop {
-            match charged(budget, wanted) {
-                Some(charged) => break charged,
-                None => evict(table, now)?,
-            }
-        };
+        if session.uses_ids != uses_ids {
+            return Err(ErrorCode::FetchSessionTopicIdError);
+        }
+        // An epoch is not valid before the previous one has its response.
+        let set = Arc::clone(&session.set)
+            .try_lock_owned()
+            .map_err(|_| ErrorCode::InvalidFetchSessionEpoch)?;
+        session.epoch = session.epoch.checked_add(1).unwrap_or(1);
+        session.last_used = now;
+        Ok(set)
+    }
+
+    fn open(&self, now: Instant, uses_ids: bool, set: &SharedSet) -> Option<i32> {
+        if self.count() >= self.slots {
+            self.evict(now, EVICT_AFTER);
+        }
+        let mut table = self.table.lock();
+        if table.len() >= self.slots {
+            return None;
+        }
         let id = loop {
-            let drawn = i32::try_from(rng.next_u64() & 0x7fff_ffff).unwrap_or(0);
+            let drawn = i32::try_from(self.rng.next_u64() & 0x7fff_ffff).unwrap_or(0);
             if drawn != 0 && !table.contains_key(&drawn) {
                 break drawn;
             }
         };
-        let session = Session {
-            epoch: 1,
-            uses_ids: version >= 13,
-            partitions,
-            start: None,
-            last_used: now,
-            _charged: charge,
-        };
-        table.insert(id, session);
-        self.check_invariants(table, id);
+        table.insert(
+            id,
+            Session {
+                epoch: 1,
+                uses_ids,
+                set: Arc::clone(set),
+                last_used: now,
+            },
+        );
         Some(id)
     }
 
-    /// Looks only at the session that has changed, so that a fetch does not pay for the others.
-    fn check_invariants(&self, table: &BTreeMap<i32, Session>, changed: i32) {
-        assert!(table.len() <= self.slots, "more fetch sessions than slots");
-        assert!(
-            (table.get(&changed)).is_none_or(|session| changed > 0 && session.epoch > 0),
-            "fetch session {changed} has an id or epoch that asks for a full fetch"
-        );
+    fn remove(&self, id: i32) -> Option<Session> {
+        self.table.lock().remove(&id)
     }
 
-    /// Notes what is answered and drops what has not changed from an incremental answer.
-    pub(crate) fn finish(
-        &self,
-        session: i32,
-        incremental: bool,
-        answers: &mut Vec<PartitionAnswer>,
-    ) {
-        let mut table = self.lock();
-        let Some(session) = table.get_mut(&session) else {
-            return;
-        };
-        answers.retain(|answer| {
-            let PartitionAnswer { key, data, .. } = answer;
-            let Some(cached) = session.partitions.get_mut(key) else {
-                return true;
-            };
-            let has_records = answer.bytes() > 0;
-            if has_records {
-                session.start = Some(key.detached());
-            }
-            cached.answer(data) || has_records || !incremental
-        });
+    /// Removes the session that has been idle longest, if that was long enough.
+    fn evict(&self, now: Instant, idle_min: Duration) -> bool {
+        let oldest = self
+            .table
+            .lock()
+            .iter()
+            .map(|(id, session)| (session.last_used, *id))
+            .min();
+        oldest.is_some_and(|(used, id)| now.since(used) >= idle_min && self.remove(id).is_some())
     }
-}
-
-/// Makes room: the session that has been idle longest goes, if that was long enough.
-fn evict(table: &mut BTreeMap<i32, Session>, now: Instant) -> Option<()> {
-    let (idle, oldest) = table
-        .iter()
-        .map(|(id, session)| (*id, session.last_used))
-        .min_by_key(|(_, used)| *used)?;
-    if now.since(oldest) < EVICT_AFTER {
-        return None;
-    }
-    table.remove(&idle);
-    Some(())
-}
-
-/// The partitions of a new session, charged; `None` without room for all.
-fn charged(
-    budget: &Budget,
-    wanted: &[Wanted],
-) -> Option<(Reservation, BTreeMap<FetchKey, Cached>)> {
-    let own = budget.try_reserve_spare(PARTITION_BYTES)?;
-    let partitions = wanted.iter().map(|(key, request)| {
-        let cached = Cached::new(budget, key, request.clone())?;
-        Some((key.detached(), cached))
-    });
-    Some((own, partitions.collect::<Option<_>>()?))
-}
-
-impl Session {
-    fn advance(
-        &mut self,
-        now: Instant,
-        budget: &Budget,
-        version: i16,
-        request: FetchRequest,
-    ) -> Result<Vec<Wanted>, ErrorCode> {
-        if request.session_epoch != self.epoch {
-            return Err(ErrorCode::InvalidFetchSessionEpoch);
-        }
-        if self.uses_ids != (version >= 13) {
-            return Err(ErrorCode::FetchSessionTopicIdError);
-        }
-        for topic in &request.forgotten_topics_data {
-            for partition in &topic.partitions {
-                self.partitions.remove(&FetchKey {
-                    topic: topic.topic.clone(),
-                    topic_id: topic.topic_id,
-                    partition: *partition,
-                });
-            }
-        }
-        for (key, request) in partitions(request) {
-            match self.partitions.get_mut(&key) {
-                Some(cached) => cached.request = request,
-                None => {
-                    // Kafka has no error for "no memory"; an unknown session makes the client
-                    // begin anew.
-                    let cached = Cached::new(budget, &key, request);
-                    let cached = cached.ok_or(ErrorCode::FetchSessionIdNotFound)?;
-                    self.partitions.insert(key.detached(), cached);
-                }
-            }
-        }
-        self.epoch = if self.epoch == i32::MAX {
-            1
-        } else {
-            self.epoch + 1
-        };
-        self.last_used = now;
-        Ok(self.rotated())
-    }
-
-    /// All partitions, from the one after the last that was answered with records.
-    fn rotated(&self) -> Vec<Wanted> {
-        let copy = |(key, cached): (&FetchKey, &Cached)| (key.clone(), cached.request.clone());
-        match &self.start {
-            None => self.partitions.iter().map(copy).collect(),
-            Some(start) => {
-                let after = (Bound::Excluded(start), Bound::Unbounded);
-                let upto = (Bound::Unbounded, Bound::Included(start));
-                let rest = self.partitions.range::<FetchKey, _>(upto);
-                self.partitions
-                    .range::<FetchKey, _>(after)
-                    .chain(rest)
-                    .map(copy)
-                    .collect()
-            }
-        }
-    }
-}
-
-impl Cached {
-    /// `None` without room for it.
-    fn new(budget: &Budget, key: &FetchKey, request: FetchPartition) -> Option<Self> {
-        Some(Self {
-            request,
-            answered: None,
-            _charged: budget.try_reserve_spare(PARTITION_BYTES + key.topic.len())?,
-        })
-    }
-
-    /// Notes an answer; whether the client must be told. An error is always told, and what
-    /// follows it too.
-    fn answer(&mut self, data: &PartitionData) -> bool {
-        let is_error = data.error_code != ErrorCode::None.code()
-            || data.diverging_epoch.epoch >= 0
-            || data.preferred_read_replica >= 0;
-        let positions = (
-            data.high_watermark,
-            data.last_stable_offset,
-            data.log_start_offset,
-        );
-        let told = self.answered.replace(positions);
-        if is_error {
-            self.answered = None;
-        }
-        is_error || told != Some(positions)
-    }
-}
-
-impl FetchKey {
-    /// A copy that does not keep the request's frame in memory.
-    fn detached(&self) -> Self {
-        Self {
-            topic: self.topic.detached(),
-            ..self.clone()
-        }
-    }
-}
-
-fn partitions(request: FetchRequest) -> Vec<Wanted> {
-    let mut wanted = Vec::new();
-    for topic in request.topics {
-        for request in topic.partitions {
-            let key = FetchKey {
-                topic: topic.topic.clone(),
-                topic_id: topic.topic_id,
-                partition: request.partition,
-            };
-            wanted.push((key, request));
-        }
-    }
-    wanted
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chronik_protocol::generated::fetch_request::{FetchTopic, ForgottenTopic};
+    use crate::broker::fetch_set::tests::topics;
 
-    fn request(id: i32, epoch: i32, partitions: &[i32]) -> FetchRequest {
+    fn request(session_id: i32, session_epoch: i32, partitions: &[i32]) -> FetchRequest {
         FetchRequest {
-            session_id: id,
-            session_epoch: epoch,
-            topics: vec![FetchTopic {
-                topic: "t".into(),
-                partitions: partitions
-                    .iter()
-                    .map(|partition| FetchPartition {
-                        partition: *partition,
-                        ..FetchPartition::default()
-                    })
-                    .collect(),
-                ..FetchTopic::default()
-            }],
+            session_id,
+            session_epoch,
+            topics: topics(partitions, 0),
             ..FetchRequest::default()
         }
     }
 
-    struct Table {
-        sessions: FetchSessions,
-        rng: Rng,
-        budget: Budget,
+    fn sessions(slots: usize) -> FetchSessions {
+        FetchSessions::new(slots, Budget::new(1 << 20), Rng::seeded(1))
     }
 
-    impl Table {
-        fn new(slots: usize) -> Self {
-            Self {
-                sessions: FetchSessions::new(slots),
-                rng: Rng::seeded(1),
-                budget: Budget::new(1 << 20),
-            }
-        }
+    fn at(seconds: u64) -> Instant {
+        Instant::from_nanos(0) + Duration::from_secs(seconds)
+    }
 
-        fn begin(&self, seconds: u64, request: FetchRequest) -> Result<Begun, ErrorCode> {
-            let now = Instant::from_nanos(0) + Duration::from_secs(seconds);
-            self.sessions
-                .begin(now, &self.rng, &self.budget, 12, request)
-        }
+    /// The session of the response.
+    fn begin(
+        sessions: &FetchSessions,
+        seconds: u64,
+        request: &FetchRequest,
+    ) -> Result<Option<i32>, ErrorCode> {
+        Ok(sessions
+            .begin(at(seconds), &LastFetch::default(), 12, request)?
+            .session)
+    }
 
-        /// Answers everything with this high watermark; the partitions the client is told.
-        fn finish(&self, begun: &Begun, high_watermark: i64) -> Vec<i32> {
-            let mut answers: Vec<PartitionAnswer> = begun
-                .wanted
-                .iter()
-                .map(|(key, _)| {
-                    let data = PartitionData {
-                        partition_index: key.partition,
-                        high_watermark,
-                        ..PartitionData::default()
-                    };
-                    PartitionAnswer {
-                        key: key.clone(),
-                        data,
-                        region: None,
-                    }
-                })
-                .collect();
-            let session = begun.session.expect("a session");
-            self.sessions
-                .finish(session, begun.incremental, &mut answers);
-            answers.iter().map(|answer| answer.key.partition).collect()
-        }
+    fn open(sessions: &FetchSessions, seconds: u64) -> Option<i32> {
+        begin(sessions, seconds, &request(0, 0, &[0, 1])).unwrap()
     }
 
     #[test]
-    fn an_incremental_fetch_is_answered_with_what_changed() {
-        let table = Table::new(10);
-        let full = table.begin(0, request(0, 0, &[0, 1])).unwrap();
-        let id = full.session.unwrap();
-        assert_eq!(table.finish(&full, 5), [0, 1]);
-        let next = table.begin(1, request(id, 1, &[])).unwrap();
-        assert_eq!(next.wanted.len(), 2);
-        assert_eq!(table.finish(&next, 5), [] as [i32; 0]);
-        let next = table.begin(2, request(id, 2, &[2])).unwrap();
-        assert_eq!(table.finish(&next, 5), [2]);
-        let next = table.begin(3, request(id, 3, &[])).unwrap();
-        assert_eq!(table.finish(&next, 6), [0, 1, 2]);
+    fn wrong_ids_and_epochs_are_refused() {
+        let sessions = sessions(10);
+        let id = open(&sessions, 0).unwrap();
+        let fetch = |id, epoch| begin(&sessions, 1, &request(id, epoch, &[]));
+        assert_eq!(fetch(id, 2), Err(ErrorCode::InvalidFetchSessionEpoch));
+        assert_eq!(fetch(id ^ 1, 1), Err(ErrorCode::FetchSessionIdNotFound));
+        let parked = sessions.begin(at(1), &LastFetch::default(), 12, &request(id, 1, &[]));
+        assert_eq!(fetch(id, 2), Err(ErrorCode::InvalidFetchSessionEpoch));
+        drop(parked);
+        assert_eq!(fetch(id, 2), Ok(Some(id)));
+        assert_eq!(fetch(id, -1), Ok(None));
+        assert_eq!((sessions.count(), sessions.budget.used()), (0, 0));
     }
 
     #[test]
-    fn wrong_ids_and_epochs_are_refused_and_forgotten_partitions_are_gone() {
-        let table = Table::new(10);
-        let id = table
-            .begin(0, request(0, 0, &[0, 1]))
-            .unwrap()
-            .session
-            .unwrap();
-        let refused = |request| table.begin(1, request).err();
+    fn a_session_is_charged_for_its_partitions_and_idle_ones_make_room() {
+        let sessions = sessions(10);
+        let id = open(&sessions, 0).unwrap();
+        // Half of the pool stays free for unread responses.
+        let budget = &sessions.budget;
+        let _rest = budget.try_reserve(budget.total() / 2 - budget.used());
         assert_eq!(
-            refused(request(id, 2, &[])),
-            Some(ErrorCode::InvalidFetchSessionEpoch)
+            begin(&sessions, 1, &request(id, 1, &[7])),
+            Err(ErrorCode::FetchSessionIdNotFound)
         );
+        assert_eq!(sessions.count(), 0);
         assert_eq!(
-            refused(request(id ^ 1, 1, &[])),
-            Some(ErrorCode::FetchSessionIdNotFound)
+            [1, 60, 122].map(|seconds| open(&sessions, seconds).is_some()),
+            [true, false, true]
         );
-        let mut forget = request(id, 1, &[]);
-        forget.forgotten_topics_data = vec![ForgottenTopic {
-            topic: "t".into(),
-            partitions: vec![0],
-            ..ForgottenTopic::default()
-        }];
-        assert_eq!(table.begin(2, forget).unwrap().wanted.len(), 1);
-        let closed = table.begin(3, request(id, -1, &[7])).unwrap();
-        assert_eq!((closed.session, closed.wanted.len()), (None, 1));
-        assert_eq!(table.sessions.count(), 0);
-    }
-
-    #[test]
-    fn a_session_is_charged_for_the_partitions_it_has_and_idle_ones_make_room() {
-        let table = Table::new(10);
-        let full = table.begin(0, request(0, 0, &[0, 1])).unwrap();
-        let id = full.session.unwrap();
-        let charged = table.budget.used();
-        // A client that forgets what it has buffered, and takes it up again.
-        for round in 0..1000 {
-            let epoch = 2 * round + 1;
-            let mut forget = request(id, epoch, &[]);
-            forget.forgotten_topics_data = vec![ForgottenTopic {
-                topic: "t".into(),
-                partitions: vec![0],
-                ..ForgottenTopic::default()
-            }];
-            table.begin(1, forget).unwrap();
-            assert!(table.budget.used() < charged);
-            table.begin(1, request(id, epoch + 1, &[0])).unwrap();
-            assert_eq!(table.budget.used(), charged);
-        }
-        // Half of the pool stays free for connections and their responses.
-        let all = table.budget.try_reserve(table.budget.total() / 2 - charged);
-        let more = table.begin(1, request(id, 2001, &[7]));
-        assert_eq!(more.err(), Some(ErrorCode::FetchSessionIdNotFound));
-        assert_eq!(table.sessions.count(), 0, "nobody will name it again");
-        let again = table.begin(1, request(0, 0, &[0, 1])).unwrap();
-        assert!(again.session.is_some());
-        let other = |seconds| {
-            table
-                .begin(seconds, request(0, 0, &[0, 1]))
-                .unwrap()
-                .session
-        };
-        assert_eq!(other(60), None, "there is no room");
-        assert!(other(122).is_some(), "the idle one makes room");
-        drop(all);
     }
 
     #[test]
@@ -517,52 +281,19 @@ mod tests {
         let partitions: Vec<i32> = (0..100).collect();
         let mut long = request(0, 0, &partitions);
         long.topics[0].topic = "x".repeat(30_000).into();
-        assert_eq!(Table::new(1).begin(0, long).unwrap().session, None);
+        assert_eq!(begin(&sessions(1), 0, &long), Ok(None));
     }
 
     #[test]
-    fn without_a_slot_the_client_gets_no_session_until_one_was_idle_long_enough() {
-        let table = Table::new(1);
-        assert!(
-            table
-                .begin(0, request(0, 0, &[0]))
-                .unwrap()
-                .session
-                .is_some()
+    fn an_idle_session_gives_its_slot_to_another_and_expires_in_the_end() {
+        let sessions = sessions(1);
+        assert_eq!(
+            [0, 60, 121].map(|seconds| open(&sessions, seconds).is_some()),
+            [true, false, true]
         );
-        assert!(
-            table
-                .begin(60, request(0, 0, &[0]))
-                .unwrap()
-                .session
-                .is_none()
-        );
-        assert!(
-            table
-                .begin(121, request(0, 0, &[0]))
-                .unwrap()
-                .session
-                .is_some()
-        );
-        assert_eq!(table.sessions.count(), 1);
-    }
-
-    #[test]
-    fn the_partition_after_the_last_one_with_records_comes_first() {
-        let table = Table::new(1);
-        let full = table.begin(0, request(0, 0, &[0, 1, 2])).unwrap();
-        let id = full.session.unwrap();
-        let mut answers = vec![PartitionAnswer {
-            key: full.wanted[1].0.clone(),
-            region: None,
-            data: PartitionData {
-                records: Some(bytes::Bytes::from_static(b"x")),
-                ..PartitionData::default()
-            },
-        }];
-        table.sessions.finish(id, false, &mut answers);
-        let next = table.begin(1, request(id, 1, &[])).unwrap();
-        let order: Vec<i32> = next.wanted.iter().map(|(key, _)| key.partition).collect();
-        assert_eq!(order, [2, 0, 1]);
+        sessions.expire(at(700));
+        assert_eq!(sessions.count(), 1);
+        sessions.expire(at(721));
+        assert_eq!((sessions.count(), sessions.budget.used()), (0, 0));
     }
 }

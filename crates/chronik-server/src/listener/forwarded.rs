@@ -118,7 +118,13 @@ impl Forwarded {
             listener: CONSOLE_LISTENER,
         };
         let report = match &self.request {
-            ConsoleRequest::Kafka(bytes) => return admit(node, caller, bytes.clone()).await,
+            ConsoleRequest::Kafka(bytes) => {
+                return node
+                    .budgets
+                    .threads
+                    .run(Box::pin(admit(node, caller, bytes.clone())))
+                    .await;
+            }
             _ if !node.wait_for_acls(&self.principal).await => {
                 return Err("the node has not loaded the ACLs yet".to_owned());
             }
@@ -225,6 +231,7 @@ async fn admit(node: &Arc<Services>, caller: Caller<'_>, bytes: Bytes) -> Result
     let frame = frame.await.map_err(|end| end.to_string())?;
     let connection = Arc::new(ConnectionInfo {
         allowed_topics: Mutex::default(),
+        last_fetch: Default::default(),
         listener: caller.listener.into(),
         protocol: SecurityProtocol::Plaintext,
         peer: caller.peer,

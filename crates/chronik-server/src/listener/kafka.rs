@@ -10,6 +10,7 @@
 //! Absent: the meaning of requests.
 
 mod login;
+mod overflow;
 mod pipeline;
 mod tls;
 
@@ -24,13 +25,14 @@ use chronik_io::net::{TcpListener, TcpStream};
 use chronik_io::sync::Mutex;
 use chronik_io::{WaitCause, task};
 use chronik_types::Principal;
+use overflow::Overflow;
 
 use self::login::{Gate, Session};
 use self::pipeline::{PIPELINE_BYTES, Pipeline};
 use crate::api::{self, Answer, ConnectionInfo, Refused};
 use crate::net::frame_reader::{Frame, FrameReader, ReadEnd};
 use crate::net::reply_writer::{Pools, ReplyWriter, WriteEnd};
-use crate::resources::memory_budget::{CONNECTION_BYTES, Reservation, TLS_CONNECTION_BYTES};
+use crate::resources::memory_budget::Reservation;
 use crate::security::quota::{ConnectionGate, ConnectionPermit, Mute};
 use crate::security::sasl::failure::Failure;
 use crate::services::Services;
@@ -76,13 +78,12 @@ impl End {
 }
 
 /// Accepts connections until it is aborted. Each connection is charged to the memory budget; while
-/// the budget is used up, new clients wait, and clients that stall within a request are disconnected.
+/// the budget is used up, new ones are in `overflow`, and clients that stall within a request are disconnected.
 pub(crate) async fn accept(node: Arc<Services>, listener: TcpListener, name: Arc<str>) {
     let protocol = node.config.protocol_of(&name);
-    let connection_bytes = match protocol.has_tls() {
-        true => TLS_CONNECTION_BYTES,
-        false => CONNECTION_BYTES,
-    };
+    let slots = &node.budgets.connection_slots;
+    let connection_bytes = slots.charge(protocol.has_tls());
+    let mut has_warned = false;
     let mut gate = ConnectionGate::new(
         Arc::clone(&node.security.quotas),
         Arc::clone(&node.config),
@@ -102,17 +103,38 @@ pub(crate) async fn accept(node: Arc<Services>, listener: TcpListener, name: Arc
         let Some((socket, permit)) = gate.admit(socket, peer.ip().to_canonical()).await else {
             continue;
         };
-        let charge = node
-            .budgets
-            .connection_slots
-            .reserve_reported(connection_bytes, &node.env, WaitCause::ConnectionSlot)
-            .await
-            .expect("the budget holds at least one connection");
+        let (slot, overflow) = match slots.regular.try_reserve(connection_bytes) {
+            Some(slot) => (slot, None),
+            None => {
+                let slot = slots.overflow.reserve_reported(
+                    connection_bytes,
+                    &node.env,
+                    WaitCause::ConnectionSlot,
+                );
+                (
+                    slot.await.expect("the pool holds at least one connection"),
+                    Some(Overflow::default()),
+                )
+            }
+        };
+        let percent = slots.regular.used() * 100 / slots.regular.total();
+        if percent >= 90 && !has_warned {
+            tracing::warn!(event = "connections_nearly_exhausted", listener = %name, limit = slots.regular.total() / connection_bytes, "this node holds 90% of the connections that its memory and its open file limit allow");
+        }
+        has_warned = percent >= 90 || (has_warned && percent >= 80);
+        if let Some(bytes) = node
+            .config
+            .socket_receive_bytes
+            .filter(|_| !slots.may_grow_receive_buffer())
+        {
+            chronik_io::net::fix_receive_buffer(&socket, bytes);
+        }
         // A socket for both families has IPv4 addresses inside those of IPv6.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         node.metrics.connection_opened();
         let info = ConnectionInfo {
             allowed_topics: Mutex::default(),
+            last_fetch: Default::default(),
             listener: Arc::clone(&name),
             protocol,
             peer,
@@ -127,8 +149,15 @@ pub(crate) async fn accept(node: Arc<Services>, listener: TcpListener, name: Arc
             ),
         };
         let panicked = Arc::clone(&node);
+        let served = Box::pin(serve(
+            Arc::clone(&node),
+            socket,
+            info,
+            permit,
+            overflow.clone(),
+        ));
         task::spawn_isolated(
-            serve(Arc::clone(&node), socket, info, (charge, permit)),
+            hold_slot(Arc::clone(&node), served, peer, slot, overflow),
             move || {
                 panicked.metrics.connection_panicked();
                 tracing::error!(event = "connection_panicked", %peer, "closing a client connection: a request handler panicked");
@@ -137,12 +166,35 @@ pub(crate) async fn accept(node: Arc<Services>, listener: TcpListener, name: Arc
     }
 }
 
-/// Serves a connection until it ends. `_charge` is its share of the budget and of the connection limits.
+/// Runs a connection for as long as it has a slot.
+async fn hold_slot(
+    node: Arc<Services>,
+    served: task::BoxFuture<'static, ()>,
+    peer: SocketAddr,
+    slot: Reservation,
+    overflow: Option<Overflow>,
+) {
+    let served = node.budgets.threads.run(served);
+    let Some(overflow) = overflow else {
+        return served.await;
+    };
+    tokio::select! {
+        biased;
+        () = served => {}
+        () = Box::pin(overflow.supervise(&node.budgets.connection_slots, slot)) => {
+            node.metrics.connection_closed(true);
+            tracing::warn!(event = "connection_refused", %peer, "closing a client connection: this node holds as many connections as its memory and its open file limit allow");
+        }
+    }
+}
+
+/// Serves a connection until it ends. `_permit` is its share of the connection limits.
 async fn serve(
     node: Arc<Services>,
     socket: TcpStream,
     info: ConnectionInfo,
-    _charge: (Reservation, ConnectionPermit),
+    _permit: ConnectionPermit,
+    overflow: Option<Overflow>,
 ) {
     // Replies are written whole; waiting for more to send would only delay them.
     let _ = socket.set_nodelay(true);
@@ -157,7 +209,7 @@ async fn serve(
                 node.budgets.requests.clone(),
                 node.budgets.connections.clone(),
             ),
-            node.budgets.connection_slots.pressure().clone(),
+            node.budgets.connection_slots.regular.pressure().clone(),
             node.config.request_bytes_max,
         ),
         writer: ReplyWriter::new(
@@ -166,7 +218,7 @@ async fn serve(
                 unread: node.budgets.connections.clone(),
                 replies: node.budgets.replies.pressure().clone(),
                 requests: node.budgets.requests.pressure().clone(),
-                connection_slots: node.budgets.connection_slots.pressure().clone(),
+                connection_slots: node.budgets.connection_slots.clone(),
             },
             node.config.connection_idle_max,
         ),
@@ -179,6 +231,7 @@ async fn serve(
         held: None,
         has_admitted: false,
         session: None,
+        overflow,
     };
     let end = match connection.info.protocol.has_sasl() {
         true => connection.run_with_sasl().await,
@@ -222,6 +275,8 @@ struct Connection {
     has_admitted: bool,
     /// Present once a SASL login has succeeded.
     session: Option<Session>,
+    /// Present until the first request of a connection beyond the limit.
+    overflow: Option<Overflow>,
 }
 
 enum Event {
@@ -285,8 +340,16 @@ impl Connection {
         }
     }
 
+    /// Holds back the first request of an application that has connected beyond the limit.
+    async fn wait_for_slot(&mut self, frame: &Frame) {
+        if let Some(overflow) = self.overflow.take() {
+            Box::pin(overflow.admit(frame)).await;
+        }
+    }
+
     /// Admits a request. While that takes, responses to earlier requests are still sent.
     async fn admit(&mut self, frame: Frame) -> Result<(), End> {
+        self.wait_for_slot(&frame).await;
         match self.gate(&frame) {
             Gate::Admit => {}
             Gate::Reauthenticate => return Box::pin(self.reauthenticate(frame)).await,

@@ -15,6 +15,7 @@ use chronik_tls::{CHUNK_BYTES, RECORD_BYTES, WriteHalf};
 use tokio::io::AsyncWriteExt as _;
 
 use super::reply::{Reply, Sent};
+use crate::resources::connection_slots::ConnectionSlots;
 use crate::resources::memory_budget::{Budget, Pressure, Reservation};
 
 /// The interval at which a blocked write checks the client's progress.
@@ -69,7 +70,7 @@ pub(crate) struct Pools {
     pub(crate) unread: Budget,
     pub(crate) replies: Pressure,
     pub(crate) requests: Pressure,
-    pub(crate) connection_slots: Pressure,
+    pub(crate) connection_slots: ConnectionSlots,
 }
 
 /// The write half of a connection.
@@ -77,6 +78,8 @@ pub(crate) struct ReplyWriter {
     socket: WriteHalf,
     /// With TLS: how much of the current response is encrypted at once.
     chunk_bytes: usize,
+    /// The socket's present limit.
+    unsent_bytes_max: usize,
     pools: Pools,
     idle_max: Option<Duration>,
 }
@@ -109,7 +112,7 @@ impl Pools {
             Charge::Unread { .. } => self.unread.used() > self.unread.total() / 4 * 3,
         };
         is_charge_needed
-            || self.connection_slots.is_on()
+            || self.connection_slots.regular.pressure().is_on()
             || (holds_requests && self.requests.is_on())
     }
 }
@@ -119,6 +122,7 @@ impl ReplyWriter {
         Self {
             socket,
             chunk_bytes: RECORD_BYTES,
+            unsent_bytes_max: usize::MAX,
             pools,
             idle_max,
         }
@@ -176,6 +180,12 @@ impl ReplyWriter {
         // The whole reply: its buffer stays until its last byte is taken.
         let size = reply.len();
         let _chunk = self.reserve_chunk(size);
+        let mut unsent_bytes_max = self.pools.connection_slots.unsent_bytes_max();
+        if held.is_none() && self.pools.unread.used() + size > self.pools.unread.total() / 2 {
+            // In a burst of large Metadata responses, the socket holds one rather than the client losing its connection.
+            unsent_bytes_max = unsent_bytes_max.max(2 * size);
+        }
+        self.limit_unsent(unsent_bytes_max);
         self.write_at_once(&mut reply).await?;
         if self.is_sent(&reply) {
             return Ok(());
@@ -183,6 +193,12 @@ impl ReplyWriter {
         let charge = self.pools.charge(held, size);
         let charge = charge.ok_or_else(|| WriteEnd::NoRoom(self.left(&reply)))?;
         self.write_rest(reply, charge, holds_requests).await
+    }
+
+    fn limit_unsent(&mut self, bytes: usize) {
+        if std::mem::replace(&mut self.unsent_bytes_max, bytes) != bytes {
+            chronik_io::net::limit_unsent(self.socket.socket(), bytes);
+        }
     }
 
     /// Writes what the socket takes without waiting.

@@ -11,7 +11,7 @@ use crate::metadata::{clock_check, lost_voters, membership};
 use crate::services::Services;
 use crate::tasks::lifecycle::{self, PreviousRun};
 use crate::tasks::{
-    alter_partition, cleanup, credentials, elections, history, liveness_probe, moves,
+    alter_partition, cleanup, credentials, elections, history, liveness_probe, memory, moves,
     partition_maintenance, rebuilds, repair, retention, scrub, share, tls_renewal,
     transaction_markers, vote_offer,
 };
@@ -113,6 +113,7 @@ pub(super) fn spawn_local_tasks(services: &Arc<Services>, tasks: &mut Owners) {
             async move { node.tables.run(Arc::new(source)).await },
         );
     }
+    tasks.spawn("memory", memory::run(Arc::clone(broker)));
     tasks.spawn("scrub", scrub::run(Arc::clone(broker)));
     tasks.spawn("cleanup", cleanup::run(Arc::clone(broker)));
     tasks.spawn("rebuilds", rebuilds::run(Arc::clone(broker)));

@@ -387,7 +387,12 @@ fn broker(
     let transactions =
         TransactionCoordinator::new(env, config, Arc::clone(replicas), budgets.transactions);
     let recovery = Recovery::new(env.clock.clone(), raft.clone(), Arc::clone(peers));
-    let cold_reads = ColdReadThrottle::new(config.old_reads_bytes_per_second);
+    let logs = storage.logs.clone();
+    let cold_reads = ColdReadThrottle::new(
+        env.clock.clone(),
+        config.old_reads_bytes_per_second,
+        move || logs.disk_activity(),
+    );
     let derived = Derived {
         budgets: &budgets.clients,
         cold_reads: &cold_reads,
@@ -402,12 +407,17 @@ fn broker(
             advertised: listeners::advertised(config, &cluster.kafka),
             internal: cluster.internal.clone(),
         },
+        fetch_sessions: FetchSessions::new(
+            config.fetch_sessions_max,
+            budgets.clients.connections.clone(),
+            env.rng.clone(),
+        ),
         budgets: budgets.clients,
         cold_reads: Arc::new(cold_reads),
         data_dir: Arc::clone(&storage.data_dir),
         disk_space: Arc::clone(&storage.disk_space),
         replicas: Arc::clone(replicas),
-        fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
+
         producer_ids: ProducerIds::default(),
         groups: Arc::new(groups),
         transactions: Arc::new(transactions),

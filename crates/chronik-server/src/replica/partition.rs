@@ -14,6 +14,7 @@
 //! - `status`: a snapshot for the simulation's checks.
 //! - `tiering`: the records that are only in the store.
 //! - `transactions`: verification guards and markers.
+//! - `watch`: telling fetches of changes.
 //!
 //! Absent: which partitions exist (`manager`), and the wire.
 
@@ -27,6 +28,7 @@ mod status;
 mod storage;
 mod tiering;
 mod transactions;
+mod watch;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -48,9 +50,10 @@ use tokio::sync::{Notify, oneshot};
 
 pub(crate) use follower::{AfterFetch, NextFetch};
 pub(crate) use leader::{FollowerHandle, ReplicaFetchError, registration};
-pub(crate) use read::{ReadRequest, Records};
+pub(crate) use read::{Backlog, ReadRequest, Records};
 pub use status::{Replica, ReplicaStatus};
 pub(crate) use storage::{CleanupStatus, TimeQuery};
+pub(crate) use watch::{FetchWaiter, Watch};
 
 use crate::replica::high_watermark_checkpoint::HighWatermarks;
 use crate::replica::replication::fetcher::Source;
@@ -182,23 +185,6 @@ pub(crate) struct Append {
     pub(crate) committed: Option<Committed>,
 }
 
-/// A parked fetch: woken when any of its partitions has something new.
-#[derive(Debug, Default)]
-pub(crate) struct FetchWaiter {
-    notify: Notify,
-}
-
-impl FetchWaiter {
-    /// Waits for the first wake-up since it was made.
-    pub(crate) async fn woken(&self) {
-        self.notify.notified().await;
-    }
-
-    pub(crate) fn wake(&self) {
-        self.notify.notify_one();
-    }
-}
-
 /// This node's replica of one partition.
 pub(crate) struct Partition {
     pub(crate) topic: TopicName,
@@ -221,7 +207,8 @@ struct State {
     /// Appends that wait, by the offset (exclusive) that must be reached.
     for_durable: BTreeMap<(Offset, u64), Reply>,
     for_committed: BTreeMap<(Offset, u64), Reply>,
-    fetches: BTreeMap<u64, Arc<FetchWaiter>>,
+    /// By ticket, each with the index that this partition has in the fetch.
+    fetches: BTreeMap<u64, (Arc<FetchWaiter>, usize)>,
     /// Tells who waits until records are deleted on all replicas to look again.
     deletions: Arc<Notify>,
     /// Who copies it from here.
@@ -613,7 +600,7 @@ impl Partition {
     pub(crate) fn park(&self, waiter: &Arc<FetchWaiter>) -> u64 {
         let mut state = self.lock();
         let id = state.next_waiter();
-        state.fetches.insert(id, Arc::clone(waiter));
+        state.fetches.insert(id, (Arc::clone(waiter), 0));
         id
     }
 
@@ -756,8 +743,8 @@ impl State {
     }
 
     fn wake_fetches(&mut self) {
-        for waiter in std::mem::take(&mut self.fetches).into_values() {
-            waiter.wake();
+        while let Some((_, (waiter, index))) = self.fetches.pop_first() {
+            waiter.mark(index);
         }
     }
 

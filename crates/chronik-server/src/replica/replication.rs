@@ -40,6 +40,7 @@ use throttle::Throttles;
 
 use crate::replica::high_watermark_checkpoint::HighWatermarks;
 use crate::resources::disk_space::DiskSpace;
+use crate::resources::read_threads::ReadThreads;
 use crate::telemetry::partition_changes::PartitionChanges;
 
 /// A partition, by its topic's identity.
@@ -70,6 +71,7 @@ pub(crate) struct Replication {
     pub(crate) proposals: Proposals,
     /// When leaders want to look at their followers again.
     pub(crate) deadlines: Deadlines,
+    pub(crate) read_threads: ReadThreads,
     /// The rates for replicas that are not in sync.
     pub(crate) throttles: Arc<Throttles>,
     /// Counts of ISR changes and elections.
@@ -96,6 +98,7 @@ impl Replication {
             disk_space,
             high_watermarks,
             live: RwLock::default(),
+            read_threads: ReadThreads::default(),
             without_fault: RwLock::default(),
             with_disk_space: RwLock::default(),
             full: RwLock::default(),

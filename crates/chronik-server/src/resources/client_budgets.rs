@@ -1,5 +1,8 @@
 //! The memory pools that client connections are charged to.
 
+use chronik_io::task::TimeShare;
+
+use super::connection_slots::ConnectionSlots;
 use super::memory_budget::Budget;
 use super::request_budget::RequestBudget;
 
@@ -9,8 +12,10 @@ pub(crate) struct ClientBudgets {
     pub(crate) replies: Budget,
     /// Fetch sessions, and responses that clients leave unread.
     pub(crate) connections: Budget,
-    /// The connections themselves. The same pool as `connections`, unless the machine has memory to spare.
-    pub(crate) connection_slots: Budget,
+    /// The connections themselves.
+    pub(crate) connection_slots: ConnectionSlots,
+    /// Their time on the worker threads.
+    pub(crate) threads: TimeShare,
     /// In sessions, not bytes.
     pub(crate) share_sessions: Budget,
 }

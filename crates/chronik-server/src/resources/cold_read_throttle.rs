@@ -1,41 +1,105 @@
-//! Throttles reads far behind the end of a log while producers write, to protect their latency.
+//! Decides when a read of old records waits (decision 0052). By default there is no rate.
 //!
-//! Such reads then share a rate, and take turns on half of the processors. Whether their data is in
-//! the page cache makes no difference, because sending it costs the most. Without producers they are
-//! not limited at all.
-//! Absent: which reads are far behind, which the log knows.
+//! While commits are slow beside reads from the device, those reads take turns. A commit then waits behind two reads
+//! instead of all, and the device stays busy, so readers still get all the bandwidth that writers leave. Reads from the page
+//! cache never take turns. An operator's rate applies to all old reads while producers write.
+//!
+//! A caller waits here before it reserves memory. Absent: which reads are old, which the log knows.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use chronik_io::Clock;
+use chronik_io::sync::Mutex;
+use chronik_log::DiskActivity;
 use chronik_types::Instant;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::pace::Pace;
 
-/// Without a setting each processor of the machine brings so much.
-const BYTES_PER_PROCESSOR: u64 = 40_000_000;
-/// How long after the last write reads may go on at full speed.
+/// One read is verified while the device serves the other.
+const TURNS: usize = 2;
+/// No further read begins after this much of a turn.
+pub(crate) const TURN: Duration = Duration::from_millis(20);
+/// A read that hangs loses its turn after this long.
+const TURN_MAX: Duration = Duration::from_millis(250);
+/// Commits between two reads that are further apart were not delayed by reads.
+const SAMPLE_MAX: Duration = Duration::from_secs(2);
+/// Turns make commits fast again, so they go on for this long after the last slow one.
+const CONGESTED_FOR: Duration = Duration::from_secs(30);
+/// The operator's rate applies for this long after a write.
 const QUIET: Duration = Duration::from_millis(100);
 
-/// The rate and the turns that cold reads share.
+/// Where the records of a read are, from the cheapest place to the most expensive.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) enum ReadSource {
+    /// Appended a moment ago.
+    #[default]
+    Recent,
+    /// Evicted. Their load from the store has waited already.
+    Loaded,
+    /// Old, and in the page cache or the store.
+    Old,
+    /// Old, and only on the node's device.
+    Device,
+}
+
+/// The turns and the rate that old reads share.
 pub(crate) struct ColdReadThrottle {
+    clock: Clock,
+    disk_activity: Box<dyn Fn() -> DiskActivity + Send + Sync>,
     turns: Semaphore,
+    congestion: Mutex<Congestion>,
     pace: Pace,
     /// When a producer last wrote.
     written: AtomicU64,
 }
 
+#[derive(Default)]
+struct Congestion {
+    /// As of the last read from the device.
+    sample: Option<(Instant, DiskActivity)>,
+    until: Instant,
+}
+
+/// Permission to read. It restricts nothing unless reads have to take turns.
+#[derive(Default)]
+pub(crate) struct Turn<'a> {
+    held: Option<SemaphorePermit<'a>>,
+}
+
+impl Turn<'_> {
+    /// Whether others may be waiting for it.
+    pub(crate) const fn is_held(&self) -> bool {
+        self.held.is_some()
+    }
+
+    /// Runs the reads of this turn.
+    pub(crate) async fn run<T>(self, reads: impl Future<Output = T>) -> T {
+        let mut reads = std::pin::pin!(reads);
+        if let Some(_permit) = self.held
+            && let Ok(value) = tokio::time::timeout(TURN_MAX, &mut reads).await
+        {
+            return value;
+        }
+        reads.await
+    }
+}
+
 impl ColdReadThrottle {
-    /// `rate` is in bytes per second: `None` is chosen here, and 0 is no limit.
-    pub(crate) fn new(rate: Option<u64>) -> Self {
-        let processors = chronik_io::processors().max(1);
-        let chosen = rate.unwrap_or(BYTES_PER_PROCESSOR * processors as u64);
+    /// `rate` is in bytes per second; `None` and 0 are no limit.
+    pub(crate) fn new(
+        clock: Clock,
+        rate: Option<u64>,
+        disk_activity: impl Fn() -> DiskActivity + Send + Sync + 'static,
+    ) -> Self {
         let pace = Pace::default();
-        pace.set_rate(Some(chosen).filter(|rate| *rate > 0));
+        pace.set_rate(rate.filter(|rate| *rate > 0));
         Self {
-            turns: Semaphore::new((processors / 2).max(1)),
+            clock,
+            disk_activity: Box::new(disk_activity),
+            turns: Semaphore::new(TURNS),
+            congestion: Mutex::default(),
             pace,
             written: AtomicU64::new(0),
         }
@@ -51,51 +115,130 @@ impl ColdReadThrottle {
         self.written.store(now.as_nanos(), Ordering::Relaxed);
     }
 
-    /// Waits until it is this reader's turn, which ends when the permit is dropped. Without producers
-    /// there are no turns.
-    pub(crate) async fn turn(&self, clock: &Clock) -> Option<SemaphorePermit<'_>> {
-        if !self.is_written(clock.now()) {
-            return None;
+    /// Whether [`Self::turn`] may wait.
+    pub(crate) fn restricts(&self, source: ReadSource) -> bool {
+        match source {
+            ReadSource::Recent | ReadSource::Loaded => false,
+            ReadSource::Old => self.has_rate(),
+            ReadSource::Device => self.is_congested() || self.has_rate(),
         }
-        let turn = self.turns.acquire().await;
+    }
+
+    /// Waits until the caller may read, in the order of arrival.
+    pub(crate) async fn turn(&self, source: ReadSource) -> Turn<'_> {
+        if !self.restricts(source) {
+            return Turn::default();
+        }
+        let clock = &self.clock;
+        let permit = self
+            .turns
+            .acquire()
+            .await
+            .expect("the turns are never closed");
         let due = self.pace.paid_at();
-        while clock.now() < due && self.is_written(clock.now()) {
+        while clock.now() < due && self.has_rate() {
             clock.sleep_until(due.min(clock.now() + QUIET)).await;
         }
-        turn.ok()
+        Turn { held: Some(permit) }
     }
 
-    /// Counts what was read: the next turn comes later for it.
-    pub(crate) fn spend(&self, now: Instant, bytes: usize) {
+    /// Counts old records towards the operator's rate.
+    pub(crate) fn spend(&self, bytes: usize) {
         // What was read before a producer wrote is not made up for.
-        if !self.is_written(now) {
+        if !self.has_rate() {
             self.pace.forgive();
         }
-        self.pace.spend(now, bytes as u64);
+        self.pace.spend(self.clock.now(), bytes as u64);
     }
 
-    fn is_written(&self, now: Instant) -> bool {
+    fn has_rate(&self) -> bool {
         let written = Instant::from_nanos(self.written.load(Ordering::Relaxed));
-        written.as_nanos() > 0 && now.since(written) < QUIET
+        self.rate().is_some() && written.as_nanos() > 0 && self.clock.now().since(written) < QUIET
+    }
+
+    fn is_congested(&self) -> bool {
+        let mut congestion = self.congestion.lock();
+        let now = self.clock.now();
+        let activity = (self.disk_activity)();
+        if let Some((at, before)) = congestion.sample.replace((now, activity))
+            && now.since(at) < SAMPLE_MAX
+            && activity.has_slow_commits_since(&before)
+        {
+            congestion.until = now + CONGESTED_FOR;
+        }
+        now < congestion.until
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use futures_util::future::join_all;
+    use tokio::time::sleep;
+
     use super::*;
 
-    #[test]
-    fn readers_share_a_rate_while_somebody_writes() {
-        let reads = ColdReadThrottle::new(Some(1_000));
-        let at = |ms: u64| Instant::from_nanos(ms * 1_000_000);
-        let due = || reads.pace.paid_at();
-        reads.spend(at(5_000), 1_000);
-        reads.spend(at(5_000), 100);
-        assert_eq!(due(), at(5_100), "nobody writes");
-        reads.note_write(at(5_000));
-        reads.spend(at(5_000), 100);
-        assert_eq!(due(), at(5_200));
-        reads.spend(at(7_000), 100);
-        assert_eq!(due(), at(7_100), "nothing is saved up");
+    /// With a function that counts a commit of so many milliseconds.
+    fn throttle(rate: Option<u64>) -> (ColdReadThrottle, impl Fn(u64)) {
+        let activity = Arc::new(Mutex::new(DiskActivity::default()));
+        let shared = Arc::clone(&activity);
+        let commit = move |millis| {
+            let mut activity = activity.lock();
+            activity.commits += 1;
+            activity.commit_time += Duration::from_millis(millis);
+        };
+        (
+            ColdReadThrottle::new(Clock::real(), rate, move || *shared.lock()),
+            commit,
+        )
+    }
+
+    /// The milliseconds that six readers take, each with one read of `millis`.
+    async fn six_reads(throttle: &ColdReadThrottle, source: ReadSource, millis: u64) -> u128 {
+        let began = tokio::time::Instant::now();
+        join_all((0..6).map(|_| async {
+            throttle
+                .turn(source)
+                .await
+                .run(sleep(Duration::from_millis(millis)))
+                .await;
+            throttle.spend(1 << 30);
+        }))
+        .await;
+        began.elapsed().as_millis()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_reads_from_the_device_take_turns_and_only_after_a_slow_commit_beside_them() {
+        let (throttle, commit) = throttle(None);
+        assert_eq!(six_reads(&throttle, ReadSource::Device, 10).await, 10);
+        throttle.note_write(throttle.clock.now());
+        commit(2);
+        assert_eq!(six_reads(&throttle, ReadSource::Device, 10).await, 10);
+        commit(50);
+        assert_eq!(six_reads(&throttle, ReadSource::Device, 10).await, 30);
+        assert_eq!(six_reads(&throttle, ReadSource::Old, 10).await, 10);
+        assert_eq!(
+            six_reads(&throttle, ReadSource::Device, 60_000).await,
+            60_500,
+            "reads hang"
+        );
+        commit(50);
+        assert_eq!(six_reads(&throttle, ReadSource::Device, 10).await, 10);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_rate_of_an_operator_applies_to_old_reads_while_producers_write() {
+        let (throttle, _) = throttle(Some(1_000));
+        assert_eq!(six_reads(&throttle, ReadSource::Old, 10).await, 10);
+        throttle.spend(40);
+        let began = throttle.clock.now();
+        throttle.note_write(began);
+        throttle.spend(40);
+        for (source, waited) in [(ReadSource::Recent, 0), (ReadSource::Old, 80)] {
+            throttle.turn(source).await;
+            assert_eq!(throttle.clock.now().since(began).as_millis(), waited);
+        }
     }
 }

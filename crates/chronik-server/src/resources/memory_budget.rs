@@ -10,11 +10,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use chronik_io::{Env, WaitCause};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// What one open connection costs besides its frames: task, buffers and kernel structures.
-pub(crate) const CONNECTION_BYTES: usize = 8 * 1024;
-/// The same with TLS, which adds keys, the client's certificates and one partly received record.
-pub(crate) const TLS_CONNECTION_BYTES: usize = CONNECTION_BYTES + 24 * 1024;
-
 /// A pool of bytes. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {

@@ -296,6 +296,7 @@ impl SharePartition {
         let (node, clock) = (&shares.node, &shares.node.env.clock);
         let mut sizes = self.reading.lock().await;
         let (mut previous, mut awaited) = (None, None);
+        let mut turn = None;
         loop {
             let positions = self
                 .log
@@ -320,6 +321,17 @@ impl SharePartition {
                 .unwrap_or(0)
                 .saturating_mul(sizes.record_bytes);
             let bytes = bytes.saturating_add(bytes / 4).min(wanted.bytes);
+            let source = self.log.read_source(from, bytes);
+            if turn.is_none() && awaited.is_none() && node.cold_reads.restricts(source) {
+                if wanted.held.is_some() {
+                    return Ok(None);
+                }
+                drop(sizes);
+                turn = Some(node.cold_reads.turn(source).await);
+                sizes = self.reading.lock().await;
+                continue;
+            }
+            let turn = turn.take().unwrap_or_default();
             let budget = &node.budgets.replies;
             let needed = bytes.max(sizes.batch_bytes).clamp(1, budget.total());
             let Some(mut memory) = awaited.take().or_else(|| budget.try_reserve(needed)) else {
@@ -327,7 +339,7 @@ impl SharePartition {
                 if wanted.held.is_some() {
                     return Ok(None);
                 }
-                drop(sizes);
+                drop((sizes, turn));
                 let memory = budget.reserve_reported(needed, &node.env, WaitCause::ResponseMemory);
                 awaited = memory.await.ok();
                 sizes = self.reading.lock().await;
@@ -335,7 +347,10 @@ impl SharePartition {
             };
             let bytes = bytes.min(memory.bytes());
             let request = ReadRequest::copy(from, bytes, config.isolation);
-            let (read, aborted) = match shares.remote.read(&self.log, request, positions).await {
+            let (read, aborted) = match turn
+                .run(shares.remote.read(&self.log, request, positions))
+                .await
+            {
                 Ok(read) => (read.records.into_copy(), read.aborted),
                 // Retention has deleted them meanwhile.
                 Err(ErrorCode::OffsetOutOfRange) => (Bytes::new(), Vec::new()),

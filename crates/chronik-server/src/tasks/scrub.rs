@@ -15,6 +15,8 @@ use crate::telemetry::health::Stage;
 
 /// When the first pass begins at the latest, after the node is ready.
 const FIRST_PASS_MAX: Duration = Duration::from_secs(15);
+/// The default rate is raised so that a pass takes no longer.
+const PASS_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The least rate for a suspected segment, because reads are slow until its index is rebuilt.
 const SUSPECTED_BYTES_PER_SECOND: u64 = 64 << 20;
 /// What opening a segment counts as, so that many small segments keep to the rate too.
@@ -34,7 +36,9 @@ pub(crate) async fn run(node: Arc<Broker>) {
             biased;
             () = node.replicas.logs().scrub_requested() => scrub_suspected(&node).await,
             () = &mut pause, if rate > 0 => {
-                scrub_all(&node, rate).await;
+                let is_set = node.config.given("chronik.scrub.bytes.per.second").is_some();
+                let needed = if is_set { 0 } else { node.disk_space.log_bytes().await / PASS_MAX.as_secs() };
+                scrub_all(&node, rate.max(needed)).await;
                 node.replicas.logs().note_scrub_pass();
                 pause.set(tokio::time::sleep(interval));
             }

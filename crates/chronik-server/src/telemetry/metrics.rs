@@ -49,6 +49,7 @@ pub(crate) struct Metrics {
     bytes_out: Count,
     produced_bytes: Count,
     fetched_bytes: Count,
+    fetch_visits: Count,
     connections: Gauge<i64, AtomicI64>,
     refused_connections: Count,
     panicked_connections: Count,
@@ -73,6 +74,7 @@ impl Metrics {
             bytes_out: Counter::default(),
             produced_bytes: Counter::default(),
             fetched_bytes: Counter::default(),
+            fetch_visits: Counter::default(),
             connections: Gauge::default(),
             refused_connections: Counter::default(),
             panicked_connections: Counter::default(),
@@ -122,6 +124,11 @@ impl Metrics {
         ] {
             registry.register_with_unit(name, help, Unit::Bytes, counter.clone());
         }
+        registry.register(
+            "fetch_partition_visits",
+            "Times that a Fetch request looked up the offsets of a partition",
+            metrics.fetch_visits.clone(),
+        );
         registry.register(
             "connections",
             "Open client connections",
@@ -195,6 +202,10 @@ impl Metrics {
 
     pub(crate) fn fetched(&self, bytes: usize) {
         self.fetched_bytes.inc_by(bytes as u64);
+    }
+
+    pub(crate) fn fetch_visited(&self, partitions: u64) {
+        self.fetch_visits.inc_by(partitions);
     }
 
     pub(crate) fn connection_opened(&self) {

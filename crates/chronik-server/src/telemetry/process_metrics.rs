@@ -19,7 +19,16 @@ pub(crate) fn render(usage: &ProcessUsage, open_files_max: usize) -> String {
         registry.register("start_time_seconds", help, seconds);
     }
     let files_max = Some(open_files_max as u64);
+    let is_countable = usage.resident_bytes.is_some_and(|bytes| bytes < 3 << 30);
+    let heap_bytes = is_countable
+        .then(chronik_io::allocator::allocated_bytes)
+        .flatten();
     for (name, help, value) in [
+        (
+            "heap_bytes",
+            "Memory that is allocated and not freed",
+            heap_bytes,
+        ),
         (
             "resident_memory_bytes",
             "Resident memory",

@@ -250,13 +250,13 @@ pub(super) const SETTINGS: &[Setting] = &[
     ),
     plain(
         "log.cleaner.dedupe.buffer.size",
-        "16777216",
+        "134217728",
         Kind::Int(1024, 1 << 40),
-        "Memory for the log cleaner's offset map, in bytes, allocated only during a compaction. Each key takes 32 bytes; more keys than fit need several passes. Unless it is set, it is capped at a quarter of the memory budget.",
+        "Limit for the log cleaner's key map, in bytes, allocated only as a compaction needs it. Each key takes about 25 bytes; with more keys than fit, the log is read several times. Unless it is set, it follows the memory: half of the memory budget, plus a sixteenth of the memory above 1 GiB.",
     ),
     plain(
         "log.cleaner.io.max.bytes.per.second",
-        "67108864",
+        "0",
         Kind::Int(0, i64::MAX),
         "Throttle for the log cleaner's reads and writes, in bytes per second; 0 is unlimited.",
     ),
@@ -409,7 +409,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         "chronik.moves.bytes.per.second",
         "52428800",
         Kind::Int(0, i64::MAX),
-        "Throttle for the replicas that Chronik's own moves add (drain, rebalance, reassign), in bytes per second that each node sends and that each node receives; 0 is unlimited.",
+        "Throttle for the replicas that Chronik's own moves add (drain, rebalance, reassign), in bytes per second that each node sends and that each node receives; 0 is unlimited. Unless it is set, records that are written during a move do not count.",
     ),
     plain(
         "replica.high.watermark.checkpoint.interval.ms",
@@ -452,6 +452,12 @@ pub(super) const SETTINGS: &[Setting] = &[
         "50000",
         Kind::Int(1, i32::MAX as i64),
         "Maximum number of partition replicas on one node; creating or reassigning partitions beyond it is refused, except for internal topics. The active controller's value applies.",
+    ),
+    plain(
+        "socket.receive.buffer.bytes",
+        "102400",
+        Kind::Int(-1, i32::MAX as i64),
+        "Receive buffer of new client connections, in bytes, once a node has too many for the kernel to grow their buffers freely; -1 always leaves it to the kernel.",
     ),
     plain(
         "socket.request.max.bytes",
@@ -541,7 +547,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         "chronik.memory.budget.bytes",
         "0",
         Kind::Int(0, i64::MAX),
-        "Memory limit for client requests, responses and connections, in bytes; consumer groups get a separate limit of the same size. 0 means 256 MiB or a quarter of the memory, whichever is smaller, and lets connections take a sixteenth of the memory above 1 GiB.",
+        "Memory limit for client requests and responses, in bytes; consumer groups get a separate limit of the same size, and connections one of half that. 0 means 256 MiB or a quarter of the memory, whichever is smaller, and lets connections also take a sixteenth of the memory above 1 GiB.",
     ),
     plain(
         "chronik.produce.pipeline.max",
@@ -613,13 +619,13 @@ pub(super) const SETTINGS: &[Setting] = &[
         "chronik.old.reads.bytes.per.second",
         "",
         Kind::Optional(0, i64::MAX),
-        "Throttle shared by all cold reads (consumers far behind the log end) while the node is taking writes, in bytes per second; 0 is unlimited. Default: 40 MB/s per CPU core.",
+        "Throttle shared by all cold reads (consumers far behind the log end) while the node is taking writes, in bytes per second; 0 is unlimited. Default: unlimited.",
     ),
     plain(
         "chronik.scrub.bytes.per.second",
         "4194304",
         Kind::Int(0, i64::MAX),
-        "Throttle for the scrub, which verifies all segments and indexes in the background, in bytes per second; 0 turns the scrub off.",
+        "Throttle for the scrub, which verifies all segments and indexes in the background, in bytes per second; 0 turns the scrub off. Unless it is set, it is raised so that a pass takes at most a week.",
     ),
     plain(
         "chronik.scrub.interval.ms",

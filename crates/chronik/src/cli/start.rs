@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_cli::os::{keep_free_memory, signals};
+use chronik_cli::os::signals;
 use chronik_cli::{Failure, Outcome, Start, Summary};
 use chronik_io::{Env, ExitCode};
 use chronik_server::{Node, Plugins, StartError};
@@ -30,8 +30,9 @@ pub(super) fn run(start: Start) -> Outcome {
         tracing::warn!(event = "settings", "{remark}");
     }
     os::raise_open_files();
-    keep_free_memory();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
+    let memory = chronik_io::memory_bytes().unwrap_or(u64::MAX);
+    chronik_io::allocator::configure(memory);
+    let runtime = threads_for(memory)
         .enable_all()
         // How many polls a busy worker makes before it looks for new input and for what other
         // threads woke. The default of 61 lets one busy producer keep consumers waiting.
@@ -49,6 +50,17 @@ pub(super) fn run(start: Start) -> Outcome {
     // Whatever still runs holds nothing that must be written: shutdown has done that.
     runtime.shutdown_background();
     outcome
+}
+
+/// Each thread holds a stack and buffers, so a small container on a large host gets fewer threads than there are cores.
+fn threads_for(memory: u64) -> tokio::runtime::Builder {
+    let mib = usize::try_from(memory >> 20).unwrap_or(usize::MAX);
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.max_blocking_threads((mib / 2).clamp(128, 512));
+    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        builder.worker_threads(chronik_io::processors().min((mib / 64).max(2)));
+    }
+    builder
 }
 
 async fn serve(config: NodeConfig, levels: Arc<logging::Levels>, summary: &Summary) -> Outcome {

@@ -291,3 +291,13 @@ pub(crate) fn txn_offset_request(
         ..Default::default()
     }
 }
+
+/// A fetch of the first `count` partitions from their start.
+pub(crate) fn fetch_partitions(topic: &str, count: i32, max_bytes: i32) -> m::FetchRequest {
+    let mut request = fetch_request(topic, 0, max_bytes);
+    let first = request.topics[0].partitions[0].clone();
+    request.topics[0].partitions = (0..count)
+        .map(|partition| m::fetch_request::FetchPartition { partition, ..first })
+        .collect();
+    request
+}

@@ -31,11 +31,8 @@ const KAFKA_SET: [&str; 3] = [
     "log.cleaner.backoff.ms=100",
 ];
 
-/// What differs from Chronik's: the same for its cleaner, whose rate has a limit by default.
-const CHRONIK_SET: [(&str, &str); 2] = [
-    ("log.cleaner.backoff.ms", "100"),
-    ("log.cleaner.io.max.bytes.per.second", "0"),
-];
+/// What differs from Chronik's: the same for its cleaner.
+const CHRONIK_SET: [(&str, &str); 1] = [("log.cleaner.backoff.ms", "100")];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum System {
@@ -62,10 +59,11 @@ pub(super) struct Broker {
     ports: Vec<Reserved>,
 }
 
-/// Pins a broker to its core.
-fn pinned(mut launcher: Launcher, system: System, logs: &Path) -> Launcher {
+fn prepared(mut launcher: Launcher, system: System, logs: &Path, is_pinned: bool) -> Launcher {
     let log = logs.join(format!("{}.log", system.name()));
-    launcher.wrapper(["taskset", "-c", BROKER_CORE]);
+    if is_pinned {
+        launcher.wrapper(["taskset", "-c", BROKER_CORE]);
+    }
     launcher.supervised().log_file(log);
     launcher
 }
@@ -84,12 +82,14 @@ impl Broker {
         dir: &Path,
         tls: Option<&TlsFiles>,
         more: &[(&str, &str)],
+        is_pinned: bool,
     ) -> Result<Self, String> {
         let (system, data_dir) = (System::Chronik, dir.join("chronik"));
-        let mut launcher = pinned(
+        let mut launcher = prepared(
             Launcher::new(setup.chronik(), &data_dir),
             system,
             &setup.work,
+            is_pinned,
         );
         let settings = [&CHRONIK_SET, more].concat();
         for (setting, value) in &settings {
@@ -118,7 +118,12 @@ impl Broker {
     }
 
     /// One combined node with Kafka's defaults, but for `KAFKA_SET`.
-    pub(super) fn kafka(setup: &Setup, dir: &Path, tls: Option<&TlsFiles>) -> Result<Self, String> {
+    pub(super) fn kafka(
+        setup: &Setup,
+        dir: &Path,
+        tls: Option<&TlsFiles>,
+        is_pinned: bool,
+    ) -> Result<Self, String> {
         let (system, dir) = (System::Kafka, dir.join("kafka"));
         let ports = Reserved::consecutive(3)?;
         let address = ports[0].address;
@@ -142,7 +147,7 @@ impl Broker {
         let set: Vec<&str> = set.iter().map(String::as_str).collect();
         let words = kafka::commands(setup, &dir, &hosts, address.port(), &set)?.concat();
         let (java, args) = words.split_first().ok_or("no command to start Kafka")?;
-        let mut launcher = pinned(Launcher::foreign(java), system, &setup.work);
+        let mut launcher = prepared(Launcher::foreign(java), system, &setup.work, is_pinned);
         let node = launcher.listen(address).args(args).spawn()?;
         block_on(in_time("Kafka to start", until_registered(&node.kafka)))?;
         let jvm = args.iter().map(String::as_str);

@@ -1,26 +1,51 @@
-//! The first reading of a pass: the last offset of every key in the dirty part.
+//! The readings before a rewrite, which find the superseded records.
+//!
+//! ```text
+//! keys of the dirty part ─(all shards done)─► rewrite
+//!     ▲         └─(the map gave up shards)─► mark the clean part ─┐
+//!     └──────────────────── next shards ──────────────────────────┘
+//! ```
+//! Keys that do not fit into memory cost further rounds of reading, and no further rewrite. The dirty part is cut short
+//! where it would need more than [`ROUNDS_MAX`], so that other logs get their turn.
 
-use chronik_protocol::{StoredRecord, for_each_record, read_demand};
+use std::sync::Arc;
+
+use chronik_io::fs::Disk;
 use chronik_types::Offset;
 
-use super::offset_map::OffsetMap;
-use super::source::{CleanError, Met, Walk};
+use super::key_map::SHARDS;
+use super::source::{CleanError, Met, Source, Walk};
+use super::superseded::Superseded;
 use super::transactions::Aborted;
 use crate::codec_pool::CodecPool;
 
-/// Reads the dirty segments into the map.
+const ROUNDS_MAX: usize = 16;
+
+/// What the readings work on.
+#[derive(Debug)]
+pub(super) struct Input {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) codecs: CodecPool,
+    /// The segments with clean batches. One segment can be in both lists.
+    pub(super) clean: Vec<Source>,
+    pub(super) dirty: Vec<Source>,
+    pub(super) aborted: Aborted,
+    /// For the map. The bits of the dirty part take at most a quarter of that.
+    pub(super) bytes_max: usize,
+    /// An estimate. Further rounds need a bit for each.
+    pub(super) clean_records: u64,
+}
+
 #[derive(Debug)]
 pub(super) struct Build {
-    pub(super) walk: Walk,
-    pub(super) codecs: CodecPool,
-    pub(super) map: OffsetMap,
-    pub(super) aborted: Aborted,
-    /// The dirty part begins here.
-    pub(super) first: Offset,
-    /// The map knows every key of the dirty part below (exclusive).
+    pub(super) input: Input,
+    pub(super) superseded: Superseded,
+    /// Where the dirty part of this run ends (exclusive).
     pub(super) upto: Offset,
-    /// The dirty part ends here (exclusive).
-    pub(super) end: Offset,
+    walk: Walk,
+    is_marking_clean: bool,
+    /// The end of the last dirty batch of this round.
+    reached: Option<Offset>,
 }
 
 /// How a step ended.
@@ -28,51 +53,93 @@ pub(super) struct Build {
 pub(super) enum Step {
     /// So many bytes were read; there is more.
     More(u64),
-    /// There is nothing more, or the map is full.
+    /// The keys did not fit, and about so many rounds follow.
+    Rounds(u64),
     Done,
 }
 
 impl Build {
-    /// Reads about a chunk.
-    pub(super) fn step(&mut self) -> Result<Step, CleanError> {
-        let met = self.walk.next()?;
-        if met.is_empty() {
-            self.upto = self.end;
-            return Ok(Step::Done);
+    pub(super) fn new(input: Input, superseded: Superseded, upto: Offset) -> Self {
+        Self {
+            walk: Walk::new(&input.disk, input.dirty.clone()),
+            input,
+            superseded,
+            upto,
+            is_marking_clean: false,
+            reached: None,
         }
-        let mut bytes = 0;
-        for met in met {
-            bytes += met.batch.len() as u64;
-            let counts = !met.header.is_control()
-                && met.header.next_offset() > self.first
-                && !self.aborted.contains(&met.header);
-            if counts && !self.put(&met) {
-                return Ok(Step::Done);
-            }
-            self.upto = self.upto.max(met.header.next_offset());
-        }
-        Ok(Step::More(bytes))
     }
 
-    /// False once the map is full.
-    fn put(&mut self, met: &Met) -> bool {
-        let (map, upto) = (&mut self.map, &mut self.upto);
-        let mut has_room = true;
-        // A batch that is read again in a larger lane goes on where it stopped.
-        let mut visit = |record: StoredRecord<'_>| {
-            let offset = Offset::new(record.offset);
-            if !has_room || offset < *upto {
-                return;
+    /// Reads about a chunk.
+    pub(super) fn step(&mut self) -> Result<Step, CleanError> {
+        let batches = self.walk.next()?;
+        if batches.is_empty() || !batches.iter().all(|met| self.take(met)) {
+            return Ok(self.next_reading());
+        }
+        Ok(Step::More(
+            batches.iter().map(|met| met.batch.len() as u64).sum(),
+        ))
+    }
+
+    /// False if the reading ends before this batch.
+    fn take(&mut self, Met { header, batch, .. }: &Met) -> bool {
+        let first = self.superseded.number(header);
+        let has_keys = !header.is_control() && !self.input.aborted.contains(header);
+        if !first.is_dirty {
+            if self.is_marking_clean && has_keys {
+                self.superseded
+                    .mark_clean(&self.input.codecs, batch, first.number);
             }
-            has_room = record.key.is_none_or(|key| map.put(key, offset));
-            if has_room {
-                *upto = offset.next();
-            }
+            return true;
+        }
+        if self.is_marking_clean || header.base_offset >= self.upto {
+            return false;
+        }
+        if let Some(reached) = self.reached
+            && !self.make_room(first.number)
+        {
+            self.upto = reached;
+            return false;
+        }
+        if has_keys {
+            self.superseded
+                .add_dirty(&self.input.codecs, batch, first.number);
+        }
+        self.reached = Some(header.next_offset());
+        true
+    }
+
+    /// Gives up shards until the map is within its limit, which one batch may exceed. False if the run must end here.
+    fn make_room(&mut self, records: usize) -> bool {
+        let (keys, bytes_max) = (&mut self.superseded.keys, self.input.bytes_max);
+        // Later rounds have somewhat more or fewer keys, and should get as far as the first.
+        let shards_min = if self.input.clean_records / 8 > bytes_max as u64 {
+            SHARDS
+        } else if keys.shards().start == 0 {
+            SHARDS / ROUNDS_MAX
+        } else {
+            1
         };
-        let read = self.codecs.run_blocking(read_demand(&met.batch), |limits| {
-            for_each_record(&met.batch, limits, &mut visit)
-        });
-        // The filter keeps a batch that cannot be read, so the keys read before the error are valid.
-        has_room || read.is_err()
+        while keys.bytes() > bytes_max && keys.shards().len() > shards_min {
+            keys.drop_last_shard();
+        }
+        keys.bytes() <= bytes_max && records < bytes_max.saturating_mul(2).min(i32::MAX as usize)
+    }
+
+    fn next_reading(&mut self) -> Step {
+        self.superseded.rewind();
+        self.reached = None;
+        let shards = self.superseded.keys.shards();
+        if shards.end == SHARDS {
+            return Step::Done;
+        }
+        self.is_marking_clean = !self.is_marking_clean;
+        if self.is_marking_clean {
+            self.walk = Walk::new(&self.input.disk, self.input.clean.clone());
+            return Step::Rounds((SHARDS - shards.end).div_ceil(shards.len()) as u64);
+        }
+        self.superseded.keys.advance();
+        self.walk = Walk::new(&self.input.disk, self.input.dirty.clone());
+        Step::More(0)
     }
 }

@@ -1,6 +1,6 @@
 //! What becomes of each batch: the rules of compaction, on bytes alone.
 //!
-//! - A record stays if it is the last of its key among those the map covers, or lies beyond.
+//! - A record stays if it is the last of its key among those that the pass covers, or lies beyond.
 //! - A record without a key goes.
 //! - A tombstone stays until its batch's delete horizon, which the first pass sets.
 //! - Data of an aborted transaction goes at once; a marker stays until a pass finds none of its
@@ -20,10 +20,9 @@ use chronik_protocol::{
     retain, rewrite_demand, without_records,
 };
 use chronik_types::Offset;
-use chronik_variants::BrokenVariant;
 
-use super::offset_map::OffsetMap;
 use super::removal::{KeptMarkers, KeptTombstones, Removable};
+use super::superseded::{RecordNumber, Superseded};
 use super::transactions::{Aborted, Observed};
 use crate::batch::Header;
 use crate::codec_pool::CodecPool;
@@ -52,8 +51,8 @@ pub(super) struct Counted {
 #[derive(Debug)]
 pub(super) struct Filter {
     pub(super) codecs: CodecPool,
-    pub(super) map: OffsetMap,
-    /// The map knows every key below (exclusive).
+    pub(super) superseded: Superseded,
+    /// Where the pass ends (exclusive).
     pub(super) upto: Offset,
     pub(super) aborted: Aborted,
     pub(super) last_batches: LastBatches,
@@ -74,10 +73,11 @@ pub(super) struct Filter {
 impl Filter {
     /// Judges the next batch.
     pub(super) fn judge(&mut self, header: &Header, batch: &Bytes) -> Result<Verdict, BatchError> {
+        let first = self.superseded.number(header);
         let verdict = if header.is_control() {
             self.judge_marker(header, batch)?
         } else {
-            self.judge_data(header, batch)?
+            self.judge_data(header, batch, first)?
         };
         self.counted.changed |= verdict != Verdict::Keep;
         Ok(verdict)
@@ -109,7 +109,12 @@ impl Filter {
         Ok(verdict)
     }
 
-    fn judge_data(&mut self, header: &Header, batch: &Bytes) -> Result<Verdict, BatchError> {
+    fn judge_data(
+        &mut self,
+        header: &Header,
+        batch: &Bytes,
+        first: RecordNumber,
+    ) -> Result<Verdict, BatchError> {
         let count = u64::try_from(header.count).unwrap_or(0);
         self.counted.records += count;
         if header.is_transactional() {
@@ -127,21 +132,23 @@ impl Filter {
         }
         let horizon = delete_horizon(header);
         let read = self.codecs.run_blocking(read_demand(batch), |limits| {
-            let (mut gone, mut tombstone) = (0, None);
+            let (mut dropped, mut tombstone, mut next) = (Vec::new(), None, first);
             let bytes = for_each_record(batch, limits, |record| {
-                let stays = self.stays(record, horizon);
-                if stays && !record.has_value {
+                if !self.stays(record, next, horizon) {
+                    dropped.push(record.offset);
+                } else if !record.has_value {
                     tombstone.get_or_insert_with(|| Offset::new(record.offset));
                 }
-                gone += u64::from(!stays);
+                next.number += 1;
             })?;
-            Ok((bytes, gone, tombstone))
+            Ok((bytes, dropped, tombstone))
         });
         // Its checksum fits, so an earlier release stored it unvalidated, or it needs more memory
         // than this node has. It stays as it is, and only its own keys are not compacted.
-        let Ok((bytes, gone, tombstone)) = read else {
+        let Ok((bytes, dropped, tombstone)) = read else {
             return Ok(Verdict::Keep);
         };
+        let gone = dropped.len() as u64;
         self.counted.dropped += gone;
         if gone == count {
             return self.emptied(header, batch);
@@ -151,7 +158,7 @@ impl Filter {
         if gone == 0 && new_horizon.is_none() {
             return Ok(Verdict::Keep);
         }
-        let stays = |record: StoredRecord<'_>| self.stays(record, horizon);
+        let stays = |record: StoredRecord<'_>| dropped.binary_search(&record.offset).is_err();
         match self.retain(batch, bytes, new_horizon, stays) {
             // Rewriting takes more memory than reading did.
             Err(BatchError::OverBudget) => {
@@ -174,13 +181,8 @@ impl Filter {
     }
 
     /// Whether a record stays; `horizon` is the delete horizon of its batch.
-    fn stays(&self, record: StoredRecord<'_>, horizon: Option<i64>) -> bool {
-        let off_by_one = i64::from(BrokenVariant::CompactionDropsLastValue.is_active());
-        let is_last = |key| {
-            self.map
-                .get(key)
-                .is_none_or(|last| record.offset >= last.get() + off_by_one)
-        };
+    fn stays(&self, record: StoredRecord<'_>, number: RecordNumber, horizon: Option<i64>) -> bool {
+        let is_last = |key| !self.superseded.contains(number, key);
         let in_time = record.has_value
             || record.offset >= self.removable.tombstones_below.get()
             || horizon.is_none_or(|horizon| self.now < horizon);

@@ -1,13 +1,18 @@
 //! Throttles a compaction, and stops it when the manager closes.
+//!
+//! While commits are slow, it pauses for as long as it has worked, so it always keeps half of its speed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use chronik_types::Instant;
 use tokio::sync::watch;
 
 use super::CleanError;
 use crate::config::MaintenanceOptions;
 use crate::log::Shared;
+use crate::stats::are_commits_slow;
 
 /// How fast a compaction may go, and whether it may go on.
 #[derive(Debug)]
@@ -16,6 +21,10 @@ pub(crate) struct Pace {
     /// Tells that there may be another rate.
     upkeep: watch::Receiver<MaintenanceOptions>,
     stopped: watch::Receiver<bool>,
+    /// The count and the total time of the journal's commits, as last seen.
+    commits: (u64, Duration),
+    has_slow_commits: bool,
+    resumed: Instant,
 }
 
 impl Pace {
@@ -23,6 +32,9 @@ impl Pace {
         Self {
             shared: Arc::clone(shared),
             upkeep: shared.maintenance_changes(),
+            commits: shared.stats.commits(),
+            has_slow_commits: false,
+            resumed: shared.env.clock.now(),
             stopped,
         }
     }
@@ -34,6 +46,7 @@ impl Pace {
             shared,
             upkeep,
             stopped,
+            ..
         } = self;
         let stats = &shared.stats;
         stats.cleaner_read_bytes.fetch_add(read, Ordering::Relaxed);
@@ -41,16 +54,23 @@ impl Pace {
             .cleaner_written_bytes
             .fetch_add(written, Ordering::Relaxed);
         let clock = &shared.env.clock;
-        let due = shared
-            .cleaner
-            .bandwidth
-            .lock()
-            .spend(clock.now(), read + written);
+        let now = clock.now();
+        let mut due = shared.cleaner.bandwidth.lock().spend(now, read + written);
+        let before = std::mem::replace(&mut self.commits, stats.commits());
+        // One slow commit lasts for several steps.
+        if before != self.commits || shared.journal.queue.pending_bytes() == 0 {
+            self.has_slow_commits = are_commits_slow(before, self.commits);
+        }
+        if self.has_slow_commits {
+            due = due.max(now + now.since(self.resumed));
+        }
         let wait = async {
-            tokio::select! {
-                () = clock.sleep_until(due) => {}
-                // What was to be waited for at the old rate is forgotten.
-                _ = upkeep.changed() => {}
+            if now < due {
+                tokio::select! {
+                    () = clock.sleep_until(due) => {}
+                    // What was to be waited for at the old rate is forgotten.
+                    _ = upkeep.changed() => {}
+                }
             }
             shared.journal.queue.wait_for_journal_space().await;
         };
@@ -59,6 +79,7 @@ impl Pace {
             () = wait => {}
             _ = stop.wait_for(|stopped| *stopped) => {}
         }
+        self.resumed = clock.now();
         if *stopped.borrow() {
             return Err(CleanError::Changed);
         }

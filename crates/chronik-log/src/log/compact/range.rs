@@ -102,10 +102,19 @@ pub(super) fn measure(segments: &[Facts], limits: &Limits, held_back_too: bool) 
         if held_back && !held_back_too {
             break;
         }
-        found.dirty_bytes += segment.bytes;
+        let clean_bytes = bytes_below(segment, limits.cleaned);
+        found.clean_bytes += clean_bytes;
+        found.dirty_bytes += segment.bytes - clean_bytes;
         found.end = segment.next;
     }
     found
+}
+
+/// An estimate by offsets, rounded down.
+fn bytes_below(segment: &Facts, offset: Offset) -> u64 {
+    let offsets = |end: Offset| u128::try_from(end.get() - segment.base.get()).unwrap_or(0);
+    let bytes = u128::from(segment.bytes) * offsets(offset) / offsets(segment.next).max(1);
+    u64::try_from(bytes).unwrap_or(0)
 }
 
 fn is_young(segment: &Facts, limits: &Limits) -> bool {
@@ -220,7 +229,11 @@ mod tests {
         assert_eq!(end(decide(&segments, &limits(100))), Some(400));
         assert_eq!(decide(&segments, &limits(200)), Decision::Nothing);
         assert_eq!(decide(&segments, &limits(400)), Decision::Nothing);
-        // A segment that is half clean counts as dirty.
+        let half_cleaned = measure(&segments[..1], &limits(60), false);
+        assert_eq!(
+            (half_cleaned.clean_bytes, half_cleaned.dirty_bytes),
+            (600, 400)
+        );
         assert_eq!(end(decide(&segments, &limits(150))), Some(400));
         let eager = Limits {
             dirty_millionths_min: 0,

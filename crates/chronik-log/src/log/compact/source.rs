@@ -174,6 +174,10 @@ impl Walk {
                 None => source.open(&*self.disk)?,
             };
             let bytes = source.read(&*file, self.position)?;
+            let next = self.position + bytes.len() as u64;
+            if next < source.size {
+                file.will_need(next, (source.size - next).min(CHUNK_BYTES as u64));
+            }
             self.file = Some(file);
             let mut met = Vec::new();
             for (at, header) in headers(&bytes) {

@@ -196,7 +196,12 @@ impl Connection {
         let is_first = handshake.is_none();
         let pressed = async {
             tokio::time::sleep(PRESSED_TIMEOUT).await;
-            node.budgets.connection_slots.pressure().until_on().await;
+            node.budgets
+                .connection_slots
+                .regular
+                .pressure()
+                .until_on()
+                .await;
         };
         let outcome = tokio::select! {
             biased;
@@ -280,6 +285,7 @@ impl Connection {
     async fn serve_api_versions(&mut self) -> Result<Frame, Stop> {
         for _ in 0..=API_VERSIONS_MAX {
             let frame = self.reader.next().await.map_err(End::Read)?;
+            self.wait_for_slot(&frame).await;
             if frame.api_key != ApiKey::ApiVersions.code() {
                 return Ok(frame);
             }

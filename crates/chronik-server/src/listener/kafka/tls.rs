@@ -51,7 +51,12 @@ async fn handshake(
     let (read, write) = socket.into_split();
     let pressed = async {
         tokio::time::sleep(PRESSED_TIMEOUT).await;
-        node.budgets.connection_slots.pressure().until_on().await;
+        node.budgets
+            .connection_slots
+            .regular
+            .pressure()
+            .until_on()
+            .await;
     };
     let established = tokio::select! {
         biased;

@@ -14,6 +14,7 @@ use super::lists::Objects;
 use super::{Loaded, RESPONSE_MAX};
 use crate::remote::Remote;
 use crate::replica::partition::Partition;
+use crate::resources::cold_read_throttle::ReadSource;
 
 /// Before a load that has failed is tried again.
 const RETRY: Duration = Duration::from_secs(1);
@@ -156,6 +157,7 @@ impl Remote {
             return Ok(None);
         };
         let turn = reader.pace.turn(clock).await;
+        drop(throttle.turn(ReadSource::Old).await);
         let span = index.span(key.offset, reader.cache.lock().part_bytes(clock.now()));
         while !reader
             .cache
@@ -168,13 +170,9 @@ impl Remote {
             tokio::time::sleep(POLL).await;
         }
         reader.pace.spend(clock.now(), span.bytes());
+        throttle.spend(usize::try_from(span.bytes()).unwrap_or(usize::MAX));
         drop(turn);
-        if let Some(_turn) = throttle.turn(clock).await {
-            throttle.spend(
-                clock.now(),
-                usize::try_from(span.bytes()).unwrap_or(usize::MAX),
-            );
-        }
+
         self.read_ahead(partition, key.at(span.end), ahead);
         let read = self.read_span(key.offset, &index, &span);
         let batches = self.patiently(partition, key, read).await?;

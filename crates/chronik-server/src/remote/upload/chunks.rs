@@ -12,6 +12,7 @@ use super::{Job, failed, stable_end};
 use crate::remote::context::CHUNK_WEIGHT;
 use crate::remote::lane::Slot;
 use crate::replica::partition::Positions;
+use crate::resources::cold_read_throttle::ReadSource;
 
 /// A chunk is read in this many parts.
 const READS_PER_CHUNK: u64 = 16;
@@ -268,7 +269,6 @@ impl Source<'_> {
         let context = self.job.context;
         let partition = &self.job.led.partition;
         let plan = &mut self.plan;
-        let clock = &context.node.env.clock;
         let throttle = &context.node.cold_reads;
         let read_bytes =
             (context.settings.sizes.chunk_bytes / READS_PER_CHUNK).min(plan.chunk_bytes);
@@ -276,21 +276,22 @@ impl Source<'_> {
         let upto = plan.upto.expect("it was set before the first read");
         let mut chunk = ChunkBuilder::new(plan.base, context.suffix());
         while plan.from < upto && chunk.bytes() < plan.chunk_bytes {
-            let turn = match plan.is_backlog {
-                true => throttle.turn(clock).await,
-                false => None,
+            let source = if plan.is_backlog {
+                partition.read_source(plan.from, read_bytes)
+            } else {
+                ReadSource::Recent
             };
+            let turn = throttle.turn(source).await;
             let read = partition.read_for_follower(plan.from..upto, read_bytes, false);
-            let read = read.await.map_err(|error| match error {
+            let read = turn.run(read).await.map_err(|error| match error {
                 ReadError::OutOfRange { .. } | ReadError::Closed => Failure::Overtaken,
                 ReadError::Corrupt { .. }
                 | ReadError::File(_)
                 | ReadError::UnknownOutcomes { .. } => Failure::Other(error.to_string()),
             })?;
-            if turn.is_some() {
-                throttle.spend(clock.now(), read.batches.len());
+            if source != ReadSource::Recent {
+                throttle.spend(read.batches.len());
             }
-            drop(turn);
             if read.batches.is_empty() {
                 // Compaction has removed the rest.
                 plan.from = upto;

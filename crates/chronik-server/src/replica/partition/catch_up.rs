@@ -46,13 +46,22 @@ impl Partition {
 
     /// On the follower: its own throttles that these records count against, before they are appended.
     /// An in-sync follower has everything below the high watermark, so its records never count.
-    pub(crate) fn backlog_throttles(&self, part: &ReplicaFetchPartition) -> ThrottleSet {
+    pub(crate) fn backlog_throttles(
+        &self,
+        part: &ReplicaFetchPartition,
+        backlog_end: Option<Offset>,
+    ) -> ThrottleSet {
         let log_end = Some(self.log.offsets().log_end);
         if part.records.is_empty() || log_end >= part.answer.high_watermark {
             return ThrottleSet::NONE;
         }
         let throttles = self.lock().throttled.get(self.replication.node);
-        throttles.intersection(ThrottleSet::RECEIVING)
+        let throttles = throttles.intersection(ThrottleSet::RECEIVING);
+        if log_end < backlog_end {
+            throttles
+        } else {
+            self.replication.throttles.of_new_records(throttles)
+        }
     }
 
     /// The follower has appended the records of `answer` to a log that ended at `start`.

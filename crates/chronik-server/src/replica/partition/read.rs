@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_io::task;
-use chronik_log::{AbortedTransaction, FileRegion, LogRead, ReadError};
+use chronik_log::{AbortedTransaction, FileRegion, LogRead, ReadCursor, ReadError};
 use chronik_protocol::BatchIter;
 use chronik_types::{ErrorCode, IsolationLevel, LeaderEpoch, Offset};
 use chronik_variants::BrokenVariant;
 
 use super::{Partition, Positions};
 use crate::replica::error_code::of_read;
-use crate::resources::cold_read_throttle::ColdReadThrottle;
+use crate::resources::cold_read_throttle::{ColdReadThrottle, ReadSource};
 
 /// What a consumer wants from one partition.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +40,28 @@ impl ReadRequest {
     }
 }
 
+/// What a consumer has not read of a partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Backlog {
+    #[default]
+    Empty,
+    /// At most this much, because it includes records that are not committed yet.
+    Bytes(u32),
+    /// Records, at a position that is not known yet.
+    Unlocated,
+}
+
+impl Backlog {
+    /// An upper bound.
+    pub(crate) const fn bytes(self) -> usize {
+        match self {
+            Self::Empty => 0,
+            Self::Bytes(bytes) => bytes as usize,
+            Self::Unlocated => u32::MAX as usize,
+        }
+    }
+}
+
 /// Whole batches.
 pub(crate) enum Records {
     Copied(Bytes),
@@ -48,7 +70,7 @@ pub(crate) enum Records {
 }
 
 impl Records {
-    fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
             Self::Copied(bytes) => bytes.len(),
             Self::ZeroCopy(region) => region.len(),
@@ -86,42 +108,115 @@ impl Partition {
         self.log.read(offsets.start, bytes_max, offsets.end, true)
     }
 
+    /// What a read from `from` would find, by positions alone.
+    pub(crate) fn backlog(
+        &self,
+        from: Offset,
+        isolation: IsolationLevel,
+        positions: Positions,
+        cursor: &mut ReadCursor,
+    ) -> Result<Backlog, ErrorCode> {
+        if positions.is_evicted(from) {
+            return Ok(Backlog::Bytes(u32::MAX));
+        }
+        let upto = self.read_end(from, isolation, positions)?;
+        Ok(match self.log.backlog_bytes(from, cursor) {
+            _ if from >= upto => Backlog::Empty,
+            Some(bytes) => Backlog::Bytes(u32::try_from(bytes.max(1)).unwrap_or(u32::MAX)),
+            None => Backlog::Unlocated,
+        })
+    }
+
+    /// Finds the position of a [`Backlog::Unlocated`].
+    pub(crate) async fn locate(&self, from: Offset) -> Option<ReadCursor> {
+        let epoch = self.current_leader()?.epoch;
+        let log = Arc::clone(&self.log);
+        self.within_epoch(
+            epoch,
+            self.replication.read_threads.run(move || log.locate(from)),
+        )
+        .await
+        .ok()?
+    }
+
+    /// Lets the next read from `from` start at the cursor.
+    pub(crate) fn resume(&self, from: Offset, cursor: &ReadCursor) {
+        self.log.resume(from, cursor);
+    }
+
+    /// Moves the cursor behind records that were just read.
+    pub(crate) fn advance(&self, cursor: &mut ReadCursor, records: &Records) {
+        if let Some(next) = records.next_offset() {
+            self.log.backlog_bytes(next, cursor);
+        }
+    }
+
+    /// Where a read would find its records.
+    pub(crate) fn read_source(&self, from: Offset, bytes_max: usize) -> ReadSource {
+        if self.log.is_recent(from) {
+            ReadSource::Recent
+        } else if from < self.log.offsets().log_start {
+            ReadSource::Loaded
+        } else if self.log.needs_device(from, bytes_max) {
+            ReadSource::Device
+        } else {
+            ReadSource::Old
+        }
+    }
+
+    /// The offset at which a consumer's read ends.
+    fn read_end(
+        &self,
+        from: Offset,
+        isolation: IsolationLevel,
+        positions: Positions,
+    ) -> Result<Offset, ErrorCode> {
+        let log_end = self.log.offsets().log_end;
+        if from < positions.log_start || from > log_end {
+            return Err(ErrorCode::OffsetOutOfRange);
+        }
+        if BrokenVariant::ReadPastHighWatermark.is_active() {
+            return Ok(log_end);
+        }
+        Ok(positions.end(isolation))
+    }
+
     /// Reads committed batches, up to the high watermark or the last stable offset in `positions`.
+    /// Old records count towards the throttle, for whose turn the caller has waited.
     pub(crate) async fn read(
         &self,
         request: ReadRequest,
         positions: Positions,
         throttle: &ColdReadThrottle,
     ) -> Result<Records, ErrorCode> {
-        let (from, mut upto) = (request.from, positions.end(request.isolation));
-        if BrokenVariant::ReadPastHighWatermark.is_active() {
-            upto = self.log.offsets().log_end;
-        }
-        if from < positions.log_start || from > self.log.offsets().log_end {
-            return Err(ErrorCode::OffsetOutOfRange);
-        }
+        let from = request.from;
+        let upto = self.read_end(from, request.isolation, positions)?;
         if from >= upto || (request.max_bytes == 0 && !request.at_least_one) {
             return Ok(Records::Copied(Bytes::new()));
         }
-        let read = match self.log.is_recent(from) {
-            true => {
-                self.within_epoch(positions.leader_epoch, self.read_checked(request, upto))
-                    .await?
+        let read = self
+            .within_epoch(positions.leader_epoch, self.read_checked(request, upto))
+            .await?;
+        if let Ok(records) = &read
+            && !self.log.is_recent(from)
+        {
+            if self.log.is_journal_busy() {
+                // Producers that wait for a slow sync send nothing meanwhile.
+                throttle.note_write(self.replication.clock.now());
             }
-            false => {
-                let clock = &self.replication.clock;
-                if self.log.is_journal_busy() {
-                    // Producers that wait for a slow sync send nothing meanwhile.
-                    throttle.note_write(clock.now());
-                }
-                let read = async {
-                    let _turn = throttle.turn(clock).await;
-                    let read = self.read_checked(request, upto).await;
-                    read.inspect(|records| throttle.spend(clock.now(), records.len()))
-                };
-                self.within_epoch(positions.leader_epoch, read).await?
+            throttle.spend(records.len());
+            // A read from the device has requested what follows. This keeps the device ahead of a consumer from then on.
+            let ahead = 2 * records.len();
+            if let Records::ZeroCopy(region) = records
+                && self.log.needs_device(region.next_offset(), ahead)
+                && !throttle.restricts(ReadSource::Device)
+            {
+                let (log, next) = (Arc::clone(&self.log), region.next_offset());
+                self.replication
+                    .read_threads
+                    .hint(move || log.read_ahead(next, ahead));
             }
-        };
+        }
         let read = match read {
             Err(error) if is_damage(&error) => self.read_past_damage(request, upto).await,
             read => read,
@@ -294,7 +389,9 @@ impl Partition {
             Some(read) => read,
             None => {
                 let log = Arc::clone(&self.log);
-                task::blocking(move || log.read_for_consumer(from, max_bytes, upto, at_least_one))
+                self.replication
+                    .read_threads
+                    .run(move || log.read_for_consumer(from, max_bytes, upto, at_least_one))
                     .await?
             }
         };

@@ -5,7 +5,6 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use chronik_io::task;
 use chronik_log::{
     ActiveProducer, Compaction, LogError, LogOffsets, NextDeletion, ReadError, Retained,
 };
@@ -100,17 +99,19 @@ impl Partition {
         end: Offset,
     ) -> Result<Option<(Offset, Timestamp, Option<LeaderEpoch>)>, ReadError> {
         let log = Arc::clone(&self.log);
-        task::blocking(move || match query {
-            TimeQuery::AtOrAfter(wanted) => {
-                let found = log.offset_for_timestamp(wanted, end)?;
-                Ok(found.map(|(offset, timestamp, epoch)| (offset, timestamp, Some(epoch))))
-            }
-            TimeQuery::Greatest => {
-                let found = log.max_timestamp(end)?;
-                Ok(found.map(|(offset, timestamp)| (offset, timestamp, log.epoch_at(offset))))
-            }
-        })
-        .await
+        self.replication
+            .read_threads
+            .run(move || match query {
+                TimeQuery::AtOrAfter(wanted) => {
+                    let found = log.offset_for_timestamp(wanted, end)?;
+                    Ok(found.map(|(offset, timestamp, epoch)| (offset, timestamp, Some(epoch))))
+                }
+                TimeQuery::Greatest => {
+                    let found = log.max_timestamp(end)?;
+                    Ok(found.map(|(offset, timestamp)| (offset, timestamp, log.epoch_at(offset))))
+                }
+            })
+            .await
     }
 
     pub(crate) fn cleanup_status(&self) -> CleanupStatus {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_io::fs::Space;
-use chronik_io::task;
+
 use chronik_remote::Manifest;
 use chronik_settings::topic::Tiering;
 use chronik_types::{LeaderEpoch, Offset, Timestamp, Uuid};
@@ -158,7 +158,10 @@ impl Partition {
         from: Offset,
     ) -> Option<(Offset, Timestamp, LeaderEpoch)> {
         let log = Arc::clone(&self.log);
-        task::blocking(move || log.search_batches(&batches, wanted, from)).await
+        self.replication
+            .read_threads
+            .run(move || log.search_batches(&batches, wanted, from))
+            .await
     }
 
     /// The end of what the local retention does not keep; `None` if the topic does not evict.

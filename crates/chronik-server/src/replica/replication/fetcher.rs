@@ -136,6 +136,8 @@ struct Stream {
     epoch: LeaderEpoch,
     /// Whether what arrives under this number is to be taken.
     is_open: bool,
+    /// The first high watermark that the leader has sent.
+    backlog_end: Option<chronik_types::Offset>,
 }
 
 /// What one connection knows.
@@ -318,8 +320,12 @@ impl Conversation {
                 number: 0,
                 epoch: LeaderEpoch::new(-1),
                 is_open: false,
+                backlog_end: None,
             }
         });
+        if !stream.is_open {
+            stream.backlog_end = None;
+        }
         stream.partition = partition;
         stream
     }
@@ -341,7 +347,10 @@ impl Conversation {
             let stream = self.streams.get_mut(&key);
             let stream = stream.filter(|s| s.is_open && s.number == part.number);
             let Some(stream) = stream else { continue };
-            let throttles = stream.partition.backlog_throttles(&part);
+            stream.backlog_end = stream.backlog_end.or(part.answer.high_watermark);
+            let throttles = stream
+                .partition
+                .backlog_throttles(&part, stream.backlog_end);
             share.spend(now, throttles, part.records.len());
             match stream
                 .partition

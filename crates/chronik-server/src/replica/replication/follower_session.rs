@@ -61,6 +61,8 @@ struct Stream {
     caught_up_at: Option<Instant>,
     /// Whether any records were sent.
     has_sent: bool,
+    /// The log end offset when the stream began.
+    backlog_end: Offset,
 }
 
 struct Session {
@@ -188,6 +190,7 @@ impl Session {
         };
         partition.add_follower(handle, begin)?;
         let stream = Stream {
+            backlog_end: partition.log_offsets().log_end,
             partition,
             follower: self.follower,
             notified: None,

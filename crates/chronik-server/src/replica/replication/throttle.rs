@@ -95,11 +95,14 @@ pub(crate) struct Throttles {
     limiters: Mutex<[RateLimiter; 4]>,
     /// Whether the cluster's feature level lets a follower send a [`Grant`].
     may_grant: AtomicBool,
+    has_default_move_rate: AtomicBool,
 }
 
 impl Throttles {
     pub(crate) fn configure(&self, now: Instant, rates: ReplicationRates, may_grant: bool) {
         self.may_grant.store(may_grant, Ordering::Relaxed);
+        self.has_default_move_rate
+            .store(rates.is_default_for_moves, Ordering::Relaxed);
         let mut limiters = self.limiters.lock();
         for throttle in Throttle::ALL {
             let rate = match throttle {
@@ -109,6 +112,19 @@ impl Throttles {
             };
             limiters[throttle as usize].set_rate(now, rate);
         }
+    }
+
+    /// Which of a replica's throttles apply to records that were written after its copy began. The default rate of moves
+    /// does not, or a partition with a higher write rate would never catch up.
+    pub(crate) fn of_new_records(&self, throttles: ThrottleSet) -> ThrottleSet {
+        if self.has_default_move_rate.load(Ordering::Relaxed) {
+            return throttles.intersection(
+                ThrottleSet::NONE
+                    .with(Throttle::Leader)
+                    .with(Throttle::Follower),
+            );
+        }
+        throttles
     }
 
     pub(crate) fn add_metrics(&self, scrape: &mut Scrape) {

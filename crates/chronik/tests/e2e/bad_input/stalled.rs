@@ -81,9 +81,10 @@ async fn two_thousand_stalled_senders_of_any_claimed_size_hold_up_no_new_client(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stalled_senders_give_up_their_connections_when_none_is_left() {
     let dir = data_dir();
-    // Memory for 384 connections.
+    // Memory for 1,024 connections, and for 64 beyond them.
     let node = start_with_budget(&dir, 16 * MIB, "");
-    let _heads = stall(&node, 450, METADATA, 1000, 0).await;
+    let _heads = stall(&node, 1200, METADATA, 1000, 0).await;
+    node.wait_for_line("the request arrives too slowly while other clients wait");
     assert_new_client_works(&node, "no-connection-left").await;
 }
 

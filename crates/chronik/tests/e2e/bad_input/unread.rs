@@ -12,7 +12,10 @@ use tokio::task::JoinSet;
 
 use super::{assert_bounded, start_with_budget};
 use crate::node::{Node, data_dir};
-use crate::wire::{assert_serves, batch, create_topic, fetch_request, produce, read_all};
+use crate::wire::{
+    assert_serves, batch, create_topic, fetch_partitions, fetch_request, produce, produce_request,
+    read_all,
+};
 
 /// The pool of replies is five sixteenths of it, and one fetch takes a quarter of that at most.
 const BUDGET: usize = 16 << 20;
@@ -84,15 +87,23 @@ async fn a_paused_consumer_stays_connected_while_clients_that_hold_the_memory_ar
     const FETCHES: usize = 8;
     let dir = data_dir();
     let node = start_with_budget(&dir, BUDGET, "");
-    fill(&node, "zero-copy", 4, 900 << 10).await;
-    fill(&node, "copied", 1, 60 << 10).await;
+    let producer = fill(&node, "zero-copy", 4, 900 << 10).await;
+    node.run("topic create copied -p 20", "");
+    for partition in 0..20 {
+        producer
+            .call(
+                &produce_request("copied", partition, batch(Codec::None, &vec![7; 60 << 10])),
+                9,
+            )
+            .await
+            .unwrap();
+    }
     let mut paused = connect(&node.kafka).await;
     let requests = fetch("zero-copy", 1 << 20).repeat(FETCHES);
     paused.write_all(&requests).await.unwrap();
     paused.readable().await.unwrap();
     // Each holds 20 copies of the batch, which is too small to be sent from its file.
-    let mut request = fetch_request("copied", 0, 2 << 20);
-    request.topics = vec![request.topics[0].clone(); 20];
+    let request = fetch_partitions("copied", 20, 2 << 20);
     let request = encode_request(1, None, 11, &request).unwrap().into_bytes();
     let address = node.kafka.clone();
     // Clients keep arriving, because the pool may never be short for any fixed number of them.
@@ -145,4 +156,37 @@ async fn unread_replies_of_any_api_are_charged_and_new_clients_are_served() {
     node.wait_for_line("bytes of its response");
     assert_serves(&node.kafka).await;
     assert_bounded(&node, BUDGET);
+}
+
+#[tokio::test]
+async fn paused_consumers_queue_little_in_the_sockets_of_the_node() {
+    const CLIENTS: usize = 20;
+    let dir = data_dir();
+    let node = start_with_budget(&dir, 8 * BUDGET, "");
+    fill(&node, "t", 5, 900 << 10).await;
+    let mut clients = Vec::new();
+    for _ in 0..CLIENTS {
+        let mut client = TcpStream::connect(&node.kafka).await.unwrap();
+        client.write_all(&fetch("t", 8 << 20)).await.unwrap();
+        client.readable().await.unwrap();
+        clients.push(client);
+    }
+    let local = format!(":{:04X}", clients[0].peer_addr().unwrap().port());
+    let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let rows = table
+        .lines()
+        .map(|line| line.split_whitespace().collect::<Vec<_>>());
+    let queued = rows
+        .filter(|row| row[1].ends_with(&local))
+        .map(|row| usize::from_str_radix(&row[4][..8], 16).unwrap())
+        .max()
+        .unwrap();
+    assert!(
+        (1..600 << 10).contains(&queued),
+        "a socket holds {queued} bytes"
+    );
+    for client in &mut clients {
+        let size = usize::try_from(client.read_i32().await.unwrap()).unwrap();
+        client.read_exact(&mut vec![0; size]).await.unwrap();
+    }
 }

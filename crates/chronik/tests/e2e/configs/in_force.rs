@@ -69,7 +69,7 @@ async fn values_that_the_memory_or_the_volume_caps_are_reported_as_capped() {
         ("chronik.journal.file.bytes", "2097152", DEFAULT),
         ("chronik.memory.budget.bytes", "33554432", STATIC),
         ("fetch.max.bytes", "2621440", DEFAULT),
-        ("log.cleaner.dedupe.buffer.size", "8388608", DEFAULT),
+        ("log.cleaner.dedupe.buffer.size", "16777216", DEFAULT),
         ("log.segment.bytes", segment, DEFAULT),
         ("offsets.topic.segment.bytes", segment, DEFAULT),
         ("socket.request.max.bytes", "13107200", DEFAULT),

@@ -53,30 +53,27 @@ fn marker(base: i64, id: i64, commits: bool) -> Bytes {
 
 /// One pass over a log whose dirty part begins at `dirty`, ending at its end.
 fn pass(log: &[Bytes], dirty: i64, now: i64, last_batches: &LastBatches) -> Vec<Bytes> {
-    let mut map = OffsetMap::new(1 << 16, [3, 4]);
+    let mut superseded = Superseded::new(Offset::new(dirty), [3, 4]);
+    let codecs = CodecPool::new(Clock::real(), Waits::default(), 4 << 20);
     let header = |batch: &Bytes| Header::parse(batch).unwrap();
     let mut producers = Producers::default();
     let note = |batch: &Bytes| producers.note(&header(batch), ControlRecord::of_batch(batch), 0);
     let aborted = Aborted::new(log.iter().filter_map(note));
     for batch in log {
         let header = header(batch);
-        if header.is_control() || aborted.contains(&header) {
-            continue;
-        }
-        for record in RecordIter::new(batch, 1 << 20).unwrap() {
-            let record = record.unwrap();
-            if let Some(key) = record.key.filter(|_| record.offset >= dirty) {
-                assert!(map.put(&key, Offset::new(record.offset)));
-            }
+        let first = superseded.number(&header);
+        if first.is_dirty && !header.is_control() && !aborted.contains(&header) {
+            superseded.add_dirty(&codecs, batch, first.number);
         }
     }
+    superseded.rewind();
     let mut filter = Filter {
-        map,
+        superseded,
         upto: header(log.last().unwrap()).next_offset(),
         aborted,
         last_batches: last_batches.clone(),
         epoch_starts: BTreeSet::new(),
-        codecs: CodecPool::new(Clock::real(), Waits::default(), 4 << 20),
+        codecs,
         now,
         delete_retention_ms: RETENTION,
         removable: Removable {

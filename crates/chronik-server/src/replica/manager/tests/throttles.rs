@@ -212,14 +212,14 @@ async fn partitions_take_turns_at_a_followers_grants_and_a_larger_batch_passes()
     }
 }
 
-#[tokio::test]
-async fn a_planned_move_needs_the_followers_grant_and_the_leaders_rate() {
-    let grant = |move_bytes| {
-        Some(Grant {
-            follower_bytes: 0,
-            move_bytes,
-        })
-    };
+fn move_grant(move_bytes: u32) -> Option<Grant> {
+    Some(Grant {
+        follower_bytes: 0,
+        move_bytes,
+    })
+}
+
+async fn link_with_move() -> Link {
     let mut link = Link::new().await;
     // The follower is being added only to the second of these.
     let planned = [IN_SYNC, 1].map(|index| MetadataRecord::MovePlanned {
@@ -231,6 +231,30 @@ async fn a_planned_move_needs_the_followers_grant_and_the_leaders_rate() {
         }),
     });
     decide(&link.manager, &mut link.image, planned.into()).await;
+    link
+}
+
+#[tokio::test]
+async fn the_default_rate_of_a_move_does_not_limit_records_that_are_written_during_it() {
+    let mut link = link_with_move().await;
+    link.set(
+        ConfigResource::ClusterDefault,
+        "chronik.moves.bytes.per.second",
+        None,
+    )
+    .await;
+    link.fetch(move_grant(0)).await;
+    (0..2).for_each(|_| link.append(1));
+    for _ in 0..BATCHES {
+        assert_eq!(link.next_records(move_grant(1)).await, [(1, 1)]);
+    }
+    assert_eq!(link.next_records(move_grant(1)).await, [(1, 2)]);
+}
+
+#[tokio::test]
+async fn a_planned_move_needs_the_followers_grant_and_the_leaders_rate() {
+    let grant = move_grant;
+    let mut link = link_with_move().await;
     let rate = "chronik.moves.bytes.per.second";
     link.set(ConfigResource::ClusterDefault, rate, Some("1"))
         .await;

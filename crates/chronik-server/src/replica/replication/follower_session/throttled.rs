@@ -82,7 +82,15 @@ impl Session {
         };
         let behind = self.streams.get(&index).filter(is_behind);
         let throttles = behind.map_or(ThrottleSet::NONE, |stream| {
-            stream.partition.follower_throttles(self.follower)
+            let throttles = stream.partition.follower_throttles(self.follower);
+            if stream.next < stream.backlog_end {
+                throttles
+            } else {
+                self.replicas
+                    .replication()
+                    .throttles
+                    .of_new_records(throttles)
+            }
         });
         if throttles == ThrottleSet::NONE {
             self.throttled.queue.remove(index);

@@ -1,0 +1,117 @@
+//! Keeps many busy tasks out of the run queue, so that the node's own tasks never wait behind all of them (decision 0053).
+//!
+//! After each slice of a thread's time, the task that ran last takes a turn with it through the run queue. If that queue is
+//! short, the turn is back at once. If it is long, the turns run out, and further tasks wait here, in order.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use tokio::sync::Semaphore;
+
+use super::BoxFuture;
+
+const SLICE: Duration = Duration::from_millis(2);
+/// After a poll of this length the turn rests for a tenth of it, because one message passes through several tasks.
+const LONG_POLL: Duration = Duration::from_millis(10);
+const REST_MAX: Duration = Duration::from_millis(10);
+
+thread_local! {
+    static USED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// The turns of a group of tasks.
+#[derive(Debug)]
+pub struct TimeShare {
+    turns: Semaphore,
+}
+
+impl Default for TimeShare {
+    /// One turn for each worker thread that has a processor.
+    fn default() -> Self {
+        let workers = tokio::runtime::Handle::try_current()
+            .map_or(1, |runtime| runtime.metrics().num_workers());
+        Self {
+            turns: Semaphore::new(workers.min(crate::processors())),
+        }
+    }
+}
+
+impl TimeShare {
+    /// Runs one task of the group. In simulation, work takes no time and there are no turns.
+    pub async fn run<T>(&self, mut task: BoxFuture<'_, T>) -> T {
+        if cfg!(feature = "sim") {
+            return task.await;
+        }
+        loop {
+            let turn = if self.turns.available_permits() == 0 {
+                self.turns.acquire().await.ok()
+            } else {
+                None
+            };
+            let began = Instant::now();
+            let polled = poll_fn(|cx| Poll::Ready(task.as_mut().poll(cx))).await;
+            let took = began.elapsed();
+            let used = USED.take() + took;
+            if used >= SLICE {
+                let _turn = turn.or_else(|| self.turns.try_acquire().ok());
+                if took < LONG_POLL {
+                    tokio::task::yield_now().await;
+                } else {
+                    tokio::time::sleep((took / 10).min(REST_MAX)).await;
+                }
+            } else {
+                USED.set(used);
+                drop(turn);
+                // The task has registered the waker.
+                let mut goes_on = polled.is_ready();
+                poll_fn(|_| {
+                    if std::mem::replace(&mut goes_on, true) {
+                        Poll::Ready(())
+                    } else {
+                        Poll::Pending
+                    }
+                })
+                .await;
+            }
+            if let Poll::Ready(value) = polled {
+                return value;
+            }
+        }
+    }
+}
+
+#[cfg(all(test, not(feature = "sim")))]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn another_task_waits_for_one_slice_and_not_for_every_busy_task() {
+        let share = Arc::new(TimeShare::default());
+        let done = Arc::new(AtomicUsize::new(0));
+        for _ in 0..200 {
+            let (share, done) = (Arc::clone(&share), Arc::clone(&done));
+            tokio::spawn(async move {
+                share
+                    .run(Box::pin(async {
+                        std::thread::sleep(SLICE / 2);
+                        done.fetch_add(1, SeqCst);
+                    }))
+                    .await;
+            });
+        }
+        let other = tokio::spawn(async move {
+            let mut seen = 0;
+            while seen < 200 {
+                let before = std::mem::replace(&mut seen, done.load(SeqCst));
+                assert!(seen - before <= 6, "{} tasks ran in a row", seen - before);
+                tokio::task::yield_now().await;
+            }
+        });
+        other.await.unwrap();
+    }
+}

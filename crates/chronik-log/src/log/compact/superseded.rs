@@ -1,0 +1,144 @@
+//! Which records have a later record with the same key: one bit for each.
+//!
+//! Records are numbered in the order of the log, separately in its clean and its dirty part, because offsets may be sparse.
+//! Every reading of a run gives the same numbers: repairs wait for the cleaner's lock, and a truncation aborts the run.
+
+use bytes::Bytes;
+use chronik_protocol::{StoredRecord, for_each_record, read_demand};
+use chronik_types::Offset;
+use chronik_variants::BrokenVariant;
+
+use super::key_map::{HashedKey, KeyMap};
+use crate::batch::Header;
+use crate::codec_pool::CodecPool;
+
+/// Keys whose slots are fetched from memory together.
+const KEYS_AT_ONCE: usize = 32;
+
+/// A record's number within its part of the log.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RecordNumber {
+    pub(super) is_dirty: bool,
+    pub(super) number: usize,
+}
+
+#[derive(Debug, Default)]
+struct Part {
+    bits: Vec<u64>,
+    /// The records that the current reading has passed.
+    count: usize,
+}
+
+impl Part {
+    fn mark(&mut self, number: usize) {
+        if self.bits.len() <= number / 64 {
+            self.bits.resize(number / 64 + 1, 0);
+        }
+        self.bits[number / 64] |= 1 << (number % 64);
+    }
+
+    fn is_marked(&self, number: usize) -> bool {
+        self.bits
+            .get(number / 64)
+            .is_some_and(|word| word >> (number % 64) & 1 == 1)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Superseded {
+    /// Keys of the dirty part. Those of the last round stay for the rewrite, which saves a reading of the clean part.
+    pub(super) keys: KeyMap,
+    /// The dirty part begins with the batch that has this offset.
+    first_dirty: Offset,
+    clean: Part,
+    dirty: Part,
+}
+
+impl Superseded {
+    pub(super) fn new(first_dirty: Offset, secret: [u64; 2]) -> Self {
+        Self {
+            keys: KeyMap::new(secret),
+            first_dirty,
+            clean: Part::default(),
+            dirty: Part::default(),
+        }
+    }
+
+    /// Begins another reading.
+    pub(super) const fn rewind(&mut self) {
+        self.clean.count = 0;
+        self.dirty.count = 0;
+    }
+
+    /// The number of a batch's first record. A reading calls it once for every batch.
+    pub(super) fn number(&mut self, header: &Header) -> RecordNumber {
+        let is_dirty = header.next_offset() > self.first_dirty;
+        let part = if is_dirty {
+            &mut self.dirty
+        } else {
+            &mut self.clean
+        };
+        let number = part.count;
+        part.count += usize::try_from(header.count).unwrap_or(0);
+        RecordNumber { is_dirty, number }
+    }
+
+    /// Puts the keys of a dirty batch into the map, and marks the dirty records that they supersede.
+    pub(super) fn add_dirty(&mut self, codecs: &CodecPool, batch: &Bytes, first: usize) {
+        let mut pending = Vec::with_capacity(KEYS_AT_ONCE);
+        for_each_key(codecs, batch, first, |key, number| {
+            pending.extend(self.keys.hash(key).map(|key| (key, number)));
+            if pending.len() == KEYS_AT_ONCE {
+                self.put(&mut pending);
+            }
+        });
+        self.put(&mut pending);
+    }
+
+    fn put(&mut self, pending: &mut Vec<(HashedKey, usize)>) {
+        self.keys.prefetch(pending.iter().map(|(key, _)| *key));
+        for (key, number) in pending.drain(..) {
+            let number = u32::try_from(number).expect("a run limits its dirty records");
+            if let Some(earlier) = self.keys.put(key, number) {
+                self.dirty.mark(earlier as usize);
+            }
+        }
+    }
+
+    /// Marks the records of a clean batch whose keys are in the map.
+    pub(super) fn mark_clean(&mut self, codecs: &CodecPool, batch: &Bytes, first: usize) {
+        for_each_key(codecs, batch, first, |key, number| {
+            if self.keys.contains(key) {
+                self.clean.mark(number);
+            }
+        });
+    }
+
+    pub(super) fn contains(&self, record: RecordNumber, key: &[u8]) -> bool {
+        if record.is_dirty {
+            self.dirty.is_marked(record.number)
+                || BrokenVariant::CompactionDropsLastValue.is_active()
+        } else {
+            self.clean.is_marked(record.number) || self.keys.contains(key)
+        }
+    }
+}
+
+/// May visit the first keys twice.
+fn for_each_key(
+    codecs: &CodecPool,
+    batch: &Bytes,
+    first: usize,
+    mut visit: impl FnMut(&[u8], usize),
+) {
+    // The filter keeps a batch that cannot be read, so the keys before an error are valid.
+    let _ = codecs.run_blocking(read_demand(batch), |limits| {
+        let mut number = first;
+        for_each_record(batch, limits, |record: StoredRecord<'_>| {
+            if let Some(key) = record.key {
+                visit(key, number);
+            }
+            number += 1;
+        })
+    });
+}

@@ -1,0 +1,122 @@
+//! A consumer's own position in a log's files, from which a waiting fetch knows its backlog without a read.
+
+use chronik_types::Offset;
+
+use super::{Mark, Start, Wanted};
+use crate::log::{PartitionLog, State};
+
+/// Where a consumer's next record lies. A cursor for another offset, or from before a truncation, is ignored.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReadCursor {
+    mark: Option<Mark>,
+    /// The batch at the position may begin before the offset, so no read may start from the mark.
+    is_within_batch: bool,
+}
+
+impl PartitionLog {
+    /// The bytes from the batch with `from` to the end of the log, or `u64::MAX` if that batch is in a closed segment.
+    /// `None` if the position is unknown until [`Self::locate`] or a read has found it. Does no I/O.
+    ///
+    /// Moves the cursor to `from`, so it is also called with the offset at which a read has ended.
+    pub fn backlog_bytes(&self, from: Offset, cursor: &mut ReadCursor) -> Option<u64> {
+        let state = self.lock();
+        if state.valid_mark(cursor, from).is_none() {
+            *cursor = ReadCursor {
+                mark: state.known_position(from),
+                is_within_batch: false,
+            };
+        }
+        let active = state.segments.back()?;
+        if from < active.base {
+            return Some(u64::MAX);
+        }
+        Some(active.size.saturating_sub(cursor.mark?.position))
+    }
+
+    /// Lets the next read from `from` start at the cursor, however many other readers the log has.
+    pub fn resume(&self, from: Offset, cursor: &ReadCursor) {
+        let mut state = self.lock();
+        if let Some(mark) = state
+            .valid_mark(cursor, from)
+            .filter(|_| !cursor.is_within_batch)
+        {
+            state.mark(from, mark);
+        }
+    }
+
+    /// Finds the batch with `from`. Errors are left to the read. May wait for the disk.
+    #[must_use]
+    pub fn locate(&self, from: Offset) -> Option<ReadCursor> {
+        let _waiting = self.shared.env.waiting_for(chronik_io::WaitCause::DiskRead);
+        let wanted = Wanted {
+            bytes_max: 0,
+            upto: Offset::new(i64::MAX),
+            at_least_one: false,
+            may_wait: true,
+            omits_empty_batches: false,
+        };
+        let place = self.find(from, wanted.upto).ok()??;
+        let (base, generations) = (place.base, place.generations);
+        let (_, position) = self.read_segment(place, from, wanted).ok()??;
+        Some(ReadCursor {
+            mark: Some(Mark {
+                next: from,
+                base,
+                position,
+                generations,
+            }),
+            is_within_batch: true,
+        })
+    }
+
+    /// Asks the kernel for the bytes behind a read that has ended at `from`. May wait for the disk.
+    pub fn read_ahead(&self, from: Offset, bytes: usize) {
+        if let Ok(Some(place)) = self.find(from, Offset::new(i64::MAX))
+            && let Start::At(position) = place.start
+        {
+            place.file.will_need(
+                position,
+                place.size.saturating_sub(position).min(bytes as u64),
+            );
+        }
+    }
+
+    /// Whether a read of this size may have to wait for the device.
+    #[must_use]
+    pub fn needs_device(&self, from: Offset, bytes_max: usize) -> bool {
+        let Ok(Some(place)) = self.find(from, Offset::new(i64::MAX)) else {
+            return false;
+        };
+        let (Start::At(position) | Start::Behind(position)) = place.start else {
+            return true;
+        };
+        let left = usize::try_from(place.size.saturating_sub(position)).unwrap_or(usize::MAX);
+        !place.file.is_resident(position, left.min(bytes_max))
+    }
+}
+
+impl State {
+    fn valid_mark(&self, cursor: &ReadCursor, from: Offset) -> Option<Mark> {
+        let base = self.segments.get(self.segment_of(from)?)?.base;
+        cursor.mark.filter(|mark| {
+            mark.next == from && mark.base == base && mark.generations == self.generations()
+        })
+    }
+
+    fn known_position(&self, from: Offset) -> Option<Mark> {
+        let segment = self.segments.get(self.segment_of(from)?)?;
+        let position = if from == segment.base {
+            0
+        } else if from == self.log_end {
+            segment.size
+        } else {
+            return self.marked(from).filter(|mark| mark.base == segment.base);
+        };
+        Some(Mark {
+            next: from,
+            base: segment.base,
+            position,
+            generations: self.generations(),
+        })
+    }
+}

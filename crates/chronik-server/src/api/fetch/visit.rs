@@ -1,0 +1,308 @@
+//! Visits the partitions of a fetch that may have changed: errors, offsets and backlog, without reading records.
+
+use std::sync::Arc;
+
+use chronik_controller::MetadataImage;
+use chronik_controller::acl::Acls;
+use chronik_log::ReadCursor;
+use chronik_protocol::Str;
+use chronik_types::{ErrorCode, IsolationLevel, NodeId, Offset, PartitionId};
+
+use super::super::access::TopicKey;
+use super::Context;
+use crate::broker::fetch_set::{Basis, FetchKey, FetchSet, Offsets, Status, Wanted};
+use crate::replica::error_code::{may_be_outdated, of_partition};
+use crate::replica::partition::{
+    Backlog, CurrentLeader, Partition, PartitionError, Positions, Watch,
+};
+
+/// One request's work on its set.
+pub(super) struct Visitor<'a> {
+    pub(super) context: &'a Context,
+    pub(super) set: &'a mut FetchSet,
+    pub(super) isolation: IsolationLevel,
+    /// The consumer's, where it matters.
+    rack: Option<Str>,
+    /// No newer than the ACLs that the partitions were checked with; `None` if none apply.
+    pub(super) acls: Option<Arc<Acls>>,
+    /// After a wait, an error is news of this node's own and needs no read barrier.
+    pub(super) has_waited: bool,
+    visits: u64,
+}
+
+/// Why a partition is not read here, and its leader if the client has asked the wrong node.
+struct Refusal(ErrorCode, Option<CurrentLeader>);
+
+impl From<ErrorCode> for Refusal {
+    fn from(code: ErrorCode) -> Self {
+        Self(code, None)
+    }
+}
+
+impl From<PartitionError> for Refusal {
+    fn from(error: PartitionError) -> Self {
+        Self(of_partition(&error), error.current_leader())
+    }
+}
+
+impl<'a> Visitor<'a> {
+    pub(super) fn new(
+        context: &'a Context,
+        set: &'a mut FetchSet,
+        isolation: IsolationLevel,
+        rack: &Str,
+    ) -> Self {
+        // The set keeps a copy, so a name that no broker has is dropped.
+        let is_known = || {
+            context
+                .node
+                .image()
+                .brokers()
+                .any(|broker| broker.rack.as_deref() == Some(rack.as_str()))
+        };
+        let has_rack = context.node.config.read_by_rack
+            && context.version >= 11
+            && !rack.is_empty()
+            && is_known();
+        Self {
+            context,
+            set,
+            isolation,
+            rack: has_rack.then(|| rack.detached()),
+            acls: None,
+            has_waited: false,
+            visits: 0,
+        }
+    }
+
+    /// Brings the set up to date. A backlog is located only if its size decides whether the fetch waits.
+    pub(super) async fn refresh(&mut self, min_bytes: usize) {
+        let mut unlocated = self.visit_due();
+        if !self.set.unserved().is_empty() {
+            return Box::pin(self.confirm_errors()).await;
+        }
+        while min_bytes > 1
+            && self
+                .set
+                .backlog_bytes()
+                .saturating_sub(unlocated.len() * Backlog::Unlocated.bytes())
+                < min_bytes
+            && let Some((index, partition)) = unlocated.pop()
+        {
+            let entry = self.set.entry_mut(index);
+            entry.cursor = Box::pin(partition.locate(entry.wanted.from))
+                .await
+                .unwrap_or_default();
+            self.visit(index);
+        }
+    }
+
+    /// Returns the partitions whose backlog is not located.
+    fn visit_due(&mut self) -> Vec<(usize, Arc<Partition>)> {
+        let context = self.context;
+        self.acls = context.acls();
+        let basis = Basis {
+            metadata: context.node.image.borrow().applied(),
+            principal: context.principal.clone(),
+            address: context.connection.peer.ip(),
+            version: context.version,
+            isolation: self.isolation,
+            rack: self.rack.clone(),
+        };
+        self.set.set_basis(basis, context.node.env.clock.now());
+        let mut unlocated = Vec::new();
+        for index in self.set.take_due() {
+            if let Some((partition, _)) = self.visit(index)
+                && self.set.entry(index).status() == Status::Served(Backlog::Unlocated)
+            {
+                unlocated.push((index, partition));
+            }
+        }
+        unlocated
+    }
+
+    /// Checks errors again that outdated metadata could have caused.
+    async fn confirm_errors(&mut self) {
+        let node = &self.context.node;
+        if self.errors().any(|(_, code)| may_be_outdated(code.code())) && !self.has_waited {
+            // The client may have heard of a new topic or leader before this node.
+            node.wait_for_read_barrier().await;
+            self.set.retry_unserved();
+            self.visit_due();
+        }
+        if !self.past_log_end().is_empty() {
+            // OFFSET_OUT_OF_RANGE resets the consumer's position, and the offset may come from a leader
+            // that has replaced this node.
+            let is_current = node.confirm_metadata().await;
+            self.set.retry_unserved();
+            self.visit_due();
+            for index in self.past_log_end().into_iter().filter(|_| !is_current) {
+                self.set.fail(index, ErrorCode::NotLeaderOrFollower, None);
+            }
+        }
+    }
+
+    fn errors(&self) -> impl Iterator<Item = (usize, ErrorCode)> {
+        self.set
+            .unserved()
+            .iter()
+            .filter_map(|index| match self.set.entry(*index).status() {
+                Status::Failed(code, _) => Some((*index, code)),
+                Status::Served(_) | Status::Diverged(..) | Status::Redirected(_) => None,
+            })
+    }
+
+    /// The partitions with OFFSET_OUT_OF_RANGE although retention has not deleted the offset.
+    fn past_log_end(&self) -> Vec<usize> {
+        let image = self.context.node.image();
+        let is_past_end = |(index, code): &(usize, ErrorCode)| {
+            let entry = self.set.entry(*index);
+            *code == ErrorCode::OffsetOutOfRange
+                && find(self.context, &image, &entry.key)
+                    .is_ok_and(|partition| entry.wanted.from >= partition.log_offsets().log_start)
+        };
+        self.errors()
+            .filter(is_past_end)
+            .map(|(index, _)| index)
+            .collect()
+    }
+
+    /// Updates one partition's status, and returns what a read needs if it has a backlog.
+    pub(super) fn visit(&mut self, index: usize) -> Option<(Arc<Partition>, Positions)> {
+        self.visits += 1;
+        match self.inspect(index) {
+            Ok((partition, positions, status)) => {
+                let offsets = Offsets {
+                    high_watermark: positions.high_watermark.get(),
+                    last_stable: positions.stable.last_stable_offset.get(),
+                    log_start: positions.start.map_or(-1, Offset::get),
+                };
+                self.set.set_status(index, status, offsets);
+                (status.backlog_bytes() > 0).then_some((partition, positions))
+            }
+            Err(Refusal(code, leader)) => {
+                self.set.fail(index, code, leader);
+                None
+            }
+        }
+    }
+
+    fn inspect(&mut self, index: usize) -> Result<(Arc<Partition>, Positions, Status), Refusal> {
+        let context = self.context;
+        let entry = self.set.entry_mut(index);
+        let wanted = entry.wanted;
+        if !entry.is_resolved {
+            let found = find(context, &context.node.image(), &entry.key)?;
+            let known = entry.watch.as_ref().and_then(Watch::partition);
+            if known.is_none_or(|known| !Arc::ptr_eq(&known, &found)) {
+                entry.watch = Some(Watch::new(&found));
+                entry.cursor = ReadCursor::default();
+            }
+            entry.is_resolved = true;
+        }
+        let watch = self.set.entry(index).watch.as_ref();
+        let partition = watch
+            .and_then(|watch| watch.arm(self.set.waiter(), index))
+            .ok_or(PartitionError::Unknown)?;
+        // Older clients would not know to read from a follower.
+        let positions = if context.version >= 11 {
+            partition.readable(wanted.current_epoch)?
+        } else {
+            partition.positions(wanted.current_epoch)?
+        };
+        let diverged = match diverging(&partition, wanted, positions) {
+            Ok(Some(_)) | Err(_) if follows_imported(context, &partition, wanted, positions) => {
+                None
+            }
+            diverged => diverged?,
+        };
+        let status = if let Some(diverged) = diverged {
+            diverged
+        } else if !positions.is_evicted(wanted.from)
+            && let Some(nearer) = self.nearer(&partition)
+        {
+            Status::Redirected(nearer)
+        } else {
+            Status::Served(partition.backlog(
+                wanted.from,
+                self.isolation,
+                positions,
+                &mut self.set.entry_mut(index).cursor,
+            )?)
+        };
+        Ok((partition, positions, status))
+    }
+
+    /// A replica in the consumer's rack that is in sync, if this leader stands in another one.
+    fn nearer(&self, partition: &Partition) -> Option<NodeId> {
+        let rack = self.rack.as_deref()?;
+        let context = self.context;
+        let (image, (topic, number)) = (context.node.image(), partition.key());
+        let registration = context
+            .visible_topic(&image, TopicKey::Id(topic.get()))?
+            .partition(number)?;
+        let is_near = |node: &NodeId| {
+            let broker = image.broker(*node).filter(|broker| broker.is_active());
+            broker.is_some_and(|broker| broker.rack.as_deref() == Some(rack))
+        };
+        let here = context.node.config.node_id;
+        if registration.leader != Some(here) || is_near(&here) {
+            return None;
+        }
+        registration.isr.iter().copied().find(is_near)
+    }
+}
+
+impl Drop for Visitor<'_> {
+    fn drop(&mut self) {
+        self.context.node.metrics.fetch_visited(self.visits);
+    }
+}
+
+fn find(
+    context: &Context,
+    image: &MetadataImage,
+    key: &FetchKey,
+) -> Result<Arc<Partition>, Refusal> {
+    let named = TopicKey::new(context.version >= 13, &key.topic, key.topic_id);
+    let topic = context.resolve_topic(image, named)?;
+    Ok(context
+        .node
+        .partition(topic.id, PartitionId::new(key.partition))?)
+}
+
+/// Whether the record before the fetch offset is from another cluster, as the client's epoch may be.
+fn follows_imported(
+    context: &Context,
+    partition: &Partition,
+    wanted: Wanted,
+    positions: Positions,
+) -> bool {
+    let imported = context.node.image().imported(partition.name().topic);
+    let end = imported
+        .map(|imported| imported.end(partition.partition.get(), positions.high_watermark.get()));
+    end.is_some_and(|end| (positions.log_start.get()..=end).contains(&wanted.from.get()))
+}
+
+/// Whether the log below the fetch offset is another one than the client read (KIP-595). An offset
+/// that is not in the log, or an epoch that this log never had, says nothing about divergence.
+fn diverging(
+    partition: &Partition,
+    wanted: Wanted,
+    positions: Positions,
+) -> Result<Option<Status>, ErrorCode> {
+    let Some(last_fetched) = wanted.last_fetched_epoch else {
+        return Ok(None);
+    };
+    // The epochs of evicted records are not in the log, and every leader has the same records there.
+    if positions.is_evicted(wanted.from) {
+        return Ok(None);
+    }
+    if wanted.from < positions.log_start {
+        return Err(ErrorCode::OffsetOutOfRange);
+    }
+    let (found, end) = partition
+        .epoch_end(last_fetched)
+        .ok_or(ErrorCode::OffsetOutOfRange)?;
+    Ok((found < last_fetched || end < wanted.from).then_some(Status::Diverged(found, end)))
+}

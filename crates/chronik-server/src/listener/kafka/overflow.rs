@@ -1,0 +1,97 @@
+//! Connections beyond the node's limit. They are accepted, because an operator would otherwise wait in the listener's backlog.
+//!
+//! ```text
+//! unknown ─(first request)─► an operator's tool: served      an application: waits ─► closed
+//! any of them ─(a regular slot becomes free)─► regular
+//! ```
+//! The client id tells a tool from an application. It grants no right, and the login and the ACLs apply as usual.
+
+use std::time::Duration;
+
+use chronik_protocol::decode_request_header;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::net::Frame;
+use crate::resources::connection_slots::ConnectionSlots;
+use crate::resources::memory_budget::Reservation;
+
+/// Stalled clients lose their slots within this time.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The time for a handshake and a first request while further connections wait.
+const UNKNOWN_MIN: Duration = Duration::from_secs(2);
+/// The same for the commands of a tool. Applications have admin clients too, which must not keep the slots.
+const OPERATOR_MIN: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Standing {
+    #[default]
+    Unknown,
+    Operator,
+    Application,
+    Regular,
+}
+
+/// The state of one such connection.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Overflow(watch::Sender<Standing>);
+
+impl Overflow {
+    /// Returns when the connection's first request may be served.
+    pub(super) async fn admit(self, frame: &Frame) {
+        let client_id = decode_request_header(&frame.bytes)
+            .ok()
+            .and_then(|header| header.client_id);
+        let is_operator = client_id.is_some_and(|id| {
+            ["chronik", "chronik-console"].contains(&id.as_str()) || id.starts_with("adminclient-")
+        });
+        self.0.send_modify(|standing| {
+            if *standing == Standing::Unknown {
+                *standing = if is_operator {
+                    Standing::Operator
+                } else {
+                    Standing::Application
+                };
+            }
+        });
+        // `self` is a sender, so the channel stays open.
+        let _ = self
+            .0
+            .subscribe()
+            .wait_for(|standing| *standing != Standing::Application)
+            .await;
+    }
+
+    /// Holds the connection's slot. Returns when the connection must be closed.
+    pub(super) async fn supervise(self, slots: &ConnectionSlots, slot: Reservation) {
+        let _regular = tokio::select! {
+            biased;
+            regular = slots.regular.reserve(slot.bytes()) => regular,
+            () = self.expired(slots) => return,
+        };
+        drop(slot);
+        self.0.send_replace(Standing::Regular);
+        std::future::pending().await
+    }
+
+    async fn expired(&self, slots: &ConnectionSlots) {
+        let mut changes = self.0.subscribe();
+        loop {
+            let standing = *changes.borrow_and_update();
+            let displaced = async {
+                match standing {
+                    Standing::Unknown => sleep(UNKNOWN_MIN).await,
+                    Standing::Operator | Standing::Regular => sleep(OPERATOR_MIN).await,
+                    Standing::Application => {}
+                }
+                slots.overflow.pressure().until_on().await;
+            };
+            tokio::select! {
+                biased;
+                _ = changes.changed() => {}
+                () = displaced => return,
+                () = sleep(WAIT_MAX), if standing != Standing::Operator => return,
+            }
+        }
+    }
+}

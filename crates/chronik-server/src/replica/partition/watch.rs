@@ -1,0 +1,76 @@
+//! Tells fetches which of their partitions have changed. A registration fires once, so an abandoned fetch session costs
+//! an append nothing.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+
+use chronik_io::sync::Mutex;
+use tokio::sync::Notify;
+
+use super::Partition;
+
+/// A fetch or a fetch session: woken when any of its partitions has something new.
+#[derive(Debug, Default)]
+pub(crate) struct FetchWaiter {
+    notify: Notify,
+    marked: Mutex<BTreeSet<usize>>,
+}
+
+impl FetchWaiter {
+    /// Waits for a wake-up. One that came earlier counts.
+    pub(crate) async fn woken(&self) {
+        self.notify.notified().await;
+    }
+
+    pub(crate) fn wake(&self) {
+        self.notify.notify_one();
+    }
+
+    pub(super) fn mark(&self, index: usize) {
+        self.marked.lock().insert(index);
+        self.wake();
+    }
+
+    /// The indexes of the partitions that have changed since the last call.
+    pub(crate) fn take_marked(&self) -> BTreeSet<usize> {
+        std::mem::take(&mut *self.marked.lock())
+    }
+}
+
+/// A fetch session's registration with one partition. It does not keep a deleted partition alive.
+pub(crate) struct Watch {
+    partition: Weak<Partition>,
+    ticket: u64,
+}
+
+impl Watch {
+    pub(crate) fn new(partition: &Arc<Partition>) -> Self {
+        Self {
+            partition: Arc::downgrade(partition),
+            ticket: partition.lock().next_waiter(),
+        }
+    }
+
+    pub(crate) fn partition(&self) -> Option<Arc<Partition>> {
+        self.partition.upgrade()
+    }
+
+    /// Has the partition's next change mark `index`. The caller reads its positions afterwards, and so misses no change.
+    pub(crate) fn arm(&self, waiter: &Arc<FetchWaiter>, index: usize) -> Option<Arc<Partition>> {
+        let partition = self.partition()?;
+        partition
+            .lock()
+            .fetches
+            .entry(self.ticket)
+            .or_insert_with(|| (Arc::clone(waiter), index));
+        Some(partition)
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        if let Some(partition) = self.partition() {
+            partition.unpark(self.ticket);
+        }
+    }
+}

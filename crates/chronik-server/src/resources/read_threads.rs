@@ -1,0 +1,43 @@
+//! Limits the blocking threads that clients' reads take, so that replication, logins and the disk probe always find one.
+
+use std::sync::Arc;
+
+use chronik_io::task;
+use tokio::sync::Semaphore;
+
+/// Half of the smallest pool.
+const THREADS_MAX: usize = 64;
+
+/// The threads for reads on behalf of clients.
+pub(crate) struct ReadThreads(Arc<Semaphore>);
+
+impl Default for ReadThreads {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(THREADS_MAX)))
+    }
+}
+
+impl ReadThreads {
+    /// Starts work that no caller waits for, unless all threads are busy.
+    pub(crate) fn hint(&self, work: impl FnOnce() + Send + 'static) {
+        if let Ok(permit) = Arc::clone(&self.0).try_acquire_owned() {
+            task::spawn(task::blocking(move || {
+                work();
+                drop(permit);
+            }));
+        }
+    }
+
+    /// The thread counts until `read` returns, also if the caller has given up.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let permit = Arc::clone(&self.0).acquire_owned().await;
+        task::blocking(move || {
+            let _permit = permit;
+            read()
+        })
+        .await
+    }
+}
