@@ -90,9 +90,10 @@ async fn memory_returns_after_clients_have_deleted_what_they_created() {
     let mut before = 0.0;
     for round in 0..2 + ROUNDS {
         churn(&node, round).await;
-        std::thread::sleep(Duration::from_secs(1));
-        println!("{round}: {}", heap());
+
         if round == 1 {
+            // Deleted logs are freed in the background.
+            std::thread::sleep(Duration::from_secs(1));
             before = heap();
         }
     }

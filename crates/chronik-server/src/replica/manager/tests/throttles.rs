@@ -239,11 +239,14 @@ async fn the_default_rate_of_a_move_does_not_limit_records_that_are_written_duri
     let mut link = link_with_move().await;
     link.set(
         ConfigResource::ClusterDefault,
-        "chronik.moves.bytes.per.second",
-        None,
+        "leader.replication.throttled.rate",
+        Some("0"),
     )
     .await;
-    link.fetch(move_grant(0)).await;
+    assert_eq!(
+        link.fetch(move_grant(0)).await,
+        [2, 3, IN_SYNC].map(|index| (index, BATCHES))
+    );
     (0..2).for_each(|_| link.append(1));
     for _ in 0..BATCHES {
         assert_eq!(link.next_records(move_grant(1)).await, [(1, 1)]);
