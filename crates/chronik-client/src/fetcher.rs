@@ -304,14 +304,6 @@ impl Fetcher {
         Some(cursor.position)
     }
 
-    /// The range in which compaction had removed records that would have been read. Markers and aborted records are not missing.
-    pub fn missing(&self, topic: &str, partition: PartitionId) -> Option<std::ops::Range<Offset>> {
-        self.cursors
-            .get(&(Arc::from(topic), partition))?
-            .missing
-            .clone()
-    }
-
     /// The high watermark of a partition as it was last heard.
     pub fn high_watermark(&self, topic: &str, partition: PartitionId) -> Option<Offset> {
         let cursor = self.cursors.get(&(Arc::from(topic), partition))?;
@@ -347,7 +339,7 @@ impl Fetcher {
                     if offset < cursor.position {
                         continue;
                     }
-                    cursor.skip_to(offset);
+                    cursor.position = offset;
                     if cursor.is_done() {
                         self.open = None;
                         continue;
@@ -370,7 +362,7 @@ impl Fetcher {
                 }
                 // The end of a batch may have been compacted away.
                 None => {
-                    cursor.skip_to(Offset::new(records.header().next_offset()));
+                    cursor.pass(records.header());
                     self.open = None;
                 }
             }
