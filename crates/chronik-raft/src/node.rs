@@ -93,6 +93,8 @@ pub struct QuorumState {
     pub last_log: Option<LogIndex>,
     /// The last entry that this node has and knows to be committed.
     pub committed: Option<LogIndex>,
+    /// Whether that is an entry of the current term. Until then, an earlier leader may have committed more.
+    pub has_committed_in_term: bool,
     /// The last entry that the leader said is committed; this node may not have it yet.
     pub committed_by_leader: Option<LogIndex>,
     /// How long ago the leader last spoke to this node, or a quorum answered this leader. `None` if
@@ -554,6 +556,10 @@ impl RaftNode {
             leadership,
             last_log,
             committed: metrics.local_committed.as_ref().map(index).max(folded),
+            has_committed_in_term: metrics
+                .local_committed
+                .as_ref()
+                .is_some_and(|id| crate::wire::term_of(id) >= leadership.term),
             committed_by_leader: metrics.cluster_committed.as_ref().map(index),
             contact_ago: match is_alone {
                 true => Some(Duration::ZERO),

@@ -379,6 +379,7 @@ pub(crate) mod tests {
             leadership: Leadership::default(),
             last_log: Some(LogIndex::new(1_000)),
             committed: None,
+            has_committed_in_term: true,
             committed_by_leader: None,
             contact_ago: None,
             applied: None,

@@ -177,7 +177,7 @@ impl QuorumClient {
     /// there is none, or it does not say.
     pub(crate) async fn last_committed(&self) -> Option<LogIndex> {
         let state = self.raft.metrics();
-        let quorum = match led(&state, &self.peers) {
+        let quorum = match led(&state, &self.peers).filter(|_| knows_what_is_committed(&state)) {
             Some(own) => own,
             None => {
                 let other = heard_leader(&state, self.raft.member())?;
@@ -247,10 +247,16 @@ impl QuorumClient {
 
 /// Answers another node, if this one leads.
 pub(crate) fn answer(raft: &RaftNode, peers: &Peers) -> Result<Bytes, String> {
-    let quorum = led(&raft.metrics(), peers);
+    let state = raft.metrics();
+    let quorum = led(&state, peers).filter(|_| knows_what_is_committed(&state));
     quorum
         .map(|quorum| encode(&quorum))
         .ok_or_else(|| "this node is not the leader of the metadata quorum".to_owned())
+}
+
+/// A new leader's high watermark can be below its predecessor's, which would pass an outdated image for the newest.
+fn knows_what_is_committed(state: &QuorumState) -> bool {
+    is_led_here(state) && state.has_committed_in_term
 }
 
 fn is_led_here(state: &QuorumState) -> bool {
@@ -353,26 +359,36 @@ mod tests {
         }
     }
 
+    fn state(leader: Option<Member>, contact_ago: Option<Duration>) -> QuorumState {
+        QuorumState {
+            leadership: Leadership {
+                term: 7,
+                leader,
+                is_local: leader == Some(member(1)),
+            },
+            last_log: None,
+            committed: None,
+            has_committed_in_term: false,
+            committed_by_leader: None,
+            contact_ago,
+            applied: None,
+            snapshot: None,
+            members: Vec::new(),
+            unfinished: None,
+        }
+    }
+
+    #[test]
+    fn a_new_leader_does_not_say_what_is_committed_before_its_first_entry_is() {
+        let mut state = state(Some(member(1)), Some(Duration::ZERO));
+        assert!(is_led_here(&state) && !knows_what_is_committed(&state));
+        state.has_committed_in_term = true;
+        assert!(knows_what_is_committed(&state));
+    }
+
     #[test]
     fn a_leader_that_has_fallen_silent_is_not_asked_what_is_committed() {
-        let asked = |leader, contact_ago| {
-            let state = QuorumState {
-                leadership: Leadership {
-                    term: 7,
-                    leader,
-                    is_local: false,
-                },
-                last_log: None,
-                committed: None,
-                committed_by_leader: None,
-                contact_ago,
-                applied: None,
-                snapshot: None,
-                members: Vec::new(),
-                unfinished: None,
-            };
-            heard_leader(&state, member(1))
-        };
+        let asked = |leader, contact_ago| heard_leader(&state(leader, contact_ago), member(1));
         let (just_now, two) = (Some(Duration::ZERO), Some(member(2)));
         assert_eq!(asked(two, just_now), two);
         assert_eq!(asked(two, Some(UNHEARD_MAX)), None);
