@@ -39,7 +39,7 @@ impl Default for TimeShare {
 }
 
 impl TimeShare {
-    /// Runs one task of the group. In simulation, work takes no time and there are no turns.
+    /// Runs one whole task of the group: a future that is not polled would keep its turn. In simulation, work takes no time and there are no turns.
     pub async fn run<T>(&self, mut task: BoxFuture<'_, T>) -> T {
         if cfg!(feature = "sim") {
             return task.await;

@@ -201,7 +201,7 @@ impl FetchSet {
     }
 
     fn add(&mut self, topics: &[FetchTopic], mut on_entry: impl FnMut(usize, &mut Entry)) {
-        self.due.extend(&self.unserved);
+        self.retry_unserved();
         // Clients repeat the order of their partitions, perhaps from another start.
         let mut guess = 0;
         for topic in topics {

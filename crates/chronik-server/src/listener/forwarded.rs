@@ -18,8 +18,10 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use chronik_io::sync::Mutex;
+use chronik_io::task;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{ChronikVersion, NodeId, Principal, SecurityProtocol, Uuid};
+use tokio::sync::oneshot;
 
 use crate::api::{self, Answer, ConnectionInfo};
 use crate::broker::CONSOLE_LISTENER;
@@ -112,17 +114,12 @@ impl Forwarded {
     }
 
     async fn serve(self, node: &Arc<Services>) -> Result<Bytes, String> {
-        let caller = Caller {
-            principal: &self.principal,
-            peer: self.peer,
-            listener: CONSOLE_LISTENER,
-        };
+        let caller = self.caller();
         let report = match &self.request {
             ConsoleRequest::Kafka(bytes) => {
-                return node
-                    .budgets
-                    .threads
-                    .run(Box::pin(admit(node, caller, bytes.clone())))
+                return self
+                    .clone()
+                    .serve_kafka(Arc::clone(node), bytes.clone())
                     .await;
             }
             _ if !node.wait_for_acls(&self.principal).await => {
@@ -147,6 +144,28 @@ impl Forwarded {
             }
         };
         Ok(report.to_string().into())
+    }
+
+    const fn caller(&self) -> Caller<'_> {
+        Caller {
+            principal: &self.principal,
+            peer: self.peer,
+            listener: CONSOLE_LISTENER,
+        }
+    }
+
+    /// In a task of its own, which ends with this future: a caller that is not polled must keep no turn from other clients.
+    async fn serve_kafka(self, node: Arc<Services>, request: Bytes) -> Result<Bytes, String> {
+        let (_waiting, given_up) = oneshot::channel::<()>();
+        task::detached(async move {
+            let admitted = Box::pin(admit(&node, self.caller(), request));
+            tokio::select! {
+                biased;
+                response = node.budgets.threads.run(admitted) => response,
+                _ = given_up => Err("the caller has given up".to_owned()),
+            }
+        })
+        .await
     }
 
     fn encode(&self) -> Bytes {

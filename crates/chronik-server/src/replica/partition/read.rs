@@ -357,7 +357,10 @@ impl Partition {
         upto: Offset,
     ) -> Result<Records, ReadError> {
         let log = Arc::clone(&self.log);
-        let read = task::blocking(move || log.read_verified(request.from, request.max_bytes, upto));
+        let read = self
+            .replication
+            .read_threads
+            .run(move || log.read_verified(request.from, request.max_bytes, upto));
         let batches = read.await?.for_consumer().batches;
         let fits = request.at_least_one || batches.len() <= request.max_bytes;
         Ok(Records::Copied(if fits { batches } else { Bytes::new() }))
