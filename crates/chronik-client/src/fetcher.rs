@@ -304,6 +304,14 @@ impl Fetcher {
         Some(cursor.position)
     }
 
+    /// The range in which compaction had removed records that would have been read. Markers and aborted records are not missing.
+    pub fn missing(&self, topic: &str, partition: PartitionId) -> Option<std::ops::Range<Offset>> {
+        self.cursors
+            .get(&(Arc::from(topic), partition))?
+            .missing
+            .clone()
+    }
+
     /// The high watermark of a partition as it was last heard.
     pub fn high_watermark(&self, topic: &str, partition: PartitionId) -> Option<Offset> {
         let cursor = self.cursors.get(&(Arc::from(topic), partition))?;
@@ -339,7 +347,7 @@ impl Fetcher {
                     if offset < cursor.position {
                         continue;
                     }
-                    cursor.position = offset;
+                    cursor.skip_to(offset);
                     if cursor.is_done() {
                         self.open = None;
                         continue;
@@ -362,7 +370,7 @@ impl Fetcher {
                 }
                 // The end of a batch may have been compacted away.
                 None => {
-                    cursor.pass(records.header());
+                    cursor.skip_to(Offset::new(records.header().next_offset()));
                     self.open = None;
                 }
             }

@@ -50,6 +50,8 @@ pub struct PartitionView {
     pub retention_ms: Option<u64>,
     /// `retention.bytes`, if it applies.
     pub retention_bytes: Option<u64>,
+    /// Retention keeps the records from this offset on, because the topic's table lacks them.
+    pub table_hold: Option<Offset>,
     /// Why nothing can be uploaded now.
     pub obstacle: Option<String>,
 }

@@ -3,8 +3,12 @@
 //! Keeps: an assignment only spreads the work. Two nodes that write one table for a while do no harm.
 //! Absent: the writer and the catalog, which the binary supplies; the simulation runs without them.
 
+mod positions;
+
+pub(crate) use positions::Deletions;
+
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
@@ -81,21 +85,29 @@ pub(crate) struct Tables {
     node: Arc<Broker>,
     /// `None` without `chronik.table.url`.
     pub(crate) engine: Option<Arc<dyn TableEngine>>,
+    /// Set while [`Self::run`] runs. Weak, because it refers to this node.
+    source: OnceLock<Weak<dyn TableNode>>,
 }
 
 impl Tables {
     pub(crate) fn new(node: Arc<Broker>, engine: Option<Arc<dyn TableEngine>>) -> Self {
-        Self { node, engine }
+        Self {
+            node,
+            engine,
+            source: OnceLock::new(),
+        }
     }
 
-    pub(crate) fn has_store(&self) -> bool {
-        self.engine.is_some()
+    /// Runs until it is aborted. A node without a store writes no table, but its replicas still wait for those of others.
+    pub(crate) async fn run(&self, source: Arc<dyn TableNode>) {
+        self.source.get_or_init(|| Arc::downgrade(&source));
+        self.node.health.reached(Stage::Ready).await;
+        tokio::join!(biased; self.write(Arc::clone(&source)), self.follow_positions());
     }
 
     /// Keeps the engine's assignments up to date.
-    pub(crate) async fn run(&self, source: Arc<dyn TableNode>) {
+    async fn write(&self, source: Arc<dyn TableNode>) {
         let Some(engine) = &self.engine else { return };
-        self.node.health.reached(Stage::Ready).await;
         let (sender, assignments) = watch::channel(Assignments::new());
         let (clock, mut images) = (&self.node.env.clock, self.node.image.clone());
         let assign = async {

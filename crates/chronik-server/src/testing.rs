@@ -61,6 +61,7 @@ pub(crate) fn rules() -> ProduceConfig {
         min_isr: MinIsr(1),
         is_importing: false,
         backup_patience: None,
+        table_patience: None,
         tiering: None,
         max_message_bytes: 1 << 30,
         max_decompressed_record_bytes: usize::MAX,

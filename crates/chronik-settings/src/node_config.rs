@@ -130,6 +130,8 @@ pub struct NodeConfig {
     pub memory_budget_bytes: Option<usize>,
     /// `chronik.produce.pipeline.max`
     pub produce_pipeline_max: usize,
+    /// `chronik.table.wait.max.ms`
+    pub table_wait_max: Duration,
     /// `chronik.old.reads.bytes.per.second`; `None` and 0 are no limit.
     pub old_reads_bytes_per_second: Option<u64>,
     /// `chronik.remote.url`
@@ -355,6 +357,7 @@ impl NodeConfig {
             memory_budget_bytes: Some(read.parsed("chronik.memory.budget.bytes")?)
                 .filter(|bytes| *bytes > 0),
             produce_pipeline_max: read.parsed("chronik.produce.pipeline.max")?,
+            table_wait_max: read.millis("chronik.table.wait.max.ms")?,
             old_reads_bytes_per_second: read.optional("chronik.old.reads.bytes.per.second")?,
             remote_url: read.store_url("chronik.remote.url")?,
             table_url: read.table_url()?,

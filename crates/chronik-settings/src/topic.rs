@@ -26,6 +26,8 @@ pub struct ProduceConfig {
     pub is_importing: bool,
     /// Set if the topic is backed up: how long its tombstones wait for a backup that makes no progress.
     pub backup_patience: Option<Duration>,
+    /// Set if the topic has a table: how long its records wait for one that makes no progress.
+    pub table_patience: Option<Duration>,
     /// Set if the topic has `remote.storage.enable=true`.
     pub tiering: Option<Tiering>,
     /// `max.message.bytes`
@@ -277,6 +279,10 @@ pub fn produce_rules(
         is_importing: image.is_importing(&topic.name),
         backup_patience: (config.remote_url.is_some() && image.is_backed_up(&topic.name))
             .then(|| Duration::from_secs(3_600) + 2 * config.upload_interval),
+        table_patience: image
+            .table(topic)
+            .filter(|_| !image.is_importing(&topic.name))
+            .map(|table| table.interval.saturating_add(config.table_wait_max)),
         tiering: read.tiering(),
         max_message_bytes: usize::try_from(max).unwrap_or(0),
         max_decompressed_record_bytes: (read.text("max.decompressed.message.bytes").parse())

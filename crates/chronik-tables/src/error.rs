@@ -24,6 +24,8 @@ pub(crate) enum Error {
     OtherTopic(TopicId),
     /// The store has no version of a table that this writer has seen, as after a lost mount.
     Vanished,
+    /// The folder has files of this version, but its metadata ends earlier.
+    Incomplete(u64),
     /// The table has this other mode.
     OtherMode(String),
     /// The topic's name now belongs to another id.
@@ -57,6 +59,7 @@ impl fmt::Display for Error {
             Self::Vanished => f.write_str(
                 "its folder is gone; bring it back, or set chronik.table=off and then append for a new table of the records that the topic still has",
             ),
+            Self::Incomplete(version) => write!(f, "its folder has files of version {version}, which metadata/ lacks; complete the copy of the folder, or remove all of it for a new table"),
             Self::OtherMode(mode) => write!(f, "the table has the mode {mode:?}"),
             Self::TopicReplaced => f.write_str("the topic was deleted and created again"),
             Self::Cluster(error) if error.code() == Some(ErrorCode::KafkaStorageError) => {

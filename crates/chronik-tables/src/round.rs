@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 use crate::Error;
 use crate::limits::{Limits, ONE_FILE_BYTES_MAX, Share};
-use crate::progress::{Log, Progress};
+use crate::progress::{Gap, Log, Progress};
 use crate::typed::{Columns, Converter};
 
 /// A round ends with the row group that reaches this size.
@@ -60,6 +60,8 @@ pub(crate) struct Read<'a> {
     pub(crate) file: Option<DataFile>,
     /// With those that the file has added.
     pub(crate) columns: Columns,
+    /// The ranges in which compaction had removed records.
+    pub(crate) compacted: Vec<Gap>,
     /// What has ended the reading early.
     pub(crate) error: Option<Error>,
     /// Counts the file until this is dropped.
@@ -158,6 +160,7 @@ impl<'a> Source<'a> {
         };
         let (mut stops, mut error, mut turn) = (stops.clone(), None, None);
         let mut stalled = (previous == Previous::Failed).then(|| stops.clone());
+        let mut compacted = Vec::new();
         while !stops.is_empty() {
             if let Some(stalled) = stalled.take() {
                 turn = None;
@@ -171,6 +174,14 @@ impl<'a> Source<'a> {
             let mut fetcher = self.open(progress, &stops, bytes as i32).await?;
             let (end, left_out) = self.fill(&mut fetcher, &mut rows).await?;
             self.advance(progress, &stops, &fetcher, left_out);
+            compacted.extend(stops.keys().filter_map(|&partition| {
+                let missing = fetcher.missing(self.topic, partition)?;
+                Some(Gap {
+                    partition,
+                    from: missing.start,
+                    to: missing.end,
+                })
+            }));
             match end {
                 End::Stalled if rows.is_empty => {
                     let mut waiting = stops.clone();
@@ -194,6 +205,7 @@ impl<'a> Source<'a> {
             _memory: (self.limits).hold(file.as_ref().map_or(0, |file| file.bytes.len())),
             file,
             columns: rows.converter.columns,
+            compacted,
             error,
         })
     }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use chronik_iceberg::Metadata;
 use chronik_iceberg::manifest::Statistics;
-use chronik_protocol::generated::describe_tables_response::{TableGap, TableReport};
+use chronik_protocol::generated::describe_tables_response::{TableGap, TablePosition, TableReport};
 use chronik_types::{Instant, PartitionId, TopicId, Uuid};
 
-use crate::progress::Gap;
+use crate::progress::{Gap, Progress};
 use crate::rows::ERROR_COLUMN_ID;
 
 /// The table's property with the number of rows that were written with a `kafka_error`.
@@ -24,6 +24,8 @@ pub(crate) struct Status {
     interval: Duration,
     /// The fields that the newest version gives.
     stored: TableReport,
+    /// The table needs no record below these positions, so replicas may remove them.
+    pub(crate) progress: Option<Progress>,
     /// The offsets up to the last stable ones that the table lacks, without the unavailable partitions.
     pub(crate) lag: Option<u64>,
     /// The table has every record that a `read_committed` consumer could read at this time.
@@ -48,6 +50,7 @@ impl Status {
             interval,
             stored: TableReport::default(),
             lag: None,
+            progress: None,
             caught_up: None,
             complete: None,
             unavailable: Vec::new(),
@@ -84,6 +87,19 @@ impl Status {
             .find_map(|(step, error)| Some(format!("{step}: {}", error.as_ref()?)));
         TableReport {
             name: topic.into(),
+            topic_id: self
+                .progress
+                .as_ref()
+                .map_or(Uuid::ZERO, |progress| progress.topic_id.get()),
+            positions: self
+                .progress
+                .iter()
+                .flat_map(|progress| &progress.positions)
+                .map(|(partition, position)| TablePosition {
+                    partition: partition.get(),
+                    offset: position.offset.get(),
+                })
+                .collect(),
             lag_offsets: self.lag.map_or(-1, |lag| signed(lag.into())),
             complete_age_ms: (self.complete).map_or(-1, |at| signed(now.since(at).as_millis())),
             has_caught_up: self.caught_up.is_some(),

@@ -21,7 +21,7 @@ use futures_util::future::try_join_all;
 use crate::{Error, rows};
 
 /// The newest versions that a sweep keeps, for the readers that have just read the hint.
-const VERSIONS_KEPT: u64 = 20;
+const VERSIONS_KEPT: u64 = if cfg!(test) { 2 } else { 20 };
 /// A writer that is overtaken this often leaves the hint to the other one.
 const HINT_ATTEMPTS: usize = 3;
 
@@ -31,7 +31,6 @@ pub(crate) struct Table {
     name: String,
     location: String,
     rng: Rng,
-    versions_kept: u64,
 }
 
 impl Table {
@@ -48,7 +47,6 @@ impl Table {
             name: name.to_owned(),
             location: format!("{root}/{name}"),
             rng,
-            versions_kept: VERSIONS_KEPT,
         }
     }
 

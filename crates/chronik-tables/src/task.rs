@@ -4,6 +4,7 @@
 //! it looks at the table, and never what it commits.
 
 mod backlog;
+mod origins;
 mod upkeep;
 
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use chronik_io::task::isolated;
 use chronik_types::{Instant, PartitionId};
 
 use self::backlog::Backlog;
+use self::origins::Origins;
 use self::upkeep::Upkeep;
 use crate::progress::{Gap, Progress};
 use crate::round::{Logs, Previous, Source};
@@ -40,7 +42,9 @@ pub(crate) struct Task {
     table: Table,
     /// What the table had after the latest round; `None` after a failure.
     seen: Option<Progress>,
-    has_seen_table: bool,
+    /// The greatest version that this task has found; 0 before the first.
+    version_seen: u64,
+    origins: Origins,
     previous: Previous,
     /// The partitions whose leaders did not respond in the latest round.
     unavailable: Vec<PartitionId>,
@@ -64,7 +68,8 @@ impl Task {
             topic: topic.to_owned(),
             settings,
             seen: None,
-            has_seen_table: false,
+            version_seen: 0,
+            origins: Origins::default(),
             previous: Previous::ReachedStops,
             unavailable: Vec::new(),
             backlog: Backlog::default(),
@@ -138,6 +143,7 @@ impl Task {
             id: self.settings.topic_id,
         };
         let logs = source.logs().await?;
+        self.origins.observe(&logs.known);
         // One round can meet an election.
         let mut lasting = std::mem::replace(&mut self.unavailable, logs.unavailable.clone());
         lasting.retain(|id| logs.unavailable.binary_search(id).is_ok());
@@ -152,20 +158,14 @@ impl Task {
             }
         }
         shared.check_store(&self.table).await?;
-        let mut base = self.table.load().await?;
-        let is_new = base.version() == 0;
-        if is_new && self.has_seen_table {
-            return Err(Error::Vanished);
-        }
-        self.has_seen_table = !is_new;
-        let mut progress = self.progress_of(&base)?;
+        let (mut base, mut progress) = self.open().await?;
         let columns = Columns::of(&base)?;
         if source.registry.is_none() && columns.last_id() > LAST_COLUMN_ID {
             return Err(Error::NoRegistry);
         }
         let current = self.table.current(&base).await?;
         self.plan_upkeep();
-        let gaps = progress.fit(&logs.known);
+        let mut gaps = progress.fit(&logs.known);
         self.observe(&base, &progress, &logs);
         self.backlog.plan(&progress, &logs);
         let before = progress.clone();
@@ -180,6 +180,7 @@ impl Task {
             }
         }
         let now_ms = self.now_ms();
+        gaps.extend(origins::lost(&base, read.compacted));
         status::add_gaps(&mut base, &gaps, now_ms);
         let (has_changed, has_file) = (progress.store(&mut base), read.file.is_some());
         let metadata = if let Some(file) = read.file {
@@ -196,15 +197,7 @@ impl Task {
             self.table.repair_hint(base.version()).await?;
             base
         };
-        if is_new {
-            tracing::info!(
-                event = "table_created",
-                topic,
-                location = metadata.location(),
-                "created a table, from the topic's earliest offsets"
-            );
-        }
-        self.has_seen_table = true;
+        self.version_seen = metadata.version();
         self.log_gaps(gaps);
         self.observe(&metadata, &progress, &logs);
         let stops = &mut self.backlog.stops;
@@ -218,6 +211,31 @@ impl Task {
             added: has_file.then_some(metadata),
             error: read.error,
         })
+    }
+
+    /// Loads the newest version. A new table first gets one without files, so that a data file always shows that a table existed.
+    async fn open(&mut self) -> Result<(Metadata, Progress), Error> {
+        let mut base = self.table.load().await?;
+        if self.version_seen == 0 || base.version() < self.version_seen {
+            self.table.check_complete(base.version()).await?;
+        }
+        let mut progress = self.progress_of(&base)?;
+        self.origins.add_new(&mut progress, &mut base);
+        if base.version() == 0 {
+            if self.version_seen > 0 {
+                return Err(Error::Vanished);
+            }
+            progress.store(&mut base);
+            base = self.table.commit(Commit::new(base, self.now_ms())).await?;
+            tracing::info!(
+                event = "table_created",
+                topic = self.topic,
+                location = base.location(),
+                "created a table, from the topic's earliest offsets"
+            );
+        }
+        self.version_seen = base.version();
+        Ok((base, progress))
     }
 
     /// Fails if the table holds another topic.
@@ -241,6 +259,7 @@ impl Task {
     fn observe(&self, newest: &Metadata, progress: &Progress, logs: &Logs) {
         self.update(|status| {
             status.observe(newest);
+            status.progress = Some(progress.clone());
             status.lag = Some(progress.lag(&logs.known));
         });
     }
@@ -289,7 +308,7 @@ impl Task {
             to,
         } in gaps
         {
-            tracing::warn!(event = "table_gap", topic = self.topic, %partition, %from, %to, "a table's position was outside the log, and continues at its nearest end");
+            tracing::warn!(event = "table_gap", topic = self.topic, %partition, %from, %to, "a table differs from its topic, whose log has removed or lost records");
         }
     }
 }

@@ -8,12 +8,14 @@ from contextlib import ExitStack
 
 from confluent_kafka import Producer
 from confluent_kafka import schema_registry as sr
-from far_store import HANG, FarStore
+from confluent_kafka.admin import NewTopic
+from far_store import HANG, REFUSE, FarStore
 from harness import RECORDS, Context, eventually, test
 from serializers import connect
 
+from suites import confluent
 from suites.lake import APPEND, FAST, GATE_ENGINES, Lake
-from suites.migration import WAIT_SECONDS, trim
+from suites.migration import WAIT_SECONDS, read, trim
 from suites.registry import chronik
 from suites.tables import SOLE, record_type
 
@@ -127,3 +129,33 @@ def open_transaction(context: Context) -> None:
         assert not report["healthy"] and not report["problems"] and not report["tables"][0]["rows"], report
         holder.abort_transaction(WAIT_SECONDS)
         assert lake.catch_up(topic)["rows"] == 1
+
+
+@test("tables.compacted", RECORDS, seconds_max=600, **SOLE)
+def compacted(context: Context) -> None:
+    """Every version of a key and every tombstone is a row, although the leader dies during an outage of the store."""
+    with ExitStack() as cleanup:
+        lake = Lake(context, cleanup, "minio", 3, {"log.cleaner.backoff.ms": 100})
+        eager = {"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0",
+                 "delete.retention.ms": "0"}
+        topic, plain = context.topic("table"), context.topic("plain")
+        admin = confluent.admin(lake.context)
+        for name, config in [(topic, eager | FAST), (plain, eager)]:
+            admin.create_topics([NewTopic(name, 1, 3, config=config)])[name].result(WAIT_SECONDS)
+        lake.catch_up(topic)
+        lake.store.fault = lambda _: REFUSE
+        sent = [(f"key {number % 3}", str(number) if number % 4 else None) for number in range(30)]
+        producer = Producer({"bootstrap.servers": lake.context.bootstrap, "enable.idempotence": True})
+        for name in [topic, plain]:
+            for key, value in sent:
+                producer.produce(name, value, key)
+                assert producer.flush(WAIT_SECONDS) == 0
+        eventually("a topic without a table is compacted", lambda: len(read(lake.context, plain, 0)) < 10, WAIT_SECONDS)
+        lake.nodes.kill(killed := lake.status(topic)["writer"])
+        lake.store.fault = lambda _: None
+        eventually("another node writes the table", lambda: lake.status(topic, killed)["rows"], WAIT_SECONDS)
+        lake.nodes.start(killed)
+        assert not lake.catch_up(topic)["gaps"]
+        rows = lake.rows("duckdb", topic)
+        assert [(row["kafka_key"], row["kafka_value"]) for row in rows] == sent
+        eventually("the topic is compacted", lambda: len(read(lake.context, topic, 0)) < 10, WAIT_SECONDS)

@@ -1,5 +1,7 @@
 //! How far one partition has been read.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use chronik_protocol::{BatchError, BatchHeader};
 use chronik_types::Offset;
@@ -17,6 +19,8 @@ pub(super) struct Cursor {
     pub(super) in_flight: bool,
     /// Batches that have come and are not opened yet.
     pub(super) buffered: usize,
+    /// From the first to the last offset that was passed although the log had no record there.
+    pub(super) missing: Option<Range<Offset>>,
 }
 
 impl Cursor {
@@ -28,6 +32,7 @@ impl Cursor {
             last_stable_offset: None,
             in_flight: false,
             buffered: 0,
+            missing: None,
         }
     }
 
@@ -40,8 +45,21 @@ impl Cursor {
         !self.in_flight && self.buffered == 0 && !self.is_done()
     }
 
+    /// The log has no record from the position up to `offset`.
+    pub(super) fn skip_to(&mut self, offset: Offset) {
+        if offset > self.position {
+            self.missing.get_or_insert(self.position..offset).end = offset;
+            self.position = offset;
+        }
+    }
+
     /// A batch is behind us, with whatever it did not contain any more.
     pub(super) fn pass(&mut self, header: &BatchHeader) {
+        self.skip_to(Offset::new(if header.count == 0 {
+            header.next_offset()
+        } else {
+            header.base_offset
+        }));
         self.position = self.position.max(Offset::new(header.next_offset()));
     }
 }

@@ -261,7 +261,7 @@ impl TableStatus {
         let gaps = report.gaps.iter().map(|gap| {
             let (partition, from, to) = (gap.partition, gap.from, gap.to);
             let text = match from < to {
-                true => format!("the table lacks offsets {from} to {} of partition {partition}, which the log had deleted", to - 1),
+                true => format!("the table lacks offsets {from} to {} of partition {partition}, or those of them that the log had deleted", to - 1),
                 false => format!("the table keeps rows for offsets {to} to {} of partition {partition}, which the log has lost", from.saturating_sub(1)),
             };
             Gap { partition, from, to, found_ms: gap.found_ms, text }

@@ -20,6 +20,11 @@ pub trait StableOffsets: std::fmt::Debug + Send + Sync {
     /// `None` while this node does not know it. Compaction stays below. Called without locks.
     fn stable_end(&self, log: &PartitionLog) -> Option<Offset>;
 
+    /// Where compaction must stop, if a reader still needs every record from an earlier offset on. Called without locks.
+    fn cleanable_end(&self, log: &PartitionLog) -> Option<Offset> {
+        self.stable_end(log)
+    }
+
     /// How the log relates to the other replicas of its partition. Called without locks.
     fn standing(&self, _log: &PartitionLog) -> ReplicaStanding {
         ReplicaStanding::Sole
@@ -59,6 +64,15 @@ impl Callbacks {
     }
 
     /// Up to where a log may be compacted (exclusive); `None` if that is not known now.
+    pub(super) fn cleanable_end(&self, log: &PartitionLog) -> Option<Offset> {
+        let source = self.stable_offsets.lock().clone();
+        source.map_or_else(
+            || self.stable_end(log),
+            |source| source.upgrade()?.cleanable_end(log),
+        )
+    }
+
+    /// See [`StableOffsets::stable_end`].
     pub(super) fn stable_end(&self, log: &PartitionLog) -> Option<Offset> {
         let source = self.stable_offsets.lock().clone();
         match source {

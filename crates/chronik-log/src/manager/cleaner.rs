@@ -98,7 +98,7 @@ fn consider(shared: &Shared, callbacks: &Callbacks) -> Found {
     let mut found = Found::default();
     let mut dirty = Vec::new();
     for log in shared.cleaner.take_candidates() {
-        let Some(stable) = callbacks.stable_end(&log) else {
+        let Some(stable) = callbacks.cleanable_end(&log) else {
             found.waiting.push(log);
             continue;
         };
@@ -125,7 +125,7 @@ async fn clean(
     stopped: watch::Receiver<bool>,
 ) -> Result<Option<CompactionRun>, CleanError> {
     let _alone = shared.cleaner.exclusive.lock().await;
-    let Some(stable) = callbacks.stable_end(log) else {
+    let Some(stable) = callbacks.cleanable_end(log) else {
         return Ok(None);
     };
     let began = shared.env.clock.now();

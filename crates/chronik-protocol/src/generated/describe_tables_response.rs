@@ -104,6 +104,10 @@ pub struct TableReport {
     pub upkeep_error: Option<Str>,
     pub other_topic_id: Uuid,
     pub gaps: Vec<TableGap>,
+    /// v0+, tag 0
+    pub topic_id: Uuid,
+    /// v0+, tag 1
+    pub positions: Vec<TablePosition>,
 }
 
 impl Default for TableReport {
@@ -122,6 +126,8 @@ impl Default for TableReport {
             upkeep_error: None,
             other_topic_id: Uuid::ZERO,
             gaps: Vec::new(),
+            topic_id: Uuid::ZERO,
+            positions: Vec::new(),
         }
     }
 }
@@ -145,7 +151,11 @@ impl Wire for TableReport {
         m.upkeep_error = d.read()?;
         m.other_topic_id = d.read()?;
         m.gaps = d.read()?;
-        d.skip_tags(true)?;
+        d.tags(true, |d, tag| match tag {
+            0 => d.tagged(&mut m.topic_id),
+            1 => d.tagged(&mut m.positions),
+            _ => Ok(false),
+        })?;
         Ok(m)
     }
 
@@ -164,7 +174,13 @@ impl Wire for TableReport {
         e.write(&self.upkeep_error)?;
         e.write(&self.other_topic_id)?;
         e.write(&self.gaps)?;
-        e.no_tags(true);
+        let tags = e.begin_tags(true);
+        if !self.topic_id.is_zero() {
+            e.tagged(tags, 0, &self.topic_id)?;
+        }
+        if !self.positions.is_empty() {
+            e.tagged(tags, 1, &self.positions)?;
+        }
         Ok(())
     }
 }
@@ -198,6 +214,34 @@ impl Wire for TableGap {
         e.write(&self.from)?;
         e.write(&self.to)?;
         e.write(&self.found_ms)?;
+        e.no_tags(true);
+        Ok(())
+    }
+}
+
+/// Part of [`DescribeTablesResponse`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TablePosition {
+    pub partition: i32,
+    pub offset: i64,
+}
+
+impl Wire for TablePosition {
+    const MIN_WIRE: usize = 13;
+
+    #[inline]
+    fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let mut m = Self::default();
+        m.partition = d.read()?;
+        m.offset = d.read()?;
+        d.skip_tags(true)?;
+        Ok(m)
+    }
+
+    #[inline]
+    fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
+        e.write(&self.partition)?;
+        e.write(&self.offset)?;
         e.no_tags(true);
         Ok(())
     }

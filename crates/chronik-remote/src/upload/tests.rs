@@ -47,6 +47,7 @@ impl Leader {
             pending_trim: None,
             retention_ms: None,
             retention_bytes: None,
+            table_hold: None,
             obstacle: None,
         };
         Self {

@@ -120,7 +120,8 @@ impl Upload {
             bytes: bytes.map(|most| most.saturating_sub(self.grown)),
         };
         let page = self.first_page.as_ref().and_then(|(_, page)| page.as_ref());
-        draft.trim(draft.retained_start(page, retention));
+        let start = draft.retained_start(page, retention);
+        draft.trim(view.table_hold.map_or(start, |hold| start.min(hold)));
         Ok(None)
     }
 }

@@ -30,6 +30,7 @@ use super::{Access, Context, Handled, Handler};
 use crate::metadata::change_log::names;
 use crate::replica::error_code::of_partition;
 use crate::replica::partition::Partition;
+use crate::tables::Deletions;
 
 const HIGH_WATERMARK: i64 = -1;
 /// This node's own sync may take so long, however short the request's timeout is: a client may give
@@ -52,9 +53,31 @@ impl Handler for DeleteRecords {
         let deadline = now + Duration::from_millis(timeout);
         let image = context.node.image();
         let asked = by_partition(request.topics).into_iter();
-        let begun = asked.map(|(place, offset)| {
-            let deletion = begin(&context, &image, &place, offset);
-            (place, deletion)
+        let checked: Vec<_> = asked
+            .map(|(place, offset)| (check(&context, &image, &place, offset), place))
+            .collect();
+        let mut deletions = Deletions::new();
+        for (partition, start) in checked
+            .iter()
+            .filter_map(|(checked, _)| checked.as_ref().ok())
+        {
+            let (topic, number) = partition.key();
+            deletions
+                .entry(topic)
+                .or_default()
+                .get_or_insert_default()
+                .insert(number, *start);
+        }
+        context
+            .node
+            .tables
+            .catch_up(deletions, request.timeout_ms)
+            .await;
+        let begun = checked.into_iter().map(|(checked, place)| {
+            (
+                place,
+                checked.and_then(|(partition, start)| begin(&context, partition, start)),
+            )
         });
         let begun: Vec<Begun> = begun.collect();
         let is_durable = synced(&context, &begun, deadline.max(now + OWN_SYNC_MIN)).await;
@@ -116,13 +139,13 @@ struct Deletion {
 /// What has become of a partition so far.
 type Begun = (NamedPartition, Result<Deletion, ErrorCode>);
 
-/// Moves a partition's start, and waits for nothing.
-fn begin(
+/// The partition and its new start, if the deletion is allowed.
+fn check(
     context: &Context,
     image: &MetadataImage,
     (topic, number): &NamedPartition,
     offset: i64,
-) -> Result<Deletion, ErrorCode> {
+) -> Result<(Arc<Partition>, Offset), ErrorCode> {
     let node = &context.node;
     let topic = context.resolve_topic(image, TopicKey::Name(topic))?;
     if topic.name.is_internal() {
@@ -142,11 +165,20 @@ fn begin(
         offset if offset >= 0 && offset <= positions.high_watermark.get() => Offset::new(offset),
         _ => return Err(ErrorCode::OffsetOutOfRange),
     };
+    Ok((partition, start))
+}
+
+/// Moves a partition's start, and waits for nothing.
+fn begin(
+    context: &Context,
+    partition: Arc<Partition>,
+    start: Offset,
+) -> Result<Deletion, ErrorCode> {
     let has_moved = partition.delete_records(start)?;
     if has_moved {
         let change = format!(
-            "delete records of {}-{number} before offset {start}",
-            topic.name
+            "delete records of {} before offset {start}",
+            partition.name()
         );
         context.audit_change(&change, Ok(()));
     }

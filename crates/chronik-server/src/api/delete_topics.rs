@@ -105,6 +105,13 @@ async fn delete(
     if !context.node.config.delete_topic {
         return failed(ApiError::bare(ErrorCode::TopicDeletionDisabled));
     }
+    let image = context.node.image();
+    let ids = topics.iter().filter_map(|topic| match topic {
+        TopicRef::Name(name) => Some(context.deletable_topic(&image, name)?.id),
+        TopicRef::Id(id) => Some(*id),
+    });
+    let deletions = ids.map(|id| (id, None)).collect();
+    context.node.tables.catch_up(deletions, timeout_ms).await;
     let request = chronik_controller::DeleteTopics {
         topics: topics.clone(),
     };

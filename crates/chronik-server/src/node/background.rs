@@ -106,13 +106,11 @@ pub(super) fn spawn_local_tasks(services: &Arc<Services>, tasks: &mut Owners) {
             retention::free_evicted(Arc::clone(broker)),
         );
     }
-    if services.tables.has_store() {
-        let (node, source) = (Arc::clone(services), TableSource::new(services));
-        tasks.spawn(
-            "tables",
-            async move { node.tables.run(Arc::new(source)).await },
-        );
-    }
+    let (node, source) = (Arc::clone(services), TableSource::new(services));
+    tasks.spawn(
+        "tables",
+        async move { node.tables.run(Arc::new(source)).await },
+    );
     tasks.spawn("memory", memory::run(Arc::clone(broker)));
     tasks.spawn("scrub", scrub::run(Arc::clone(broker)));
     tasks.spawn("cleanup", cleanup::run(Arc::clone(broker)));

@@ -138,5 +138,6 @@ fn view(context: &Context, partition: &Partition, since: LeaderEpoch) -> Option<
         retention_ms,
         retention_bytes,
         obstacle,
+        table_hold: partition.table_hold(),
     })
 }

@@ -262,6 +262,11 @@ impl StableOffsets for ReplicaManager {
         Some(partition.high_watermark())
     }
 
+    fn cleanable_end(&self, log: &PartitionLog) -> Option<Offset> {
+        let key = log.key();
+        Some(self.get(key.topic_id, key.partition).ok()?.removable_end())
+    }
+
     fn standing(&self, log: &PartitionLog) -> ReplicaStanding {
         let key = log.key();
         let partition = self.get(key.topic_id, key.partition);

@@ -12,6 +12,7 @@
 //! - `storage`: what other layers may know of the log, and retention.
 //! - `damage`: corrupt ranges and their repair.
 //! - `status`: a snapshot for the simulation's checks.
+//! - `table_hold`: the records that are kept for the topic's table.
 //! - `tiering`: the records that are only in the store.
 //! - `transactions`: verification guards and markers.
 //! - `watch`: telling fetches of changes.
@@ -26,6 +27,7 @@ mod leader;
 mod read;
 mod status;
 mod storage;
+mod table_hold;
 mod tiering;
 mod transactions;
 mod watch;
@@ -222,6 +224,7 @@ struct State {
     backlog_sync: BacklogSync,
     cleanup: cleanup::Cleanup,
     remote: tiering::Remote,
+    table: Option<table_hold::TableHold>,
     /// See [`Leadership::since`]; of the past if this node does not lead.
     led_since: LeaderEpoch,
     /// Whether some replica may still have a history that an unclean election has ended; for who leads.
@@ -292,6 +295,7 @@ impl Partition {
                 backlog_sync: BacklogSync::default(),
                 cleanup: cleanup::Cleanup::default(),
                 remote: tiering::Remote::default(),
+                table: None,
                 led_since: LeaderEpoch::new(-1),
                 has_other_histories: false,
                 is_confirmed: false,

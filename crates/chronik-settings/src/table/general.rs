@@ -616,6 +616,12 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Threads of low priority that write this node's tables. Each serves one table at a time, and takes up to 128 MiB.",
     ),
     plain(
+        "chronik.table.wait.max.ms",
+        "604800000",
+        Kind::Int(0, i64::MAX),
+        "How long compaction and retention wait for a table that does not advance, beyond its interval, in milliseconds. Deleting records or the topic waits at most 15 seconds.",
+    ),
+    plain(
         "chronik.old.reads.bytes.per.second",
         "",
         Kind::Optional(0, i64::MAX),

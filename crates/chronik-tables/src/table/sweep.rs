@@ -27,7 +27,7 @@ impl Table {
         self.repair_hint(version).await?;
         let reached = Arc::new(self.reached(newest).await?);
         let old = versions.into_iter();
-        let old = old.filter(|old| old + self.versions_kept <= version);
+        let old = old.filter(|old| old + super::VERSIONS_KEPT <= version);
         let mut keys: Vec<_> = old.map(names::metadata).collect();
         for folder in [names::MANIFESTS, names::DATA] {
             keys.extend(self.orphans(folder, version, &reached).await?);
@@ -48,6 +48,41 @@ impl Table {
             cleaned.map_err(failed("clean", &folder))?;
         }
         Ok(count)
+    }
+
+    /// Fails if later versions than the loaded one have existed, as in a half-copied folder. A writer that went on would sweep
+    /// their files away.
+    pub(crate) async fn check_complete(&self, loaded: u64) -> Result<(), Error> {
+        let hinted = match self.get(names::HINT).await {
+            Ok(hint) => String::from_utf8_lossy(&hint).trim().parse().unwrap_or(0),
+            Err(Error::Store(_, error)) if error.kind() == std::io::ErrorKind::NotFound => 0,
+            Err(error) => return Err(error),
+        };
+        let greatest = Arc::new(Mutex::new(hinted));
+        for folder in [names::MANIFESTS, names::DATA] {
+            let (prefix, found) = (self.key(folder), Arc::clone(&greatest));
+            let visit = move |name: &str| {
+                // A commit writes its files before its version.
+                if let Some(version) = names::version_of_file(name)
+                    .filter(|version| loaded == 0 || *version > loaded + 1)
+                {
+                    let mut found = found.lock();
+                    *found = version.max(*found);
+                }
+            };
+            self.objects
+                .scan(&prefix, Box::new(visit))
+                .await
+                .map_err(failed("list", &prefix))?;
+        }
+        let greatest = *greatest.lock();
+        if greatest <= loaded {
+            return Ok(());
+        }
+        if self.versions().await?.into_iter().max() > Some(loaded) {
+            return Err(Error::Conflict);
+        }
+        Err(Error::Incomplete(greatest))
     }
 
     /// The names of the files of all snapshots.

@@ -1,10 +1,13 @@
 //! Three writers commit and sweep one table in a store whose requests are slow, fail, and take effect late.
 
+mod topic;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::time::Duration;
 
+use chronik_controller::table::TableSettings;
 use chronik_iceberg::data_file::{FileWriter, Value};
 use chronik_iceberg::files_to_merge;
 use chronik_io::fs::IoFuture;
@@ -78,15 +81,15 @@ impl Memory {
         })
     }
 
-    fn table(&self, seed: u64) -> Table {
-        let store = Store {
+    fn store(&self) -> Store {
+        Store {
             url: "s3://lake".parse().unwrap(),
             objects: Arc::new(self.clone()),
-        };
-        Table {
-            versions_kept: 2,
-            ..Table::new(&store, "t", Rng::seeded(seed))
         }
+    }
+
+    fn table(&self, seed: u64) -> Table {
+        Table::new(&self.store(), "t", Rng::seeded(seed))
     }
 
     fn without_faults(&self) -> Table {
@@ -110,12 +113,27 @@ impl ObjectStore for Memory {
 
     fn create(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
         let (key, flaw) = (key.to_owned(), self.flaw);
-        self.request(move |objects| {
-            if objects.contains_key(&key) && flaw != Some(Flaw::UnconditionalCreate) {
+        let version = names::version_of_metadata(names::file_name(&key));
+        // In the simulation the store passes its probe.
+        let is_conditional =
+            flaw != Some(Flaw::UnconditionalCreate) || (version.is_none() && self.rng.is_some());
+        let created = self.request(move |objects| {
+            if objects.contains_key(&key) && is_conditional {
                 return Err(ErrorKind::AlreadyExists.into());
             }
             objects.insert(key, parts.concat().into());
             Ok(())
+        });
+        let objects = Arc::clone(&self.objects);
+        Box::pin(async move {
+            created.await.inspect_err(|error| {
+                if let Some(version) = version
+                    && flaw == Some(Flaw::DeleteAfterError)
+                    && error.kind() == ErrorKind::TimedOut
+                {
+                    delete_data_files(&mut objects.lock(), version);
+                }
+            })
         })
     }
 
@@ -134,11 +152,23 @@ impl ObjectStore for Memory {
 
     fn delete(&self, key: &str) -> IoFuture<()> {
         let key = key.to_owned();
+        let flaw = self.flaw;
         self.request(move |objects| {
             objects.remove(&key);
+            if flaw == Some(Flaw::SweepTooFar) {
+                let newest = objects
+                    .keys()
+                    .filter_map(|key| names::version_of_metadata(names::file_name(key)))
+                    .max();
+                delete_data_files(objects, newest.unwrap_or(0) + 1);
+            }
             Ok(())
         })
     }
+}
+
+fn delete_data_files(objects: &mut Objects, version: u64) {
+    objects.retain(|key, _| !key.starts_with(&format!("t/data/{version}-")));
 }
 
 fn position(metadata: &Metadata) -> i64 {
@@ -178,32 +208,36 @@ async fn next_commit(table: &Table, mut base: Metadata) -> Result<Commit, Error>
     Ok(Commit::with_change(base, current, change, 0, random))
 }
 
-/// Returns whether the writer believes the table to be complete.
-async fn step(table: &Table, flaw: Option<Flaw>) -> Result<bool, Error> {
-    let base = table.load().await?;
-    if position(&base) == RECORDS {
-        return Ok(true);
-    }
-    if base.version() > 0 && table.rng.below(3) == 0 {
-        table.sweep(&base).await?;
-        if flaw == Some(Flaw::SweepTooFar) {
-            let next = format!("{}-", base.version() + 1);
-            let names = table.objects.list("t/data").await.unwrap_or_default();
-            for name in names.iter().filter(|name| name.starts_with(&next)) {
-                let _ = table.objects.delete(&format!("t/data/{name}")).await;
-            }
+/// Runs a node's writer until it reports every record.
+async fn write(store: &Memory, seed: u64, began: tokio::time::Instant) {
+    let settings = TableSettings {
+        topic_id: TOPIC,
+        interval: Duration::from_secs(1),
+        history: Duration::ZERO,
+        retention: None,
+        takeover: None,
+    };
+    let (_sender, assignments) = tokio::sync::watch::channel([("t".to_owned(), settings)].into());
+    let writer = crate::Writer::new(
+        store.store(),
+        chronik_io::Clock::real(),
+        Rng::seeded(seed),
+        1,
+    );
+    let complete = async {
+        while writer
+            .report("t")
+            .is_none_or(|report| report.rows < RECORDS)
+        {
+            assert!(began.elapsed().as_secs() < 600, "{:?}", writer.report("t"));
+            sleep(Duration::from_secs(1)).await;
         }
-        return Ok(false);
+    };
+    tokio::select! {
+        biased;
+        () = writer.run(Arc::new(topic::GrowingTopic(began)), assignments) => {}
+        () = complete => {}
     }
-    let commit = next_commit(table, base).await?;
-    let keys: Vec<_> = commit.files.iter().map(|(key, _)| table.key(key)).collect();
-    let committed = table.commit(commit).await;
-    if flaw == Some(Flaw::DeleteAfterError) && committed.is_err() {
-        for key in keys {
-            let _ = table.objects.delete(&key).await;
-        }
-    }
-    committed.map(|_| false)
 }
 
 /// The newest version has each offset below its position once, and what it had when it was first seen.
@@ -242,10 +276,8 @@ async fn simulate(seed: u64, flaw: Option<Flaw>) -> Result<(), String> {
         rng: Some(Rng::seeded(seed)),
         flaw,
     };
-    let writer = async |index: u64| {
-        let table = store.table(seed * 4 + index);
-        while !matches!(step(&table, flaw).await, Ok(true)) {}
-    };
+    let began = tokio::time::Instant::now();
+    let writer = |index: u64| write(&store, seed * 4 + index, began);
     let (reader, mut seen) = (store.without_faults(), BTreeMap::new());
     let watch = async {
         loop {
@@ -331,6 +363,34 @@ async fn a_version_that_a_paused_writer_creates_again_is_neither_swept_by_nor_na
     assert_eq!(table.get(names::HINT).await.unwrap(), "4");
     assert!(matches!(table.sweep(&stale).await, Err(Error::Conflict)));
     assert_eq!(check(&table, &mut BTreeMap::new()).await, Ok(()));
+}
+
+#[tokio::test]
+async fn a_folder_whose_metadata_ends_before_its_files_or_its_hint_is_refused() {
+    let (store, table) = faultless(None);
+    for _ in 0..3 {
+        append(&table).await;
+    }
+    // Without the hint, the files of one more version look like a commit that has failed.
+    for (removed, is_refused) in [
+        ("v3.", true),
+        ("version-hint", false),
+        ("v2.", true),
+        ("v1.", true),
+    ] {
+        store
+            .objects
+            .lock()
+            .retain(|key, _| !key.starts_with(&format!("t/metadata/{removed}")));
+        let checked = table
+            .check_complete(table.load().await.unwrap().version())
+            .await;
+        assert_eq!(
+            matches!(checked, Err(Error::Incomplete(3))),
+            is_refused,
+            "{removed}"
+        );
+    }
 }
 
 #[tokio::test]

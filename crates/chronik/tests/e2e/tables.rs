@@ -2,6 +2,8 @@
 //!
 //! The client tests `tables.*` have the main path, with three nodes and the engines that read the files.
 
+mod removal;
+
 use std::path::Path;
 
 use base64::Engine;

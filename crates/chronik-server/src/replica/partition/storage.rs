@@ -140,7 +140,10 @@ impl Partition {
         self.log.note_committed(self.high_watermark());
         let is_tiered = self.store().is_some();
         let upto = match self.positions(None) {
-            Ok(positions) if !is_tiered => positions.high_watermark,
+            Ok(positions) if !is_tiered => positions
+                .high_watermark
+                .min(self.removable_end())
+                .max(positions.log_start),
             Ok(_) | Err(_) => self.log.offsets().log_start,
         };
         let retained = self.log.apply_retention(now, upto).await?;

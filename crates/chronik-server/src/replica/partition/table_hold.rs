@@ -1,0 +1,76 @@
+//! Keeps the records that the topic's table lacks from compaction and retention (I21).
+//!
+//! Every replica holds them, because any may lead next. Until it has heard from the writer, it holds all. Like the backup's
+//! hold, this one ends without progress; it also ends on a filling disk. Absent: asking the writer (`tables/positions.rs`).
+
+use chronik_types::{Instant, Offset};
+
+use super::Partition;
+use crate::resources::disk_space::filling_margin;
+
+#[derive(Clone, Copy)]
+pub(super) struct TableHold {
+    /// The table has every record below.
+    position: Offset,
+    /// When the table last advanced, or lacked nothing.
+    since: Instant,
+    is_given_up: bool,
+}
+
+impl TableHold {
+    const fn at(position: Offset, since: Instant) -> Self {
+        Self {
+            position,
+            since,
+            is_given_up: false,
+        }
+    }
+}
+
+impl Partition {
+    /// The offset below which compaction and retention may remove records.
+    pub(in crate::replica) fn removable_end(&self) -> Offset {
+        let committed = self.high_watermark();
+        self.table_hold()
+            .map_or(committed, |hold| hold.min(committed))
+    }
+
+    /// Notes what the table's writer has reported.
+    pub(crate) fn set_table_position(&self, position: Offset) {
+        let mut state = self.lock();
+        if state.table.is_none_or(|hold| hold.position != position)
+            || position >= self.committed(&state)
+        {
+            state.table = Some(TableHold::at(position, self.replication.clock.now()));
+        }
+    }
+
+    /// The first offset that is kept for the table, if there is one that is waited for.
+    pub(crate) fn table_hold(&self) -> Option<Offset> {
+        let Some(patience) = self.rules().table_patience else {
+            self.lock().table = None;
+            return None;
+        };
+        let (now, disk) = (self.replication.clock.now(), &self.replication.disk_space);
+        let is_filling = disk
+            .latest()
+            .is_some_and(|space| disk.usable(space) < filling_margin(space.total) / 2);
+        let committed = self.high_watermark();
+        let mut state = self.lock();
+        let hold = state
+            .table
+            .get_or_insert_with(|| TableHold::at(Offset::ZERO, now));
+        if hold.position >= committed || (!is_filling && now.since(hold.since) < patience) {
+            return Some(hold.position);
+        }
+        if !std::mem::replace(&mut hold.is_given_up, true) {
+            let reason = if is_filling {
+                "the disk is nearly full"
+            } else {
+                "the table has not advanced for chronik.table.wait.max.ms"
+            };
+            tracing::warn!(event = "table_not_awaited", topic = %self.topic, partition = %self.partition, "compaction and retention may remove records that the table lacks: {reason}");
+        }
+        None
+    }
+}

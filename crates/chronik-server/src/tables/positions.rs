@@ -1,0 +1,165 @@
+//! Asks the writers how far their tables are, for everything that removes records (I21).
+//!
+//! It sends DescribeTables as the writer's principal. An older writer reports no positions, so its replicas hold all records.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chronik_controller::TopicImage;
+use chronik_protocol::generated::describe_tables_response::TableReport;
+use chronik_protocol::generated::{DescribeTablesRequest, DescribeTablesResponse};
+use chronik_protocol::{Limits, Str, decode_response, encode_request};
+use chronik_types::{NodeId, Offset, PartitionId, TopicId};
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+
+use super::Tables;
+
+/// The writers are asked as often as the cleaner or retention may run, within these bounds.
+const POLL_MIN: Duration = Duration::from_millis(100);
+const POLL_MAX: Duration = Duration::from_secs(5);
+/// Half of the clients' default timeout.
+const DELETION_WAIT_MAX: Duration = Duration::from_secs(15);
+
+/// By topic, the offsets below which partitions are about to be deleted. `None` is the whole topic.
+pub(crate) type Deletions = BTreeMap<TopicId, Option<BTreeMap<PartitionId, Offset>>>;
+
+impl Tables {
+    /// Tells this node's replicas the positions of their tables, for ever.
+    pub(super) async fn follow_positions(&self) {
+        let node = &self.node;
+        loop {
+            let image = node.image();
+            let tables: Vec<_> = image
+                .topics()
+                .filter(|topic| image.table(topic).is_some())
+                .collect();
+            for report in self.ask(&tables, false).await {
+                for position in &report.positions {
+                    if let Ok(partition) = node.replicas.get(
+                        TopicId::new(report.topic_id),
+                        PartitionId::new(position.partition),
+                    ) {
+                        partition.set_table_position(Offset::new(position.offset));
+                    }
+                }
+            }
+            drop(image);
+            let pause = node
+                .replicas
+                .logs()
+                .upkeep()
+                .cleaner_backoff
+                .min(node.config.retention_check_interval);
+            sleep(pause.clamp(POLL_MIN, POLL_MAX)).await;
+        }
+    }
+
+    /// Lets the tables take what a client is about to delete, within half of its timeout.
+    pub(crate) async fn catch_up(&self, mut deletions: Deletions, timeout_ms: i32) {
+        let (image, clock) = (self.node.image(), &self.node.env.clock);
+        deletions.retain(|id, _| {
+            image.topic_by_id(*id).is_some_and(|topic| {
+                image.table(topic).is_some() && !image.is_importing(&topic.name)
+            })
+        });
+        let began = clock.now();
+        let caught_up = async {
+            while !deletions.is_empty() {
+                let (image, waited) = (self.node.image(), clock.now().since(began));
+                let topics: Vec<_> = deletions
+                    .keys()
+                    .filter_map(|id| image.topic_by_id(*id))
+                    .collect();
+                for report in self.ask(&topics, true).await {
+                    if let Some(topic) = image.topic(&report.name)
+                        && deletions.get(&topic.id).is_some_and(|ends| {
+                            has_records(&report, topic.id, ends.as_ref(), waited)
+                        })
+                    {
+                        deletions.remove(&topic.id);
+                    }
+                }
+                if !deletions.is_empty() {
+                    sleep(POLL_MIN).await;
+                }
+            }
+        };
+        let patience = Duration::from_millis(u64::try_from(timeout_ms / 2).unwrap_or(0))
+            .min(DELETION_WAIT_MAX)
+            .min(self.node.config.table_wait_max);
+        let _ = timeout(patience, Box::pin(caught_up)).await;
+        for topic in deletions.keys().filter_map(|id| image.topic_by_id(*id)) {
+            tracing::warn!(event = "table_not_awaited", topic = %topic.name, "a client deletes records that the table may lack: the table has not caught up within {patience:?}");
+        }
+    }
+
+    /// The reports of the writers that respond in time.
+    async fn ask(&self, topics: &[&TopicImage], commit_now: bool) -> Vec<TableReport> {
+        let image = self.node.image();
+        let mut by_writer: BTreeMap<NodeId, Vec<Str>> = BTreeMap::new();
+        for topic in topics {
+            if let Some(writer) = image.table_writer(topic) {
+                by_writer
+                    .entry(writer)
+                    .or_default()
+                    .push(topic.name.as_str().into());
+            }
+        }
+        let asked = by_writer.into_iter().map(|(writer, names)| {
+            self.ask_writer(
+                writer,
+                DescribeTablesRequest {
+                    topics: Some(names),
+                    commit_now,
+                },
+            )
+        });
+        join_all(asked)
+            .await
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect()
+    }
+
+    async fn ask_writer(
+        &self,
+        writer: NodeId,
+        request: DescribeTablesRequest,
+    ) -> Option<Vec<TableReport>> {
+        let frame = encode_request(0, Some(&"chronik-tables".into()), 0, &request)
+            .ok()?
+            .into_bytes();
+        let sent = self
+            .source
+            .get()?
+            .upgrade()?
+            .send(writer, frame.slice(size_of::<i32>()..));
+        let response = timeout(POLL_MAX, sent).await.ok()?.ok()?;
+        Some(
+            decode_response::<DescribeTablesResponse>(0, &response, Limits::default())
+                .ok()?
+                .1
+                .reports,
+        )
+    }
+}
+
+/// Whether a table has passed `ends`, or has everything that was committed `waited` ago.
+fn has_records(
+    report: &TableReport,
+    topic: TopicId,
+    ends: Option<&BTreeMap<PartitionId, Offset>>,
+    waited: Duration,
+) -> bool {
+    let has_passed = |ends: &BTreeMap<_, Offset>| {
+        let passed = report.positions.iter().filter(|position| {
+            ends.get(&PartitionId::new(position.partition))
+                .is_some_and(|end| position.offset >= end.get())
+        });
+        report.topic_id == topic.get() && passed.count() == ends.len()
+    };
+    u128::try_from(report.complete_age_ms).is_ok_and(|age| age < waited.as_millis())
+        || ends.is_some_and(has_passed)
+}

@@ -1,0 +1,120 @@
+//! Whatever removes records waits for the table, and what is lost all the same is a gap.
+
+use std::path::Path;
+
+use super::{attempt, caught_up, url};
+use crate::backup::until;
+use crate::node::{Node, data_dir};
+
+const COMPACTED: &str =
+    "-c cleanup.policy=compact -c min.cleanable.dirty.ratio=0 -c delete.retention.ms=0";
+const EXPIRING: &str = "-c retention.ms=1";
+
+fn start(dir: &Path, wait_max: &str) -> Node {
+    let settings = [
+        &url("table", &dir.join("lake")),
+        &format!("chronik.table.wait.max.ms={wait_max}"),
+        "log.cleaner.backoff.ms=100",
+        "log.retention.check.interval.ms=100",
+    ];
+    Node::start_with(
+        &dir.join("data"),
+        &settings.map(|setting| ["--set", setting]).concat(),
+    )
+}
+
+/// Four records of one key, each in a segment of its own.
+fn fill(node: &Node, topic: &str) {
+    for value in 0..4 {
+        node.run(&format!("produce {topic} -K :"), &format!("key:{value}\n"));
+    }
+}
+
+fn until_removed(node: &Node, topic: &str) {
+    until("old records are removed", || {
+        let read = attempt(
+            node,
+            &format!("consume {topic} --from-beginning --exit-at-end"),
+        );
+        read.code == Some(0) && read.stdout.lines().count() <= 2
+    });
+}
+
+#[test]
+fn compaction_and_retention_wait_until_the_table_has_the_records() {
+    for policy in [COMPACTED, EXPIRING] {
+        let dir = data_dir();
+        let node = start(dir.path(), "7d");
+        node.run(
+            &format!("topic create t -c segment.ms=1 {policy} -c chronik.table=append"),
+            "",
+        );
+        node.run(&format!("topic create plain -c segment.ms=1 {policy}"), "");
+        caught_up(&node);
+        fill(&node, "t");
+        fill(&node, "plain");
+        until_removed(&node, "plain");
+        let table = caught_up(&node);
+        assert!(
+            table["rows"] == 4 && table["gaps"][0].is_null(),
+            "{policy}: {table}"
+        );
+        until_removed(&node, "t");
+    }
+}
+
+#[test]
+fn a_trim_and_the_deletion_of_the_topic_first_let_the_table_commit() {
+    let dir = data_dir();
+    let node = start(dir.path(), "7d");
+    node.run("topic create t -c chronik.table=append", "");
+    caught_up(&node);
+    for (command, rows) in [("topic trim t --all", 4), ("topic delete t", 8)] {
+        fill(&node, "t");
+        node.run(command, "");
+        let read = |name: &str| {
+            std::fs::read_to_string(dir.path().join("lake/t/metadata").join(name)).unwrap()
+        };
+        let newest = read(&format!("v{}.metadata.json", read("version-hint.text")));
+        assert!(
+            newest.contains(&format!(r#""total-records":"{rows}""#)),
+            "{command}: {newest}"
+        );
+    }
+}
+
+#[test]
+fn a_folder_without_metadata_is_refused_and_what_compaction_removes_beyond_the_wait_is_a_gap() {
+    let dir = data_dir();
+    let node = start(dir.path(), "7d");
+    node.run(&format!("topic create t -c segment.ms=1 {COMPACTED}"), "");
+    fill(&node, "t");
+    until_removed(&node, "t");
+    node.run(
+        "topic alter t --config chronik.table=append --config chronik.table.interval.ms=200",
+        "",
+    );
+    assert!(
+        caught_up(&node)["gaps"][0].is_null(),
+        "an earlier compaction is no gap"
+    );
+    assert_eq!(node.terminate(), Some(0));
+    let (metadata, aside) = (dir.path().join("lake/t/metadata"), dir.path().join("aside"));
+    std::fs::rename(&metadata, &aside).unwrap();
+
+    let node = start(dir.path(), "1s");
+    node.wait_for_line("which metadata/ lacks");
+    fill(&node, "t");
+    node.wait_for_line("event=\"table_not_awaited\"");
+    until_removed(&node, "t");
+    std::fs::rename(&aside, &metadata).unwrap();
+    let table = caught_up(&node);
+    assert_eq!(
+        [
+            &table["rows"],
+            &table["gaps"][0]["from"],
+            &table["gaps"][0]["to"]
+        ],
+        [4, 4, 6]
+    );
+}
