@@ -165,13 +165,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The table of {{ $labels.topic }} fails or is behind."
-          description: "`chronik table status` shows the cause. Records that retention deletes meanwhile never reach the table."
+          description: "`chronik table status` shows the cause. Compaction and retention wait for it, until chronik.table.wait.max.ms ends or a disk fills."
       - alert: ChronikTableHasGap
         expr: time() - (chronik_table_gap_timestamp_seconds > 0) < 86400
         labels: {severity: warning}
         annotations:
           summary: "The table of {{ $labels.topic }} lacks records that the log has deleted, or keeps some that the log has lost."
           description: "`chronik table status` shows the offsets."
+      - alert: ChronikTableHasBadRows
+        expr: chronik_table_bad_row_timestamp_seconds > time() - 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "The table of {{ $labels.topic }} got rows in the last hour that do not fit their columns."
+          description: "Their column kafka_error has the reason, and kafka_value or kafka_value_bytes the record."
       - alert: ChronikRegistryReadOnly
         expr: chronik_registry_read_only > 0
         labels: {severity: warning}

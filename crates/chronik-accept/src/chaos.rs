@@ -9,8 +9,8 @@
 //!
 //! With `--transactions` it runs the workload of `chaos/transactions.rs` instead.
 //!
-//! Checks I1, I2, I7, I9 and I12. Absent: network partitions and disk faults, which the simulation
-//! has; compacted topics; throughput.
+//! Checks I1, I2, I7, I9, I12 and I21. Absent: network partitions and disk faults, which the simulation
+//! has; throughput.
 
 mod client;
 mod fault;
@@ -20,6 +20,7 @@ mod processes;
 mod report;
 mod rounds;
 mod system;
+mod table;
 mod transactions;
 
 use std::path::PathBuf;
@@ -131,6 +132,7 @@ async fn exercise(
     seed: u64,
     faults: &mut Vec<Injected>,
 ) -> Result<(), Failure> {
+    let mut table = table::Table::create(system).await?;
     system.wait_for_every_client().await?;
     let mut rng = SmallRng::seed_from_u64(seed);
     let end = system.elapsed() + Duration::from_secs(options.seconds);
@@ -139,6 +141,7 @@ async fn exercise(
         let fault = kind.draw(&mut rng);
         system.wait_for_backlog().await?;
         system.sample_commits().await?;
+        table.write(system).await?;
         tokio::time::sleep(Duration::from_millis(rng.random_range(200..1200))).await;
         let injected = Injected::now(system.elapsed(), kind, &fault);
         println!("{injected}");
@@ -148,5 +151,6 @@ async fn exercise(
         // Otherwise the first node would soon lead nothing, and the last to be spared everything.
         system.admin.elect_leaders(false, None).await?;
     }
+    table.verify(system).await?;
     system.verify_end().await
 }

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal as _};
 
 use chronik_io::ExitCode;
-use clap::Arg;
+use clap::{Arg, ArgMatches};
 
 use super::output::note;
 use super::{Failure, Outcome};
@@ -11,6 +11,11 @@ use crate::args::flag;
 
 pub(crate) fn yes_flag() -> Arg {
     flag("yes", "Do not ask for confirmation")
+}
+
+/// Whether somebody can see a question and answer it, and has not passed `--yes`.
+pub(crate) fn asks(args: &ArgMatches) -> bool {
+    !args.get_flag("yes") && io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
 /// Shows the plan, and returns if the operator accepts it. `verb` names the action in the prompt.

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_types::{ErrorCode, NodeId, PartitionId, TopicId, TopicName};
+use chronik_types::{ChronikVersion, ErrorCode, NodeId, PartitionId, TopicId, TopicName};
 
 use crate::config_def::invalid_value;
 use crate::error::{ApiError, ItemResult};
@@ -33,6 +33,11 @@ pub const NAMES: [&str; 5] = [MODE, HISTORY, INTERVAL, RESUME, RETENTION];
 /// The message of the denial for a client that lacks only this permission.
 pub const NEEDS_READ: &str = "Starting a table needs the Read permission on the topic.";
 
+/// The keys of one erasure, and their size together.
+pub const ERASED_KEYS_MAX: usize = 10_000;
+/// See [`ERASED_KEYS_MAX`].
+pub const ERASED_BYTES_MAX: usize = 1 << 20;
+
 pub(crate) const DEFAULT_HISTORY: &str = "3600000";
 pub(crate) const DEFAULT_INTERVAL: &str = "60000";
 pub(crate) const DEFAULT_RETENTION: &str = "-1";
@@ -53,6 +58,8 @@ pub struct TableSettings {
     pub retention: Option<Duration>,
     /// From [`RESUME`].
     pub takeover: Option<Takeover>,
+    /// Whether every node can write table format 2.
+    pub allows_format_2: bool,
 }
 
 /// Lets a topic continue the table of a former topic of its name, once.
@@ -110,6 +117,7 @@ impl MetadataImage {
         let resume = configs.get(RESUME).and_then(|value| Resume::parse(value));
         Some(TableSettings {
             topic_id: topic.id,
+            allows_format_2: self.has_level(ChronikVersion::Safeguards),
             interval: millis(INTERVAL, DEFAULT_INTERVAL)?,
             history: millis(HISTORY, DEFAULT_HISTORY)?,
             retention: millis(RETENTION, DEFAULT_RETENTION),

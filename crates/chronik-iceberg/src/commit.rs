@@ -112,6 +112,9 @@ impl Commit {
             entry.status = Status::Existing;
             if change.removes.contains(&entry.path) {
                 (entry.status, entry.snapshot_id) = (Status::Deleted, next.id());
+                // They are values of rows, which may have been erased.
+                entry.statistics.lower_bounds.clear();
+                entry.statistics.upper_bounds.clear();
                 removed.push(entry.clone());
             }
         }

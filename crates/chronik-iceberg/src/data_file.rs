@@ -5,6 +5,7 @@
 mod column;
 mod layout;
 mod merge;
+mod selection;
 #[cfg(test)]
 mod tests;
 
@@ -23,6 +24,12 @@ use self::layout::{Layout, Node, Shape};
 use crate::manifest::Statistics;
 use crate::{Invalid, Schema};
 
+pub use self::selection::Selection;
+
+/// A longer string is cut for its bounds.
+const BOUND_BYTES_MAX: usize = 32;
+/// What the library keeps of each column of an encoded row group, until the file ends.
+const CHUNK_METADATA_BYTES: usize = 600;
 /// The memory of a row group before it is encoded.
 const ROW_GROUP_BYTES: usize = 16 << 20;
 /// Manifests have statistics for this many columns, as Iceberg's own writers do.
@@ -79,6 +86,7 @@ impl FileWriter {
         let properties = WriterProperties::builder()
             .set_compression(Compression::ZSTD(ZstdLevel::default()))
             .set_statistics_enabled(EnabledStatistics::Chunk)
+            .set_statistics_truncate_length(Some(BOUND_BYTES_MAX))
             .set_dictionary_page_size_limit(256 << 10);
         let columns = layout.leaves.iter().map(|leaf| Column::new(leaf.kind));
         Ok(Self {
@@ -104,7 +112,8 @@ impl FileWriter {
 
     /// The same with the rows that are not encoded yet, which is usually more than the file will have.
     pub fn held_bytes(&self) -> usize {
-        self.encoded_bytes() + self.group.bytes
+        let chunks = self.file.flushed_row_groups().len() * self.layout.leaves.len();
+        self.encoded_bytes() + self.group.bytes + chunks * CHUNK_METADATA_BYTES
     }
 
     pub fn finish(mut self) -> Result<DataFile, Invalid> {
@@ -210,7 +219,7 @@ impl RowGroup {
     }
 }
 
-/// Null counts of top-level columns, and bounds of those that Parquet stores as integers.
+/// Null counts of top-level columns, and bounds of strings and of those that Parquet stores as integers.
 fn statistics(layout: &Layout, groups: &[RowGroupMetaData]) -> Statistics {
     let mut all = Statistics {
         rows: groups.iter().map(RowGroupMetaData::num_rows).sum(),
@@ -227,6 +236,24 @@ fn statistics(layout: &Layout, groups: &[RowGroupMetaData]) -> Statistics {
         let nulls = chunks.iter().map(|chunk| chunk.null_count_opt());
         if let Some(nulls) = nulls.sum::<Option<u64>>() {
             all.nulls.insert(node.id, nulls.cast_signed());
+        }
+        if layout.leaves[node.leaves.start].kind == crate::Primitive::String {
+            let lower = chunks
+                .iter()
+                .filter_map(|chunk| chunk.min_bytes_opt())
+                .min();
+            let upper = chunks
+                .iter()
+                .filter_map(|chunk| chunk.max_bytes_opt())
+                .max();
+            // The library keeps a whole string that no shorter one exceeds.
+            if let Some((lower, upper)) = lower
+                .zip(upper)
+                .filter(|(_, upper)| upper.len() <= BOUND_BYTES_MAX)
+            {
+                all.lower_bounds.insert(node.id, lower.to_vec());
+                all.upper_bounds.insert(node.id, upper.to_vec());
+            }
         }
         let bounds = chunks.iter().flat_map(|chunk| match chunk {
             ChunkStatistics::Int32(of) => {

@@ -19,7 +19,7 @@ use std::fmt;
 
 pub use commit::{Change, Commit, Current};
 pub use merge_plan::files_to_merge;
-pub use metadata::{Metadata, Snapshot};
+pub use metadata::{Format, Metadata, Snapshot};
 pub use schema::{Field, Nested, Primitive, Schema, Type};
 
 /// A file is damaged, or is not what this release writes.

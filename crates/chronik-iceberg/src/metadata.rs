@@ -13,9 +13,18 @@ use crate::{Invalid, Schema};
 const VERSION: &str = "chronik.version";
 /// The property with the version of what Chronik adds to Iceberg's format: names, properties and Avro schemas.
 const FORMAT: &str = "chronik.format";
-const FORMAT_WRITTEN: &str = "1";
+
 /// Iceberg's ids of partition fields begin after it.
 const NO_PARTITION_ID: i32 = 999;
+
+/// The value of `chronik.format`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Format {
+    #[default]
+    V1 = 1,
+    /// Has further `kafka_` columns, which a writer of format 1 would leave null.
+    V2 = 2,
+}
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -23,6 +32,8 @@ pub struct Metadata {
     /// The N of `v<N>.metadata.json`; 0 for a table that is not stored yet.
     #[serde(skip)]
     pub(crate) version: u64,
+    #[serde(skip)]
+    pub format: Format,
     table_uuid: String,
     location: String,
     pub(crate) last_updated_ms: i64,
@@ -65,6 +76,7 @@ impl Metadata {
         }
         Self {
             version: 0,
+            format: Format::V1,
             table_uuid,
             location: location.to_owned(),
             last_updated_ms: 0,
@@ -78,12 +90,11 @@ impl Metadata {
     pub fn decode(bytes: &[u8], version: u64) -> Result<Self, Invalid> {
         let mut metadata: Self = serde_json::from_slice(bytes).map_err(Invalid::new)?;
         let format = metadata.properties.remove(FORMAT);
-        if format
-            .as_ref()
-            .is_some_and(|format| format != FORMAT_WRITTEN)
-        {
-            return Err(Invalid::new("a later release has written it; upgrade"));
-        }
+        metadata.format = match format.as_deref() {
+            None | Some("1") => Format::V1,
+            Some("2") => Format::V2,
+            Some(_) => return Err(Invalid::new("a later release has written it; upgrade")),
+        };
         let is_ours = format.is_some()
             && metadata.properties.remove(VERSION) == Some(version.to_string())
             && !metadata.schemas.is_empty();
@@ -103,7 +114,7 @@ impl Metadata {
     /// Adds the members that Iceberg requires, all of which follow from the others.
     pub fn to_json(&self) -> Value {
         let mut file = serde_json::to_value(self).expect("metadata has only text as keys");
-        file["properties"][FORMAT] = FORMAT_WRITTEN.into();
+        file["properties"][FORMAT] = (self.format as u8).to_string().into();
         file["properties"][VERSION] = self.version.to_string().into();
         let log = self.snapshots.iter().map(|snapshot| {
             json!({"snapshot-id": snapshot.snapshot_id, "timestamp-ms": snapshot.timestamp_ms})

@@ -101,6 +101,8 @@ pub mod elect_leaders_request;
 pub mod elect_leaders_response;
 pub mod end_txn_request;
 pub mod end_txn_response;
+pub mod erase_table_rows_request;
+pub mod erase_table_rows_response;
 pub mod expire_delegation_token_request;
 pub mod expire_delegation_token_response;
 pub mod fetch_request;
@@ -123,6 +125,8 @@ pub mod incremental_alter_configs_request;
 pub mod incremental_alter_configs_response;
 pub mod init_producer_id_request;
 pub mod init_producer_id_response;
+pub mod inspect_table_request;
+pub mod inspect_table_response;
 pub mod join_group_request;
 pub mod join_group_response;
 pub mod leave_group_request;
@@ -321,6 +325,8 @@ pub use elect_leaders_request::ElectLeadersRequest;
 pub use elect_leaders_response::ElectLeadersResponse;
 pub use end_txn_request::EndTxnRequest;
 pub use end_txn_response::EndTxnResponse;
+pub use erase_table_rows_request::EraseTableRowsRequest;
+pub use erase_table_rows_response::EraseTableRowsResponse;
 pub use expire_delegation_token_request::ExpireDelegationTokenRequest;
 pub use expire_delegation_token_response::ExpireDelegationTokenResponse;
 pub use fetch_request::FetchRequest;
@@ -343,6 +349,8 @@ pub use incremental_alter_configs_request::IncrementalAlterConfigsRequest;
 pub use incremental_alter_configs_response::IncrementalAlterConfigsResponse;
 pub use init_producer_id_request::InitProducerIdRequest;
 pub use init_producer_id_response::InitProducerIdResponse;
+pub use inspect_table_request::InspectTableRequest;
+pub use inspect_table_response::InspectTableResponse;
 pub use join_group_request::JoinGroupRequest;
 pub use join_group_response::JoinGroupResponse;
 pub use leave_group_request::LeaveGroupRequest;
@@ -547,6 +555,8 @@ macro_rules! for_each_message {
                     ElectLeadersResponse
                     EndTxnRequest
                     EndTxnResponse
+                    EraseTableRowsRequest
+                    EraseTableRowsResponse
                     ExpireDelegationTokenRequest
                     ExpireDelegationTokenResponse
                     FetchRequest
@@ -569,6 +579,8 @@ macro_rules! for_each_message {
                     IncrementalAlterConfigsResponse
                     InitProducerIdRequest
                     InitProducerIdResponse
+                    InspectTableRequest
+                    InspectTableResponse
                     JoinGroupRequest
                     JoinGroupResponse
                     LeaveGroupRequest

@@ -23,7 +23,7 @@ use crate::columns::Walk;
 use crate::json::Json;
 use crate::{Budget, ColumnType, Import, Incompatibility, Invalid};
 use equality::Annotations;
-use model::{Id, Types};
+use model::{Id, Kind, Types};
 use print::Style;
 
 pub(crate) struct Parsed {
@@ -79,8 +79,39 @@ impl Parsed {
         decode::decode(&self.types, self.root, payload)
     }
 
-    pub(crate) fn column_type(&self, walk: &mut Walk) -> ColumnType {
-        columns::column_type(&self.types, self.root, walk)
+    /// The branches of a union of records, which is how a topic has several event types.
+    fn event_types(&self) -> &[Id] {
+        let is_record = |id: &Id| matches!(self.types[*id].kind, Kind::Record(_));
+        match &self.types[self.root].kind {
+            Kind::Union(branches) if branches.iter().any(is_record) => branches,
+            _ => &[],
+        }
+    }
+
+    /// One more than the payload's event type; 0 stands for the whole schema.
+    pub(crate) fn message_of(&self, payload: &[u8]) -> Result<usize, Invalid> {
+        match self.event_types().len() {
+            0 => Ok(0),
+            count => Ok(1 + binary::Input(payload).index(count, "branches of the union")?),
+        }
+    }
+
+    fn event_type(&self, message: usize) -> Option<Id> {
+        self.event_types().get(message.checked_sub(1)?).copied()
+    }
+
+    pub(crate) fn type_name(&self, message: usize) -> &str {
+        self.types[self.event_type(message).unwrap_or(self.root)].full_name()
+    }
+
+    pub(crate) fn column_type(&self, message: usize, walk: &mut Walk) -> ColumnType {
+        match self.event_type(message) {
+            Some(id) => ColumnType::Branch(
+                self.type_name(message).to_owned(),
+                columns::column_type(&self.types, id, walk).into(),
+            ),
+            None => columns::column_type(&self.types, self.root, walk),
+        }
     }
 
     pub(crate) fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {

@@ -5,6 +5,8 @@
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+
 use crate::{Invalid, Parsed, Schema};
 
 /// Records, lists and maps around a column.
@@ -25,12 +27,21 @@ pub enum ColumnType {
     Decimal {
         scale: u8,
     },
-    /// ISO 8601, or days since 1970.
-    Date,
-    /// ISO 8601, or a count of such fractions of a second since 1970.
+    /// Kafka Connect's decimal in JSON: a number, or its unscaled bytes in base64. `kind` is a decimal or a symbol.
+    ConnectDecimal {
+        scale: i32,
+        kind: Box<ColumnType>,
+    },
+    /// Debezium's record of a `scale` and an unscaled `value`, kept as the text of the number.
+    VariableDecimal(Vec<ColumnField>),
+    /// ISO 8601, or perhaps days since 1970.
+    Date {
+        takes_days: bool,
+    },
+    /// ISO 8601, or a count of such fractions of a second since 1970 if the schema gives the unit.
     Timestamp {
         is_utc: bool,
-        fraction_digits: u32,
+        fraction_digits: Option<u32>,
     },
     Text,
     /// A string or a number, kept as text: an enum, a time of day or a decimal without a fixed scale.
@@ -40,7 +51,7 @@ pub enum ColumnType {
     /// Any value, kept as JSON text.
     Json,
     /// At least one field.
-    Record(Vec<(String, ColumnType)>),
+    Record(Vec<ColumnField>),
     List(Box<ColumnType>),
     /// Its keys are text.
     Map(Box<ColumnType>),
@@ -48,12 +59,57 @@ pub enum ColumnType {
     Branch(String, Box<ColumnType>),
 }
 
+/// A field of a record.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ColumnField {
+    pub name: String,
+    pub kind: ColumnType,
+    pub identity: FieldIdentity,
+}
+
+/// How a field is recognized in another version of its schema.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum FieldIdentity {
+    Name,
+    /// In Avro.
+    Aliases {
+        record: Arc<str>,
+        aliases: Vec<String>,
+    },
+    /// In Protobuf.
+    Number {
+        message: Arc<str>,
+        number: u32,
+    },
+}
+
+impl ColumnField {
+    /// A field that has only its name.
+    pub fn named(name: &str, kind: ColumnType) -> Self {
+        Self {
+            name: name.to_owned(),
+            kind,
+            identity: FieldIdentity::Name,
+        }
+    }
+}
+
 impl Schema {
-    /// Which of a Protobuf schema's messages a payload holds; 0 for the other formats.
+    /// Which message of a Protobuf schema, or which record of an Avro union, a payload holds. Otherwise 0.
     pub fn message_of(&self, payload: &[u8]) -> Result<usize, Invalid> {
         match &self.0 {
             Parsed::Protobuf(schema) => schema.message_of(payload),
-            Parsed::Avro(_) | Parsed::Json(_) => Ok(0),
+            Parsed::Avro(schema) => schema.message_of(payload),
+            Parsed::Json(_) => Ok(0),
+        }
+    }
+
+    /// The full name of that message or record, or the title of a JSON Schema.
+    pub fn type_name(&self, message: usize) -> Option<&str> {
+        match &self.0 {
+            Parsed::Avro(schema) => Some(schema.type_name(message)),
+            Parsed::Protobuf(schema) => schema.type_name(message),
+            Parsed::Json(schema) => schema.type_name(),
         }
     }
 
@@ -61,7 +117,7 @@ impl Schema {
     pub fn column_type(&self, message: usize) -> Result<ColumnType, Invalid> {
         let walk = &mut Walk::default();
         match &self.0 {
-            Parsed::Avro(schema) => Ok(schema.column_type(walk)),
+            Parsed::Avro(schema) => Ok(schema.column_type(message, walk)),
             Parsed::Protobuf(schema) => schema.column_type(message, walk),
             Parsed::Json(schema) => Ok(schema.column_type(walk)),
         }
@@ -69,6 +125,12 @@ impl Schema {
 }
 
 impl ColumnType {
+    /// RFC 3339 and nothing else: the unit of a number would be a guess.
+    pub(crate) const ZONED_TEXT: Self = Self::Timestamp {
+        is_utc: true,
+        fraction_digits: None,
+    };
+
     pub(crate) fn decimal(precision: i32, scale: i32) -> Self {
         match u8::try_from(scale) {
             Ok(scale) if precision <= DECIMAL_PRECISION => Self::Decimal { scale },
@@ -76,10 +138,17 @@ impl ColumnType {
         }
     }
 
-    pub(crate) fn record(fields: Vec<(String, Self)>) -> Self {
-        match fields.is_empty() {
-            true => Self::Json,
-            false => Self::Record(fields),
+    pub(crate) fn record(name: &str, fields: Vec<ColumnField>) -> Self {
+        match &fields[..] {
+            [] => Self::Json,
+            [scale, value]
+                if name.ends_with(".VariableScaleDecimal")
+                    && scale.name == "scale"
+                    && value.name == "value" =>
+            {
+                Self::VariableDecimal(fields)
+            }
+            _ => Self::Record(fields),
         }
     }
 
@@ -87,16 +156,17 @@ impl ColumnType {
     pub(crate) fn of_connect_name(name: &str) -> Option<Self> {
         let timestamp = |is_utc, fraction_digits| Self::Timestamp {
             is_utc,
-            fraction_digits,
+            fraction_digits: Some(fraction_digits),
         };
         Some(match name {
-            "io.debezium.time.Date" | "org.apache.kafka.connect.data.Date" => Self::Date,
+            "io.debezium.time.Date" | "org.apache.kafka.connect.data.Date" => {
+                Self::Date { takes_days: true }
+            }
             "io.debezium.time.Timestamp" => timestamp(false, 3),
             "io.debezium.time.MicroTimestamp" => timestamp(false, 6),
             "io.debezium.time.NanoTimestamp" => timestamp(false, 9),
-            "io.debezium.time.ZonedTimestamp" | "org.apache.kafka.connect.data.Timestamp" => {
-                timestamp(true, 3)
-            }
+            "io.debezium.time.ZonedTimestamp" => Self::ZONED_TEXT,
+            "org.apache.kafka.connect.data.Timestamp" => timestamp(true, 3),
             _ => return None,
         })
     }

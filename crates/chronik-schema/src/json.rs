@@ -27,9 +27,15 @@ pub enum Json {
 
 impl Json {
     pub fn parse(text: &str) -> Result<Self, Invalid> {
+        Ok(Self::parse_with_loss(text)?.0)
+    }
+
+    /// Also says what the result lacks, if a key is repeated.
+    pub fn parse_with_loss(text: &str) -> Result<(Self, Option<String>), Invalid> {
+        let mut loss = None;
         let mut parser = serde_json::Deserializer::from_str(text);
-        let json = Reader(&mut Numbers(text)).deserialize(&mut parser);
-        json.and_then(|json| parser.end().map(|()| json))
+        let json = Reader(&mut Numbers(text), &mut loss).deserialize(&mut parser);
+        json.and_then(|json| parser.end().map(|()| (json, loss)))
             .map_err(|cause| {
                 let too_deep = format!("nested too deeply (the limit is {NESTING_MAX} levels)");
                 let cause = cause
@@ -106,7 +112,8 @@ impl Numbers<'_> {
     }
 }
 
-struct Reader<'a, 'b>(&'a mut Numbers<'b>);
+/// The second part names a repeated key.
+struct Reader<'a, 'b>(&'a mut Numbers<'b>, &'a mut Option<String>);
 
 impl<'de> DeserializeSeed<'de> for Reader<'_, '_> {
     type Value = Json;
@@ -149,7 +156,7 @@ impl<'de> de::Visitor<'de> for Reader<'_, '_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Json, A::Error> {
         let mut items = Vec::new();
-        while let Some(item) = seq.next_element_seed(Reader(self.0))? {
+        while let Some(item) = seq.next_element_seed(Reader(self.0, self.1))? {
             items.push(item);
         }
         Ok(Json::Array(items))
@@ -158,7 +165,12 @@ impl<'de> de::Visitor<'de> for Reader<'_, '_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Json, A::Error> {
         let mut members = IndexMap::new();
         while let Some(key) = map.next_key()? {
-            members.insert(key, map.next_value_seed(Reader(self.0))?);
+            let value = map.next_value_seed(Reader(self.0, self.1))?;
+            if let (index, Some(_)) = members.insert_full(key, value) {
+                *self.1 = members
+                    .get_index(index)
+                    .map(|(key, _): (&String, _)| format!("it has the key {key:.100} twice"));
+            }
         }
         Ok(Json::Object(members))
     }

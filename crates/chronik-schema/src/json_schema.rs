@@ -74,8 +74,16 @@ impl Parsed {
     }
 
     /// Any JSON is shown, also if it does not conform to the schema.
-    pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
-        Ok(Json::parse(instance::text(payload)?)?.to_string())
+    pub(crate) fn decode(&self, payload: &[u8]) -> Result<(String, Option<String>), Invalid> {
+        let (json, loss) = Json::parse_with_loss(instance::text(payload)?)?;
+        Ok((json.to_string(), loss))
+    }
+
+    /// The title, or else the reference that the schema consists of.
+    pub(crate) fn type_name(&self) -> Option<&str> {
+        [self.graph.target(model::ROOT), model::ROOT]
+            .into_iter()
+            .find_map(|id| self.graph.nodes[id].label.as_deref())
     }
 
     pub(crate) fn column_type(&self, walk: &mut Walk) -> ColumnType {

@@ -6,6 +6,7 @@
 
 mod avro;
 mod columns;
+mod connect;
 mod decimal;
 mod incompatibility;
 mod invalid;
@@ -16,7 +17,8 @@ mod payload;
 mod protobuf;
 pub mod wire;
 
-pub use columns::ColumnType;
+pub use columns::{ColumnField, ColumnType, FieldIdentity};
+pub use connect::Envelope;
 pub use incompatibility::Incompatibility;
 pub use invalid::Invalid;
 pub(crate) use limits::Budget;

@@ -7,8 +7,13 @@ impl Schema {
     /// The payload as JSON on one line, with exact values and the fields in the schema's order.
     /// A Protobuf payload begins with its message indexes.
     pub fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
+        Ok(self.decode_with_loss(payload)?.0)
+    }
+
+    /// Also says what the JSON lacks: a Protobuf field with an unknown number, or a repeated key.
+    pub fn decode_with_loss(&self, payload: &[u8]) -> Result<(String, Option<String>), Invalid> {
         match &self.0 {
-            Parsed::Avro(schema) => schema.decode(payload),
+            Parsed::Avro(schema) => Ok((schema.decode(payload)?, None)),
             Parsed::Protobuf(schema) => schema.decode(payload),
             Parsed::Json(schema) => schema.decode(payload),
         }

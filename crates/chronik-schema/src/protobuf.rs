@@ -74,8 +74,12 @@ impl Parsed {
         print::print(&file)
     }
 
-    pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
+    pub(crate) fn decode(&self, payload: &[u8]) -> Result<(String, Option<String>), Invalid> {
         self.codec()?.decode(payload)
+    }
+
+    pub(crate) fn type_name(&self, message: usize) -> Option<&str> {
+        self.codec().ok()?.layout.message_name(message)
     }
 
     pub(crate) fn message_of(&self, payload: &[u8]) -> Result<usize, Invalid> {

@@ -30,6 +30,7 @@ mod describe_quorum;
 mod describe_tables;
 mod describe_topic_partitions;
 mod elect_leaders;
+mod erase_table_rows;
 mod fetch;
 mod find_coordinator;
 mod flush_backup;
@@ -37,6 +38,7 @@ mod groups;
 mod import_batches;
 mod incremental_alter_configs;
 mod init_producer_id;
+mod inspect_table;
 mod list_config_resources;
 mod list_offsets;
 mod list_partition_reassignments;
@@ -171,6 +173,8 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<flush_backup::FlushBackup>(),
     Api::of::<transactions::import_transactions::ImportTransactions>(),
     Api::of::<describe_tables::DescribeTables>(),
+    Api::of::<inspect_table::InspectTable>(),
+    Api::of::<erase_table_rows::EraseTableRows>(),
 ];
 
 /// One API: its versions and its handler.

@@ -15,6 +15,9 @@ use chronik_controller::MetadataImage;
 use chronik_controller::table::TableSettings;
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated::describe_tables_response::TableReport;
+use chronik_protocol::generated::{
+    EraseTableRowsRequest, EraseTableRowsResponse, InspectTableResponse,
+};
 use chronik_types::{CollectBTree, NodeId};
 use prometheus_client::metrics::MetricType;
 use tokio::sync::watch;
@@ -45,6 +48,14 @@ pub trait TableEngine: Send + Sync {
     /// Has a table take its new records without waiting for its interval.
     fn commit_now(&self, topic: &str);
 
+    /// Begins an erasure, or reports how far it is. `None` for a table that it does not write.
+    fn erase(&self, request: &EraseTableRowsRequest) -> Option<EraseTableRowsResponse>;
+    /// Reads any table's columns from the store, and counts its rows before a time.
+    fn inspect<'a>(
+        &'a self,
+        topic: &'a str,
+        before_ms: Option<i64>,
+    ) -> BoxFuture<'a, Result<InspectTableResponse, String>>;
     /// Serves a request to the REST catalog. `target` is the path below the catalog's own, with the query.
     fn serve_catalog<'a>(
         &'a self,
@@ -178,6 +189,10 @@ impl Tables {
         gauge("table_rows", help, |it| known(it.rows));
         let help = "Rows that were written with a kafka_error.";
         gauge("table_bad_rows", help, |it| known(it.bad_rows));
+        let help = "When the latest of them was written, in seconds since 1970, or 0.";
+        gauge("table_bad_row_timestamp_seconds", help, |it| {
+            seconds(it.bad_row_ms)
+        });
         let help = "Committed offsets that the table lacked at its latest round.";
         gauge("table_lag_offsets", help, |it| known(it.lag_offsets));
         let help = "Age of the oldest committed record that the table may lack.";

@@ -3,6 +3,8 @@
 //! Keeps: it has no state, so every node can serve it. A table that the user may not describe does not exist.
 //! Absent: credentials for the bucket. Only the bucket's policy guards the files.
 
+mod inspect;
+
 use chronik_iceberg::names;
 use chronik_io::Rng;
 use chronik_io::store::Store;
@@ -42,6 +44,8 @@ pub struct Catalog {
     store: Store,
     rng: Rng,
     loads: Semaphore,
+    /// Held while data files are read.
+    counts: Semaphore,
 }
 
 impl Catalog {
@@ -50,6 +54,7 @@ impl Catalog {
             store,
             rng,
             loads: Semaphore::new(LOADS_MAX),
+            counts: Semaphore::new(1),
         }
     }
 

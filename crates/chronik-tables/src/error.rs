@@ -36,6 +36,8 @@ pub(crate) enum Error {
     NoRegistry,
     /// No record has come for this long.
     Silent(Duration),
+    /// The files of other tables hold the memory for a rewrite.
+    NoMemory,
     /// A defect of the writer.
     Internal(String),
 }
@@ -71,6 +73,7 @@ impl fmt::Display for Error {
                 "it has typed columns, and its writer has no schema registry; give every node the same one, or rebuild the table",
             ),
             Self::Silent(time) => write!(f, "the topic's leaders have sent no record for {time:?}"),
+            Self::NoMemory => f.write_str("the uploads of other tables hold the writer's memory"),
             Self::Internal(cause) => write!(f, "internal error: {cause}"),
         }
     }

@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! Writer ─► a task for each table ─► round: Fetcher ─► rows ─► Parquet file ─► Table::commit ─► store
-//!                                 └► upkeep: merge, apply retention, expire snapshots, sweep
+//!                                 └► upkeep: merge, apply retention, erase keys, expire snapshots, sweep
 //! ```
 //! The table itself holds the next offset of every partition, and the cluster stores nothing. So any number of
 //! writers may serve a table, and crash at any time.
 //! Absent: upserts.
 
 pub mod catalog;
+mod erasure;
 mod error;
 mod limits;
 mod node;

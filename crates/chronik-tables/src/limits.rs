@@ -36,6 +36,8 @@ pub(crate) struct Limits {
     /// Tables with a backlog queue here first, so that the others wait for only one of them.
     backlogs: Semaphore,
     waiting: watch::Sender<usize>,
+    /// Held while a file is searched or rewritten, which takes the memory of a row group.
+    pub(crate) rewrites: Semaphore,
     memory: usize,
     stored: watch::Sender<usize>,
 }
@@ -45,6 +47,7 @@ impl Limits {
         Self {
             turns: Semaphore::new(threads),
             backlogs: Semaphore::new(threads),
+            rewrites: Semaphore::new(threads),
             waiting: watch::Sender::new(0),
             memory: FILE_MEMORY_BYTES * threads,
             stored: watch::Sender::new(0),

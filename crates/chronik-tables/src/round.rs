@@ -270,7 +270,7 @@ impl<'a> Source<'a> {
         let options = FetcherOptions {
             isolation: IsolationLevel::ReadCommitted,
             max_bytes,
-            partition_max_bytes: max_bytes,
+            partition_max_bytes: max_bytes.min(*FETCH_BYTES.start() as i32),
             ..FetcherOptions::default()
         };
         Ok(Fetcher::open(self.client.clone(), &ranges, options).await?)

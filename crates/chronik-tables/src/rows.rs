@@ -3,28 +3,75 @@
 //! Keeps: every record has a row. A key or a value that is not wholly decoded keeps its bytes.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use chronik_client::FetchedRecord;
-use chronik_iceberg::data_file::Value;
-use chronik_iceberg::{Field, Nested, Primitive, Schema};
+use chronik_iceberg::data_file::{Selection, Value};
+use chronik_iceberg::{Field, Invalid, Nested, Primitive, Schema};
 use chronik_protocol::RecordHeader;
+use chronik_schema::wire::SchemaId;
+use serde::{Deserialize, Serialize};
 
 /// The columns of [`first_schema`] have the ids up to this one.
 pub(crate) const LAST_COLUMN_ID: i32 = 13;
 pub(crate) const TIMESTAMP_COLUMN_ID: i32 = 3;
 pub(crate) const ERROR_COLUMN_ID: i32 = 9;
+/// `kafka_key` and `kafka_key_bytes`.
+pub(crate) const KEY_COLUMNS: [(i32, Primitive); 2] =
+    [(5, Primitive::String), (6, Primitive::Binary)];
+
+/// The `kafka_` columns of format 2. A table of format 1 gains them after its typed columns, so they have no fixed ids.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum OwnColumn {
+    Note,
+    Tombstone,
+    SchemaId,
+    SchemaGuid,
+    Type,
+}
+
+impl OwnColumn {
+    pub(crate) const ALL: [(Self, &str, Primitive); 5] = [
+        (Self::Note, "kafka_note", Primitive::String),
+        (Self::Tombstone, "kafka_tombstone", Primitive::Boolean),
+        (Self::SchemaId, "kafka_schema_id", Primitive::Int),
+        (Self::SchemaGuid, "kafka_schema_guid", Primitive::String),
+        (Self::Type, "kafka_type", Primitive::String),
+    ];
+
+    fn value(self, record: &FetchedRecord, decoded: &Decoded) -> Option<Value<'static>> {
+        match (self, decoded.schema_id) {
+            (Self::Note, _) => Some(text(decoded.note.clone()?.into())),
+            (Self::Tombstone, _) => Some(Value::Boolean(record.value.is_none())),
+            (Self::SchemaId, Some(SchemaId::Id(id))) => Some(Value::Int(id)),
+            (Self::SchemaGuid, Some(guid @ SchemaId::Guid(_))) => {
+                Some(text(guid.to_string().into()))
+            }
+            (Self::SchemaId | Self::SchemaGuid, _) => None,
+            (Self::Type, _) => Some(text(decoded.type_name.as_deref()?.to_owned().into())),
+        }
+    }
+}
 
 /// What schemas have made of a record.
 #[derive(Default)]
 pub(crate) struct Decoded {
     /// As JSON.
     pub(crate) key: Option<String>,
-    /// Whether the key may only look as if it had a schema.
+    /// Whether the JSON lacks a part of the key, or the key may only look as if it had a schema.
     pub(crate) keeps_key_bytes: bool,
     /// By the positions of the table's columns; the first are null.
     pub(crate) typed: Vec<Value<'static>>,
     /// Whether `typed` has all of the value, which is then not stored again.
     pub(crate) has_whole_value: bool,
+    /// A JSON value without its schema id, so that a query can read what has no column.
+    pub(crate) value_json: Option<String>,
+    pub(crate) schema_id: Option<SchemaId>,
+    pub(crate) type_name: Option<Arc<str>>,
+    /// Why the columns do not have all of a valid value.
+    pub(crate) note: Option<String>,
     pub(crate) errors: Vec<String>,
 }
 
@@ -61,8 +108,20 @@ pub(crate) fn first_schema() -> Schema {
 /// The last millisecond of the year 9999. Python and Spark's Python API fail a whole query on a later time.
 const TIMESTAMP_MS_MAX: i64 = 253_402_300_799_999;
 
-pub(crate) fn of_record(record: &FetchedRecord, decoded: Decoded) -> Vec<Value<'_>> {
+/// `own_columns` are those that the table has, with their positions.
+pub(crate) fn of_record<'r>(
+    record: &'r FetchedRecord,
+    mut decoded: Decoded,
+    own_columns: &[(usize, OwnColumn)],
+) -> Vec<Value<'r>> {
+    let mut row = std::mem::take(&mut decoded.typed);
+    let width = own_columns.last().map_or(0, |(position, _)| position + 1);
+    row.resize(row.len().max(width), Value::Null);
+    for (position, column) in own_columns {
+        row[*position] = column.value(record, &decoded).unwrap_or(Value::Null);
+    }
     let mut errors = decoded.errors;
+    errors.extend(decoded.note.filter(|_| own_columns.is_empty()));
     let timestamp = match record.timestamp.as_millis() {
         -1 => Value::Null,
         millis @ 0..=TIMESTAMP_MS_MAX => Value::Long(millis * 1_000),
@@ -71,8 +130,15 @@ pub(crate) fn of_record(record: &FetchedRecord, decoded: Decoded) -> Vec<Value<'
             Value::Null
         }
     };
-    if (record.headers.iter()).any(|header| str::from_utf8(&header.key).is_err()) {
-        errors.push("a header's key is not UTF-8".to_owned());
+    for header in record
+        .headers
+        .iter()
+        .filter(|header| str::from_utf8(&header.key).is_err())
+    {
+        errors.push(format!(
+            "a header's key is not UTF-8: {}",
+            header.key.escape_ascii()
+        ));
     }
     let [key, key_bytes] = match decoded.key {
         Some(json) => {
@@ -85,7 +151,10 @@ pub(crate) fn of_record(record: &FetchedRecord, decoded: Decoded) -> Vec<Value<'
         None => text_or_bytes(record.key.as_deref()),
     };
     let value = record.value.as_deref().filter(|_| !decoded.has_whole_value);
-    let [value, value_bytes] = text_or_bytes(value);
+    let [value, value_bytes] = match (text_or_bytes(value), decoded.value_json) {
+        ([Value::Null, bytes], Some(json)) => [text(json.into()), bytes],
+        (original, _) => original,
+    };
     let own = [
         Value::Int(record.partition.get()),
         Value::Long(record.offset.get()),
@@ -100,9 +169,19 @@ pub(crate) fn of_record(record: &FetchedRecord, decoded: Decoded) -> Vec<Value<'
             false => text(errors.join("; ").into()),
         },
     ];
-    let mut row = decoded.typed;
+    let mut row: Vec<Value<'r>> = row;
     row.splice(..own.len().min(row.len()), own);
     row
+}
+
+/// The rows of a file whose `kafka_timestamp` is before a time in microseconds.
+pub(crate) fn older_than(stored: Bytes, cutoff: i64) -> Result<Selection, Invalid> {
+    let column = (TIMESTAMP_COLUMN_ID, Primitive::TimestampTz);
+    Selection::of(
+        stored,
+        &[column],
+        |value| matches!(value, Value::Long(time) if *time < cutoff),
+    )
 }
 
 fn header(header: &RecordHeader) -> Value<'_> {

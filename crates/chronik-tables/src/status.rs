@@ -4,17 +4,25 @@ use std::time::Duration;
 
 use chronik_iceberg::Metadata;
 use chronik_iceberg::manifest::Statistics;
-use chronik_protocol::generated::describe_tables_response::{TableGap, TablePosition, TableReport};
+use chronik_protocol::generated::describe_tables_response::{
+    SecondColumn, TableGap, TablePosition, TableReport,
+};
 use chronik_types::{Instant, PartitionId, TopicId, Uuid};
 
+use crate::erasure;
 use crate::progress::{Gap, Progress};
 use crate::rows::ERROR_COLUMN_ID;
+use crate::typed::Columns;
 
 /// The table's property with the number of rows that were written with a `kafka_error`.
 const BAD_ROWS: &str = "chronik.bad-rows";
+/// Its property with the time at which the latest of them was written.
+const BAD_ROW_MS: &str = "chronik.bad-row-ms";
 /// Its property with the latest gaps: `partition:from:to:time in milliseconds`, separated by commas.
 const GAPS: &str = "chronik.gaps";
 const GAPS_MAX: usize = 20;
+/// In a report. InspectTable has all.
+const SECOND_COLUMNS_MAX: usize = 50;
 /// A table is behind if it has not caught up for two intervals and this.
 const BEHIND_MARGIN: Duration = Duration::from_secs(60);
 
@@ -22,6 +30,7 @@ pub(crate) struct Status {
     /// When this writer took the table.
     taken: Instant,
     interval: Duration,
+    history: Duration,
     /// The fields that the newest version gives.
     stored: TableReport,
     /// The table needs no record below these positions, so replicas may remove them.
@@ -44,10 +53,11 @@ pub(crate) struct Status {
 }
 
 impl Status {
-    pub(crate) fn new(taken: Instant, interval: Duration) -> Self {
+    pub(crate) fn new(taken: Instant, interval: Duration, history: Duration) -> Self {
         Self {
             taken,
             interval,
+            history,
             stored: TableReport::default(),
             lag: None,
             progress: None,
@@ -63,9 +73,27 @@ impl Status {
     }
 
     pub(crate) fn observe(&mut self, newest: &Metadata) {
+        let columns = Columns::of(newest)
+            .map(|columns| columns.list())
+            .unwrap_or_default();
+        let seconds = columns.into_iter().filter_map(|column| {
+            Some(SecondColumn {
+                first_column: column.first_column?,
+                name: column.name,
+            })
+        });
+        let history_ms = self.history.as_millis().try_into().unwrap_or(i64::MAX);
         self.stored = TableReport {
+            second_columns: seconds.take(SECOND_COLUMNS_MAX).collect(),
+            erased_until_ms: erasure::unswept_since_ms(newest)
+                .map_or(-1, |since| since.saturating_add(history_ms)),
             rows: newest.rows(),
             bad_rows: bad_rows(newest),
+            bad_row_ms: newest
+                .properties
+                .get(BAD_ROW_MS)
+                .and_then(|time| time.parse().ok())
+                .unwrap_or(0),
             committed_ms: if newest.version() > 0 {
                 newest.last_updated_ms()
             } else {
@@ -74,6 +102,11 @@ impl Status {
             gaps: gap_texts(newest).filter_map(parse_gap).collect(),
             ..TableReport::default()
         };
+    }
+
+    /// When the last snapshot with erased rows expires, unless its files are deleted.
+    pub(crate) fn erased_until_ms(&self) -> Option<i64> {
+        Some(self.stored.erased_until_ms).filter(|time| *time >= 0)
     }
 
     pub(crate) fn report(&self, topic: &str, now: Instant) -> TableReport {
@@ -120,8 +153,13 @@ pub(crate) fn bad_rows(metadata: &Metadata) -> i64 {
 }
 
 /// Adds those of a new file.
-pub(crate) fn count_bad_rows(metadata: &mut Metadata, added: &Statistics) {
+pub(crate) fn count_bad_rows(metadata: &mut Metadata, added: &Statistics, now_ms: i64) {
     let good = added.nulls.get(&ERROR_COLUMN_ID).unwrap_or(&added.rows);
+    if added.rows > *good {
+        metadata
+            .properties
+            .insert(BAD_ROW_MS.to_owned(), now_ms.to_string());
+    }
     let count = bad_rows(metadata).saturating_add(added.rows - good);
     metadata
         .properties
@@ -168,7 +206,7 @@ mod tests {
             .properties
             .insert(GAPS.to_owned(), "3:10:25:1700000000000".to_owned());
         let reported = |metadata: &Metadata| {
-            let mut status = Status::new(Instant::default(), Duration::ZERO);
+            let mut status = Status::new(Instant::default(), Duration::ZERO, Duration::ZERO);
             status.observe(metadata);
             let gaps = status.report("t", Instant::default()).gaps.into_iter();
             gaps.map(|it| (it.partition, it.from, it.to, it.found_ms))

@@ -4,23 +4,27 @@
 //! it looks at the table, and never what it commits.
 
 mod backlog;
+mod erase;
 mod origins;
+mod rewrite;
+mod time_slice;
 mod upkeep;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::table::TableSettings;
-use chronik_iceberg::{Change, Commit, Metadata};
+use chronik_iceberg::{Change, Commit, Format, Metadata};
 use chronik_io::task::isolated;
 use chronik_types::{Instant, PartitionId};
 
 use self::backlog::Backlog;
 use self::origins::Origins;
+use self::time_slice::TimeSlices;
 use self::upkeep::Upkeep;
 use crate::progress::{Gap, Progress};
-use crate::round::{Logs, Previous, Source};
-use crate::rows::LAST_COLUMN_ID;
+use crate::round::{Logs, Previous, Read, Source};
+
 use crate::status::{self, Status};
 use crate::table::Table;
 use crate::typed::Columns;
@@ -49,6 +53,9 @@ pub(crate) struct Task {
     /// The partitions whose leaders did not respond in the latest round.
     unavailable: Vec<PartitionId>,
     backlog: Backlog,
+    slices: TimeSlices,
+    /// After a failed step of an erasure, the next waits until then.
+    erasure_pause: Instant,
     upkeep: Upkeep,
 }
 
@@ -74,6 +81,8 @@ impl Task {
             unavailable: Vec::new(),
             backlog: Backlog::default(),
             upkeep: Upkeep::default(),
+            slices: TimeSlices::default(),
+            erasure_pause: Instant::default(),
         }
     }
 
@@ -82,9 +91,16 @@ impl Task {
         let (mut next_round, mut retry) = (clock.now(), RETRY_MIN);
         let mut start = next_round;
         loop {
-            let next = (self.upkeep.next()).map_or(next_round, |at| at.min(next_round));
+            self.plan_sweep_of_erased();
+            let next = [self.upkeep.next(), self.next_erasure()]
+                .into_iter()
+                .flatten()
+                .fold(next_round, Instant::min);
             tokio::select! {
-                () = clock.sleep_until(next) => self.run_upkeep().await,
+                () = clock.sleep_until(next) => {
+                    self.run_upkeep().await;
+                    self.run_erasure().await;
+                }
                 () = self.controls.commit_now.notified() => {
                     // A requested commit reloads the table's metadata from the store, even if the topic has no new records.
                     (self.seen, next_round) = (None, next_round.min(start + ASKED_PAUSE));
@@ -160,7 +176,7 @@ impl Task {
         shared.check_store(&self.table).await?;
         let (mut base, mut progress) = self.open().await?;
         let columns = Columns::of(&base)?;
-        if source.registry.is_none() && columns.last_id() > LAST_COLUMN_ID {
+        if source.registry.is_none() && columns.needs_registry() {
             return Err(Error::NoRegistry);
         }
         let current = self.table.current(&base).await?;
@@ -170,8 +186,7 @@ impl Task {
         self.backlog.plan(&progress, &logs);
         let before = progress.clone();
 
-        let read = source.read(&mut progress, &self.backlog.stops, columns, self.previous);
-        let read = read.await?;
+        let read = self.read(&source, &mut progress, columns).await?;
         source.check_id().await?;
         for (partition, log) in &logs.known {
             let position = progress.positions.get_mut(partition).expect("it is fitted");
@@ -185,7 +200,7 @@ impl Task {
         let (has_changed, has_file) = (progress.store(&mut base), read.file.is_some());
         let metadata = if let Some(file) = read.file {
             read.columns.store(&mut base);
-            status::count_bad_rows(&mut base, &file.statistics);
+            status::count_bad_rows(&mut base, &file.statistics, now_ms);
             let change = Change::append(file);
             self.expire(&mut base);
             self.table
@@ -213,6 +228,32 @@ impl Task {
         })
     }
 
+    /// Reads the oldest part of the backlog.
+    async fn read<'a>(
+        &mut self,
+        source: &Source<'a>,
+        progress: &mut Progress,
+        columns: Columns,
+    ) -> Result<Read<'a>, Error> {
+        let (before, stops) = (progress.clone(), &self.backlog.stops);
+        let stops = match self.previous {
+            // A partition that cannot be read would keep the others at its time.
+            Previous::Failed => stops.clone(),
+            Previous::ReachedStops | Previous::LeftBacklog => {
+                self.slices
+                    .next(source, progress, stops, self.now_ms())
+                    .await
+            }
+        };
+        let read = source
+            .read(progress, &stops, columns, self.previous)
+            .await?;
+        if let Some(file) = &read.file {
+            self.slices.observe(&before, progress, file.bytes.len());
+        }
+        Ok(read)
+    }
+
     /// Loads the newest version. A new table first gets one without files, so that a data file always shows that a table existed.
     async fn open(&mut self) -> Result<(Metadata, Progress), Error> {
         let mut base = self.table.load().await?;
@@ -221,6 +262,10 @@ impl Task {
         }
         let mut progress = self.progress_of(&base)?;
         self.origins.add_new(&mut progress, &mut base);
+        if self.settings.allows_format_2 && base.format == Format::V1 {
+            base.format = Format::V2;
+            Columns::of(&base)?.store(&mut base);
+        }
         if base.version() == 0 {
             if self.version_seen > 0 {
                 return Err(Error::Vanished);

@@ -2,11 +2,14 @@
 //!
 //! Keeps: a registry that cannot answer delays the record, and only a definite answer makes a bad row. Nothing
 //! outlives the round, so a schema that is registered late is found by the next one.
-//! Absent: Protobuf fields that the record's own schema does not declare, which are dropped.
+//! Whatever the columns lack of a key or a value, the row has the original and the reason.
 
 mod binding;
 mod columns;
 mod convert;
+mod listing;
+mod origins;
+mod scalar;
 #[cfg(test)]
 mod tests;
 
@@ -17,8 +20,8 @@ use std::sync::Arc;
 use chronik_client::FetchedRecord;
 use chronik_iceberg::data_file::Value;
 use chronik_registry_client::{Deleted, Format, Registry, RegistryError, within_lookup_timeout};
-use chronik_schema::Schema;
 use chronik_schema::wire::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER, may_be_plain_key};
+use chronik_schema::{ColumnType, Envelope, Schema};
 
 use self::binding::Binding;
 pub(crate) use self::columns::Columns;
@@ -30,6 +33,7 @@ const SCHEMAS_MAX: usize = 256;
 const SCHEMA_BYTES_MAX: usize = 4 << 20;
 /// A Protobuf schema has one for each message that records use.
 const BINDINGS_MAX: usize = 64;
+const TYPE_NAME_CHARS_MAX: usize = 500;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
@@ -41,9 +45,23 @@ enum Source {
 
 #[derive(Clone)]
 enum Lookup {
-    Found(Arc<Schema>),
+    Found(SchemaId, Arc<Schema>),
     Missing,
     Unusable(String),
+}
+
+/// What decides the columns of a value.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum ValueType {
+    /// A schema and its message.
+    Registered(Source, usize),
+    /// The text of the schema in an envelope of Kafka Connect.
+    Embedded(String),
+}
+
+struct Bound {
+    binding: Binding,
+    type_name: Option<Arc<str>>,
 }
 
 /// Turns a topic's records into rows, and adds the columns that they need.
@@ -53,13 +71,16 @@ pub(crate) struct Converter<'a> {
     pub(crate) columns: Columns,
     schemas: BTreeMap<Source, Lookup>,
     schema_bytes: usize,
-    /// By the schema and its message.
-    bindings: BTreeMap<(Source, usize), Binding>,
+    bindings: BTreeMap<ValueType, Bound>,
 }
 
 /// A key or value as JSON, with the schema that has decoded it.
-struct Payload {
+struct Payload<'r> {
+    bytes: Cow<'r, [u8]>,
     json: String,
+    /// What the JSON lacks.
+    loss: Option<String>,
+    id: SchemaId,
     schema: Arc<Schema>,
     source: Source,
     /// Selects a value's columns. It is 0 for a key, which stays JSON.
@@ -67,7 +88,7 @@ struct Payload {
 }
 
 /// `Ok(None)` for a part without a schema; an error is the reason for a bad row.
-type Decoding = Result<Option<Payload>, String>;
+type Decoding<'r> = Result<Option<Payload<'r>>, String>;
 
 impl<'a> Converter<'a> {
     pub(crate) fn new(registry: Option<&'a Registry>, topic: &'a str, columns: Columns) -> Self {
@@ -93,18 +114,41 @@ impl<'a> Converter<'a> {
             .is_some_and(|key| may_be_plain_key(header(record, KEY_HEADER), key));
         decoded.keeps_key_bytes = may_be_plain;
         match key {
-            Ok(key) => decoded.key = key.map(|key| key.json),
+            Ok(Some(key)) => {
+                decoded.key = Some(key.json);
+                decoded.keeps_key_bytes |= key.loss.is_some();
+                decoded.errors.extend(
+                    key.loss
+                        .filter(|_| !may_be_plain)
+                        .map(|loss| format!("key: {loss}")),
+                );
+            }
+            Ok(None) if self.columns.keeps_envelopes() => {}
+            Ok(None) => {
+                decoded.key = self
+                    .envelope(record.key.as_deref())
+                    .map(|key| key.payload.to_string())
+            }
             Err(_) if may_be_plain => {}
             Err(reason) => decoded.errors.push(format!("key: {reason}")),
         }
+        if value.is_err()
+            && let Ok(Some((Source::Value(id), _))) = source_of(record, false)
+        {
+            decoded.schema_id = Some(id);
+        }
         let filled = value.and_then(|value| match value {
-            Some(value) => self.fill(&value, &mut decoded),
-            None => Ok(()),
+            Some(value) => self.fill(value, &mut decoded),
+            None => self
+                .envelope(record.value.as_deref())
+                .map_or(Ok(()), |envelope| {
+                    self.fill_from_envelope(envelope, &mut decoded)
+                }),
         });
         if let Err(reason) = filled {
             decoded.errors.push(format!("value: {reason}"));
         }
-        Ok(rows::of_record(record, decoded))
+        Ok(rows::of_record(record, decoded, &self.columns.own))
     }
 
     /// Looks up the schemas of a record, which is not held meanwhile.
@@ -120,25 +164,86 @@ impl<'a> Converter<'a> {
         Ok(())
     }
 
-    fn fill(&mut self, value: &Payload, decoded: &mut Decoded) -> Result<(), String> {
-        let key = (value.source, value.message);
+    fn fill(&mut self, value: Payload<'_>, decoded: &mut Decoded) -> Result<(), String> {
+        let (schema, key) = (
+            &value.schema,
+            ValueType::Registered(value.source, value.message),
+        );
+        decoded.schema_id = Some(value.id);
         if !self.bindings.contains_key(&key) {
-            let root = value.schema.column_type(value.message);
-            let last_id = self.columns.last_id();
-            let binding = self.columns.bind(&root.map_err(|cause| cause.to_string())?);
-            // The others count the leaves of a narrower table.
-            if self.columns.last_id() != last_id || self.bindings.len() >= BINDINGS_MAX {
-                self.bindings.clear();
-            }
-            self.bindings.insert(key, binding);
+            let is_whole = schema.format() == Format::Avro && self.columns.keeps_unions_whole();
+            let root = schema.column_type(if is_whole { 0 } else { value.message });
+            self.bind(
+                key.clone(),
+                &root.map_err(|cause| cause.to_string())?,
+                schema.type_name(value.message),
+            );
+            self.columns.note_registry();
         }
-        let json = convert::parse(&value.json)?;
-        let (typed, misfit) = convert::row(&self.bindings[&key], json);
-        (decoded.typed, decoded.has_whole_value) = (typed, misfit.is_none());
-        misfit.map_or(Ok(()), Err)
+        let (bound, is_text) = (&self.bindings[&key], schema.format() == Format::Json);
+        decoded.type_name.clone_from(&bound.type_name);
+        let (json, repeated) = convert::parse(&value.json)?;
+        let (typed, losses) = convert::row(&bound.binding, json, is_text);
+        let (allowed, forbidden) = match losses.undeclared {
+            Some(field) if schema.validate(&value.bytes).is_ok() => (Some(field), None),
+            undeclared => (None, undeclared),
+        };
+        let error = value.loss.or(repeated).or(losses.misfit).or(forbidden);
+        decoded.typed = typed;
+        decoded.note = allowed
+            .or(losses.inexact)
+            .map(|note| format!("value: {note}"));
+        decoded.has_whole_value = error.is_none() && decoded.note.is_none();
+        decoded.value_json = (is_text && !decoded.has_whole_value).then_some(value.json);
+        error.map_or(Ok(()), Err)
     }
 
-    async fn decode(&mut self, record: &FetchedRecord, is_key: bool) -> Result<Decoding, Error> {
+    /// A table of format 1 has none.
+    fn envelope(&self, bytes: Option<&[u8]>) -> Option<Envelope> {
+        let bytes =
+            bytes.filter(|bytes| !self.columns.own.is_empty() && Envelope::may_be(bytes))?;
+        let (json, loss) = convert::parse(str::from_utf8(bytes).ok()?).ok()?;
+        Envelope::of(json).filter(|_| loss.is_none())
+    }
+
+    fn fill_from_envelope(
+        &mut self,
+        envelope: Envelope,
+        decoded: &mut Decoded,
+    ) -> Result<(), String> {
+        let text = envelope.schema.to_string();
+        let (bytes, key) = (text.len(), ValueType::Embedded(text));
+        if !self.bindings.contains_key(&key) {
+            self.make_room();
+            self.schema_bytes += bytes;
+            self.bind(key.clone(), &envelope.column_type(), envelope.type_name());
+        }
+        let bound = &self.bindings[&key];
+        let (typed, losses) = convert::row(&bound.binding, envelope.payload, true);
+        let error = losses.misfit.or(losses.undeclared);
+        (decoded.typed, decoded.type_name) = (typed, bound.type_name.clone());
+        decoded.note = losses.inexact.map(|note| format!("value: {note}"));
+        decoded.has_whole_value =
+            error.is_none() && decoded.note.is_none() && !self.columns.keeps_envelopes();
+        error.map_or(Ok(()), Err)
+    }
+
+    fn bind(&mut self, key: ValueType, root: &ColumnType, type_name: Option<&str>) {
+        let last_id = self.columns.last_id();
+        let binding = self.columns.bind(root);
+        // The others count the leaves of a narrower table.
+        if self.columns.last_id() != last_id || self.bindings.len() >= BINDINGS_MAX {
+            self.bindings.clear();
+        }
+        let type_name = type_name.map(|name| format!("{name:.TYPE_NAME_CHARS_MAX$}").into());
+        self.bindings.insert(key, Bound { binding, type_name });
+    }
+
+    async fn decode<'r>(
+        &mut self,
+        record: &'r FetchedRecord,
+        is_key: bool,
+    ) -> Result<Decoding<'r>, Error> {
         let Some(registry) = self.registry else {
             return Ok(Ok(None));
         };
@@ -151,15 +256,17 @@ impl<'a> Converter<'a> {
             Source::Key(id) | Source::Value(id) => format!("schema {id}"),
             Source::Latest => "the subject's latest schema".to_owned(),
         };
-        let schema = match self.look_up(registry, source).await? {
-            Lookup::Found(schema) => schema,
+        let (id, schema) = match self.look_up(registry, source).await? {
+            Lookup::Found(id, schema) => (id, schema),
             Lookup::Missing if source == Source::Latest => return Ok(Ok(None)),
             Lookup::Missing => return Ok(Err(format!("the registry has no {}", name()))),
             Lookup::Unusable(cause) => return Ok(Err(format!("{}: {cause}", name()))),
         };
-        let decoded = schema.decode(&payload).and_then(|json| {
+        let decoded = schema.decode_with_loss(&payload).and_then(|(json, loss)| {
             Ok(Some(Payload {
                 json,
+                loss,
+                id,
                 message: if is_key {
                     0
                 } else {
@@ -167,24 +274,29 @@ impl<'a> Converter<'a> {
                 },
                 schema,
                 source,
+                bytes: payload,
             }))
         });
         Ok(decoded.map_err(|cause| format!("the bytes do not match {}: {cause}", name())))
+    }
+
+    fn make_room(&mut self) {
+        if self.schemas.len() >= SCHEMAS_MAX || self.schema_bytes > SCHEMA_BYTES_MAX {
+            (self.schemas, self.schema_bytes) = (BTreeMap::new(), 0);
+            self.bindings.clear();
+        }
     }
 
     async fn look_up(&mut self, registry: &Registry, source: Source) -> Result<Lookup, Error> {
         if let Some(lookup) = self.schemas.get(&source) {
             return Ok(lookup.clone());
         }
-        if self.schemas.len() >= SCHEMAS_MAX || self.schema_bytes > SCHEMA_BYTES_MAX {
-            (self.schemas, self.schema_bytes) = (BTreeMap::new(), 0);
-            self.bindings.clear();
-        }
+        self.make_room();
         let fetched = within_lookup_timeout(Box::pin(fetch(registry, self.topic, source))).await;
         let lookup = match fetched {
-            Ok(Some((schema, bytes))) => {
+            Ok(Some((id, (schema, bytes)))) => {
                 self.schema_bytes += bytes;
-                Lookup::Found(Arc::new(schema))
+                Lookup::Found(id, Arc::new(schema))
             }
             Ok(None) => Lookup::Missing,
             Err(error) if error.is_not_found() => Lookup::Missing,
@@ -227,26 +339,27 @@ fn source_of(record: &FetchedRecord, is_key: bool) -> Result<Option<Sourced<'_>>
     )
 }
 
-/// With the size of its texts.
+/// With its id, and the size of its texts.
 async fn fetch(
     registry: &Registry,
     topic: &str,
     source: Source,
-) -> Result<Option<(Schema, usize)>, RegistryError> {
+) -> Result<Option<(SchemaId, (Schema, usize))>, RegistryError> {
     let (key, value) = (format!("{topic}-key"), format!("{topic}-value"));
     match source {
-        Source::Key(id) => registry.schema_of_record(id, &key).await.map(Some),
-        Source::Value(id) => registry.schema_of_record(id, &value).await.map(Some),
+        Source::Key(id) => Ok(Some((id, registry.schema_of_record(id, &key).await?))),
+        Source::Value(id) => Ok(Some((id, registry.schema_of_record(id, &value).await?))),
         Source::Latest => {
-            let latest = registry
-                .version(&value, None, Deleted::Hidden)
-                .await?
-                .definition;
+            let version = registry.version(&value, None, Deleted::Hidden).await?;
+            let latest = version.definition;
             if latest.format()? != Format::Json {
                 return Ok(None);
             }
             let schema = registry.parse(&value, &latest).await?;
-            Ok(Some((schema, latest.schema.len())))
+            Ok(Some((
+                SchemaId::Id(version.id),
+                (schema, latest.schema.len()),
+            )))
         }
     }
 }

@@ -10,9 +10,11 @@ use chronik_io::sync::Mutex;
 use chronik_io::task::BoxFuture;
 use chronik_io::{Clock, Rng};
 use chronik_protocol::generated::describe_tables_response::TableReport;
+use chronik_protocol::generated::{EraseTableRowsRequest, EraseTableRowsResponse};
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
+use crate::erasure::Erasures;
 use crate::limits::Limits;
 use crate::status::Status;
 use crate::table::Table;
@@ -37,6 +39,7 @@ pub(crate) struct Shared {
 pub(crate) struct Controls {
     pub(crate) status: Mutex<Status>,
     pub(crate) commit_now: Notify,
+    pub(crate) erasures: Mutex<Erasures>,
 }
 
 impl Writer {
@@ -102,6 +105,26 @@ impl Writer {
         }
     }
 
+    /// Begins an erasure, or reports how far it is. `None` for a table that it does not write.
+    pub fn erase(&self, request: &EraseTableRowsRequest) -> Option<EraseTableRowsResponse> {
+        let controls = self.controls(&request.topic)?;
+        let mut erasures = controls.erasures.lock();
+        let mut response = erasures.submit(request, self.0.clock.now());
+        if let Some(first) = erasures.first().filter(|_| !response.is_done) {
+            let status = controls.status.lock();
+            response.obstacle.clone_from(&first.progress.obstacle);
+            if status.caught_up < Some(first.submitted) {
+                let unavailable = status
+                    .unavailable
+                    .first()
+                    .map(|id| format!("no leader responds for partition {id}"));
+                response.obstacle = status.error.clone().or(unavailable).map(Into::into);
+                controls.commit_now.notify_one();
+            }
+        }
+        Some(response)
+    }
+
     fn controls(&self, topic: &str) -> Option<Arc<Controls>> {
         self.0.tables.lock().get(topic).cloned()
     }
@@ -110,7 +133,12 @@ impl Writer {
 impl Shared {
     fn add(&self, topic: &str, settings: &TableSettings) -> Arc<Controls> {
         let controls = Arc::new(Controls {
-            status: Mutex::new(Status::new(self.clock.now(), settings.interval)),
+            status: Mutex::new(Status::new(
+                self.clock.now(),
+                settings.interval,
+                settings.history,
+            )),
+            erasures: Mutex::default(),
             commit_now: Notify::new(),
         });
         (self.tables.lock()).insert(topic.to_owned(), Arc::clone(&controls));

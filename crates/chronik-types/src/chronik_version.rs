@@ -50,11 +50,14 @@ pub enum ChronikVersion {
     Tables = 15,
     /// Elections by log ends, the disk faults of brokers, and the `segment-gaps` file of a compacted log.
     DiskFaults = 16,
+    /// Table format 2, and the second copies of the backup's catalogs, indexes and group offsets. Nodes that support it
+    /// serve InspectTable and EraseTableRows, and report their tables' positions.
+    Safeguards = 17,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::DiskFaults;
+    pub const NEWEST: Self = Self::Safeguards;
 }

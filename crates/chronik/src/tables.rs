@@ -7,6 +7,9 @@ use bytes::Bytes;
 use chronik_io::Env;
 use chronik_io::task::{BoxFuture, at_low_priority};
 use chronik_protocol::generated::describe_tables_response::TableReport;
+use chronik_protocol::generated::{
+    EraseTableRowsRequest, EraseTableRowsResponse, InspectTableResponse,
+};
 use chronik_registry_client::{Registry, Request, Response, Transport};
 use chronik_server::{CatalogResponse, TableEngine, TableNode, TableViewer};
 use chronik_settings::{ExternalRegistry, NodeConfig};
@@ -61,6 +64,18 @@ impl TableEngine for Engine {
 
     fn commit_now(&self, topic: &str) {
         self.writer.commit_now(topic);
+    }
+
+    fn erase(&self, request: &EraseTableRowsRequest) -> Option<EraseTableRowsResponse> {
+        self.writer.erase(request)
+    }
+
+    fn inspect<'a>(
+        &'a self,
+        topic: &'a str,
+        before_ms: Option<i64>,
+    ) -> BoxFuture<'a, Result<InspectTableResponse, String>> {
+        Box::pin(self.catalog.inspect(topic, before_ms))
     }
 
     fn serve_catalog<'a>(

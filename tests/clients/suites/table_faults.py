@@ -34,7 +34,7 @@ def hanging_uploads(context: Context) -> None:
     """Large files that are never stored hold most of the memory, and delay no other table."""
     with ExitStack() as cleanup:
         lake = Lake(context, cleanup, "minio")
-        lake.store.fault = lambda request: HANG if "-stuck-" in request.key and "/data/" in request.key else None
+        lake.store.fault = lambda request: HANG if "-stuck-" in request.key and ".parquet" in request.key else None
         stuck = [lake.create("stuck", 1, {}) for _ in range(3)]
         for topic in stuck:
             produce(lake, topic, [os.urandom(500_000) for _ in range(70)])
@@ -133,9 +133,10 @@ def open_transaction(context: Context) -> None:
 
 @test("tables.compacted", RECORDS, seconds_max=600, **SOLE)
 def compacted(context: Context) -> None:
-    """Every version of a key and every tombstone is a row, although the leader dies during an outage of the store."""
+    """Two event types with the same field, and tombstones: each is its own row, although two writers die in outages of
+    the store. Then one key is erased."""
     with ExitStack() as cleanup:
-        lake = Lake(context, cleanup, "minio", 3, {"log.cleaner.backoff.ms": 100})
+        lake = Lake(context, cleanup, "minio", 3, {"log.cleaner.backoff.ms": 100}, GATE_ENGINES)
         eager = {"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0",
                  "delete.retention.ms": "0"}
         topic, plain = context.topic("table"), context.topic("plain")
@@ -143,19 +144,34 @@ def compacted(context: Context) -> None:
         for name, config in [(topic, eager | FAST), (plain, eager)]:
             admin.create_topics([NewTopic(name, 1, 3, config=config)])[name].result(WAIT_SECONDS)
         lake.catch_up(topic)
-        lake.store.fault = lambda _: REFUSE
-        sent = [(f"key {number % 3}", str(number) if number % 4 else None) for number in range(30)]
-        producer = Producer({"bootstrap.servers": lake.context.bootstrap, "enable.idempotence": True})
-        for name in [topic, plain]:
-            for key, value in sent:
-                producer.produce(name, value, key)
+        registry, types = connect(lake.context), ["Deposited", "Withdrawn"]
+        schemas = {name: sr.Schema(json.dumps(record_type(name, cents="long")), "AVRO") for name in types}
+        ids = {name: registry.register_schema(name, schema) for name, schema in schemas.items()}
+        producer = Producer({"bootstrap.servers": lake.context.bootstrap, "enable.idempotence": True, "log_level": 0})
+        sent = []
+        for _ in range(2):
+            lake.store.fault = lambda _: REFUSE
+            for cents in range(24):
+                key, kind = f"key {cents % 2}", [*types, None][cents % 3]
+                for name in [topic, plain]:
+                    producer.produce(name, kind and struct.pack(">bib", 0, ids[kind], 2 * cents), key)
                 assert producer.flush(WAIT_SECONDS) == 0
-        eventually("a topic without a table is compacted", lambda: len(read(lake.context, plain, 0)) < 10, WAIT_SECONDS)
-        lake.nodes.kill(killed := lake.status(topic)["writer"])
-        lake.store.fault = lambda _: None
-        eventually("another node writes the table", lambda: lake.status(topic, killed)["rows"], WAIT_SECONDS)
-        lake.nodes.start(killed)
-        assert not lake.catch_up(topic)["gaps"]
-        rows = lake.rows("duckdb", topic)
-        assert [(row["kafka_key"], row["kafka_value"]) for row in rows] == sent
+                sent.append((key, kind, ids.get(kind), kind and cents, kind is None))
+            eventually("the other topic is compacted", lambda: len(read(lake.context, plain, 0)) < 10, WAIT_SECONDS)
+            lake.nodes.kill(killed := lake.status(topic)["writer"])
+            lake.store.fault = lambda _: None
+            has_writer = lambda killed=killed: lake.status(topic, killed)["rows"]  # noqa: E731
+            eventually("another node writes the table", has_writer, WAIT_SECONDS)
+            lake.nodes.start(killed)
+            eventually("all replicas are in sync", lake.is_in_sync, WAIT_SECONDS)
+            assert not lake.catch_up(topic)["gaps"]
+
+        def rows(engine: str) -> list[tuple]:
+            columns = ["kafka_key", "kafka_type", "kafka_schema_id", "cents", "kafka_tombstone"]
+            return [tuple(row[name] for name in columns) for row in lake.rows(engine, topic)]
+
+        lake.configure(topic, {"chronik.table.history.ms": DAY_MS})
+        assert rows("duckdb") == sent
+        assert lake.report("table", "erase", topic, "--key", "key 0")["rows"] == len(sent) // 2
+        assert [rows(engine) for engine in GATE_ENGINES] == [sent[1::2]] * 2
         eventually("the topic is compacted", lambda: len(read(lake.context, topic, 0)) < 10, WAIT_SECONDS)

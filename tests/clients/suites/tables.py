@@ -108,7 +108,7 @@ def expected_row(ids: list[int], partition: int, offset: int, record: Record) ->
             "value_bytes": value.hex() if value and not is_text else None,
         }
 
-    row = dict.fromkeys(["kafka_key_bytes", "kafka_value", "kafka_value_bytes"])
+    row = dict.fromkeys(["kafka_key_bytes", "kafka_value", "kafka_value_bytes", "kafka_note", "kafka_schema_guid"])
     row |= dict.fromkeys(["id", "at", "price", "items", "tags", "price_string"])
     row |= {
         "kafka_partition": partition,
@@ -117,6 +117,9 @@ def expected_row(ids: list[int], partition: int, offset: int, record: Record) ->
         "kafka_headers": [header(*pair) for pair in record.headers],
         "kafka_key": record.key and record.key.decode(),
         "kafka_error": len(record.value) == 7,
+        "kafka_tombstone": False,
+        "kafka_schema_id": struct.unpack_from(">bi", record.value)[1],
+        "kafka_type": None if len(record.value) == 7 else "Order",
     }
     if row["kafka_error"]:
         return row | {"kafka_value_bytes": record.value.hex()}

@@ -63,7 +63,13 @@ pub(super) struct System {
 impl System {
     pub(super) async fn start(options: &Options, seed: u64) -> Result<Self, Failure> {
         let started = Instant::now();
-        let cluster = start_cluster(options, &GROUP_SETTINGS).await?;
+        let lake = format!("file://{}/lake", options.work.display());
+        let table_settings = [
+            ("chronik.table.url", lake.as_str()),
+            ("log.cleaner.backoff.ms", "300"),
+        ];
+        let cluster =
+            start_cluster(options, &[&GROUP_SETTINGS[..], &table_settings].concat()).await?;
         let bootstrap = cluster.bootstrap();
         let mut system = Self {
             clients: Vec::new(),

@@ -1,74 +1,92 @@
 //! `chronik table resume`: lets a topic continue the table of a former topic of its name.
 
-use std::time::Duration;
-
 use chronik_client::health::{TableState, TableStatus};
 use chronik_client::{Client, ConfigChange};
 use chronik_controller::table::{RESUME, Resume};
+use chronik_types::words::some_of;
 use clap::{Arg, ArgMatches, Command};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::args::{flag, value};
+use crate::args::flag;
 use crate::output::{self, printable};
 use crate::{Failure, Outcome, cluster, failure};
-
-/// How long a writer has to read a table that it has just taken.
-const FIRST_ROUND_MAX: Duration = Duration::from_secs(20);
-const POLL: Duration = Duration::from_millis(200);
 
 pub(super) fn command() -> Command {
     let command = Command::new("resume")
         .about("Let a restored, migrated or recreated topic continue the table of its name")
         .after_help("The table keeps its rows, and gains the records that it lacks. To begin a new table instead, set chronik.table=off, remove the table's folder, and set chronik.table=append.")
-        .arg(Arg::new("topic").value_name("TOPIC").required(true).help("The topic whose table is stopped"))
+        .arg(Arg::new("topic").value_name("TOPIC").required_unless_present("all").help("The topic whose table is stopped"))
+        .arg(flag("all", "Resume the stopped tables of all restored or migrated topics").conflicts_with("topic"))
         .arg(flag("from-beginning", "Add all records, also restored or migrated ones: their source was not the table's topic"));
     cluster::with_json_and_bootstrap(command)
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let topic: String = value(args, "topic");
+    let named = args.get_one::<String>("topic").map(std::slice::from_ref);
     cluster::run(async {
         let client = cluster::connect(args).await?;
-        let table = settled(&client, &topic).await?;
-        let Some(former) = table.former_topic else {
-            let cause = table.error.map(|error| format!(": {}", printable(&error)));
-            let (state, cause) = (table.state.name(), cause.unwrap_or_default());
-            return Err(failure(format!(
-                "table {topic} is not stopped by a former topic; it is {state}{cause}"
-            )));
-        };
-        let from_beginning = args.get_flag("from-beginning") || !table.is_imported;
-        let resume = Resume {
-            former,
-            from_beginning,
-        };
-        let change = [ConfigChange::Set(RESUME.to_owned(), resume.encode())];
-        (client.alter_topic_configs(&topic, &change).await).map_err(cluster::explain)?;
-        let gains = match from_beginning {
-            true => "all records of the topic",
-            false => "the imported records that it lacks, and all later ones",
-        };
-        let report = json!({"topic": topic, "former_topic_id": former.to_string(), "from_beginning": from_beginning});
-        output::result(
-            args,
-            &report,
-            &format!("table {topic} keeps its rows, and gains {gains}"),
-        )
+        let tables = super::settled(&client, named).await?;
+        if named.is_some() {
+            let (report, text) = resume(args, &client, &tables[0]).await?;
+            return output::result(args, &report, &text);
+        }
+        let (mut reports, mut lines, mut others) = (Vec::new(), Vec::new(), Vec::new());
+        for table in &tables {
+            if table.state == TableState::Stopped && table.is_imported {
+                let (report, text) = resume(args, &client, table).await?;
+                reports.push(report);
+                lines.push(text);
+            } else if table.rows.is_none() {
+                others.push(format!("{} ({})", table.topic, table.state.name()));
+            }
+        }
+        lines.extend(
+            reports
+                .is_empty()
+                .then(|| "no table of a restored or migrated topic is stopped".to_owned()),
+        );
+        output::result(args, &json!({"tables": reports}), &lines.join("\n"))?;
+        match others.is_empty() {
+            true => Ok(()),
+            false => Err(failure(format!(
+                "not resumed: {}; see `chronik table status`",
+                some_of(others)
+            ))),
+        }
     })
 }
 
-/// The table's state once its writer has read it.
-async fn settled(client: &Client, topic: &str) -> Result<TableStatus, Failure> {
-    let (topics, deadline) = ([topic.to_owned()], client.clock().now() + FIRST_ROUND_MAX);
-    loop {
-        let table = super::observe(client, Some(&topics))
-            .await?
-            .tables
-            .remove(0);
-        let is_unread = table.state == TableState::Starting && table.rows.is_none();
-        if !is_unread || client.clock().now() >= deadline {
-            return Ok(table);
-        }
-        tokio::time::sleep(POLL).await;
-    }
+/// Returns the result as JSON and as text.
+async fn resume(
+    args: &ArgMatches,
+    client: &Client,
+    table: &TableStatus,
+) -> Result<(Value, String), Failure> {
+    let topic = &table.topic;
+    let Some(former) = table.former_topic else {
+        let cause = table
+            .error
+            .as_ref()
+            .map(|error| format!(": {}", printable(error)));
+        let (state, cause) = (table.state.name(), cause.unwrap_or_default());
+        return Err(failure(format!(
+            "table {topic} is not stopped by a former topic; it is {state}{cause}"
+        )));
+    };
+    let from_beginning = args.get_flag("from-beginning") || !table.is_imported;
+    let resume = Resume {
+        former,
+        from_beginning,
+    };
+    let change = [ConfigChange::Set(RESUME.to_owned(), resume.encode())];
+    (client.alter_topic_configs(topic, &change).await).map_err(cluster::explain)?;
+    let gains = match from_beginning {
+        true => "all records of the topic",
+        false => "the imported records that it lacks, and all later ones",
+    };
+    let report = json!({"topic": topic, "former_topic_id": former.to_string(), "from_beginning": from_beginning});
+    Ok((
+        report,
+        format!("table {topic} keeps its rows, and gains {gains}"),
+    ))
 }

@@ -9,11 +9,10 @@ use chronik_types::words::{some_of, span};
 use clap::{Arg, ArgMatches, Command};
 use serde::Serialize;
 
+use super::POLL;
 use crate::args::{duration, option};
 use crate::output::{self, printable, table};
 use crate::{Failure, Outcome, cluster, failure};
-
-const POLL: Duration = Duration::from_millis(250);
 
 pub(super) fn command() -> Command {
     let command = Command::new("status")
@@ -151,6 +150,12 @@ fn text(status: &TablesStatus, nodes: usize) -> String {
     lines.extend(status.problems.iter().map(|it| format!("problem: {it}")));
     lines.extend(status.warnings.iter().map(|it| format!("warning: {it}")));
     for table in &status.tables {
+        let seconds = table
+            .second_columns
+            .iter()
+            .map(|column| column.text.clone());
+        let notes = seconds.chain(table.erased_until_ms.map(super::erase::old_files));
+        lines.extend(notes.map(|note| format!("note on {}: {note}", table.topic)));
         lines.extend(
             table
                 .gaps

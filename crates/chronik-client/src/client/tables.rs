@@ -1,12 +1,14 @@
-//! DescribeTables: asks every node for the tables that it knows, and for the state of those that it writes.
+//! Tables: their state on every node, what the store has of one, and erasing rows.
 
 use std::time::Duration;
 
 use chronik_io::task::BoxFuture;
 use chronik_protocol::generated::{
-    DescribeTablesRequest as Request, DescribeTablesResponse as Response,
+    DescribeTablesRequest as Request, DescribeTablesResponse as Response, EraseTableRowsRequest,
+    EraseTableRowsResponse, InspectTableRequest, InspectTableResponse,
 };
 use chronik_protocol::{ApiKey, Str};
+use chronik_types::PartitionId;
 use tokio::task::JoinSet;
 
 use super::Client;
@@ -39,6 +41,58 @@ impl Client {
             }
             let responses = calls.join_all().await.into_iter().collect();
             TablesStatus::of(&responses, self.clock().wall())
+        })
+    }
+
+    /// A table's columns and rows, and with `before_ms` at least as many rows as are older.
+    pub fn inspect_table<'a>(
+        &'a self,
+        topic: &'a str,
+        before_ms: Option<i64>,
+    ) -> BoxFuture<'a, Result<InspectTableResponse, ClientError>> {
+        Box::pin(async move {
+            let request = InspectTableRequest {
+                topic: topic.into(),
+                before_ms: before_ms.map_or(-1, |time| time.max(0)),
+            };
+            self.try_any(&request, |response| {
+                ClientError::check(
+                    ApiKey::InspectTable,
+                    topic,
+                    response.error_code,
+                    response.error_message.as_deref(),
+                )?;
+                Ok(response)
+            })
+            .await
+        })
+    }
+
+    /// Begins an erasure at the table's writer, or asks how far it is.
+    pub fn erase_table_rows<'a>(
+        &'a self,
+        request: &'a EraseTableRowsRequest,
+    ) -> BoxFuture<'a, Result<EraseTableRowsResponse, ClientError>> {
+        Box::pin(async move {
+            let (topic, mut retry) = (&*request.topic, self.retry());
+            loop {
+                let asked = async {
+                    let writer = self.leader(topic, PartitionId::new(0)).await?;
+                    let response = self.connection(&writer.addr).await?.ask(request).await?;
+                    ClientError::check(
+                        ApiKey::EraseTableRows,
+                        topic,
+                        response.error_code,
+                        response.error_message.as_deref(),
+                    )?;
+                    Ok(response)
+                };
+                match asked.await {
+                    Err(error) => retry.again(error).await?,
+                    done => return done,
+                }
+                self.doubt(topic);
+            }
         })
     }
 

@@ -32,6 +32,7 @@ impl Ranges {
                 ApiKey::ImportBatches => ChronikVersion::Import,
                 ApiKey::FlushBackup | ApiKey::ImportTransactions => ChronikVersion::CutOver,
                 ApiKey::DescribeTables => ChronikVersion::Tables,
+                ApiKey::InspectTable | ApiKey::EraseTableRows => ChronikVersion::Safeguards,
                 _ => ChronikVersion::Operations,
             };
             api.is_extension() && feature.is_some_and(|it| it.max_version >= level as i16)

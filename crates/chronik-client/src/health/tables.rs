@@ -60,6 +60,10 @@ pub struct TableStatus {
     pub upkeep_error: Option<String>,
     /// The latest ones.
     pub gaps: Vec<Gap>,
+    /// The columns that have a field which an earlier column has in other rows.
+    pub second_columns: Vec<SecondColumn>,
+    /// When the old files with erased rows expire; `None` once the last is deleted.
+    pub erased_until_ms: Option<i64>,
     /// The former topic whose rows a stopped table has.
     #[serde(skip)]
     pub former_topic: Option<TopicId>,
@@ -76,6 +80,15 @@ pub struct Gap {
     to: i64,
     found_ms: i64,
     /// What that means for the rows.
+    pub text: String,
+}
+
+/// A query of the field must read both columns.
+#[derive(Clone, Debug, Serialize)]
+pub struct SecondColumn {
+    name: String,
+    first_column: String,
+    /// As a sentence.
     pub text: String,
 }
 
@@ -96,6 +109,20 @@ pub enum TableState {
     Stopped,
     /// Its writer does not respond.
     Unknown,
+}
+
+impl SecondColumn {
+    fn of(column: &chronik_protocol::generated::describe_tables_response::SecondColumn) -> Self {
+        let (name, first_column) = (column.name.to_string(), column.first_column.to_string());
+        let text = format!(
+            "the field of column {first_column} has changed, and some rows have it in column {name}"
+        );
+        Self {
+            name,
+            first_column,
+            text,
+        }
+    }
 }
 
 impl TableState {
@@ -279,6 +306,8 @@ impl TableStatus {
             error,
             upkeep_error: report.upkeep_error.as_ref().map(ToString::to_string),
             gaps: gaps.collect(),
+            second_columns: report.second_columns.iter().map(SecondColumn::of).collect(),
+            erased_until_ms: known(report.erased_until_ms),
             former_topic: former_topic.map(TopicId::new),
             is_imported: table.is_imported,
         }

@@ -158,15 +158,29 @@ impl Column {
         Self::new(self.kind).read(from, rows).map(drop)
     }
 
-    /// For each row of a top-level column of longs: whether it is null or at least `min`.
-    pub(super) fn is_not_below(&self, min: i64) -> Vec<bool> {
-        let mut values = match &self.values {
-            Values::Long(values) => values.iter(),
-            _ => [].iter(),
+    /// Each row of a top-level column of longs or bytes.
+    pub(super) fn rows(&self) -> impl Iterator<Item = Value<'_>> {
+        let values: Vec<_> = match &self.values {
+            Values::Long(values) => values.iter().copied().map(Value::Long).collect(),
+            Values::Bytes(arena) => {
+                let mut rest = &arena.bytes[..];
+                let arrays = arena
+                    .lengths
+                    .iter()
+                    .filter_map(|length| rest.split_off(..*length as usize));
+                arrays.map(|bytes| Value::Bytes(bytes.into())).collect()
+            }
+            Values::Boolean(_) | Values::Int(_) | Values::Double(_) | Values::Decimal(_) => {
+                Vec::new()
+            }
         };
-        let has_nulls = values.len() < self.len();
-        let is_kept = |level: &i16| (has_nulls && *level == 0) || values.next() >= Some(&min);
-        self.definitions.iter().map(is_kept).collect()
+        let (has_nulls, mut values) = (values.len() < self.len(), values.into_iter());
+        self.definitions
+            .iter()
+            .map(move |level| match has_nulls && *level == 0 {
+                true => Value::Null,
+                false => values.next().unwrap_or(Value::Null),
+            })
     }
 
     pub(super) fn encode(self, to: &mut ColumnWriter<'_>) -> Result<(), Invalid> {

@@ -12,10 +12,10 @@ use parquet::file::serialized_reader::SerializedFileReader;
 
 use super::column::{Column, Levels};
 use super::layout::Layout;
-use super::{FileWriter, ROW_GROUP_BYTES};
-use crate::{Invalid, Primitive};
+use super::{FileWriter, ROW_GROUP_BYTES, Selection};
+use crate::Invalid;
 
-const ROWS_PER_READ: usize = 1024;
+pub(super) const ROWS_PER_READ: usize = 1024;
 
 /// Where the entries of a column come from.
 enum Source {
@@ -28,15 +28,11 @@ enum Source {
 impl FileWriter {
     /// Adds the rows of a file that has this schema or an earlier one of the table.
     pub fn copy(&mut self, stored: Bytes) -> Result<(), Invalid> {
-        self.copy_rows(stored, None)
+        self.copy_without(stored, &Selection::default())
     }
 
-    /// As [`Self::copy`], without the rows in which a top-level column of longs or timestamps is below `min`.
-    pub fn copy_from(&mut self, stored: Bytes, column_id: i32, min: i64) -> Result<(), Invalid> {
-        self.copy_rows(stored, Some((column_id, min)))
-    }
-
-    fn copy_rows(&mut self, stored: Bytes, bound: Option<(i32, i64)>) -> Result<(), Invalid> {
+    /// As [`Self::copy`], without some rows.
+    pub fn copy_without(&mut self, stored: Bytes, removed: &Selection) -> Result<(), Invalid> {
         let file = SerializedFileReader::new(stored)?;
         let columns = file.metadata().file_metadata().schema_descr().columns();
         let ids = columns.iter().map(|column| {
@@ -45,6 +41,7 @@ impl FileWriter {
         });
         let positions = ids.zip(0..).collect();
         let sources = sources(&self.layout, &positions, columns.len())?;
+        let mut first = 0;
         for index in 0..file.num_row_groups() {
             let group = file.get_row_group(index)?;
             // Two nearly full row groups would double the memory.
@@ -52,17 +49,10 @@ impl FileWriter {
                 self.flush()?;
             }
             let rows = usize::try_from(group.metadata().num_rows()).map_err(Invalid::new)?;
-            let is_kept = match bound {
-                Some((id, min)) => {
-                    let position = positions.get(&Some(id));
-                    let position =
-                        position.ok_or_else(|| Invalid::new("the file lacks a column"))?;
-                    let mut column = Column::new(Primitive::Long);
-                    column.read(&mut group.get_column_reader(*position)?, rows)?;
-                    column.is_not_below(min)
-                }
-                None => vec![true; rows],
-            };
+            let is_kept: Vec<_> = (first..first + rows)
+                .map(|row| !removed.contains(row))
+                .collect();
+            first += rows;
             self.copy_group(&*group, &sources, &is_kept)?;
         }
         Ok(())

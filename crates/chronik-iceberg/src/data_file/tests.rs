@@ -177,7 +177,11 @@ fn a_copy_leaves_out_the_rows_below_a_bound_and_keeps_null_ones() {
     let rows = [early_rows(), vec![vec![Null], vec![Long(4)]]].concat();
     let rows: Vec<_> = rows.into_iter().cycle().take(3_000).collect();
     let mut copy = FileWriter::new(&later).unwrap();
-    copy.copy_from(file(&early, &rows).bytes, 1, 5).unwrap();
+    let stored = file(&early, &rows).bytes;
+    let below = Selection::of(stored.clone(), &[(1, Primitive::Long)], |value| {
+        matches!(value, Long(..5))
+    });
+    copy.copy_without(stored, &below.unwrap()).unwrap();
     let is_kept = |row: &Vec<Value<'_>>| !matches!(row[0], Long(..5));
     let kept: Vec<_> = rows.into_iter().filter(is_kept).collect();
     let copy = copy.finish().unwrap();
@@ -186,4 +190,30 @@ fn a_copy_leaves_out_the_rows_below_a_bound_and_keeps_null_ones() {
         (copy.statistics.rows, copy.statistics.long_bounds(1)),
         (1_800, Some(5..=7))
     );
+}
+
+#[test]
+fn strings_have_short_bounds_that_enclose_them_or_none() {
+    let schema = Schema {
+        id: 0,
+        fields: vec![Field::optional(1, "s", Primitive::String)],
+    };
+    let bounds = |values: [String; 2]| {
+        let statistics = file(
+            &schema,
+            &values.map(|value| vec![Value::Bytes(value.into_bytes().into())]),
+        )
+        .statistics;
+        [statistics.lower_bounds, statistics.upper_bounds]
+            .map(|mut of| of.remove(&1).map(|bound| String::from_utf8(bound).unwrap()))
+    };
+    assert_eq!(
+        bounds(["ü".into(), "b".into()]),
+        [Some("b".into()), Some("ü".into())]
+    );
+    assert_eq!(
+        bounds(["€".repeat(50), "a".repeat(50)]),
+        [Some("a".repeat(32)), Some("€".repeat(9) + "₭")]
+    );
+    assert_eq!(bounds(["a".into(), "\u{10ffff}".repeat(9)]), [None, None]);
 }

@@ -110,6 +110,8 @@ pub enum ApiKey {
     FlushBackup = 10006,
     ImportTransactions = 10007,
     DescribeTables = 10008,
+    InspectTable = 10009,
+    EraseTableRows = 10010,
 }
 
 impl ApiKey {
@@ -215,6 +217,8 @@ impl ApiKey {
         Self::FlushBackup,
         Self::ImportTransactions,
         Self::DescribeTables,
+        Self::InspectTable,
+        Self::EraseTableRows,
     ];
 
     /// The number on the wire.
@@ -325,6 +329,8 @@ impl ApiKey {
             10006 => Some(Self::FlushBackup),
             10007 => Some(Self::ImportTransactions),
             10008 => Some(Self::DescribeTables),
+            10009 => Some(Self::InspectTable),
+            10010 => Some(Self::EraseTableRows),
             _ => None,
         }
     }
@@ -432,6 +438,8 @@ impl ApiKey {
             Self::FlushBackup => "FlushBackup",
             Self::ImportTransactions => "ImportTransactions",
             Self::DescribeTables => "DescribeTables",
+            Self::InspectTable => "InspectTable",
+            Self::EraseTableRows => "EraseTableRows",
         }
     }
 
@@ -538,6 +546,8 @@ impl ApiKey {
             Self::FlushBackup => 0..=0,
             Self::ImportTransactions => 0..=0,
             Self::DescribeTables => 0..=0,
+            Self::InspectTable => 0..=0,
+            Self::EraseTableRows => 0..=0,
         }
     }
 
@@ -644,6 +654,8 @@ impl ApiKey {
             Self::FlushBackup => 0,
             Self::ImportTransactions => 0,
             Self::DescribeTables => 0,
+            Self::InspectTable => 0,
+            Self::EraseTableRows => 0,
         }
     }
 
@@ -750,6 +762,8 @@ impl ApiKey {
             Self::FlushBackup => Some(0),
             Self::ImportTransactions => Some(0),
             Self::DescribeTables => Some(0),
+            Self::InspectTable => Some(0),
+            Self::EraseTableRows => Some(0),
         }
     }
 }

@@ -108,6 +108,12 @@ pub struct TableReport {
     pub topic_id: Uuid,
     /// v0+, tag 1
     pub positions: Vec<TablePosition>,
+    /// v0+, tag 2
+    pub second_columns: Vec<SecondColumn>,
+    /// v0+, tag 3
+    pub erased_until_ms: i64,
+    /// v0+, tag 4
+    pub bad_row_ms: i64,
 }
 
 impl Default for TableReport {
@@ -128,6 +134,9 @@ impl Default for TableReport {
             gaps: Vec::new(),
             topic_id: Uuid::ZERO,
             positions: Vec::new(),
+            second_columns: Vec::new(),
+            erased_until_ms: -1,
+            bad_row_ms: 0,
         }
     }
 }
@@ -154,6 +163,9 @@ impl Wire for TableReport {
         d.tags(true, |d, tag| match tag {
             0 => d.tagged(&mut m.topic_id),
             1 => d.tagged(&mut m.positions),
+            2 => d.tagged(&mut m.second_columns),
+            3 => d.tagged(&mut m.erased_until_ms),
+            4 => d.tagged(&mut m.bad_row_ms),
             _ => Ok(false),
         })?;
         Ok(m)
@@ -180,6 +192,15 @@ impl Wire for TableReport {
         }
         if !self.positions.is_empty() {
             e.tagged(tags, 1, &self.positions)?;
+        }
+        if !self.second_columns.is_empty() {
+            e.tagged(tags, 2, &self.second_columns)?;
+        }
+        if self.erased_until_ms != -1 {
+            e.tagged(tags, 3, &self.erased_until_ms)?;
+        }
+        if self.bad_row_ms != 0 {
+            e.tagged(tags, 4, &self.bad_row_ms)?;
         }
         Ok(())
     }
@@ -242,6 +263,34 @@ impl Wire for TablePosition {
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.partition)?;
         e.write(&self.offset)?;
+        e.no_tags(true);
+        Ok(())
+    }
+}
+
+/// Part of [`DescribeTablesResponse`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SecondColumn {
+    pub name: Str,
+    pub first_column: Str,
+}
+
+impl Wire for SecondColumn {
+    const MIN_WIRE: usize = 3;
+
+    #[inline]
+    fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let mut m = Self::default();
+        m.name = d.read()?;
+        m.first_column = d.read()?;
+        d.skip_tags(true)?;
+        Ok(m)
+    }
+
+    #[inline]
+    fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
+        e.write(&self.name)?;
+        e.write(&self.first_column)?;
         e.no_tags(true);
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! The column types of Avro's types.
 
 use super::model::{Id, Kind, Logical, Temporal, Type, Types};
-use crate::ColumnType;
 use crate::columns::Walk;
+use crate::{ColumnField, ColumnType, FieldIdentity};
 
 pub(super) fn column_type(types: &Types, id: Id, walk: &mut Walk) -> ColumnType {
     let expanded = walk.visit(id.0, |walk| {
@@ -20,10 +20,19 @@ pub(super) fn column_type(types: &Types, id: Id, walk: &mut Walk) -> ColumnType 
             Kind::Array(id) => walk.nested(|walk| ColumnType::List(below(id, walk).into())),
             Kind::Map(id) => walk.nested(|walk| ColumnType::Map(below(id, walk).into())),
             Kind::Record(record) => walk.nested(|walk| {
-                let fields = record.fields.iter();
-                let fields =
-                    fields.map(|(name, field)| (name.clone(), below(&field.type_id, walk)));
-                ColumnType::record(fields.collect())
+                let owner: std::sync::Arc<str> = types[id].full_name().into();
+                let fields = record.fields.iter().map(|(name, field)| {
+                    walk.count(field.aliases.len());
+                    ColumnField {
+                        name: name.clone(),
+                        kind: below(&field.type_id, walk),
+                        identity: FieldIdentity::Aliases {
+                            record: owner.clone(),
+                            aliases: field.aliases.iter().cloned().collect(),
+                        },
+                    }
+                });
+                ColumnType::record(&owner, fields.collect())
             }),
             Kind::Union(branches) => {
                 let mut others =
@@ -44,7 +53,7 @@ pub(super) fn column_type(types: &Types, id: Id, walk: &mut Walk) -> ColumnType 
 fn logical(of: &Type) -> Option<ColumnType> {
     let timestamp = |is_utc, fraction_digits| ColumnType::Timestamp {
         is_utc,
-        fraction_digits,
+        fraction_digits: Some(fraction_digits),
     };
     let Some(logical) = of.logical else {
         let name = of.properties.get("connect.name")?.as_str()?;
@@ -55,7 +64,7 @@ fn logical(of: &Type) -> Option<ColumnType> {
         Logical::Decimal { precision, scale } => ColumnType::decimal(precision, scale),
         Logical::Uuid | Logical::Duration => ColumnType::Text,
         Logical::BigDecimal | Logical::Temporal(Temporal::Time { .. }) => ColumnType::Symbol,
-        Logical::Temporal(Temporal::Date) => ColumnType::Date,
+        Logical::Temporal(Temporal::Date) => ColumnType::Date { takes_days: true },
         Logical::Temporal(Temporal::Timestamp { fraction_digits }) => {
             timestamp(true, fraction_digits)
         }

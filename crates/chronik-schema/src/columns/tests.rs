@@ -8,7 +8,7 @@ fn show(column: &ColumnType) -> String {
         ColumnType::Record(fields) => {
             let fields = fields
                 .iter()
-                .map(|(name, of)| format!("{name}:{}", show(of)));
+                .map(|field| format!("{}:{}", field.name, show(&field.kind)));
             format!("{{{}}}", fields.collect::<Vec<_>>().join(" "))
         }
         ColumnType::List(of) => format!("[{}]", show(of)),
@@ -18,7 +18,12 @@ fn show(column: &ColumnType) -> String {
         ColumnType::Timestamp {
             is_utc,
             fraction_digits,
-        } => format!("{}{fraction_digits}", if *is_utc { "Utc" } else { "Local" }),
+        } => format!(
+            "{}{}",
+            if *is_utc { "Utc" } else { "Local" },
+            fraction_digits.map_or_else(String::new, |digits| digits.to_string())
+        ),
+        ColumnType::Date { .. } => "Date".to_owned(),
         other => format!("{other:?}"),
     }
 }
@@ -69,7 +74,7 @@ fn protobuf_has_the_columns_of_the_payloads_message() {
     assert_eq!(shown(Format::Protobuf, text, b"\0"), "{b:Bytes}");
     assert_eq!(
         shown(Format::Protobuf, text, b"\x02\x02"),
-        "{big:Decimal0 at:Utc0 maybe:Long any:Json by_id:<{b:Bytes}> children:[Json] card:Text cash:Boolean}"
+        "{big:Decimal0 at:Utc maybe:Long any:Json by_id:<{b:Bytes}> children:[Json] card:Text cash:Boolean}"
     );
 }
 
@@ -86,7 +91,7 @@ fn json_schema_joins_its_parts_and_ignores_null() {
         "definitions":{"base":{"properties":{"id":{"type":"integer","minimum":1}}}}}"##;
     assert_eq!(
         shown(Format::Json, text, b""),
-        "{at:Utc3 day:Date either:Json free:Json number:Double self:[Json] size:Text id:Long}"
+        "{at:Utc day:Date either:Json free:Json number:Double self:[Json] size:Text id:Long}"
     );
 }
 

@@ -3,9 +3,9 @@
 use indexmap::IndexMap;
 
 use super::model::{Graph, Id, Shape, TimeFormat, Values};
-use crate::ColumnType;
 use crate::columns::Walk;
 use crate::json::Json;
+use crate::{ColumnField, ColumnType};
 
 pub(super) fn column_type(graph: &Graph, id: Id, walk: &mut Walk) -> ColumnType {
     unless_null(graph, id, walk).unwrap_or(ColumnType::Json)
@@ -20,11 +20,8 @@ fn unless_null(graph: &Graph, id: Id, walk: &mut Walk) -> Option<ColumnType> {
             Shape::Null => return None,
             Shape::Boolean => ColumnType::Boolean,
             Shape::String(strings) if strings.is_typed => match strings.format {
-                Some(TimeFormat::Date) => ColumnType::Date,
-                Some(TimeFormat::DateTime) => ColumnType::Timestamp {
-                    is_utc: true,
-                    fraction_digits: 3,
-                },
+                Some(TimeFormat::Date) => ColumnType::Date { takes_days: false },
+                Some(TimeFormat::DateTime) => ColumnType::ZONED_TEXT,
                 None => ColumnType::Text,
             },
             Shape::Number(numbers) if numbers.is_typed && numbers.is_integer => ColumnType::Long,
@@ -37,8 +34,9 @@ fn unless_null(graph: &Graph, id: Id, walk: &mut Walk) -> Option<ColumnType> {
             },
             Shape::Object(objects) => walk.nested(|walk| {
                 let fields = objects.properties.iter();
-                let fields = fields.map(|(name, id)| (name.clone(), column_type(graph, *id, walk)));
-                ColumnType::record(fields.collect())
+                let fields = fields
+                    .map(|(name, id)| ColumnField::named(name, column_type(graph, *id, walk)));
+                ColumnType::record(node.label.as_deref().unwrap_or_default(), fields.collect())
             }),
             Shape::Enum(values) | Shape::Const(values) => of_constants(values)?,
             Shape::Combined(combinator, parts) => {
@@ -95,7 +93,10 @@ fn of_all(parts: Vec<ColumnType>) -> Option<ColumnType> {
                 .or(Some(part));
             continue;
         };
-        for (name, column) in more {
+        for ColumnField {
+            name, kind: column, ..
+        } in more
+        {
             let known = fields.entry(name).or_insert(ColumnType::Json);
             if *known == ColumnType::Json {
                 *known = column;
@@ -104,6 +105,11 @@ fn of_all(parts: Vec<ColumnType>) -> Option<ColumnType> {
     }
     match fields.is_empty() {
         true => first,
-        false => Some(ColumnType::Record(fields.into_iter().collect())),
+        false => Some(ColumnType::Record(
+            fields
+                .into_iter()
+                .map(|(name, kind)| ColumnField::named(&name, kind))
+                .collect(),
+        )),
     }
 }

@@ -63,7 +63,7 @@ impl Codec<'_> {
         }
     }
 
-    pub(super) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
+    pub(super) fn decode(&self, payload: &[u8]) -> Result<(String, Option<String>), Invalid> {
         let (message, body) = self.shown(payload)?;
         let json = to_json::write(self.layout, message, body);
         json.map_err(|fault| fault.in_message(&self.layout.messages[message].name))

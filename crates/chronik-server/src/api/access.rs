@@ -190,16 +190,16 @@ impl Context {
         find(image, key).filter(|topic| self.may_describe_topic(topic.name.as_str()))
     }
 
-    /// Finds a topic that the client may delete, without logging a denial.
+    /// Finds a topic that the client may delete, or make delete records, without logging a denial.
     pub(super) fn deletable_topic<'i>(
         &self,
         image: &'i MetadataImage,
         name: &str,
     ) -> Option<&'i TopicImage> {
         let resources = [Resource::topic(name), Resource::CLUSTER];
-        let may_delete = resources
-            .into_iter()
-            .any(|it| self.may(AclOperation::Delete, it));
+        let may_delete = resources.into_iter().any(|it| {
+            self.may(AclOperation::Delete, it) || self.may(AclOperation::AlterConfigs, it)
+        });
         image.topic(name).filter(|_| may_delete)
     }
 

@@ -1,7 +1,7 @@
 //! DescribeTables: v0, Chronik's own. The topics that are tables, and the state of those that this node writes.
 //!
 //! Behaviour: it leaves out the topics that the client may not describe. The store's URL needs one visible table,
-//! or Describe on the cluster. `CommitNow` applies to the tables that the client may read.
+//! or Describe on the cluster. `CommitNow` and the names of columns are for the tables that the client may read.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -53,9 +53,12 @@ impl Handler for DescribeTables {
             if writer != Some(node.config.node_id) {
                 continue;
             }
-            response.reports.push(node.tables.report(name));
+            let may_read = context.may(AclOperation::Read, Resource::topic(name));
+            let mut report = node.tables.report(name);
+            report.second_columns.retain(|_| may_read);
+            response.reports.push(report);
             if let Some(engine) = node.tables.engine.as_ref().filter(|_| request.commit_now)
-                && context.may(AclOperation::Read, Resource::topic(name))
+                && may_read
             {
                 engine.commit_now(name);
             }

@@ -1,7 +1,7 @@
 //! FlushBackup: v0, Chronik's own. Uploads at once what this node has of some topics, or of everything, and waits.
 //!
 //! Behaviour: for everything it needs Describe on the cluster. Of named topics it takes those that the client may
-//! delete. REQUEST_TIMED_OUT: the upload goes on. KAFKA_STORAGE_ERROR: waiting longer would not help.
+//! delete or configure. REQUEST_TIMED_OUT: the upload goes on. KAFKA_STORAGE_ERROR: waiting longer would not help.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -1,5 +1,6 @@
 //! Three writers commit and sweep one table in a store whose requests are slow, fail, and take effect late.
 
+mod erasure;
 mod topic;
 
 use std::collections::BTreeMap;
@@ -12,7 +13,7 @@ use chronik_iceberg::data_file::{FileWriter, Value};
 use chronik_iceberg::files_to_merge;
 use chronik_io::fs::IoFuture;
 use chronik_io::sync::Mutex;
-use chronik_schema::ColumnType;
+use chronik_schema::{ColumnField, ColumnType};
 use chronik_types::{Offset, PartitionId, TopicId, Uuid};
 use parquet::file::reader::FileReader;
 use parquet::file::serialized_reader::SerializedFileReader;
@@ -208,16 +209,18 @@ async fn next_commit(table: &Table, mut base: Metadata) -> Result<Commit, Error>
     Ok(Commit::with_change(base, current, change, 0, random))
 }
 
+const SETTINGS: TableSettings = TableSettings {
+    topic_id: TOPIC,
+    interval: Duration::from_secs(1),
+    history: Duration::ZERO,
+    retention: None,
+    takeover: None,
+    allows_format_2: true,
+};
+
 /// Runs a node's writer until it reports every record.
 async fn write(store: &Memory, seed: u64, began: tokio::time::Instant) {
-    let settings = TableSettings {
-        topic_id: TOPIC,
-        interval: Duration::from_secs(1),
-        history: Duration::ZERO,
-        retention: None,
-        takeover: None,
-    };
-    let (_sender, assignments) = tokio::sync::watch::channel([("t".to_owned(), settings)].into());
+    let (_sender, assignments) = tokio::sync::watch::channel([("t".to_owned(), SETTINGS)].into());
     let writer = crate::Writer::new(
         store.store(),
         chronik_io::Clock::real(),
@@ -455,8 +458,8 @@ async fn a_stored_table_is_continued_merged_and_swept() {
 fn sample_type() -> ColumnType {
     let tags = ColumnType::Map(ColumnType::List(ColumnType::Boolean.into()).into());
     ColumnType::Record(vec![
-        ("a.b".to_owned(), ColumnType::Json),
-        ("price".to_owned(), ColumnType::Decimal { scale: 2 }),
-        ("tags".to_owned(), tags),
+        ColumnField::named("a.b", ColumnType::Json),
+        ColumnField::named("price", ColumnType::Decimal { scale: 2 }),
+        ColumnField::named("tags", tags),
     ])
 }

@@ -12,9 +12,9 @@ use chronik_types::Instant;
 use futures_util::future::try_join_all;
 
 use super::{Task, guarded};
-use crate::Error;
 use crate::limits::Share;
-use crate::rows::TIMESTAMP_COLUMN_ID;
+use crate::rows::{TIMESTAMP_COLUMN_ID, older_than};
+use crate::{Error, erasure};
 
 /// Sweeps follow each other after the history's length, and passes of retention after the retention's, within bounds.
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
@@ -104,17 +104,21 @@ impl Task {
         self.report("merge", merged.err(), |status| &mut status.merge_error);
     }
 
-    /// `base` has just been found to be the newest version. Returns false if a merge is due and has no memory.
+    /// `base` has just been found to be the newest version. Returns false if a merge is due and must wait.
     pub(super) async fn merge(&self, base: Metadata) -> Result<bool, Error> {
         let current = self.table.current(&base).await?;
         let Some(run) = files_to_merge(&current.small_files) else {
             return Ok(true);
         };
         let parts = &current.small_files[run];
-        let Some(_memory) = self.reserve(bytes_of(parts)).await else {
+        let Some(_memory) = self
+            .reserve(bytes_of(parts))
+            .await
+            .filter(|_| !self.is_counting())
+        else {
             return Ok(false);
         };
-        let file = self.rewrite(&base, parts, None).await?;
+        let file = self.join(&base, parts).await?;
         let rows: i64 = parts.iter().map(|part| part.statistics.rows).sum();
         assert_eq!(file.statistics.rows, rows, "a merge keeps the rows");
         let change = Change::replace(parts, Some(file));
@@ -124,7 +128,7 @@ impl Task {
         committed.await.map(|_| true)
     }
 
-    async fn reserve(&self, bytes: usize) -> Option<Share<'_>> {
+    pub(super) async fn reserve(&self, bytes: usize) -> Option<Share<'_>> {
         let limits = &self.shared.limits;
         (limits.wait_for_room(bytes, MEMORY_PATIENCE).await).then(|| limits.hold(bytes))
     }
@@ -157,14 +161,19 @@ impl Task {
                 entry.statistics.nulls.get(&TIMESTAMP_COLUMN_ID) == Some(&0)
                     && times(entry).is_some_and(|times| *times.end() < cutoff)
             });
-            let (change, _memory) = match (&whole[..], partly.get(..1)) {
+            let (change, _memory) = match (&whole[..], partly.first()) {
                 ([], None) => continue,
                 ([], Some(part)) => {
-                    let Some(memory) = self.reserve(2 * bytes_of(part)).await else {
+                    let Some(memory) = self.reserve_for_rewrite(part).await else {
                         return Ok(Retention::Unfinished);
                     };
-                    let rest = self.rewrite(&base, part, Some(cutoff)).await?;
-                    (Change::replace(part, Some(rest)), Some(memory))
+                    let stored = self.table.data_file(part).await?;
+                    let searched = stored.clone();
+                    let expired = self
+                        .compute(part, move || older_than(searched, cutoff))
+                        .await?;
+                    let rest = self.copy_without(&base, part, stored, expired).await?;
+                    (Change::replace(&partly[..1], rest), Some(memory))
                 }
                 _ => (Change::replace(&whole, None), None),
             };
@@ -206,21 +215,13 @@ impl Task {
         self.upkeep.next_retention = wait.map(|wait| self.now() + wait);
     }
 
-    /// One file with the rows of `parts`, or those from `cutoff` on. Each part is freed once it is copied.
-    async fn rewrite(
-        &self,
-        base: &Metadata,
-        parts: &[Entry],
-        cutoff: Option<i64>,
-    ) -> Result<DataFile, Error> {
+    /// One file with the rows of `parts`. Each part is freed once it is copied.
+    async fn join(&self, base: &Metadata, parts: &[Entry]) -> Result<DataFile, Error> {
         let stored = try_join_all(parts.iter().map(|part| self.table.data_file(part))).await?;
         let mut file = FileWriter::new(base.schema())?;
         for (part, bytes) in parts.iter().zip(stored) {
-            let copied = match cutoff {
-                Some(cutoff) => file.copy_from(bytes, TIMESTAMP_COLUMN_ID, cutoff),
-                None => file.copy(bytes),
-            };
-            copied.map_err(|cause| Error::Unreadable(part.path.clone(), cause))?;
+            file.copy(bytes)
+                .map_err(|cause| Error::Unreadable(part.path.clone(), cause))?;
         }
         Ok(file.finish()?)
     }
@@ -244,11 +245,23 @@ impl Task {
             deleted,
             "swept a table"
         );
+        if erasure::clear_mark(&mut newest) {
+            newest = self
+                .table
+                .commit(Commit::new(newest, self.now_ms()))
+                .await?;
+            tracing::info!(
+                event = "table_erasure_completed",
+                topic = self.topic,
+                "deleted the last file with erased rows"
+            );
+        }
+        self.update(|status| status.observe(&newest));
         Ok(newest.snapshots().len() > 1)
     }
 
     /// Fails if the table holds another topic.
-    async fn load_own(&self) -> Result<Metadata, Error> {
+    pub(super) async fn load_own(&self) -> Result<Metadata, Error> {
         let newest = self.table.load().await?;
         self.progress_of(&newest)?;
         Ok(newest)
@@ -257,6 +270,19 @@ impl Task {
     fn plan_sweep(&mut self) {
         let at = self.now() + self.sweep_interval();
         self.upkeep.next_sweep.get_or_insert(at);
+    }
+
+    /// The files with erased rows go as soon as their snapshots have expired.
+    pub(super) fn plan_sweep_of_erased(&mut self) {
+        let until_ms = self.controls.status.lock().erased_until_ms();
+        if let Some((until_ms, now_ms)) = until_ms.zip(self.trusted_ms_ago(Duration::ZERO)) {
+            let left =
+                Duration::from_millis(until_ms.saturating_sub(now_ms).try_into().unwrap_or(0));
+            let at = self.now()
+                + left.min(SWEEP_INTERVAL_MAX)
+                + self.pause_after(self.upkeep.sweep_failures);
+            schedule_by(&mut self.upkeep.next_sweep, at);
+        }
     }
 
     fn plan_retry(&mut self) {
@@ -282,7 +308,7 @@ impl Task {
         )
     }
 
-    fn now(&self) -> Instant {
+    pub(super) fn now(&self) -> Instant {
         self.shared.clock.now()
     }
 
@@ -297,7 +323,7 @@ fn schedule_by(due: &mut Option<Instant>, at: Instant) {
     *due = Some(due.map_or(at, |due| due.min(at)));
 }
 
-fn bytes_of(entries: &[Entry]) -> usize {
+pub(super) fn bytes_of(entries: &[Entry]) -> usize {
     let bytes = entries
         .iter()
         .map(|entry| u32::try_from(entry.bytes).unwrap_or(u32::MAX));

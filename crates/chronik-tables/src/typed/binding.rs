@@ -15,6 +15,8 @@ pub(crate) enum Binding {
     Branch(String, Box<Binding>),
     /// A value that is no record, as the only field of a row.
     Whole(Record),
+    /// Debezium's decimal in the struct that format 1 has made of it, which gains the field [`NUMBER`].
+    DecimalParts(Record),
 }
 
 /// The elements of a list, or the values of a map.
@@ -29,9 +31,10 @@ pub(crate) struct Items {
 pub(crate) struct Record {
     /// Each field's position in its struct; `None` if the table has no room for it.
     pub(super) fields: BTreeMap<String, Option<(usize, Binding)>>,
-    /// One more than the greatest position.
-    pub(super) width: usize,
 }
 
 /// The field of [`Binding::Whole`].
 pub(super) const WHOLE: &str = "value";
+
+/// See [`Binding::DecimalParts`].
+pub(super) const NUMBER: &str = "number";

@@ -1,20 +1,23 @@
 //! A table's typed columns: finds the column of each field of a schema, or adds one.
 //!
-//! Keeps: columns are only added, at the end of their struct. A field keeps its column as long as it keeps its name
-//! and its type, and a field of another type gets a second one.
+//! Keeps: columns are only added, at the end of their struct. A field keeps its column as long as it keeps its type,
+//! also under another name, and a field of another type gets a second one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use chronik_iceberg::{Field, Invalid, Metadata, Nested, Primitive, Schema, Type, names};
-use chronik_schema::ColumnType;
-use serde::{Deserialize, Serialize};
+use chronik_iceberg::{Field, Format, Invalid, Metadata, Nested, Primitive, Schema, Type, names};
+use chronik_protocol::generated::inspect_table_response::TableColumn;
+use chronik_schema::{ColumnField, ColumnType};
 
-use super::binding::{Binding, Items, Record, WHOLE};
+use super::binding::{Binding, Items, NUMBER, Record, WHOLE};
+use super::origins::Origins;
+use crate::rows::OwnColumn;
 use crate::{Error, rows};
 
 /// The property that holds [`Origins`] as JSON.
 const ORIGINS: &str = "chronik.columns";
-const LEAVES_MAX: usize = 1_000;
+/// At any depth. A change event has each column twice, and a table of PostgreSQL has up to 1,600.
+pub(super) const COLUMNS_MAX: i32 = 4_000;
 const NAME_CHARS_MAX: usize = 128;
 /// Iceberg's metadata columns. Spark cannot read a table that has one of these names.
 const RESERVED: [&str; 10] = [
@@ -30,26 +33,18 @@ const RESERVED: [&str; 10] = [
     "_last_updated_sequence_number",
 ];
 
-/// What the table's schema does not say of its columns, by their ids.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-struct Origins {
-    /// The name of the field that fills a column of another name.
-    fields: BTreeMap<i32, String>,
-    /// The string columns that hold JSON.
-    json: BTreeSet<i32>,
-}
-
 #[derive(Clone, Debug)]
 pub(crate) struct Columns {
     schema: Schema,
     state: State,
+    /// With their positions, in their order. Empty in format 1.
+    pub(super) own: Vec<(usize, OwnColumn)>,
 }
 
 #[derive(Clone, Debug)]
 struct State {
     origins: Origins,
     last_id: i32,
-    leaves: usize,
 }
 
 impl Columns {
@@ -60,26 +55,69 @@ impl Columns {
             let cause = Invalid::new(format!("its property {ORIGINS} is invalid: {cause}"));
             Error::Unreadable(names::metadata(metadata.version()), cause)
         })?;
-        let schema = metadata.schema().clone();
-        let state = State {
+        let mut schema = metadata.schema().clone();
+        let mut state = State {
             origins: origins.unwrap_or_default(),
             last_id: schema.last_column_id(),
-            leaves: schema.fields.iter().map(|field| leaves(&field.kind)).sum(),
         };
-        Ok(Self { schema, state })
+        if state.origins.own.is_empty() {
+            state.origins.needs_registry = state.last_id > rows::LAST_COLUMN_ID;
+            state.origins.has_format_1_rows = metadata.snapshot().is_some();
+            if metadata.format == Format::V2 {
+                state.add_own_columns(&mut schema.fields);
+            }
+        }
+        let own = schema
+            .fields
+            .iter()
+            .enumerate()
+            .filter_map(|(position, column)| Some((position, *state.origins.own.get(&column.id)?)))
+            .collect();
+        Ok(Self { schema, state, own })
     }
 
     pub(crate) fn store(self, metadata: &mut Metadata) {
-        if self.schema == *metadata.schema() {
-            return;
+        if self.schema != *metadata.schema() {
+            metadata.add_schema(self.schema);
         }
-        metadata.add_schema(self.schema);
         let origins = serde_json::to_string(&self.state.origins).expect("its keys are numbers");
         metadata.properties.insert(ORIGINS.to_owned(), origins);
     }
 
     pub(crate) const fn schema(&self) -> &Schema {
         &self.schema
+    }
+
+    /// All columns, at any depth.
+    pub(crate) fn list(&self) -> Vec<TableColumn> {
+        let mut listed = Vec::new();
+        super::listing::add(&mut listed, "", &self.schema.fields, &self.state.origins);
+        listed
+    }
+
+    /// Whether rows that are written without a registry would lack columns that the others have.
+    pub(crate) const fn needs_registry(&self) -> bool {
+        self.state.origins.needs_registry
+    }
+
+    pub(super) const fn note_registry(&mut self) {
+        self.state.origins.needs_registry = true;
+    }
+
+    /// Whether queries may rely on `kafka_key` and `kafka_value` having a whole envelope of Kafka Connect.
+    pub(super) const fn keeps_envelopes(&self) -> bool {
+        self.state.origins.has_format_1_rows
+    }
+
+    /// Whether queries may rely on the records of an Avro union being JSON in one column, as in format 1.
+    pub(super) fn keeps_unions_whole(&self) -> bool {
+        let origins = &self.state.origins;
+        let is_whole = |column: &Field| {
+            origins.fields.get(&column.id).unwrap_or(&column.name) == WHOLE
+                && origins.json.contains(&column.id)
+        };
+        self.own.is_empty()
+            || (origins.has_format_1_rows && self.schema.fields.iter().any(is_whole))
     }
 
     /// Grows with each new column.
@@ -94,7 +132,7 @@ impl Columns {
             ColumnType::Record(fields) => Binding::Record(self.state.bind_record(columns, fields)),
             ColumnType::Branch(name, of) => Binding::Branch(name.clone(), self.bind(of).into()),
             _ => {
-                let fields = [(WHOLE.to_owned(), root.clone())];
+                let fields = [ColumnField::named(WHOLE, root.clone())];
                 Binding::Whole(self.state.bind_record(columns, &fields))
             }
         }
@@ -102,36 +140,70 @@ impl Columns {
 }
 
 impl State {
-    fn bind_record(&mut self, columns: &mut Vec<Field>, fields: &[(String, ColumnType)]) -> Record {
-        let mut by_origin: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (position, column) in columns.iter().enumerate() {
-            if column.id > rows::LAST_COLUMN_ID {
-                let origin = self.origins.fields.get(&column.id).unwrap_or(&column.name);
-                by_origin.entry(origin.clone()).or_default().push(position);
-            }
+    fn add_own_columns(&mut self, columns: &mut Vec<Field>) {
+        let mut taken = taken_names(columns);
+        for (own, name, kind) in OwnColumn::ALL {
+            self.last_id += 1;
+            self.origins.own.insert(self.last_id, own);
+            columns.push(Field::optional(
+                self.last_id,
+                &unique_name(name, None, &mut taken),
+                kind,
+            ));
         }
-        let taken = columns.iter().map(|column| column.name.to_lowercase());
-        let mut taken: BTreeSet<_> = taken.chain(RESERVED.map(str::to_owned)).collect();
+    }
+
+    fn bind_record(&mut self, columns: &mut Vec<Field>, fields: &[ColumnField]) -> Record {
+        let mut placed: Vec<_> = fields.iter().zip(self.place(columns, fields)).collect();
+        // If the table has no room for all, only the widest parts lack columns.
+        placed.sort_by_cached_key(|(field, _)| size(&field.kind));
         let mut record = Record::default();
-        for (name, of) in fields {
-            let former = by_origin.get(name).map_or(&[][..], Vec::as_slice);
-            let fits =
-                |position: &usize| self.fits(columns[*position].id, &columns[*position].kind, of);
-            let position = former.iter().copied().find(fits).or_else(|| {
-                let (id, kind) = self.new_column(of)?;
-                let suffix = (!former.is_empty()).then(|| type_name(of));
-                let own = unique_name(name, suffix, &mut taken);
-                if own != *name {
-                    self.origins.fields.insert(id, name.clone());
-                }
-                columns.push(Field::optional(id, &own, kind));
-                Some(columns.len() - 1)
-            });
-            let bound = position.map(|at| (at, self.bind_type(&mut columns[at].kind, of)));
-            record.width = record.width.max(position.map_or(0, |at| at + 1));
-            record.fields.insert(name.clone(), bound);
+        for (field, position) in placed {
+            let bound = position.map(|at| (at, self.bind_type(&mut columns[at].kind, &field.kind)));
+            record.fields.insert(field.name.clone(), bound);
         }
         record
+    }
+
+    /// The position of each field's column, which is added if necessary; `None` if the table has no room.
+    fn place(&mut self, columns: &mut Vec<Field>, fields: &[ColumnField]) -> Vec<Option<usize>> {
+        let index = self.origins.index(columns);
+        let candidates: Vec<_> = fields.iter().map(|field| index.candidates(field)).collect();
+        let (mut positions, mut claimed) = (vec![None; fields.len()], BTreeSet::new());
+        let declared = candidates.iter().map(|of| &of.declared).enumerate();
+        for (field, offered) in declared.chain(candidates.iter().map(|of| &of.by_name).enumerate())
+        {
+            let claims = |at: &usize| {
+                self.fits(columns[*at].id, &columns[*at].kind, &fields[field].kind)
+                    && claimed.insert(*at)
+            };
+            positions[field] = positions[field].or_else(|| offered.iter().copied().find(claims));
+        }
+        let mut taken = taken_names(columns);
+        for ((field, candidates), position) in fields.iter().zip(&candidates).zip(&mut positions) {
+            let is_free = |at: &&usize| !claimed.contains(*at);
+            // Parquet has no struct without a field.
+            if position.is_none() && (self.last_id < COLUMNS_MAX || columns.is_empty()) {
+                let (id, kind) = self.new_type(&field.kind);
+                let suffix = candidates
+                    .by_name
+                    .iter()
+                    .find(is_free)
+                    .map(|_| type_name(&field.kind));
+                let name = unique_name(&field.name, suffix, &mut taken);
+                if name != field.name {
+                    self.origins.fields.insert(id, field.name.clone());
+                }
+                *position = Some(columns.len());
+                columns.push(Field::optional(id, &name, kind));
+            }
+            if let Some(position) = *position {
+                let others = candidates.declared.iter().filter(is_free);
+                self.origins
+                    .remember(field, &columns[position], others.map(|at| columns[*at].id));
+            }
+        }
+        positions
     }
 
     /// `column` fits `of`. Adds the fields that its structs lack.
@@ -142,6 +214,14 @@ impl State {
             }
             (Type::Nested(Nested::Struct { fields: columns }), ColumnType::Record(fields)) => {
                 Binding::Record(self.bind_record(columns, fields))
+            }
+            (
+                Type::Nested(Nested::Struct { fields: columns }),
+                ColumnType::VariableDecimal(parts),
+            ) => {
+                let fields =
+                    [parts, &[ColumnField::named(NUMBER, ColumnType::Symbol)][..]].concat();
+                Binding::DecimalParts(self.bind_record(columns, &fields))
             }
             (Type::Nested(Nested::List { element, .. }), ColumnType::List(of)) => {
                 Binding::List(self.bind_items(element, of))
@@ -164,7 +244,10 @@ impl State {
     fn fits(&self, id: i32, column: &Type, of: &ColumnType) -> bool {
         match (column, of) {
             (_, ColumnType::Branch(_, of)) => self.fits(id, column, of),
-            (Type::Nested(Nested::Struct { .. }), ColumnType::Record(_)) => true,
+            (
+                Type::Nested(Nested::Struct { .. }),
+                ColumnType::Record(_) | ColumnType::VariableDecimal(_),
+            ) => true,
             (
                 Type::Nested(Nested::List {
                     element_id,
@@ -187,12 +270,7 @@ impl State {
         }
     }
 
-    /// Its id and its type; `None` if the table has no room. A struct has no fields until it is bound, and then
-    /// there is room for its first.
-    fn new_column(&mut self, of: &ColumnType) -> Option<(i32, Type)> {
-        (self.leaves + leaves_min(of) <= LEAVES_MAX).then(|| self.new_type(of))
-    }
-
+    /// With its id. A struct has no fields until it is bound.
     fn new_type(&mut self, of: &ColumnType) -> (i32, Type) {
         if let ColumnType::Branch(_, of) = of {
             return self.new_type(of);
@@ -201,7 +279,6 @@ impl State {
         let id = self.last_id;
         let kind = match (of, primitive(of)) {
             (_, Some(primitive)) => {
-                self.leaves += 1;
                 self.origins
                     .json
                     .extend((*of == ColumnType::Json).then_some(id));
@@ -238,10 +315,14 @@ fn primitive(of: &ColumnType) -> Option<Primitive> {
         ColumnType::Long => Primitive::Long,
         ColumnType::Double => Primitive::Double,
         ColumnType::Decimal { scale } => Primitive::Decimal { scale: *scale },
-        ColumnType::Date => Primitive::Date,
+        ColumnType::ConnectDecimal { kind, .. } => primitive(kind)?,
+        ColumnType::Date { .. } => Primitive::Date,
         ColumnType::Timestamp { is_utc: true, .. } => Primitive::TimestampTz,
         ColumnType::Timestamp { is_utc: false, .. } => Primitive::Timestamp,
-        ColumnType::Text | ColumnType::Symbol | ColumnType::Json => Primitive::String,
+        ColumnType::Text
+        | ColumnType::Symbol
+        | ColumnType::VariableDecimal(_)
+        | ColumnType::Json => Primitive::String,
         ColumnType::Bytes => Primitive::Binary,
         ColumnType::Record(_)
         | ColumnType::List(_)
@@ -257,7 +338,7 @@ fn type_name(of: &ColumnType) -> String {
     match (of, primitive(of)) {
         (ColumnType::Branch(_, of), _) => type_name(of),
         (ColumnType::Json, _) => "json".to_owned(),
-        (ColumnType::Decimal { .. }, _) => "decimal".to_owned(),
+        (_, Some(Primitive::Decimal { .. })) => "decimal".to_owned(),
         (_, Some(primitive)) => primitive.to_string(),
         (ColumnType::List(_), _) => "list".to_owned(),
         (ColumnType::Map(_), _) => "map".to_owned(),
@@ -280,12 +361,15 @@ fn unique_name(field: &str, suffix: Option<String>, taken: &mut BTreeSet<String>
     (names.find(|name| taken.insert(name.to_lowercase()))).expect("the numbers do not end")
 }
 
-/// The leaf columns without which a column of this type cannot exist.
-fn leaves_min(of: &ColumnType) -> usize {
+fn taken_names(columns: &[Field]) -> BTreeSet<String> {
+    let names = columns.iter().map(|column| column.name.to_lowercase());
+    names.chain(RESERVED.map(str::to_owned)).collect()
+}
+
+fn size(of: &ColumnType) -> usize {
     match of {
-        ColumnType::Record(fields) => fields.first().map_or(1, |(_, of)| leaves_min(of)),
-        ColumnType::List(of) | ColumnType::Branch(_, of) => leaves_min(of),
-        ColumnType::Map(of) => 1 + leaves_min(of),
+        ColumnType::Record(fields) => fields.iter().map(|field| size(&field.kind)).sum(),
+        ColumnType::List(of) | ColumnType::Map(of) | ColumnType::Branch(_, of) => size(of),
         _ => 1,
     }
 }

@@ -1,65 +1,74 @@
 //! Turns a decoded value into the values of its columns. A part that does not fit is null, and the others stay.
 
-use std::ops::RangeInclusive;
-
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use chronik_iceberg::data_file::Value;
-use chronik_schema::ColumnType;
 use chronik_schema::json::Json;
-use chronik_types::Decimal;
-use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 
-use super::binding::{Binding, Items, Record, WHOLE};
+use super::binding::{Binding, Items, NUMBER, Record, WHOLE};
+use super::scalar::{self, text};
 
-const DAY_MICROS: i64 = 86_400_000_000;
-/// The years 1 to 9999. Python's readers fail a whole query on any other.
-const DAYS: RangeInclusive<i64> = -719_162..=2_932_896;
-const DECIMAL_PRECISION: usize = 38;
+/// The values of a record that is decoded.
+const TREE_VALUES_MAX: usize = 500_000;
 /// The values that a row may hold in memory, null ones included. A few bytes can encode thousands of them.
-const VALUES_MAX: usize = 500_000;
+const ROW_VALUES_MAX: usize = 1_000_000;
 /// A value takes the memory of this many null entries of a column.
 const ENTRIES_PER_VALUE: usize = 8;
 
-/// Refuses a value whose tree alone would be too large, before it is built.
-pub(super) fn parse(json: &str) -> Result<Json, String> {
+/// Refuses a value whose tree alone would be too large, before it is built. Also returns what the tree lacks.
+pub(super) fn parse(json: &str) -> Result<(Json, Option<String>), String> {
     let (mut is_quoted, mut is_escaped) = (false, false);
     let begins_value = |byte: &u8| {
         is_quoted ^= *byte == b'"' && !is_escaped;
         is_escaped = *byte == b'\\' && !is_escaped;
         !is_quoted && b",[{".contains(byte)
     };
-    match json.len() > VALUES_MAX && json.bytes().filter(begins_value).count() > VALUES_MAX {
-        true => Err(format!("it has more than {VALUES_MAX} values")),
-        false => Json::parse(json).map_err(|cause| cause.to_string()),
+    match json.len() > TREE_VALUES_MAX
+        && json.bytes().filter(begins_value).count() > TREE_VALUES_MAX
+    {
+        true => Err(format!("it has more than {TREE_VALUES_MAX} values")),
+        false => Json::parse_with_loss(json).map_err(|cause| cause.to_string()),
     }
 }
 
-/// The values by the positions of the table's columns, and the first part that does not fit.
-pub(super) fn row(binding: &Binding, json: Json) -> (Vec<Value<'static>>, Option<String>) {
+/// What a row's columns lack of its value: the first part of each kind.
+#[derive(Default)]
+pub(super) struct Losses {
+    /// It does not fit its column, or has none.
+    pub(super) misfit: Option<String>,
+    /// The schema does not declare it.
+    pub(super) undeclared: Option<String>,
+    /// Its column has the nearest value.
+    pub(super) inexact: Option<String>,
+}
+
+/// The values by the positions of the table's columns. `is_text` says that the record has its numbers as digits.
+pub(super) fn row(binding: &Binding, json: Json, is_text: bool) -> (Vec<Value<'static>>, Losses) {
     let mut conversion = Conversion {
         path: Vec::new(),
-        misfit: None,
-        values_left: VALUES_MAX,
+        losses: Losses::default(),
+        values_left: ROW_VALUES_MAX,
+        is_text,
     };
+    if json == Json::Null {
+        conversion.lose(|losses| &mut losses.inexact, format_args!("is null"));
+    }
     match conversion.value(binding, json) {
-        Value::Struct(values) => (values, conversion.misfit),
-        _ => (Vec::new(), conversion.misfit),
+        Value::Struct(values) => (values, conversion.losses),
+        _ => (Vec::new(), conversion.losses),
     }
 }
 
 struct Conversion<'a> {
     /// The fields around the current value.
     path: Vec<&'a str>,
-    misfit: Option<String>,
+    losses: Losses,
     values_left: usize,
+    is_text: bool,
 }
 
 impl<'a> Conversion<'a> {
     fn value(&mut self, binding: &'a Binding, json: Json) -> Value<'static> {
         let count = match (binding, &json) {
             (_, Json::Null) => return Value::Null,
-            (Binding::Record(record) | Binding::Whole(record), _) => record.width,
             (Binding::List(of), Json::Array(items)) => {
                 items.len() * (1 + of.leaves / ENTRIES_PER_VALUE)
             }
@@ -68,10 +77,9 @@ impl<'a> Conversion<'a> {
             }
             _ => 0,
         };
-        let Some(left) = self.values_left.checked_sub(count) else {
-            return self.misfit(format_args!("takes the record beyond {VALUES_MAX} values"));
-        };
-        self.values_left = left;
+        if !self.reserve(count) {
+            return Value::Null;
+        }
         match (binding, json) {
             (Binding::Branch(name, binding), Json::Object(mut members))
                 if members.len() == 1 && members.contains_key(name) =>
@@ -80,8 +88,17 @@ impl<'a> Conversion<'a> {
                 self.value(binding, wrapped)
             }
             (Binding::Branch(_, binding), json) => self.value(binding, json),
-            (Binding::Whole(record), json) => self.record(record, [(WHOLE.to_owned(), json)]),
-            (Binding::Record(record), Json::Object(members)) => self.record(record, members),
+            (Binding::Whole(record), json) => {
+                self.record(record, [(WHOLE.to_owned(), json)].into_iter())
+            }
+            (Binding::Record(record), Json::Object(members)) => {
+                self.record(record, members.into_iter())
+            }
+            (Binding::DecimalParts(record), Json::Object(mut members)) => {
+                let number = scalar::variable_decimal(&Json::Object(members.clone()));
+                members.extend(number.map(|number| (NUMBER.to_owned(), Json::String(number))));
+                self.record(record, members.into_iter())
+            }
             (Binding::List(Items { binding, .. }), Json::Array(items)) => {
                 let items = items.into_iter().map(|item| self.value(binding, item));
                 Value::List(items.collect())
@@ -90,25 +107,41 @@ impl<'a> Conversion<'a> {
                 let entry = |(key, json)| [text(key), self.value(binding, json)];
                 Value::Map(members.into_iter().map(entry).collect())
             }
-            (Binding::Leaf(of), json) => leaf(of, json)
-                .unwrap_or_else(|| self.misfit(format_args!("is not {}", describe(of)))),
+            (Binding::Leaf(of), json) => match scalar::convert(of, json, self.is_text) {
+                Some((value, None)) => value,
+                Some((value, Some(change))) => {
+                    self.lose(|losses| &mut losses.inexact, format_args!("{change}"));
+                    value
+                }
+                None => self.misfit(format_args!("is not {}", scalar::describe(of))),
+            },
             (Binding::List(_), _) => self.misfit(format_args!("is not an array")),
-            (Binding::Record(_) | Binding::Map(_), _) => {
+            (Binding::Record(_) | Binding::DecimalParts(_) | Binding::Map(_), _) => {
                 self.misfit(format_args!("is not an object"))
             }
         }
     }
 
+    /// The result ends with the last field that is not null.
     fn record(
         &mut self,
         record: &'a Record,
-        members: impl IntoIterator<Item = (String, Json)>,
+        members: impl ExactSizeIterator<Item = (String, Json)>,
     ) -> Value<'static> {
-        let mut values = vec![Value::Null; record.width];
+        let mut values = Vec::with_capacity(members.len());
         for (name, json) in members {
             match record.fields.get_key_value(&name) {
-                _ if json == Json::Null => {}
+                None => self.lose(
+                    |losses| &mut losses.undeclared,
+                    format_args!("has the field {name:.100}, which its schema does not declare"),
+                ),
+                Some(_) if json == Json::Null => {}
                 Some((name, Some((position, binding)))) => {
+                    let width = values.len().max(position + 1);
+                    if !self.reserve(width - values.len()) {
+                        return Value::Null;
+                    }
+                    values.resize(width, Value::Null);
                     self.path.push(name);
                     values[*position] = self.value(binding, json);
                     self.path.pop();
@@ -116,133 +149,35 @@ impl<'a> Conversion<'a> {
                 Some((_, None)) => drop(self.misfit(format_args!(
                     "has the field {name:.100}, for which the table has no more columns"
                 ))),
-                None => drop(self.misfit(format_args!(
-                    "has the field {name:.100}, which its schema does not declare"
-                ))),
             }
         }
         Value::Struct(values)
     }
 
+    fn reserve(&mut self, values: usize) -> bool {
+        let Some(left) = self.values_left.checked_sub(values) else {
+            self.misfit(format_args!(
+                "takes the record beyond {ROW_VALUES_MAX} values"
+            ));
+            return false;
+        };
+        self.values_left = left;
+        true
+    }
+
     fn misfit(&mut self, problem: std::fmt::Arguments<'_>) -> Value<'static> {
-        self.misfit.get_or_insert_with(|| match &self.path[..] {
+        self.lose(|losses| &mut losses.misfit, problem);
+        Value::Null
+    }
+
+    fn lose(
+        &mut self,
+        kind: fn(&mut Losses) -> &mut Option<String>,
+        problem: std::fmt::Arguments<'_>,
+    ) {
+        kind(&mut self.losses).get_or_insert_with(|| match &self.path[..] {
             [] => format!("it {problem}"),
             path => format!("{:.300} {problem}", path.join(".")),
         });
-        Value::Null
-    }
-}
-
-fn text(text: String) -> Value<'static> {
-    Value::Bytes(text.into_bytes().into())
-}
-
-fn leaf(of: &ColumnType, json: Json) -> Option<Value<'static>> {
-    Some(match (of, json) {
-        (ColumnType::Json, json) => text(json.to_string()),
-        (ColumnType::Text | ColumnType::Symbol, Json::String(value))
-        | (ColumnType::Symbol, Json::Number(value)) => text(value),
-        (ColumnType::Boolean, Json::Bool(value)) => Value::Boolean(value),
-        (ColumnType::Long, Json::Number(number)) => Value::Long(integer(&number)?),
-        (ColumnType::Double, Json::Number(number)) => Value::Double(
-            number
-                .parse()
-                .ok()
-                .filter(|value: &f64| value.is_finite())?,
-        ),
-        (ColumnType::Double, Json::String(name))
-            if ["NaN", "Infinity", "-Infinity"].contains(&&*name) =>
-        {
-            Value::Double(name.parse().ok()?)
-        }
-        (ColumnType::Decimal { scale }, Json::Number(number)) => {
-            Value::Decimal(unscaled(&number, *scale)?)
-        }
-        (ColumnType::Bytes, Json::String(digits)) => {
-            Value::Bytes(STANDARD.decode(digits).ok()?.into())
-        }
-        (ColumnType::Date, json) => {
-            let days = Some(days(&json)?).filter(|days| DAYS.contains(days))?;
-            Value::Int(days.try_into().ok()?)
-        }
-        (
-            ColumnType::Timestamp {
-                is_utc,
-                fraction_digits,
-            },
-            json,
-        ) => {
-            let micros = micros(&json, *is_utc, *fraction_digits)?;
-            DAYS.contains(&micros.div_euclid(DAY_MICROS))
-                .then_some(Value::Long(micros))?
-        }
-        _ => return None,
-    })
-}
-
-/// To JSON Schema, `1.0` and `1e3` are integers too.
-fn integer(number: &str) -> Option<i64> {
-    (number.parse().ok()).or_else(|| unscaled(number, 0)?.try_into().ok())
-}
-
-fn unscaled(number: &str, scale: u8) -> Option<i128> {
-    let decimal = Decimal::parse(number)?.rescale(scale.into())?;
-    let bytes =
-        (decimal.precision() <= DECIMAL_PRECISION).then(|| decimal.to_bytes(Some(16)))??;
-    Some(i128::from_be_bytes(bytes.try_into().ok()?))
-}
-
-fn days(json: &Json) -> Option<i64> {
-    match json {
-        Json::Number(number) => integer(number),
-        _ => {
-            let midnight = json
-                .as_str()?
-                .parse::<NaiveDate>()
-                .ok()?
-                .and_time(NaiveTime::MIN);
-            Some(midnight.and_utc().timestamp_micros() / DAY_MICROS)
-        }
-    }
-}
-
-/// Nanoseconds are cut off.
-fn micros(json: &Json, is_utc: bool, fraction_digits: u32) -> Option<i64> {
-    match json {
-        Json::Number(number) => {
-            let micros = i128::from(integer(number)?) * 1_000_000;
-            micros
-                .div_euclid(10_i128.pow(fraction_digits))
-                .try_into()
-                .ok()
-        }
-        _ if is_utc => Some(
-            DateTime::parse_from_rfc3339(json.as_str()?)
-                .ok()?
-                .timestamp_micros(),
-        ),
-        _ => Some(
-            json.as_str()?
-                .parse::<NaiveDateTime>()
-                .ok()?
-                .and_utc()
-                .timestamp_micros(),
-        ),
-    }
-}
-
-const fn describe(of: &ColumnType) -> &'static str {
-    match of {
-        ColumnType::Boolean => "true or false",
-        ColumnType::Long => "an integer of 64 bits",
-        ColumnType::Double => "a number",
-        ColumnType::Decimal { .. } => "a decimal of 38 digits",
-        ColumnType::Date => "a date in the years 1 to 9999",
-        ColumnType::Timestamp { is_utc: true, .. } => {
-            "a timestamp with a time zone in the years 1 to 9999"
-        }
-        ColumnType::Timestamp { .. } => "a timestamp in the years 1 to 9999",
-        ColumnType::Bytes => "bytes in base64",
-        _ => "a string",
     }
 }

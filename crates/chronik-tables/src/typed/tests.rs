@@ -1,5 +1,7 @@
 //! Records through the converter into a Parquet file, read back by the library's row reader.
 
+mod meaning;
+
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use chronik_iceberg::Metadata;
@@ -71,13 +73,21 @@ impl Topic {
 
     /// One round with one record. Returns the columns from `kafka_key` on that are not null.
     async fn write(&mut self, key: Option<Vec<u8>>, value: Vec<u8>) -> Result<String, Error> {
+        self.write_record(key, Some(value)).await
+    }
+
+    async fn write_record(
+        &mut self,
+        key: Option<Vec<u8>>,
+        value: Option<Vec<u8>>,
+    ) -> Result<String, Error> {
         let record = FetchedRecord {
             topic: "t".into(),
             partition: PartitionId::new(0),
             offset: Offset::ZERO,
             timestamp: Timestamp::from_millis(0),
             key: key.map(Into::into),
-            value: Some(value.into()),
+            value: value.map(Into::into),
             headers: Vec::new(),
         };
         let registry = Registry::new(self.schemas.clone());
@@ -171,7 +181,7 @@ async fn avro_values_keep_their_meaning() {
         ["tags", ["null", {"type": "map", "values": "bytes"}]],
     ]));
     let mut topic = Topic::new(&[(Format::Avro, &text), (Format::Avro, r#""string""#)]);
-    let json = r#"{"price":-12.5,"at":1000001999,"day":1,"seen":-1000,"ratio":"NaN","tags":{"map":{"map":"AQ=="}}}"#;
+    let json = r#"{"price":-12.5,"at":1000001000,"day":1,"seen":-1000,"ratio":"NaN","tags":{"map":{"map":"AQ=="}}}"#;
     assert_eq!(
         topic.write_json(1, json).await,
         r#"price=-12.50 at=1970-01-01 00:00:01.000001 +00:00 day=1970-01-02 seen=1969-12-31 23:59:59.000000 +00:00 ratio=NaN tags={"map" -> [1]}"#
@@ -235,19 +245,32 @@ async fn an_unknown_id_makes_a_bad_row_and_an_outage_none() {
 }
 
 #[tokio::test]
-async fn fields_beyond_the_last_column_do_not_fit() {
-    let map = json!({"type": "map", "values": "int"});
-    let inner = json!({"type": "record", "name": "I", "fields": [{"name": "m", "type": map}]});
-    let mut fields: Vec<_> = (0..988)
-        .map(|n| json!([format!("f{n}"), ["null", "int"]]))
-        .collect();
-    fields.extend([json!(["nested", ["null", inner]]), json!(["last", "int"])]);
-    let mut topic = Topic::new(&[(Format::Avro, &avro(fields.into()))]);
-    let nulls: String = (0..988).map(|n| format!(r#""f{n}":null,"#)).collect();
-    let json = |nested| format!(r#"{{{nulls}"nested":{nested},"last":1}}"#);
-    assert_eq!(topic.write_json(1, &json("null")).await, "last=1");
-    let row = topic.write_json(1, &json(r#"{"m":{}}"#)).await;
-    assert!(row.ends_with(r#"the field nested, for which the table has no more columns" last=1"#));
+async fn only_the_widest_parts_of_a_change_event_lack_columns() {
+    for (width, fits) in [(500, true), (columns::COLUMNS_MAX / 2, false)] {
+        let fields: Vec<_> = (0..width)
+            .map(|n| json!({"name": format!("f{n}"), "type": "int", "default": 1}))
+            .collect();
+        let value = json!({"type": "record", "name": "V", "fields": fields});
+        let source = json!({"type": "record", "name": "S", "fields": [{"name": "db", "type": "int"}, {"name": "lsn", "type": "int"}]});
+        let text = avro(json!([
+            ["before", ["null", value]],
+            ["after", "V"],
+            ["source", source],
+            ["op", "string"]
+        ]));
+        let mut topic = Topic::new(&[(Format::Avro, &text)]);
+        let row = topic
+            .write_json(
+                1,
+                r#"{"before":null,"after":{},"source":{"db":1,"lsn":2},"op":"c"}"#,
+            )
+            .await;
+        assert!(row.ends_with(r#"source={db: 1, lsn: 2} op="c""#));
+        assert_eq!(
+            row.contains("for which the table has no more columns"),
+            !fits
+        );
+    }
 }
 
 #[tokio::test]
@@ -268,8 +291,8 @@ async fn a_small_record_that_would_fill_the_memory_is_a_bad_row() {
     let mut topic = Topic::new(&[(Format::Json, &text)]);
     for (value, ending) in [
         (
-            json!({"a": vec![(); 6_000]}),
-            r#"a takes the record beyond 500000 values""#,
+            json!({"a": vec![(); 12_000]}),
+            r#"a takes the record beyond 1000000 values""#,
         ),
         (
             json!({"a": vec![0; 500_001]}),

@@ -4,17 +4,25 @@ use prost_types::field_descriptor_proto::Type as Scalar;
 
 use super::layout::{Field, Kind, Layout, Shape};
 use super::well_known::{Form, Text};
-use crate::ColumnType;
 use crate::columns::Walk;
+use crate::{ColumnField, ColumnType, FieldIdentity};
 
 pub(super) fn of_message(layout: &Layout, position: usize, walk: &mut Walk) -> ColumnType {
     let message = &layout.messages[position];
     let expanded = walk.visit(position, |walk| match message.form {
         Form::Object => walk.nested(|walk| {
             walk.count(message.fields.len());
+            let owner: std::sync::Arc<str> = message.name.as_str().into();
             let fields = message.fields.iter();
-            let fields = fields.map(|field| (field.name.clone(), of_field(layout, field, walk)));
-            ColumnType::record(fields.collect())
+            let fields = fields.map(|field| ColumnField {
+                name: field.name.clone(),
+                kind: of_field(layout, field, walk),
+                identity: FieldIdentity::Number {
+                    message: owner.clone(),
+                    number: field.number,
+                },
+            });
+            ColumnType::record(&message.name, fields.collect())
         }),
         Form::Wrapper => match message.fields[0].shape {
             // `Struct` and `ListValue`.
@@ -22,11 +30,8 @@ pub(super) fn of_message(layout: &Layout, position: usize, walk: &mut Walk) -> C
             _ => of_field(layout, &message.fields[0], walk),
         },
         Form::Value | Form::Any => ColumnType::Json,
-        Form::Text(Text::Timestamp) => ColumnType::Timestamp {
-            is_utc: true,
-            fraction_digits: 0,
-        },
-        Form::Text(Text::Date) => ColumnType::Date,
+        Form::Text(Text::Timestamp) => ColumnType::ZONED_TEXT,
+        Form::Text(Text::Date) => ColumnType::Date { takes_days: false },
         Form::Text(Text::Duration | Text::TimeOfDay | Text::Decimal) => ColumnType::Symbol,
     });
     expanded.unwrap_or(ColumnType::Json)

@@ -136,6 +136,10 @@ impl Layout {
         position.ok_or_else(|| undefined(&message.full_name))
     }
 
+    pub(crate) fn message_name(&self, position: usize) -> Option<&str> {
+        Some(&self.messages.get(position)?.name)
+    }
+
     /// Names a field's type in an error.
     pub(super) fn type_name(&self, kind: Kind) -> String {
         match kind {

@@ -15,14 +15,20 @@ use super::well_known::{self, Form};
 use super::{scalar, validate};
 use crate::limits::decoded_bytes_max;
 
-pub(super) fn write(layout: &Layout, message: usize, bytes: &[u8]) -> Result<String, Fault> {
+/// The second result names the first field that is left out.
+pub(super) fn write(
+    layout: &Layout,
+    message: usize,
+    bytes: &[u8],
+) -> Result<(String, Option<String>), Fault> {
     let mut writer = Writer {
         layout,
         out: String::new(),
+        unknown: None,
         bytes_max: decoded_bytes_max(bytes.len()),
     };
     writer.message(message, &[(0, Raw::Bytes(bytes))], 0)?;
-    Ok(writer.out)
+    Ok((writer.out, writer.unknown))
 }
 
 /// The index of a field in its message, and one of its values.
@@ -31,6 +37,7 @@ type Occurrence<'a> = (usize, Raw<'a>);
 struct Writer<'a> {
     layout: &'a Layout,
     out: String,
+    unknown: Option<String>,
     bytes_max: usize,
 }
 
@@ -42,7 +49,7 @@ impl Writer<'_> {
         depth: usize,
     ) -> Result<(), Fault> {
         let message = &self.layout.messages[position];
-        let found = occurrences(message, parts)?;
+        let found = occurrences(message, parts, &mut self.unknown)?;
         match message.form {
             Form::Object => {}
             Form::Wrapper => return self.field(&message.fields[0], &found, depth),
@@ -124,7 +131,7 @@ impl Writer<'_> {
         let entry = &self.layout.messages[entry];
         let mut entries = IndexMap::new();
         for part in found.chunks(1) {
-            let fields = occurrences(entry, part)?;
+            let fields = occurrences(entry, part, &mut self.unknown)?;
             let start = self.out.len();
             self.value(entry.fields[0].kind, of_field(&fields, 0), depth)?;
             entries.insert(self.out.split_off(start), fields);
@@ -168,7 +175,8 @@ impl Writer<'_> {
         self.out.push_str("{\"@type\":");
         scalar::write(&mut self.out, Scalar::String, url);
         if message.form == Form::Object {
-            self.members(message, &occurrences(message, parts)?, depth)?;
+            let found = occurrences(message, parts, &mut self.unknown)?;
+            self.members(message, &found, depth)?;
         } else {
             self.out.push_str(",\"value\":");
             self.message(position, parts, depth)?;
@@ -196,6 +204,7 @@ impl Writer<'_> {
 fn occurrences<'a>(
     message: &Message,
     parts: &[Occurrence<'a>],
+    unknown: &mut Option<String>,
 ) -> Result<Vec<Occurrence<'a>>, Fault> {
     let mut found = Vec::new();
     // For each oneof, its current field and the place in `found` from which that field counts.
@@ -205,6 +214,12 @@ fn occurrences<'a>(
         while let Some(key) = raw::key(&mut input, None)? {
             let value = raw::value(&mut input, key, 0)?;
             let Some(index) = message.find(key.0) else {
+                unknown.get_or_insert_with(|| {
+                    format!(
+                        "it has a field number {}, which {:.200} does not declare",
+                        key.0, message.name
+                    )
+                });
                 continue;
             };
             if let Shape::InOneof(oneof) = message.fields[index].shape

@@ -115,7 +115,10 @@ fn fetch(request: &m::FetchRequest, end: i64) -> m::FetchResponse {
     use m::fetch_response::*;
     let batches = (request.topics[0].partitions[0].fetch_offset..end).flat_map(|offset| {
         let mut batch = BatchBuilder::new(Codec::None).base_offset(offset);
-        batch.push(0, None, Some(b"value"), &[]).unwrap();
+        let key = if offset % 3 == 0 { "erased" } else { "kept" };
+        batch
+            .push(0, Some(key.as_bytes()), Some(b"value"), &[])
+            .unwrap();
         batch.build().unwrap()
     });
     let partitions = vec![PartitionData {

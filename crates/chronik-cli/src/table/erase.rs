@@ -1,0 +1,243 @@
+//! `chronik table erase`: removes the rows of some keys from a table's files.
+
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use chronik_client::Client;
+use chronik_io::Rng;
+use chronik_protocol::generated::EraseTableRowsRequest;
+use chronik_protocol::generated::erase_table_rows_request::ErasedKey;
+use chronik_records::time::rfc3339;
+use chronik_types::words::{counted, some_of, span};
+use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
+use serde_json::json;
+
+use super::POLL;
+use crate::args::{duration, flag, option, value};
+use crate::confirm::{asks, confirm, yes_flag};
+use crate::output::{self, note, printable};
+use crate::progress::ProgressLine;
+use crate::{Failure, Outcome, cluster, failure, usage};
+
+/// How long the writer may fail before the command does.
+const OBSTACLE_MAX: Duration = Duration::from_secs(60);
+const ELSEWHERE: &str = "the topic and its backup may still have the records, and a bucket with versioning keeps deleted files";
+
+pub(super) fn command() -> Command {
+    let command = Command::new("erase")
+        .about("Remove all rows with some keys from a table's files")
+        .after_help("It reads the whole table, so give all keys at once. After an interruption, run it again. It needs Delete on the topic.\nExample: chronik table erase customers --key 4711 --wait 2h")
+        .arg(Arg::new("topic").value_name("TOPIC").required(true).help("The topic of the table"))
+        .args([
+            option("key", "KEY", "A key as in the column kafka_key; repeatable").action(ArgAction::Append).allow_negative_numbers(true),
+            option("key-base64", "KEY", "A key as in the column kafka_key_bytes, in base64; repeatable").action(ArgAction::Append),
+            flag("dry-run", "Count the rows, and erase nothing"),
+            option("wait", "DURATION", "Then wait this long until the last old file is deleted, which takes chronik.table.history.ms").value_parser(duration).conflicts_with("dry-run"),
+            flag("quiet", "Do not show progress"),
+            yes_flag(),
+        ])
+        .group(ArgGroup::new("keys").args(["key", "key-base64"]).multiple(true).required(true));
+    cluster::with_json_and_bootstrap(command)
+}
+
+/// What the writers have found.
+struct Found {
+    /// For each key.
+    rows: Vec<i64>,
+    files: i64,
+}
+
+impl Found {
+    fn text(&self) -> String {
+        let count = |number: i64, noun| counted(number.try_into().unwrap_or(0), noun);
+        format!(
+            "{} in {}",
+            count(self.rows.iter().sum(), "row"),
+            count(self.files, "file")
+        )
+    }
+}
+
+pub(super) fn old_files(until_ms: i64) -> String {
+    format!(
+        "old files have erased rows until shortly after {}, if the table stays on",
+        rfc3339(until_ms)
+    )
+}
+
+/// Each once, with the text that has given it.
+fn keys(args: &ArgMatches) -> Result<Vec<(Vec<u8>, &String)>, Failure> {
+    let given = |name| args.get_many::<String>(name).into_iter().flatten();
+    let mut keys: Vec<_> = given("key")
+        .map(|text| (text.clone().into_bytes(), text))
+        .collect();
+    for text in given("key-base64") {
+        keys.push((
+            STANDARD
+                .decode(text.trim())
+                .map_err(|cause| usage(format!("--key-base64: {cause}")))?,
+            text,
+        ));
+    }
+    keys.sort();
+    keys.dedup_by(|one, other| one.0 == other.0);
+    Ok(keys)
+}
+
+pub(super) fn run(args: &ArgMatches) -> Outcome {
+    let (topics, keys) = ([value::<String>(args, "topic")], keys(args)?);
+    let (topic, is_dry_run) = (&topics[0], args.get_flag("dry-run"));
+    let request = |validate_only| EraseTableRowsRequest {
+        topic: topic.into(),
+        erasure_id: Rng::from_entropy().uuid(),
+        keys: keys
+            .iter()
+            .map(|(key, _)| ErasedKey {
+                key: key.clone().into(),
+            })
+            .collect(),
+        validate_only,
+    };
+    cluster::run(async {
+        let client = cluster::connect(args).await?;
+        super::observe(&client, Some(&topics)).await?;
+        let mut found = follow(args, &client, &request(is_dry_run || asks(args))).await?;
+        if !is_dry_run && asks(args) && found.files > 0 {
+            confirm(
+                &format!("this erases {} of table {topic}", found.text()),
+                "erase them",
+            )?;
+            found = follow(args, &client, &request(false)).await?;
+        }
+        let wait = args.get_one::<Duration>("wait").copied();
+        let until_ms = await_sweep(&client, &topics, wait.unwrap_or_default()).await?;
+        let unmatched: Vec<_> = keys
+            .iter()
+            .zip(&found.rows)
+            .filter(|(_, rows)| **rows == 0)
+            .map(|((_, text), _)| *text)
+            .collect();
+        let mut warnings = vec![format!("warning: {ELSEWHERE}")];
+        if !unmatched.is_empty() {
+            warnings.push(format!(
+                "warning: no row has the key {}",
+                some_of(unmatched.iter().map(|key| printable(key)))
+            ));
+        }
+        let text = match (is_dry_run, until_ms) {
+            (true, _) => format!(
+                "dry run: table {topic} has {}; nothing was erased",
+                found.text()
+            ),
+            (false, Some(time)) => format!(
+                "erased {} of table {topic}\n{}; `chronik table status` says so until they are gone",
+                found.text(),
+                old_files(time)
+            ),
+            (false, None) => format!(
+                "erased {} of table {topic}\nno old file with erased rows is left",
+                found.text()
+            ),
+        };
+        let rows: i64 = found.rows.iter().sum();
+        let json = json!({"topic": topic, "dry_run": is_dry_run, "rows": rows, "files": found.files, "unmatched_keys": unmatched, "erased_until_ms": until_ms});
+        output::result_with_warnings(args, json, &text, &warnings)?;
+        match wait.filter(|_| until_ms.is_some()) {
+            Some(wait) => Err(failure(format!(
+                "the old files are not gone within {}",
+                span(wait)
+            ))),
+            None => Ok(()),
+        }
+    })
+}
+
+/// Repeats the request until it is done.
+async fn follow(
+    args: &ArgMatches,
+    client: &Client,
+    request: &EraseTableRowsRequest,
+) -> Result<Found, Failure> {
+    let (line, clock) = (ProgressLine::new(args), client.clock());
+    let mut found = Found {
+        rows: vec![0; request.keys.len()],
+        files: 0,
+    };
+    let mut last = client
+        .erase_table_rows(request)
+        .await
+        .map_err(cluster::explain)?;
+    let mut worked = clock.now();
+    loop {
+        tokio::time::sleep(POLL).await;
+        let next = client
+            .erase_table_rows(request)
+            .await
+            .map_err(cluster::explain)?;
+        if next.is_new {
+            line.erase();
+            note(
+                "the table has a new writer, which checks all files again; the counts may be too low",
+            );
+        }
+        for ended in [
+            (next.is_new && !request.validate_only).then_some(&last),
+            next.is_done.then_some(&next),
+        ]
+        .into_iter()
+        .flatten()
+        {
+            found
+                .rows
+                .iter_mut()
+                .zip(&ended.rows)
+                .for_each(|(sum, rows)| *sum += rows);
+            found.files += ended.matching_files;
+        }
+        match next
+            .obstacle
+            .as_ref()
+            .filter(|_| next.checked_files == last.checked_files)
+        {
+            _ if next.is_done => return Ok(found),
+            Some(cause) if clock.now().since(worked) > OBSTACLE_MAX => {
+                return Err(failure(format!(
+                    "not finished: {}. The writer keeps trying until it restarts; run the command again",
+                    printable(cause)
+                )));
+            }
+            Some(cause) => line.show(&format!("waiting: {}", printable(cause))),
+            None => {
+                worked = clock.now();
+                line.show(&format!("files checked: {}", next.checked_files));
+            }
+        }
+        last = next;
+    }
+}
+
+/// When the old files expire, if they are still there after `wait`.
+async fn await_sweep(
+    client: &Client,
+    topics: &[String],
+    wait: Duration,
+) -> Result<Option<i64>, Failure> {
+    let began = client.clock().now();
+    loop {
+        let table = super::settled(client, Some(topics)).await?.remove(0);
+        let is_over = client.clock().now().since(began) >= wait;
+        if table.rows.is_some() && (is_over || table.erased_until_ms.is_none()) {
+            return Ok(table.erased_until_ms);
+        }
+        if is_over {
+            return Err(failure(format!(
+                "cannot tell whether old files are left: the table is {}; run the command again",
+                table.state.name()
+            )));
+        }
+        tokio::time::sleep(4 * POLL).await;
+        // The writer may have moved to a node that has come back.
+        drop(client.metadata(&[]).await);
+    }
+}

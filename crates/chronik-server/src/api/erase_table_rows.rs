@@ -1,0 +1,73 @@
+//! EraseTableRows: v0, Chronik's own. Has a table's writer remove the rows of some keys.
+//!
+//! Behaviour: it needs Delete on the topic, and returns at once. The client repeats it with the same id until it is done,
+//! also at a new writer. NOT_LEADER_OR_FOLLOWER: this node does not write the table.
+
+use std::ops::RangeInclusive;
+
+use chronik_controller::ApiError;
+use chronik_controller::acl::{AclOperation, Resource};
+use chronik_controller::table::{ERASED_BYTES_MAX, ERASED_KEYS_MAX};
+use chronik_protocol::generated::{
+    EraseTableRowsRequest as Request, EraseTableRowsResponse as Response,
+};
+use chronik_types::words::counted;
+use chronik_types::{ChronikVersion, ErrorCode};
+
+use super::{Access, Context, Handled, Handler, message};
+
+pub(super) struct EraseTableRows;
+
+impl Handler for EraseTableRows {
+    type Request = Request;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const ACCESS: Access<Request> = Access::IN_HANDLER;
+
+    async fn handle(context: Context, request: Request) -> Handled<Response> {
+        let failed = |error: ApiError| Response {
+            error_code: error.code.code(),
+            error_message: message(error.message),
+            ..Response::default()
+        };
+        erase(&context, &request).unwrap_or_else(failed).into()
+    }
+}
+
+fn erase(context: &Context, request: &Request) -> Result<Response, ApiError> {
+    context
+        .authorize(AclOperation::Delete, Resource::topic(&request.topic))
+        .map_err(ApiError::bare)?;
+    if !context.node.image().has_level(ChronikVersion::Safeguards) {
+        return Err(ApiError::new(
+            ErrorCode::InvalidRequest,
+            "erasing rows needs a newer feature level; run `chronik cluster upgrade`",
+        ));
+    }
+    let bytes: usize = request.keys.iter().map(|erased| erased.key.len()).sum();
+    if !(1..=ERASED_KEYS_MAX).contains(&request.keys.len()) || bytes > ERASED_BYTES_MAX {
+        return Err(ApiError::new(
+            ErrorCode::InvalidRequest,
+            format!(
+                "an erasure takes 1 to {ERASED_KEYS_MAX} keys, of at most {ERASED_BYTES_MAX} bytes together"
+            ),
+        ));
+    }
+    let response = context
+        .node
+        .tables
+        .engine
+        .as_ref()
+        .and_then(|engine| engine.erase(request));
+    let response = response.ok_or_else(|| ApiError::bare(ErrorCode::NotLeaderOrFollower))?;
+    if response.is_new && !request.validate_only {
+        context.audit_change(
+            &format!(
+                "erase {} from table {}",
+                counted(request.keys.len(), "key"),
+                request.topic
+            ),
+            Ok(()),
+        );
+    }
+    Ok(response)
+}

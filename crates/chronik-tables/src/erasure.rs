@@ -1,0 +1,179 @@
+//! The requests to erase the rows of some keys from one table, and which stored keys they mean. No I/O.
+//!
+//! Keeps: a key is never stored or logged. So a new writer knows of no erasure, until the client asks again.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use chronik_iceberg::Metadata;
+use chronik_protocol::generated::{
+    EraseTableRowsRequest as Request, EraseTableRowsResponse as Response,
+};
+use chronik_schema::Envelope;
+use chronik_schema::json::Json;
+use chronik_types::{ErrorCode, Instant, Uuid};
+
+/// The table's property with the sequence number of the latest snapshot that has erased rows. It is removed once the
+/// files of the earlier snapshots are.
+const ERASED: &str = "chronik.erased";
+const WAITING_MAX: usize = 8;
+/// The results that are kept for their clients.
+const FINISHED_MAX: usize = 32;
+
+/// The forms in which a table can have the keys, each with the key's position in the request.
+pub(crate) struct Keys(BTreeMap<Vec<u8>, usize>);
+
+impl Keys {
+    fn of(request: &Request) -> Self {
+        let keys = request.keys.iter().map(|erased| &erased.key).enumerate();
+        let mut forms = BTreeMap::new();
+        // A key with a schema is stored as compact JSON.
+        for (index, text) in keys
+            .clone()
+            .filter_map(|(index, key)| Some((index, str::from_utf8(key).ok()?)))
+        {
+            let json = Json::parse(text)
+                .ok()
+                .filter(|json| matches!(json, Json::Object(_) | Json::Array(_)));
+            forms.extend(
+                json.into_iter()
+                    .chain([Json::String(text.to_owned())])
+                    .map(|json| (json.to_string().into_bytes(), index)),
+            );
+        }
+        forms.extend(keys.map(|(index, key)| (key.to_vec(), index)));
+        Self(forms)
+    }
+
+    /// Which key a value of `kafka_key` or `kafka_key_bytes` is.
+    pub(crate) fn find(&self, stored: &[u8]) -> Option<usize> {
+        let in_envelope = || {
+            let text = str::from_utf8(Envelope::may_be(stored).then_some(stored)?).ok()?;
+            self.0.get(
+                Envelope::of(Json::parse(text).ok()?)?
+                    .payload
+                    .to_string()
+                    .as_bytes(),
+            )
+        };
+        self.0.get(stored).or_else(in_envelope).copied()
+    }
+}
+
+/// One request, and how far it is.
+#[derive(Clone)]
+pub(crate) struct Erasure {
+    id: Uuid,
+    /// It begins once the table has the records of this time.
+    pub(crate) submitted: Instant,
+    pub(crate) keys: Arc<Keys>,
+    pub(crate) is_dry_run: bool,
+    /// The sequence numbers of the files that are done. A snapshot adds at most one file.
+    pub(crate) checked: BTreeSet<i64>,
+    pub(crate) progress: Response,
+}
+
+/// They run in the order of their arrival.
+#[derive(Default)]
+pub(crate) struct Erasures {
+    waiting: VecDeque<Erasure>,
+    finished: VecDeque<(Uuid, Response)>,
+}
+
+impl Erasures {
+    /// Adds a request unless its id is known, and returns its progress.
+    pub(crate) fn submit(&mut self, request: &Request, now: Instant) -> Response {
+        let finished = self.finished.iter().map(|(id, progress)| (id, progress));
+        let mut known = self
+            .waiting
+            .iter()
+            .map(|erasure| (&erasure.id, &erasure.progress))
+            .chain(finished);
+        if let Some((_, progress)) = known.find(|(id, _)| **id == request.erasure_id) {
+            return progress.clone();
+        }
+        if self.waiting.len() == WAITING_MAX {
+            return Response {
+                error_code: ErrorCode::PolicyViolation.code(),
+                error_message: Some(
+                    format!(
+                        "{WAITING_MAX} erasures of this table are under way; one can take many keys"
+                    )
+                    .into(),
+                ),
+                ..Response::default()
+            };
+        }
+        let progress = Response {
+            rows: vec![0; request.keys.len()],
+            ..Response::default()
+        };
+        self.waiting.push_back(Erasure {
+            id: request.erasure_id,
+            submitted: now,
+            keys: Arc::new(Keys::of(request)),
+            is_dry_run: request.validate_only,
+            checked: BTreeSet::new(),
+            progress: progress.clone(),
+        });
+        Response {
+            is_new: true,
+            ..progress
+        }
+    }
+
+    pub(crate) fn first(&self) -> Option<&Erasure> {
+        self.waiting.front()
+    }
+
+    /// Replaces the first one after a step.
+    pub(crate) fn update(&mut self, erasure: Erasure) {
+        let former = self.waiting.pop_front();
+        assert_eq!(
+            former.map(|former| former.id),
+            Some(erasure.id),
+            "only the table's task takes steps"
+        );
+        if erasure.progress.is_done {
+            self.finished.truncate(FINISHED_MAX - 1);
+            self.finished.push_front((erasure.id, erasure.progress));
+        } else {
+            self.waiting.push_front(erasure);
+        }
+    }
+}
+
+/// Notes that the next snapshot erases rows, and returns its sequence number.
+pub(crate) fn mark(base: &mut Metadata) -> i64 {
+    let next = base
+        .snapshot()
+        .map_or(0, |snapshot| snapshot.sequence_number)
+        + 1;
+    base.properties.insert(ERASED.to_owned(), next.to_string());
+    next
+}
+
+fn marked(metadata: &Metadata) -> Option<i64> {
+    metadata.properties.get(ERASED)?.parse().ok()
+}
+
+/// When rows were last erased, if files in the store may still have them.
+pub(crate) fn unswept_since_ms(metadata: &Metadata) -> Option<i64> {
+    let marked = marked(metadata)?;
+    Some(
+        metadata
+            .snapshots()
+            .iter()
+            .find(|snapshot| snapshot.sequence_number >= marked)?
+            .timestamp_ms,
+    )
+}
+
+/// After a sweep of this version. Returns whether that has removed the last files with erased rows.
+pub(crate) fn clear_mark(swept: &mut Metadata) -> bool {
+    let oldest = swept
+        .snapshots()
+        .first()
+        .map(|snapshot| snapshot.sequence_number);
+    marked(swept) <= oldest && swept.properties.remove(ERASED).is_some()
+}

@@ -1,0 +1,163 @@
+//! Carries out erasures, in steps between the table's rounds.
+//!
+//! Keeps: an erasure ends only when it has checked every file of the newest version, also one that a merge has made
+//! meanwhile.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_iceberg::Change;
+use chronik_iceberg::data_file::{Selection, Value};
+use chronik_iceberg::manifest::Entry;
+
+use chronik_types::Instant;
+
+use super::{Task, guarded};
+use crate::Error;
+use crate::erasure::{self, Erasure};
+use crate::rows::KEY_COLUMNS;
+
+/// A step ends after both. Between two steps a round, a merge and retention add a file each.
+const STEP_TIME: Duration = Duration::from_secs(5);
+const STEP_FILES: i64 = 4;
+const RETRY: Duration = Duration::from_secs(2);
+
+impl Task {
+    /// When the next step is due.
+    pub(super) fn next_erasure(&self) -> Option<Instant> {
+        let submitted = self.controls.erasures.lock().first()?.submitted;
+        let has_records = self.controls.status.lock().caught_up >= Some(submitted);
+        has_records.then(|| submitted.max(self.erasure_pause))
+    }
+
+    /// A dry run would count the rows of a replaced file twice.
+    pub(super) fn is_counting(&self) -> bool {
+        self.controls
+            .erasures
+            .lock()
+            .first()
+            .is_some_and(|erasure| {
+                erasure.is_dry_run
+                    && !erasure.checked.is_empty()
+                    && erasure.progress.obstacle.is_none()
+            })
+    }
+
+    pub(super) async fn run_erasure(&mut self) {
+        if self.next_erasure().is_none_or(|at| at > self.now()) {
+            return;
+        }
+        let Some(mut erasure) = self.controls.erasures.lock().first().cloned() else {
+            return;
+        };
+        let end = (
+            self.now() + STEP_TIME,
+            erasure.progress.checked_files + STEP_FILES,
+        );
+        let step = async {
+            while self.erase_in_next_file(&mut erasure, end).await? {}
+            Ok(())
+        };
+        let error = guarded(Box::pin(step)).await.err();
+        if error.is_some() {
+            self.erasure_pause = self.now() + RETRY;
+        }
+        erasure.progress.obstacle = error.map(|error| error.to_string().into());
+        if erasure.progress.is_done && !erasure.is_dry_run {
+            let (rows, files) = (
+                erasure.progress.rows.iter().sum::<i64>(),
+                erasure.progress.matching_files,
+            );
+            tracing::info!(
+                event = "table_rows_erased",
+                topic = self.topic,
+                rows,
+                files,
+                "erased the rows of some keys from a table"
+            );
+        }
+        self.controls.erasures.lock().update(erasure);
+    }
+
+    /// Checks files until one is replaced, and returns whether one was. `end` is the step's time and count of files.
+    async fn erase_in_next_file(
+        &self,
+        erasure: &mut Erasure,
+        end: (Instant, i64),
+    ) -> Result<bool, Error> {
+        let mut base = self.load_own().await?;
+        if base.version() < self.version_seen {
+            return Err(Error::Vanished);
+        }
+        let mut current = self.table.current(&base).await?;
+        for manifest in current.manifests.clone() {
+            let entries = self.table.live_files(Some(&manifest)).await?;
+            for entry in &entries {
+                if erasure.checked.contains(&entry.sequence_number) {
+                    continue;
+                }
+                if self.now() >= end.0 && erasure.progress.checked_files >= end.1 {
+                    return Ok(false);
+                }
+                let _memory = self
+                    .reserve_for_rewrite(entry)
+                    .await
+                    .ok_or(Error::NoMemory)?;
+                let stored = self.table.data_file(entry).await?;
+                let (selection, counts) = self.find_keys(erasure, entry, stored.clone()).await?;
+                if counts.is_empty() || erasure.is_dry_run {
+                    note_file(erasure, entry.sequence_number, &counts);
+                    continue;
+                }
+                let rest = self.copy_without(&base, entry, stored, selection).await?;
+                let change = Change::replace(std::slice::from_ref(entry), rest);
+                current.full = (!manifest.has_small_files()).then_some((manifest, entries));
+                let replacement = erasure::mark(&mut base);
+                self.expire(&mut base);
+                let newest = self
+                    .table
+                    .commit_change(base, current, change, self.now_ms())
+                    .await?;
+                self.update(|status| status.observe(&newest));
+                note_file(erasure, replacement, &counts);
+                return Ok(true);
+            }
+        }
+        self.table.repair_hint(base.version()).await?;
+        self.update(|status| status.observe(&base));
+        erasure.progress.is_done = true;
+        Ok(false)
+    }
+
+    /// The rows of the keys, and how many each has.
+    async fn find_keys(
+        &self,
+        erasure: &Erasure,
+        entry: &Entry,
+        stored: bytes::Bytes,
+    ) -> Result<(Selection, BTreeMap<usize, i64>), Error> {
+        let keys = Arc::clone(&erasure.keys);
+        self.compute(entry, move || {
+            let mut counts = BTreeMap::new();
+            let is_erased = |value: &Value<'_>| match value {
+                Value::Bytes(key) => keys
+                    .find(key)
+                    .inspect(|index| *counts.entry(*index).or_default() += 1)
+                    .is_some(),
+                _ => false,
+            };
+            Ok((Selection::of(stored, &KEY_COLUMNS, is_erased)?, counts))
+        })
+        .await
+    }
+}
+
+fn note_file(erasure: &mut Erasure, sequence_number: i64, counts: &BTreeMap<usize, i64>) {
+    erasure.checked.insert(sequence_number);
+    erasure.progress.checked_files += 1;
+    erasure.progress.matching_files += i64::from(!counts.is_empty());
+    for (key, rows) in counts {
+        erasure.progress.rows[*key] += rows;
+    }
+}
