@@ -17,6 +17,7 @@ mod epoch;
 mod format;
 mod given;
 mod group;
+mod guard;
 mod health;
 mod json;
 mod kubernetes;

@@ -2,11 +2,11 @@
 //!
 //! Absent: naming the replicas (`chronik cluster reassign`), and settings of anything but topics.
 
-mod backup;
+pub(crate) mod backup;
 mod describe;
 mod trim;
 
-use chronik_client::{Client, ConfigChange, IfMissing, NewTopic, Operation};
+use chronik_client::{Client, ConfigChange, ConfigTarget, IfMissing, NewTopic, Operation};
 use chronik_settings::Scope;
 use chronik_types::ErrorCode;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
@@ -16,6 +16,8 @@ use super::config::remarks;
 use super::output::{self, Output, table};
 use super::{Outcome, cluster};
 use crate::args::flag;
+use crate::confirm::yes_flag;
+use crate::guard;
 use cluster::explain;
 use cluster::operate::{self, Mode};
 
@@ -56,7 +58,7 @@ pub(crate) fn command() -> Command {
                     "if-exists",
                     "Do not fail if a topic does not exist",
                 ))
-                .arg(backup::wait_option())
+                .args([backup::wait_option(), yes_flag()])
                 .arg(flag(
                     "force",
                     "Allow deleting internal topics; deleting __consumer_offsets loses all committed offsets",
@@ -120,6 +122,7 @@ fn alter_command() -> Command {
                 .conflicts_with_all(OTHER_CHANGES)
                 .help("New number of replicas of each partition; --dry-run, --wait and --timeout apply only to this change"),
         )
+        .args([backup::wait_option(), yes_flag()])
         .args(move_options.map(|option| option.conflicts_with_all(OTHER_CHANGES)))
         .arg(output::json_flag())
         .group(
@@ -222,7 +225,9 @@ async fn create(args: &ArgMatches) -> Outcome {
         "replication_factor": created.replication_factor,
     });
     let text = format!("created topic {name}{details}");
-    output::result_with_warnings(args, json, &text, &remarks(Scope::Topic, &set))
+    let mut warnings = remarks(Scope::Topic, &set);
+    warnings.extend(guard::warnings(&chronik_deletions::short_retentions(&set)));
+    output::result_with_warnings(args, json, &text, &warnings)
 }
 
 async fn list(args: &ArgMatches) -> Outcome {
@@ -293,6 +298,11 @@ async fn alter(args: &ArgMatches) -> Outcome {
         let operation = Operation::SetReplicationFactor(topic, *factor);
         return operate::run(&client, &operation, Mode::of(args), args.get_flag("json")).await;
     }
+    let mut warnings = remarks(Scope::Topic, &changes);
+    warnings.extend(
+        guard::before_settings(args, &client, &ConfigTarget::Topic(topic.clone()), &changes)
+            .await?,
+    );
     // Settings first: they are refused as a whole, and more partitions cannot be taken back.
     if !changes.is_empty() {
         client
@@ -308,7 +318,7 @@ async fn alter(args: &ArgMatches) -> Outcome {
     }
     let json = json!({ "topic": topic, "altered": true });
     let text = format!("altered topic {topic}");
-    output::result_with_warnings(args, json, &text, &remarks(Scope::Topic, &changes))
+    output::result_with_warnings(args, json, &text, &warnings)
 }
 
 async fn delete(args: &ArgMatches) -> Outcome {
@@ -316,8 +326,10 @@ async fn delete(args: &ArgMatches) -> Outcome {
         .get_many::<String>("NAME")
         .expect("clap requires a name");
     let client = cluster::connect(args).await?;
-    let has_backup =
-        backup::await_upload(args, &client, &names.clone().cloned().collect::<Vec<_>>()).await;
+    let is_allowed = |name: &&String| lost_with(name).is_none() || args.get_flag("force");
+    let allowed: Vec<_> = names.clone().filter(is_allowed).cloned().collect();
+    guard::before_deletion(args, &client, &allowed).await?;
+    let has_backup = backup::await_upload(args, &client, &allowed).await;
     let mut results = Vec::new();
     for name in names {
         let result = match lost_with(name).filter(|_| !args.get_flag("force")) {

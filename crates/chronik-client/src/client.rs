@@ -423,7 +423,7 @@ impl Client {
     }
 
     /// The address of a node that is known to be alive.
-    fn addr_of(&self, node: NodeId) -> Option<String> {
+    pub(crate) fn addr_of(&self, node: NodeId) -> Option<String> {
         let cluster = self.cluster();
         cluster.brokers.get(&node).map(|broker| broker.addr.clone())
     }

@@ -116,6 +116,7 @@ const ROUTES: &[(&str, &str, Action)] = &[
     route!("POST" "/topics/{topic}/configs/preview" Read settings::preview_for_topic),
     route!("GET" "/topics/{topic}/import" Read topics::import),
     route!("GET" "/topics/{topic}/table" Read topics::table),
+    route!("GET" "/topics/{topic}/table-columns" Read topics::table_columns),
     route!("POST" "/topics/{topic}/trim-preview" Read topics::preview_trim),
     route!("POST" "/topics/{topic}/trim" Change topics::trim),
     route!("POST" "/topics/{topic}/scan" Read records::scan),

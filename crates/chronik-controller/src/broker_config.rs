@@ -5,7 +5,7 @@
 //! ```
 //! Legal values: `-` any, `MIN..MAX` with either end open, `gzip` its levels, `in:` one of these
 //! words, `list:` a list of them. Mode: when Kafka lets a running broker change it. Effect: at once
-//! (`dynamic`), at the node's start (`start`), or the word of the reason why there is none. Defaults
+//! (`dynamic:keeps` or `dynamic:can-delete`, see [`Hazard`]), at the node's start (`start`), or the word of the reason why there is none. Defaults
 //! are Kafka's, but where `docs/compatibility.md` says otherwise. Of what only Kafka's pluggable parts
 //! read there is a list of names, with the reason why they do nothing here.
 //! Absent: values; and the settings of Chronik alone, which are the server's, unless they change live.
@@ -16,7 +16,7 @@ use std::sync::LazyLock;
 
 use chronik_types::ErrorCode;
 
-use crate::config_def::{Bounds, ConfigType, Effect, check_value};
+use crate::config_def::{Bounds, ConfigType, Effect, Hazard, check_value};
 use crate::error::ApiError;
 use crate::quota::parse_address;
 
@@ -48,6 +48,8 @@ pub struct BrokerConfig {
     pub sensitive: bool,
     /// Whether it does something here.
     pub effect: Effect,
+    /// Whether a change on a running cluster can delete.
+    pub hazard: Hazard,
     /// What it does, for people.
     pub doc: &'static str,
     bounds: Bounds,
@@ -62,6 +64,7 @@ pub static BROKER_CONFIGS: LazyLock<Vec<BrokerConfig>> = LazyLock::new(|| {
 
 fn parse(line: &'static str) -> Option<BrokerConfig> {
     let mut cells = line.split('\t');
+    let hazard;
     let row = BrokerConfig {
         name: cells.next()?,
         kind: ConfigType::by_name(cells.next()?)?,
@@ -75,7 +78,19 @@ fn parse(line: &'static str) -> Option<BrokerConfig> {
             _ => return None,
         },
         sensitive: cells.next()? == "sensitive",
-        effect: Effect::by_word(cells.next()?)?,
+        effect: {
+            let effect;
+            (effect, hazard) = match cells.next()? {
+                "dynamic:keeps" => (Effect::Dynamic, Hazard::Keeps),
+                "dynamic:can-delete" => (Effect::Dynamic, Hazard::CanDelete),
+                word => (
+                    Effect::by_word(word).filter(|effect| *effect != Effect::Dynamic)?,
+                    Hazard::Keeps,
+                ),
+            };
+            effect
+        },
+        hazard,
         doc: cells.next()?,
     };
     cells.next().is_none().then_some(row)

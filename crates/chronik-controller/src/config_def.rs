@@ -319,3 +319,12 @@ impl Effect {
         }
     }
 }
+
+/// What a change of a setting means for stored data. The commands and the console preview a change that can delete.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Hazard {
+    /// At most it changes when something goes that other settings have given up.
+    Keeps,
+    /// It can delete records, rows of a table, or a part of the backup.
+    CanDelete,
+}

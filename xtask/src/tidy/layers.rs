@@ -110,10 +110,22 @@ const ALLOWED: &[(&str, &[&str])] = &[
             VARIANTS,
         ],
     ),
+    (
+        "chronik-deletions",
+        &[
+            "chronik-types",
+            "chronik-protocol",
+            "chronik-controller",
+            "chronik-settings",
+            "chronik-records",
+            "chronik-client",
+        ],
+    ),
     // No path to the server: it reaches a node only through the admission of requests.
     (
         "chronik-console",
         &[
+            "chronik-deletions",
             "chronik-remote",
             "chronik-types",
             "chronik-protocol",
@@ -183,6 +195,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-verify",
             "chronik-bench",
             "chronik-import",
+            "chronik-deletions",
             "chronik-remote",
             "chronik-buckets",
         ],

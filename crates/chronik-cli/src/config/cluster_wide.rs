@@ -11,10 +11,11 @@ use serde_json::json;
 
 use super::super::confirm::yes_flag;
 use super::super::output::{self, Output, table};
-use super::super::remote::confirm_shorter_window;
+use super::super::topic::backup::wait_option;
 use super::super::topic::parse_config;
 use super::super::{Outcome, cluster};
 use crate::args::{flag, option};
+use crate::guard;
 
 pub(super) fn describe_command() -> Command {
     with_target(Command::new("describe").about(
@@ -41,7 +42,7 @@ pub(super) fn set_command() -> Command {
             .value_parser(parse_config)
             .help("Settings and their new values"),
     )
-    .arg(yes_flag())
+    .args(guard_options())
     .arg(output::json_flag())
     .arg(cluster::bootstrap())
 }
@@ -55,9 +56,20 @@ pub(super) fn unset_command() -> Command {
                 .required(true)
                 .help("Settings to remove"),
         )
-        .arg(yes_flag())
+        .args(guard_options())
         .arg(output::json_flag())
         .arg(cluster::bootstrap())
+}
+
+fn guard_options() -> [Arg; 3] {
+    [
+        yes_flag(),
+        flag(
+            "dry-run",
+            "Show what the change would delete, and change nothing",
+        ),
+        wait_option(),
+    ]
 }
 
 fn with_target(command: Command) -> Command {
@@ -95,7 +107,7 @@ fn scope(target: &ConfigTarget) -> Scope {
     match target {
         ConfigTarget::Topic(_) => Scope::Topic,
         ConfigTarget::Broker(_) | ConfigTarget::Cluster => Scope::Broker,
-        ConfigTarget::Group(_) => Scope::Group,
+        ConfigTarget::Group(_) | ConfigTarget::ClientMetrics(_) => Scope::Group,
     }
 }
 
@@ -170,7 +182,17 @@ pub(super) async fn unset(args: &ArgMatches) -> Outcome {
 async fn alter(args: &ArgMatches, changes: Vec<ConfigChange>) -> Outcome {
     let target = target(args);
     let client = cluster::connect(args).await?;
-    let shortened = Box::pin(confirm_shorter_window(args, &client, &target, &changes)).await?;
+    if args.get_flag("dry-run") {
+        client
+            .validate_configs(&target, &changes)
+            .await
+            .map_err(cluster::explain)?;
+        let (lines, _) = guard::preview_settings(&client, &target, &changes).await;
+        let json = json!({ "target": target.to_string(), "changed": [], "dry_run": true });
+        let text = format!("dry run: the settings of {target} were not changed");
+        return output::result_with_warnings(args, json, &text, &guard::warnings(&lines));
+    }
+    let deleted = guard::before_settings(args, &client, &target, &changes).await?;
     if let Err(error) = client.alter_configs(&target, &changes).await {
         return Err(cluster::explain_existing(&client, &error).await);
     }
@@ -181,7 +203,7 @@ async fn alter(args: &ArgMatches, changes: Vec<ConfigChange>) -> Outcome {
     let json = json!({ "target": target.to_string(), "changed": changed.collect::<Vec<_>>() });
     let text = format!("updated the settings of {target}");
     let mut warnings = remarks(scope(&target), &changes);
-    warnings.extend(shortened.map(|text| format!("warning: {text}")));
+    warnings.extend(deleted);
     if let ConfigTarget::Group(group) = &target {
         let delivery = client.share_delivery(group, true).await;
         warnings.extend(

@@ -1,6 +1,5 @@
 //! Says what a shorter restore window deletes from the backup, before `chronik config` sets it.
 
-use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use chronik_client::health::ShorterWindow;
@@ -10,11 +9,8 @@ use chronik_records::time::rfc3339;
 use chronik_settings::Setting;
 use chronik_types::Timestamp;
 use chronik_types::words::span;
-use clap::ArgMatches;
 
 use super::store::open_store;
-use crate::Failure;
-use crate::confirm::confirm;
 
 const WINDOW: &str = ShorterWindow::SETTING;
 /// This shell may have no access to the store.
@@ -31,32 +27,21 @@ fn new_value(changes: &[ConfigChange]) -> Option<u64> {
     value?.trim().parse().ok()
 }
 
-/// Asks on a terminal. Returns the warning if the window becomes shorter, and nobody was asked.
-pub(crate) async fn confirm_shorter_window(
-    args: &ArgMatches,
+/// The warning, if the window becomes shorter.
+pub(crate) async fn shorter_window(
     client: &Client,
     target: &ConfigTarget,
     changes: &[ConfigChange],
-) -> Result<Option<String>, Failure> {
+) -> Option<String> {
     let is_of_nodes = matches!(target, ConfigTarget::Broker(_) | ConfigTarget::Cluster);
-    let Some(millis) = new_value(changes).filter(|_| is_of_nodes) else {
-        return Ok(None);
-    };
-    let asked = Duration::from_millis(millis);
-    let text = match client.describe_operations(false).await {
-        Ok(operations) => match ShorterWindow::of(&operations, asked) {
-            Some(window) => loss(client, &window).await,
-            None => return Ok(None),
-        },
+    let asked = Duration::from_millis(new_value(changes).filter(|_| is_of_nodes)?);
+    Some(match client.describe_operations(false).await {
+        Ok(operations) => loss(client, &ShorterWindow::of(&operations, asked)?).await,
         Err(_) => format!(
             "with a restore window of {}, the backup deletes everything older for good",
             span(asked)
         ),
-    };
-    if args.get_flag("yes") || !io::stdin().is_terminal() {
-        return Ok(Some(text));
-    }
-    confirm(&text, "shorten the window").map(|()| None)
+    })
 }
 
 async fn loss(client: &Client, window: &ShorterWindow<'_>) -> String {

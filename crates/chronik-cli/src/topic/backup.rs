@@ -12,13 +12,13 @@ use crate::output::note;
 /// A longer wait is explained.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
-pub(super) fn wait_option() -> Arg {
+pub(crate) fn wait_option() -> Arg {
     let help = "With a backup, wait this long for the upload of the last records; 0s does not wait";
     (option("backup-wait", "DURATION", help).default_value("30s")).value_parser(duration)
 }
 
 /// Returns whether there is a backup. One that fails must not keep an operator from freeing a disk, so that is a warning.
-pub(super) async fn await_upload(args: &ArgMatches, client: &Client, names: &[String]) -> bool {
+pub(crate) async fn await_upload(args: &ArgMatches, client: &Client, names: &[String]) -> bool {
     let limit: Duration = value(args, "backup-wait");
     if limit.is_zero() || !client.begin_backup_of(names).await {
         return false;

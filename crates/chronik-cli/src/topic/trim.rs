@@ -13,7 +13,8 @@ use super::super::epoch::parse_time_option;
 use super::super::output::{self, table};
 use super::super::{Failure, Outcome, partitions};
 use crate::args::{flag, option};
-use crate::{failure, usage};
+use crate::confirm::yes_flag;
+use crate::{failure, guard, usage};
 
 pub(super) fn command() -> Command {
     let command = Command::new("trim")
@@ -38,6 +39,7 @@ pub(super) fn command() -> Command {
             partitions::option("Trim only these partitions; repeatable"),
             flag("dry-run", "Show the new start offsets, and delete nothing"),
             super::backup::wait_option(),
+            yes_flag(),
         ])
         .group(
             ArgGroup::new("limit")
@@ -58,11 +60,29 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
 async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
     let topic = super::name(args);
     let client = cluster::connect(args).await?;
-    let mut trims = plan(&client, &topic, args, before).await?;
+    let offset = args.get_one::<i64>("offset").copied().map(Offset::new);
+    let target = (offset.map(TrimTarget::Offset))
+        .or_else(|| before.map(TrimTarget::Time))
+        .unwrap_or(TrimTarget::End);
+    let mut trims = plan(&client, &topic, args, target).await?;
+    let now = client.clock().wall();
+    let mut warnings = Vec::from_iter(chronik_deletions::describe_trim(
+        &topic,
+        &trims,
+        target,
+        now.as_millis(),
+    ));
+    if !warnings.is_empty() && before > Some(now) {
+        warnings.push(
+            "a time without a zone is UTC; give the zone as in 2026-11-21T16:00:00+01:00"
+                .to_owned(),
+        );
+    }
     let is_dry_run = args.get_flag("dry-run");
     let due = trims.iter().filter(|t| !is_dry_run && t.to > t.from);
     let due: Vec<_> = due.map(|trim| (trim.partition, trim.to)).collect();
     if !due.is_empty() {
+        guard::warn_or_ask(args, &warnings, "delete them")?;
         super::backup::await_upload(args, &client, std::slice::from_ref(&topic)).await;
     }
     let starts = (client.trim(&topic, &due).await)
@@ -82,13 +102,14 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
         json!({ "partition": partition, "previous_start_offset": from, "start_offset": to, "end_offset": end })
     });
     let rows: Vec<_> = rows.collect();
-    let json = json!({ "topic": topic, "dry_run": is_dry_run, "partitions": rows });
+    let json = json!({ "topic": topic, "dry_run": is_dry_run, "partitions": rows, "warnings": guard::warnings(&warnings) });
     let rows = trims
         .iter()
         .map(|t| cells(t).map(|n| n.to_string()).to_vec());
     let header = ["PARTITION", "PREVIOUS START", "NEW START", "END"];
     let mut text = table(&header, &[0, 1, 2, 3], rows);
     if is_dry_run {
+        warnings.iter().for_each(|line| output::note(line));
         text += "\ndry run: nothing was deleted";
     }
     output::result(args, &json, &text)
@@ -98,14 +119,14 @@ async fn plan(
     client: &Client,
     topic: &str,
     args: &ArgMatches,
-    before: Option<Timestamp>,
+    target: TrimTarget,
 ) -> Result<Vec<PlannedTrim>, Failure> {
     let ids = partitions::select(client, topic, &partitions::chosen(args)).await?;
-    let offset = args.get_one::<i64>("offset").copied().map(Offset::new);
-    let target = (offset.map(TrimTarget::Offset)).or_else(|| before.map(TrimTarget::Time));
-    let trims = client.plan_trim(topic, &ids, target.unwrap_or(TrimTarget::End));
-    let trims = trims.await.map_err(explain)?;
-    if let Some(offset) = offset
+    let trims = client
+        .plan_trim(topic, &ids, target)
+        .await
+        .map_err(explain)?;
+    if let TrimTarget::Offset(offset) = target
         && let Some(PlannedTrim { partition, end, .. }) = trims.iter().find(|t| offset > t.end)
     {
         return Err(failure(format!(

@@ -32,6 +32,8 @@ pub enum ConfigTarget {
     Cluster,
     /// A group, whether it is there or not.
     Group(String),
+    /// A subscription to client metrics.
+    ClientMetrics(String),
 }
 
 impl ConfigTarget {
@@ -40,6 +42,7 @@ impl ConfigTarget {
         match self {
             Self::Topic(_) => 2,
             Self::Broker(_) | Self::Cluster => 4,
+            Self::ClientMetrics(_) => 16,
             Self::Group(_) => 32,
         }
     }
@@ -47,7 +50,7 @@ impl ConfigTarget {
     /// The resource's name on the wire.
     fn name(&self) -> String {
         match self {
-            Self::Topic(name) | Self::Group(name) => name.clone(),
+            Self::Topic(name) | Self::ClientMetrics(name) | Self::Group(name) => name.clone(),
             Self::Broker(node) => node.to_string(),
             Self::Cluster => String::new(),
         }
@@ -61,6 +64,7 @@ impl fmt::Display for ConfigTarget {
             Self::Broker(node) => write!(f, "broker {node}"),
             Self::Cluster => f.write_str("the cluster"),
             Self::Group(name) => write!(f, "group {name}"),
+            Self::ClientMetrics(name) => write!(f, "client metrics subscription {name}"),
         }
     }
 }

@@ -45,7 +45,7 @@ impl Client {
                     may_be_accepted |= error.outcome_unknown() || error.code().is_some();
                 };
                 let read = |_: &str, response| Plan::read(response);
-                match self.ask_each(&request, timeout, read, note).await {
+                match self.ask_in_turn(&request, timeout, read, note).await {
                     Ok(plan) => break plan,
                     Err(error) => retry.again(error).await?,
                 }
@@ -99,7 +99,7 @@ impl Client {
                 ClientError::check(ApiKey::DescribeOperations, "", response.error_code, message)?;
                 Ok(Operations::read(addr, response))
             };
-            let described = self.ask_each(&request, DESCRIBE_TIMEOUT, read, |_| {});
+            let described = self.ask_in_turn(&request, DESCRIBE_TIMEOUT, read, |_| {});
             let described = described.await?;
             let known = self.cluster();
             let mut nodes = described.nodes.iter();
@@ -178,7 +178,7 @@ impl Client {
 
     /// Sends a request to one node after another until a response is final. `on_failure` sees each
     /// failure that made it go on; the result is the first of the most informative ones.
-    async fn ask_each<R: Request + 'static, T>(
+    async fn ask_in_turn<R: Request + 'static, T>(
         &self,
         request: &R,
         timeout: Duration,

@@ -104,7 +104,12 @@ fn restore_command(topic: &CatalogTopic, is_unique: bool, is_taken: bool) -> Str
 
 /// Uploads the last records of the call's topic. `None` without a backup; the error says why it may lack some.
 pub(super) async fn upload_before_deletion(call: &Call) -> Option<Result<(), String>> {
-    let (client, names) = (&call.cluster.client, std::slice::from_ref(&call.topic));
+    upload(call, std::slice::from_ref(&call.topic)).await
+}
+
+/// The same for any topics.
+pub(super) async fn upload(call: &Call, names: &[String]) -> Option<Result<(), String>> {
+    let client = &call.cluster.client;
     let uploaded = async {
         match client.begin_backup_of(names).await {
             true => Some(client.await_backup_of(names, UPLOAD_WAIT).await),

@@ -81,7 +81,7 @@ async fn listed(call: &Call, unavailable: &mut Unavailable) -> Vec<ListedGroup> 
     let lists = nodes.map(|node| (node, m::ListGroupsRequest::default()));
     let lists = lists.collect();
     let mut groups = BTreeMap::new();
-    for (node, response) in call.cluster.ask_each(lists, 5, unavailable).await {
+    for (node, response) in call.cluster.client.ask_each(lists, 5, unavailable).await {
         match ListedGroup::all_in(response, node) {
             Ok(own) => groups.extend(own.into_iter().map(|group| (group.group.clone(), group))),
             Err(error) => unavailable.add(node, &error),
@@ -97,8 +97,14 @@ async fn log_bounds(
     unavailable: &mut Unavailable,
 ) -> BTreeMap<NamedPartition, LogBounds> {
     let cluster = &call.cluster;
-    let starts = cluster.offsets(topics, Position::Start, unavailable).await;
-    let ends = cluster.offsets(topics, Position::End, unavailable).await;
+    let starts = cluster
+        .client
+        .offsets_of_all(topics, Position::Start, unavailable)
+        .await;
+    let ends = cluster
+        .client
+        .offsets_of_all(topics, Position::End, unavailable)
+        .await;
     let mut bounds = BTreeMap::new();
     for (name, topic) in topics {
         for id in topic.partitions.keys() {

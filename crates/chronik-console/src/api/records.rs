@@ -106,19 +106,29 @@ async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize), ApiErr
     topic.partitions.retain(|id, _| ranges.contains_key(id));
     let topics = Topics::from([(name.clone(), topic)]);
     let unavailable = &mut Unavailable::default();
-    let starts = cluster.offsets(&topics, Position::Start, unavailable).await;
+    let starts = cluster
+        .client
+        .offsets_of_all(&topics, Position::Start, unavailable)
+        .await;
     // Before the ends, so that it is never beyond them.
     let stable = cluster
-        .offsets(&topics, Position::LastStable, unavailable)
+        .client
+        .offsets_of_all(&topics, Position::LastStable, unavailable)
         .await;
     let ends = match request.read_committed {
         true => stable.clone(),
-        false => cluster.offsets(&topics, Position::End, unavailable).await,
+        false => {
+            cluster
+                .client
+                .offsets_of_all(&topics, Position::End, unavailable)
+                .await
+        }
     };
     let firsts = match request.time_ms {
         Some(ms) => {
             cluster
-                .offsets(&topics, Position::Time(ms), unavailable)
+                .client
+                .offsets_of_all(&topics, Position::Time(ms), unavailable)
                 .await
         }
         None => BTreeMap::new(),

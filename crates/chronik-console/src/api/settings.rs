@@ -1,9 +1,6 @@
 //! The settings of a topic, a node and the cluster: their values, what a change would delete, and changes.
 
-mod deletions;
 mod described;
-mod effects;
-mod retention;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,16 +9,16 @@ use chronik_client::health::ShorterWindow;
 use chronik_client::{ConfigChange, ConfigSource, ConfigTarget, IfMissing};
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_controller::broker_config::{UpdateMode, broker_config};
+use chronik_deletions::{Preview, affects_topics, topics_at_risk};
 use chronik_records::time::rfc3339;
 use chronik_settings::{Scope, plain_value, without_effect};
 use chronik_types::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use self::deletions::Deletion;
 use self::described::{Described, describe};
 use super::{Call, Items, Outcome, backup, respond};
-use crate::cluster::{Topics, Unavailable};
+use crate::cluster::Topics;
 use crate::error::ApiError;
 
 /// New values by name; `None` resets a setting.
@@ -45,13 +42,6 @@ struct Setting {
     /// The value after a reset.
     inherited: Option<String>,
     no_effect: Option<String>,
-}
-
-#[derive(Serialize, Default)]
-struct Preview {
-    deletions: Vec<Deletion>,
-    warnings: Vec<String>,
-    unavailable: Unavailable,
 }
 
 pub(super) fn config_changes(changes: &Changes) -> Vec<ConfigChange> {
@@ -79,7 +69,9 @@ pub(super) async fn of_nodes(call: &Call) -> Outcome {
 /// The target's own values come first, and defaults last.
 async fn list(call: &Call, target: &ConfigTarget) -> Outcome {
     let (scope, own) = match target {
-        ConfigTarget::Topic(_) | ConfigTarget::Group(_) => (Scope::Topic, ConfigSource::Topic),
+        ConfigTarget::Topic(_) | ConfigTarget::Group(_) | ConfigTarget::ClientMetrics(_) => {
+            (Scope::Topic, ConfigSource::Topic)
+        }
         ConfigTarget::Broker(_) => (Scope::Broker, ConfigSource::Broker),
         ConfigTarget::Cluster => (Scope::Broker, ConfigSource::Cluster),
     };
@@ -111,97 +103,97 @@ async fn list(call: &Call, target: &ConfigTarget) -> Outcome {
 
 pub(super) async fn alter_for_nodes(call: &Call) -> Outcome {
     let changes = config_changes(&call.body::<Alteration>()?.configs);
-    let target = node_target(call)?;
-    call.cluster.client.alter_configs(&target, &changes).await?;
-    Ok(json!({}))
+    alter(call, &node_target(call)?, &changes).await
+}
+
+/// The backup first gets the records that the changes may delete.
+pub(super) async fn alter(call: &Call, target: &ConfigTarget, changes: &[ConfigChange]) -> Outcome {
+    let (client, mut upload) = (&call.cluster.client, None);
+    if affects_topics(target, changes) {
+        client.validate_configs(target, changes).await?;
+        let names = topics_at_risk(
+            client,
+            &affected_topics(call, target).await?,
+            target,
+            changes,
+        )
+        .await?;
+        if !names.is_empty() {
+            upload = backup::upload(call, &names).await;
+        }
+    }
+    client.alter_configs(target, changes).await?;
+    Ok(json!({ "backup_warning": upload.and_then(Result::err) }))
 }
 
 pub(super) async fn preview_for_topic(call: &Call) -> Outcome {
-    let name = &call.topic;
-    let topic = call.cluster.client.topic(name, IfMissing::Fail).await?;
-    let target = ConfigTarget::Topic(name.clone());
-    let changes = validated_changes(call, &target).await?;
-    let mut preview = Preview::default();
-    if effects::affects_retention(&target, &changes) {
-        let topics = Topics::from([(name.clone(), topic)]);
-        preview
-            .add_deletions(call, &topics, &target, &changes)
-            .await?;
-    }
-    respond(preview)
+    call.cluster
+        .client
+        .topic(&call.topic, IfMissing::Fail)
+        .await?;
+    preview(call, &ConfigTarget::Topic(call.topic.clone())).await
 }
 
 pub(super) async fn preview_for_nodes(call: &Call) -> Outcome {
-    let target = node_target(call)?;
-    let changes = validated_changes(call, &target).await?;
+    preview(call, &node_target(call)?).await
+}
+
+async fn preview(call: &Call, target: &ConfigTarget) -> Outcome {
+    let (client, changes) = (
+        &call.cluster.client,
+        config_changes(&call.body::<Alteration>()?.configs),
+    );
+    client.validate_configs(target, &changes).await?;
     let mut preview = Preview::default();
-    if let Some(millis) = new_window(call, &target, &changes).await? {
+    if affects_topics(target, &changes) {
+        preview = Preview::of_settings(
+            client,
+            &affected_topics(call, target).await?,
+            target,
+            &changes,
+        )
+        .await?;
+        if !matches!(target, ConfigTarget::Topic(_))
+            && !call.user.may_on_all_topics(AclOperation::DescribeConfigs)
+        {
+            let text = "the change also applies to topics whose settings you may not see; their records are not counted";
+            preview.warnings.push(text.to_owned());
+        }
+    }
+    if let Some(millis) = new_window(call, target, &changes).await? {
         preview
             .warnings
             .extend(window_warning(call, &millis).await?);
     }
-    if effects::affects_retention(&target, &changes) {
-        let mut topics = call.cluster.client.all_topics().await?;
-        topics.retain(|name, _| {
-            (call.user).may(AclOperation::DescribeConfigs, Resource::topic(name))
-        });
-        if !call.user.may_on_all_topics(AclOperation::DescribeConfigs) {
-            let text = "the change also applies to topics whose settings you may not see; their records are not counted";
-            preview.warnings.push(text.to_owned());
-        }
-        preview
-            .add_deletions(call, &topics, &target, &changes)
-            .await?;
-    }
     respond(preview)
 }
 
-/// The request's changes, with plain values, once the cluster has validated them.
-async fn validated_changes(call: &Call, target: &ConfigTarget) -> Result<Changes, ApiError> {
-    let changes = config_changes(&call.body::<Alteration>()?.configs);
-    call.cluster
-        .client
-        .validate_configs(target, &changes)
-        .await?;
-    let changes = changes.into_iter().map(|change| match change {
-        ConfigChange::Set(name, value) => (name, Some(value)),
-        ConfigChange::Delete(name) => (name, None),
-    });
-    Ok(changes.collect())
-}
-
-impl Preview {
-    async fn add_deletions(
-        &mut self,
-        call: &Call,
-        topics: &Topics,
-        target: &ConfigTarget,
-        changes: &Changes,
-    ) -> Result<(), ApiError> {
-        let causes = effects::causes(call, topics, target, changes, &mut self.unavailable).await?;
-        for node in self.unavailable.nodes() {
-            self.warnings.push(format!(
-                "node {node} did not respond, so what its own defaults make it delete is not counted"
-            ));
-        }
-        self.deletions = deletions::count(call, topics, &causes, &mut self.unavailable).await?;
-        Ok(())
+/// The topics that have the settings of `target`, as far as the user may see them.
+async fn affected_topics(call: &Call, target: &ConfigTarget) -> Result<Topics, ApiError> {
+    if let ConfigTarget::Topic(name) = target {
+        return Ok(call.cluster.topics(&[name.clone()].into()).await?);
     }
+    let mut topics = call.cluster.client.all_topics().await?;
+    topics.retain(|name, _| (call.user).may(AclOperation::DescribeConfigs, Resource::topic(name)));
+    Ok(topics)
 }
 
 /// The value that the changes give the restore window.
 async fn new_window(
     call: &Call,
     target: &ConfigTarget,
-    changes: &Changes,
+    changes: &[ConfigChange],
 ) -> Result<Option<String>, ApiError> {
-    match changes.get(ShorterWindow::SETTING) {
-        Some(None) => {
+    match changes.iter().find(
+        |(ConfigChange::Set(name, _) | ConfigChange::Delete(name))| name == ShorterWindow::SETTING,
+    ) {
+        Some(ConfigChange::Delete(_)) => {
             let mut settings = describe(call, target).await?.into_iter();
             let window = settings.find(|setting| setting.name == ShorterWindow::SETTING);
             Ok(window.and_then(|setting| setting.inherited))
         }
-        given => Ok(given.cloned().flatten()),
+        Some(ConfigChange::Set(_, value)) => Ok(Some(value.clone())),
+        None => Ok(None),
     }
 }
 

@@ -6,7 +6,8 @@ mod trim;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_client::{IfMissing, NewTopic, Partition};
+use chronik_client::each_node::{Sizes, leader_bytes};
+use chronik_client::{ConfigTarget, IfMissing, NewTopic};
 use chronik_protocol::generated as m;
 use chronik_settings::plain_value;
 use chronik_types::{NodeId, PartitionId};
@@ -21,17 +22,6 @@ use super::settings::{Changes, config_changes};
 use super::{Call, Outcome, backup, node_ids, respond};
 use crate::cluster::{Position, Topics, Unavailable};
 use crate::error::ApiError;
-use chronik_client::lag::NamedPartition;
-
-/// The bytes of a replica.
-#[derive(Clone, Copy)]
-pub(super) struct Size {
-    pub(super) local: i64,
-    /// In the store; only the leader of a tiered partition knows it.
-    pub(super) remote: Option<i64>,
-}
-
-pub(super) type Sizes = BTreeMap<NamedPartition, BTreeMap<NodeId, Size>>;
 
 pub(super) async fn list(call: &Call) -> Outcome {
     let topics = call.cluster.client.all_topics().await?;
@@ -39,11 +29,13 @@ pub(super) async fn list(call: &Call) -> Outcome {
     let sizes = sizes(call, None, &mut unavailable).await?;
     let starts = call
         .cluster
-        .offsets(&topics, Position::Start, &mut unavailable)
+        .client
+        .offsets_of_all(&topics, Position::Start, &mut unavailable)
         .await;
     let ends = call
         .cluster
-        .offsets(&topics, Position::End, &mut unavailable)
+        .client
+        .offsets_of_all(&topics, Position::End, &mut unavailable)
         .await;
     let details = replica_details(call, &topics).await;
     let items = topics.iter().map(|(name, topic)| {
@@ -94,14 +86,17 @@ pub(super) async fn describe(call: &Call) -> Outcome {
     let sizes = sizes(call, Some(vec![only]), &mut unavailable).await?;
     let topics = Topics::from([(name.clone(), topic.clone())]);
     let starts = cluster
-        .offsets(&topics, Position::Start, &mut unavailable)
+        .client
+        .offsets_of_all(&topics, Position::Start, &mut unavailable)
         .await;
     // Before the ends, so that it is never beyond them.
     let stable = cluster
-        .offsets(&topics, Position::LastStable, &mut unavailable)
+        .client
+        .offsets_of_all(&topics, Position::LastStable, &mut unavailable)
         .await;
     let ends = cluster
-        .offsets(&topics, Position::End, &mut unavailable)
+        .client
+        .offsets_of_all(&topics, Position::End, &mut unavailable)
         .await;
     let (details, running) = (replica_details(call, &topics).await, cluster.nodes());
     let details = details.get(name);
@@ -157,6 +152,21 @@ pub(super) async fn table(call: &Call) -> Outcome {
     )
 }
 
+pub(super) async fn table_columns(call: &Call) -> Outcome {
+    let client = &call.cluster.client;
+    client.topic(&call.topic, IfMissing::Fail).await?;
+    let table = client.inspect_table(&call.topic, None).await?;
+    let items = table.columns.iter().map(|column| {
+        json!({
+            "name": &*column.name,
+            "type": &*column.type_name,
+            "field": column.field.as_deref(),
+            "first_column": column.first_column.as_deref(),
+        })
+    });
+    Ok(json!({ "location": &*table.location, "items": items.collect::<Value>() }))
+}
+
 pub(super) async fn create(call: &Call) -> Outcome {
     let creation: Creation = call.body()?;
     let configs = creation.configs.iter();
@@ -184,11 +194,18 @@ pub(super) async fn alter(call: &Call) -> Outcome {
     let changes = config_changes(&alteration.configs);
     match (alteration.partitions, changes.is_empty()) {
         (Some(count), true) => client.create_partitions(&call.topic, count).await?,
-        (None, false) => client.alter_topic_configs(&call.topic, &changes).await?,
+        (None, false) => {
+            return super::settings::alter(
+                call,
+                &ConfigTarget::Topic(call.topic.clone()),
+                &changes,
+            )
+            .await;
+        }
         // The two are separate Kafka requests, so half of the change could fail.
         _ => return Err(ApiError::invalid("give either `partitions` or `configs`")),
     }
-    Ok(json!({}))
+    Ok(json!({ "backup_warning": null }))
 }
 
 pub(super) async fn delete(call: &Call) -> Outcome {
@@ -206,41 +223,8 @@ pub(super) async fn sizes(
     topics: Option<Vec<DescribableLogDirTopic>>,
     unavailable: &mut Unavailable,
 ) -> Result<Sizes, ApiError> {
-    let mut sizes = Sizes::new();
     if call.cluster.operations().await?.is_empty() {
-        return Ok(sizes);
+        return Ok(Sizes::new());
     }
-    let request = m::DescribeLogDirsRequest {
-        include_upkeep: true,
-        topics,
-    };
-    let mut requests = Vec::new();
-    for node in call.cluster.nodes() {
-        requests.push((node, request.clone()));
-    }
-    for (node, response) in call.cluster.ask_each(requests, 4, unavailable).await {
-        for topic in response.results.into_iter().flat_map(|dir| dir.topics) {
-            for replica in &topic.partitions {
-                let partition_key = (
-                    topic.name.to_string(),
-                    PartitionId::new(replica.partition_index),
-                );
-                let remote = replica.upkeep.as_ref().map(|upkeep| upkeep.remote_bytes);
-                let size = Size {
-                    local: replica.partition_size,
-                    remote: remote.filter(|bytes| *bytes >= 0),
-                };
-                sizes.entry(partition_key).or_default().insert(node, size);
-            }
-        }
-    }
-    Ok(sizes)
-}
-
-pub(super) fn leader_bytes(
-    sizes: &Sizes,
-    partition_key: &NamedPartition,
-    partition: &Partition,
-) -> Option<Size> {
-    sizes.get(partition_key)?.get(&partition.leader?).copied()
+    Ok(call.cluster.client.replica_sizes(topics, unavailable).await)
 }

@@ -2,8 +2,8 @@
 
 import { backup, deletedTopic } from "./openapi/backup";
 import { items, maybeInteger, maybeString, nodes, unavailable } from "./openapi/common";
-import { ofNode, setting, settingChanges, settingsPreview } from "./openapi/settings";
-import { tables } from "./openapi/tables";
+import { backupWarning, ofNode, setting, settingChanges, settingsPreview } from "./openapi/settings";
+import { tableColumns, tables } from "./openapi/tables";
 import { listedTopic, newStarts, topic, topicImport, topicTraffic, trimPreview } from "./openapi/topics";
 import {
   about,
@@ -633,7 +633,7 @@ export const routes = {
     change: true,
     options: ofNode,
     body: settingChanges,
-    response: nothing,
+    response: backupWarning,
   },
   "GET /topics": { summary: "List topics", response: partial(listedTopic) },
   "POST /topics": {
@@ -647,12 +647,12 @@ export const routes = {
     summary: "Either add partitions or change configs; null resets a config",
     change: true,
     body: object({}, { partitions: integer, configs: map(maybeString) }),
-    response: nothing,
+    response: backupWarning,
   },
   "DELETE /topics/{topic}": {
     summary: "Delete a topic, after its last records are uploaded to the backup",
     change: true,
-    response: object({ backup_warning: about("Why the backup may lack the last records.", maybeString) }),
+    response: backupWarning,
   },
   "GET /topics/{topic}/configs": {
     summary: "A topic's configuration, its own values first",
@@ -670,6 +670,10 @@ export const routes = {
   "GET /topics/{topic}/table": {
     summary: "The topic's Iceberg table if it has one, as chronik table status --json",
     response: tables,
+  },
+  "GET /topics/{topic}/table-columns": {
+    summary: "Where the topic's table is, and its columns if the user may read the topic",
+    response: tableColumns,
   },
   "POST /topics/{topic}/trim-preview": {
     summary: "The new start offsets for deleting the records before an offset, a time or the end",

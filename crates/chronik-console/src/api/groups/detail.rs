@@ -54,7 +54,8 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
     keep_existing(&mut read, &bounds);
     // After the ends: a last stable offset below an earlier end is an open transaction, not a race.
     let stable = cluster
-        .offsets(&topics, Position::LastStable, &mut unavailable)
+        .client
+        .offsets_of_all(&topics, Position::LastStable, &mut unavailable)
         .await;
     let rows: Vec<_> = read.into_iter().map(|one| row(one, &stable)).collect();
     let times = Box::pin(oldest_unread(call, &rows)).await?;

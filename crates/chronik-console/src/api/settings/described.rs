@@ -31,8 +31,35 @@ pub(super) async fn describe(
         other => other,
     };
     let configs = call.cluster.client.document_configs(asked).await?;
-    let configs = configs.into_iter();
-    Ok(configs.map(|config| read(config, target)).collect())
+    let mut settings: Vec<_> = configs
+        .into_iter()
+        .map(|config| read(config, target))
+        .collect();
+    for row in TOPIC_CONFIGS
+        .iter()
+        .filter(|row| row.is_optional_feature() && matches!(target, ConfigTarget::Topic(_)))
+    {
+        let description = Some(
+            row.doc
+                .trim_end_matches(" Listed only where it is set.")
+                .to_owned(),
+        );
+        let default = Some(row.default.to_owned());
+        match settings.iter_mut().find(|setting| setting.name == row.name) {
+            Some(setting) => setting.description = description,
+            None => settings.push(Described {
+                name: row.name.to_owned(),
+                value: default.clone(),
+                source: ConfigSource::Default,
+                is_read_only: false,
+                is_sensitive: false,
+                description,
+                inherited: default.clone(),
+                default,
+            }),
+        }
+    }
+    Ok(settings)
 }
 
 fn read(config: DocumentedConfig, target: &ConfigTarget) -> Described {
@@ -49,7 +76,7 @@ fn read(config: DocumentedConfig, target: &ConfigTarget) -> Described {
     };
     let name = setting.name.clone();
     let (own, broker_name, built_in) = match target {
-        ConfigTarget::Topic(_) | ConfigTarget::Group(_) => {
+        ConfigTarget::Topic(_) | ConfigTarget::Group(_) | ConfigTarget::ClientMetrics(_) => {
             let row = topic_config(&name);
             let synonym = row.and_then(|row| row.broker_synonym);
             (ConfigSource::Topic, synonym, row.map(|row| row.default))

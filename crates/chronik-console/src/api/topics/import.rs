@@ -48,7 +48,9 @@ pub(in crate::api) async fn import(call: &Call) -> Outcome {
     }
     let mut unavailable = Unavailable::default();
     let topics = Topics::from([(name.clone(), topic)]);
-    let newest = cluster.find(&topics, Position::Newest, &mut unavailable);
+    let newest = cluster
+        .client
+        .find_in_all(&topics, Position::Newest, &mut unavailable);
     let newest = newest.await.into_values().map(|found| found.timestamp);
     let report = Report::TopicTraffic(Some(name.clone()));
     let reports = cluster.reports(report, &mut unavailable).await?;

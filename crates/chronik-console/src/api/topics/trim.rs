@@ -30,6 +30,7 @@ struct PreviewRequest {
 struct Preview {
     topic_id: Option<String>,
     items: Vec<PreviewItem>,
+    text: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -83,6 +84,7 @@ pub(in crate::api) async fn preview_trim(call: &Call) -> Outcome {
         end_offset: trim.end.get(),
     });
     respond(Preview {
+        text: chronik_deletions::describe_trim(name, &plan, target, call.clock.wall().as_millis()),
         topic_id: topic.id.map(|id| id.to_string()),
         items: items.collect(),
     })

@@ -19,14 +19,22 @@ export const setting = object({
 
 export const settingChanges = object({ configs: about("Null resets a setting.", map(maybeString)) });
 
+export const backupWarning = object({
+  backup_warning: about("Why the backup may lack the last records.", maybeString),
+});
+
 export const settingsPreview = object({
   deletions: about(
     "One for each topic and cause that deletes records now, the largest first.",
     array(
       object({
         topic: string,
-        cause: choice("untiered", "age", "size", "compaction"),
-        records: about("Offsets: an estimate for size, and an upper bound for age and compaction.", integer),
+        cause: choice("untiered", "age", "size", "compaction", "unclean_election", "row_age"),
+        text: string,
+        records: about(
+          "Offsets, or a table's rows for row_age: an estimate for size, and else an upper bound.",
+          integer,
+        ),
         of_records: integer,
         uncounted_partitions: about("Their leaders gave no offsets, or no size.", integer),
       }),

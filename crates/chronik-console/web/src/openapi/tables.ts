@@ -20,9 +20,23 @@ export const tables = object({
       error: maybeString,
       upkeep_error: about("Of a merge, a removal of expired rows or a sweep.", maybeString),
       gaps: array(object({ partition: integer, from: integer, to: integer, found_ms: integer, text: string })),
+      second_columns: array(object({ name: string, first_column: string, text: string })),
+      erased_until_ms: about("When the old files with erased rows expire; null once they are deleted.", maybeInteger),
     }),
   ),
   silent_nodes: array(integer),
   problems: array(string),
   warnings: array(string),
+});
+
+export const tableColumns = object({
+  location: string,
+  items: array(
+    object({
+      name: about("With the columns around it, separated by dots.", string),
+      type: string,
+      field: about("The name in a schema, if that differs.", maybeString),
+      first_column: about("An earlier column that has the same field in other rows.", maybeString),
+    }),
+  ),
 });

@@ -77,6 +77,7 @@ export const topicImport = object({
 });
 
 export const trimPreview = object({
+  text: maybeString,
   topic_id: maybeString,
   items: array(object({ partition: integer, start_offset: integer, offset: integer, end_offset: integer })),
 });

@@ -3,7 +3,7 @@
 import type { JSX } from "preact";
 import { useRef, useState } from "preact/hooks";
 import type { Query } from "../../api";
-import { count, counted, duration, MISSING, sentence, size } from "../../format";
+import { counted, duration, MISSING, sentence, size } from "../../format";
 import type { Item, Response } from "../../openapi";
 import { useParameter } from "../../route";
 import { Badge, Filter, Loaded, Message, Notice } from "../../ui/basics";
@@ -13,7 +13,7 @@ import { type Column, Table } from "../../ui/table";
 
 type Setting = Item<"GET /settings">;
 type Preview = Response<"POST /settings/preview">;
-type Deletion = Preview["deletions"][number];
+
 type Changes = { configs: Record<string, string | null> };
 
 /** What has the settings. */
@@ -25,7 +25,7 @@ export interface Owner {
   /** A deletion is confirmed with this name, or else with the setting's. */
   topic?: string;
   preview: (body: Changes) => Promise<Preview>;
-  alter: (body: Changes) => Promise<unknown>;
+  alter: (body: Changes) => Promise<Response<"PATCH /settings">>;
 }
 
 const DELETIONS_SHOWN = 10;
@@ -49,26 +49,13 @@ function Value({ name, value }: { name: string; value: string | null }): JSX.Ele
   );
 }
 
-function explain({ topic, cause, records, of_records, uncounted_partitions: uncounted }: Deletion): string {
-  const amount = `${count(records)} of the ${counted(of_records, "record")} in ${topic}`;
-  const texts = {
-    untiered: `Turning tiered storage off deletes ${amount}: the evicted ones.`,
-    age: `Retention deletes up to ${amount}: they are older than the new limit.`,
-    size: `Retention deletes about ${amount}: they exceed the new size.`,
-    compaction: `Compaction can delete up to ${amount}: it keeps only the latest value of each key.`,
-  };
-  if (uncounted === 0) return texts[cause];
-  const unknown = `The records in ${counted(uncounted, "partition")} of ${topic} could not be counted, and all may be deleted.`;
-  return records > 0 ? `${texts[cause]} ${unknown}` : unknown;
-}
-
 function Consequences({ preview: { deletions, warnings } }: { preview: Preview }): JSX.Element {
   const rest = deletions.slice(DELETIONS_SHOWN);
   return (
     <Notice tone="bad">
       <ul>
         {deletions.slice(0, DELETIONS_SHOWN).map((deletion, index) => (
-          <li key={index}>{explain(deletion)}</li>
+          <li key={index}>{sentence(deletion.text)}</li>
         ))}
         {rest.length > 0 && (
           <li>
@@ -119,9 +106,9 @@ function Change({ owner, setting, isReset, onDone }: ChangeProps): JSX.Element {
         return undefined;
       }
     }
-    await owner.alter(body);
+    const { backup_warning: warning } = await owner.alter(body);
     onDone();
-    return `${isReset ? "Reset" : "Changed"} ${name}`;
+    return `${isReset ? "Reset" : "Changed"} ${name}${warning ? `. The backup may lack some records: ${warning}` : ""}`;
   };
   return (
     <Action

@@ -7,6 +7,7 @@ import type { Response } from "../../openapi";
 import { topicHref } from "../../route";
 import { Empty, Loaded, Message, Notice, Stat } from "../../ui/basics";
 import { Time } from "../../ui/time";
+import { TableColumns } from "./iceberg-columns";
 
 type Status = Response<"GET /topics/{topic}/table">;
 type Table = Status["tables"][number];
@@ -25,7 +26,8 @@ function Off({ topic }: { topic: string }): JSX.Element {
     <div class="card">
       <Empty title="This topic is no table">
         With <code>chronik.table.url</code> on every node, and <code>chronik.table=append</code> in its{" "}
-        <a href={topicHref(topic, "configuration")}>configuration</a>, each record becomes a row of an Iceberg table.
+        <a href={`${topicHref(topic, "configuration")}?q=chronik.table`}>configuration</a>, each record becomes a row of
+        an Iceberg table.
       </Empty>
     </div>
   );
@@ -57,6 +59,16 @@ function State({ status, table }: { status: Status; table: Table }): JSX.Element
           </ul>
         </Notice>
       )}
+      {table.second_columns.map(({ name, text }) => (
+        <Notice key={name} tone="warn">
+          {sentence(text)}
+        </Notice>
+      ))}
+      {table.erased_until_ms !== null && (
+        <Notice tone="plain">
+          Old files have erased rows until shortly after {new Date(table.erased_until_ms).toLocaleString()}.
+        </Notice>
+      )}
       {table.state === "waiting" && <Notice tone="warn">The table waits until the topic's import ends.</Notice>}
       {!status.has_registry && <Notice tone="plain">Without a schema registry, rows have no typed columns.</Notice>}
       <div class="card stats">
@@ -79,6 +91,7 @@ function State({ status, table }: { status: Status; table: Table }): JSX.Element
           The REST catalog at <code>/iceberg</code> has the table in the namespace <code>topics</code>.
         </Notice>
       )}
+      {table.rows !== null && <TableColumns topic={table.topic} />}
     </>
   );
 }

@@ -3,7 +3,7 @@
 import type { JSX } from "preact";
 import { useRef, useState } from "preact/hooks";
 import { call } from "../../api";
-import { counted, sum, ZONE } from "../../format";
+import { counted, sentence, sum, ZONE } from "../../format";
 import type { Body, Item, Response } from "../../openapi";
 import { Notice } from "../../ui/basics";
 import { Action, Field, type Fields, Options } from "../../ui/dialog";
@@ -84,9 +84,7 @@ export function Trim({ topic, onDone }: { topic: Topic; onDone: () => void }): J
       {plan && (
         <>
           <Notice tone={total > 0 ? "bad" : "plain"}>
-            {total > 0
-              ? `This deletes ${counted(total, "record")}. Only a backup can restore them.`
-              : "No record would be deleted."}
+            {plan.text ? `${sentence(plan.text)} Only a backup can restore them.` : "No record would be deleted."}
           </Notice>
           <Table id="trim" rows={plan.items} columns={COLUMNS} empty={null} />
         </>

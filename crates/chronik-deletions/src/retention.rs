@@ -3,22 +3,25 @@
 use std::time::Duration;
 
 use chronik_controller::registry_topic::is_true;
-use chronik_controller::tiering;
-use chronik_controller::topic_config::list;
+use chronik_controller::topic_config::{Hazard, TOPIC_CONFIGS, list};
+use chronik_controller::{table, tiering};
 
 /// The settings that decide which records a topic keeps. A limit of `None` is unlimited.
-pub(super) struct Retention {
+pub(crate) struct Retention {
     ms: Option<u64>,
     bytes: Option<u64>,
     is_compacted: bool,
     is_tiered: bool,
     tombstone_ms: Option<u64>,
     compaction_lag_ms: Option<u64>,
+    elects_uncleanly: bool,
+    /// Of a table that is on.
+    row_ms: Option<u64>,
 }
 
 /// Why a change deletes records. Of two causes of one kind, the lesser deletes more.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Cause {
+pub(crate) enum Cause {
     /// Tiered storage is turned off, which deletes the evicted records.
     Untiered,
     /// The records that are older than this.
@@ -27,19 +30,37 @@ pub(super) enum Cause {
     Size(u64),
     /// Compaction begins, or removes records sooner.
     Compaction,
+    /// A partition without a leader gets one that is out of sync.
+    UncleanElection,
+    /// The rows of the topic's table that are older than this.
+    RowAge(Duration),
+    TopicDeleted,
+}
+
+impl Cause {
+    /// Whether an upload to the backup can save what goes.
+    pub(crate) const fn needs_upload(self) -> bool {
+        match self {
+            Self::Untiered
+            | Self::Age(_)
+            | Self::Size(_)
+            | Self::Compaction
+            | Self::TopicDeleted => true,
+            Self::UncleanElection | Self::RowAge(_) => false,
+        }
+    }
 }
 
 impl Retention {
-    pub(super) const NAMES: [&'static str; 6] = [
-        "cleanup.policy",
-        "delete.retention.ms",
-        "min.compaction.lag.ms",
-        tiering::ENABLED,
-        "retention.bytes",
-        "retention.ms",
-    ];
+    /// The settings that [`Self::read`] reads.
+    pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+        TOPIC_CONFIGS
+            .iter()
+            .filter(|row| row.hazard == Hazard::CanDelete)
+            .map(|row| row.name)
+    }
 
-    pub(super) fn read(value: impl Fn(&'static str) -> Option<String>) -> Self {
+    pub(crate) fn read(value: impl Fn(&'static str) -> Option<String>) -> Self {
         let policy = value("cleanup.policy").unwrap_or_default();
         let has_policy = |wanted| list(&policy).any(|item| item == wanted);
         let limit = |name| value(name)?.trim().parse().ok();
@@ -51,10 +72,15 @@ impl Retention {
             is_tiered,
             tombstone_ms: limit("delete.retention.ms"),
             compaction_lag_ms: limit("min.compaction.lag.ms"),
+            elects_uncleanly: value("unclean.leader.election.enable")
+                .is_some_and(|value| is_true(&value)),
+            row_ms: value(table::MODE)
+                .filter(|mode| table::is_on(mode))
+                .and_then(|_| limit(table::RETENTION)),
         }
     }
 
-    pub(super) fn causes_of_deletion(&self, after: &Self) -> Vec<Cause> {
+    pub(crate) fn causes_of_deletion(&self, after: &Self) -> Vec<Cause> {
         let lower = |before: Option<u64>, after: Option<u64>| {
             after.filter(|after| before.is_none_or(|before| *after < before))
         };
@@ -66,6 +92,8 @@ impl Retention {
             lower(self.ms, after.ms).map(|ms| Cause::Age(Duration::from_millis(ms))),
             lower(self.bytes, after.bytes).map(Cause::Size),
             (after.is_compacted && compacts_sooner).then_some(Cause::Compaction),
+            (after.elects_uncleanly && !self.elects_uncleanly).then_some(Cause::UncleanElection),
+            lower(self.row_ms, after.row_ms).map(|ms| Cause::RowAge(Duration::from_millis(ms))),
         ];
         causes.into_iter().flatten().collect()
     }
@@ -76,6 +104,27 @@ mod tests {
     use chronik_controller::topic_config::topic_config;
 
     use super::*;
+
+    #[test]
+    fn every_setting_that_can_delete_is_previewed() {
+        use chronik_controller::broker_config::BROKER_CONFIGS;
+        use std::collections::BTreeSet;
+
+        let read = std::cell::RefCell::new(BTreeSet::new());
+        Retention::read(|name| {
+            read.borrow_mut().insert(name);
+            Some("1".to_owned())
+        });
+        assert_eq!(read.into_inner(), Retention::names().collect());
+        let defaults = Retention::names().filter_map(|name| topic_config(name)?.broker_synonym);
+        let previewed: BTreeSet<_> = defaults
+            .chain([chronik_client::health::ShorterWindow::SETTING])
+            .collect();
+        let declared = BROKER_CONFIGS
+            .iter()
+            .filter(|row| row.hazard == Hazard::CanDelete);
+        assert_eq!(previewed, declared.map(|row| row.name).collect());
+    }
 
     #[test]
     fn only_a_change_that_keeps_less_has_a_cause() {
@@ -112,6 +161,17 @@ mod tests {
             ),
             ("remote.storage.enable=TRUE", "", &[Cause::Untiered]),
             ("", "remote.storage.enable=true", &[]),
+            (
+                "",
+                "unclean.leader.election.enable=true",
+                &[Cause::UncleanElection],
+            ),
+            ("", "chronik.table.retention.ms=0", &[]),
+            (
+                "chronik.table.retention.ms=0",
+                "chronik.table.retention.ms=0 chronik.table=append",
+                &[Cause::RowAge(Duration::ZERO)],
+            ),
         ] {
             let found = read(before).causes_of_deletion(&read(after));
             assert_eq!(found, causes, "{before} -> {after}");

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use chronik_client::{ClientError, ConfigTarget};
+use chronik_client::each_node::Topics;
+use chronik_client::{Client, ClientError, ConfigChange, ConfigTarget};
 use chronik_controller::topic_config::topic_config;
 use chronik_protocol::ApiKey;
 use chronik_protocol::generated::DescribeConfigsRequest;
@@ -13,12 +14,10 @@ use chronik_protocol::generated::describe_configs_request::DescribeConfigsResour
 use chronik_protocol::generated::describe_configs_response::DescribeConfigsResult;
 use chronik_settings::broker::Origin;
 use chronik_types::ErrorCode;
+use chronik_types::words::some_of;
 
-use super::Changes;
-use super::retention::{Cause, Retention};
-use crate::api::Call;
-use crate::cluster::{Topics, Unavailable};
-use crate::error::ApiError;
+use crate::Preview;
+use crate::retention::{Cause, Retention};
 
 /// Keeps a response far below a node's memory budget.
 const TOPICS_PER_REQUEST: usize = 500;
@@ -27,48 +26,75 @@ const TOPIC_RESOURCE: i8 = 2;
 /// The name under which `target` has a topic's setting.
 fn name_at(target: &ConfigTarget, name: &'static str) -> Option<&'static str> {
     match target {
-        ConfigTarget::Topic(_) | ConfigTarget::Group(_) => Some(name),
+        ConfigTarget::Topic(_) => Some(name),
+        ConfigTarget::Group(_) | ConfigTarget::ClientMetrics(_) => None,
         ConfigTarget::Broker(_) | ConfigTarget::Cluster => topic_config(name)?.broker_synonym,
     }
 }
 
-pub(super) fn affects_retention(target: &ConfigTarget, changes: &Changes) -> bool {
-    let mut names = Retention::NAMES
-        .into_iter()
-        .filter_map(|name| name_at(target, name));
-    names.any(|name| changes.contains_key(name))
+/// The change of a topic's setting, if there is one.
+fn change_of<'a>(
+    name: &'static str,
+    target: &ConfigTarget,
+    changes: &'a [ConfigChange],
+) -> Option<&'a ConfigChange> {
+    let wanted = name_at(target, name)?;
+    changes
+        .iter()
+        .rfind(|(ConfigChange::Set(name, _) | ConfigChange::Delete(name))| name == wanted)
+}
+
+/// Whether a changed setting can delete records or rows.
+pub fn affects_topics(target: &ConfigTarget, changes: &[ConfigChange]) -> bool {
+    Retention::names().any(|name| change_of(name, target, changes).is_some())
 }
 
 /// By topic, with at most one cause of each kind.
-pub(super) async fn causes(
-    call: &Call,
+pub(crate) async fn causes(
+    client: &Client,
     topics: &Topics,
     target: &ConfigTarget,
-    changes: &Changes,
-    unavailable: &mut Unavailable,
-) -> Result<BTreeMap<String, Vec<Cause>>, ApiError> {
+    changes: &[ConfigChange],
+    preview: &mut Preview,
+) -> Result<BTreeMap<String, Vec<Cause>>, ClientError> {
     let nodes = match target {
         ConfigTarget::Broker(node) => vec![*node],
-        _ => call.cluster.nodes(),
+        _ => client.cluster().brokers.keys().copied().collect(),
     };
+    let (unavailable, mut hidden) = (&mut preview.unavailable, std::collections::BTreeSet::new());
     let mut found = BTreeMap::<String, Vec<Cause>>::new();
     for names in topics.keys().collect::<Vec<_>>().chunks(TOPICS_PER_REQUEST) {
         let responding = nodes.iter().filter(|node| !unavailable.contains(**node));
         let requests = responding.map(|node| (*node, request(names))).collect();
-        for (_, response) in call.cluster.ask_each(requests, 4, unavailable).await {
+        for (_, response) in client.ask_each(requests, 4, unavailable).await {
             for topic in &response.results {
                 // It was deleted meanwhile, or is too new for this node.
                 if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
                     continue;
                 }
+                if topic.error_code == ErrorCode::TopicAuthorizationFailed.code() {
+                    hidden.insert(topic.resource_name.to_string());
+                    continue;
+                }
                 let (name, message) = (&topic.resource_name, topic.error_message.as_deref());
                 ClientError::check(ApiKey::DescribeConfigs, name, topic.error_code, message)?;
-                let before = Retention::read(|name| value(topic, name, target, &Changes::new()));
+                let before = Retention::read(|name| value(topic, name, target, &[]));
                 let after = Retention::read(|name| value(topic, name, target, changes));
                 let causes = found.entry(name.to_string()).or_default();
                 causes.extend(before.causes_of_deletion(&after));
             }
         }
+    }
+    for node in unavailable.nodes() {
+        preview.warnings.push(format!(
+            "node {node} did not respond, so what its own defaults make it delete is not counted"
+        ));
+    }
+    if !hidden.is_empty() {
+        preview.warnings.push(format!(
+            "not counted, because this user may not see their settings: {}",
+            some_of(hidden)
+        ));
     }
     for causes in found.values_mut() {
         causes.sort();
@@ -81,7 +107,7 @@ fn request(topics: &[&String]) -> DescribeConfigsRequest {
     let resources = topics.iter().map(|topic| DescribeConfigsResource {
         resource_type: TOPIC_RESOURCE,
         resource_name: (*topic).into(),
-        configuration_keys: Some(Retention::NAMES.map(Into::into).to_vec()),
+        configuration_keys: Some(Retention::names().map(Into::into).collect()),
     });
     DescribeConfigsRequest {
         resources: resources.collect(),
@@ -95,27 +121,35 @@ fn value(
     topic: &DescribeConfigsResult,
     name: &'static str,
     target: &ConfigTarget,
-    changes: &Changes,
+    changes: &[ConfigChange],
 ) -> Option<String> {
     let row = topic_config(name)?;
-    let config = topic
+    // Some are listed only where they are set.
+    let listed = topic
         .configs
         .iter()
-        .find(|config| config.name.as_str() == name)?;
+        .filter(|config| config.name.as_str() == name);
     // Synonyms of other names, such as `log.retention.hours`, have other units.
-    let synonyms = config.synonyms.iter().filter(|synonym| {
-        synonym.name.as_str() == name || Some(synonym.name.as_str()) == row.broker_synonym
-    });
+    let synonyms = listed
+        .flat_map(|config| &config.synonyms)
+        .filter(|synonym| {
+            synonym.name.as_str() == name || Some(synonym.name.as_str()) == row.broker_synonym
+        });
     // The source with the lowest number applies.
     let by_source = synonyms.map(|synonym| (synonym.source, synonym.value.as_deref()));
     let mut by_source: BTreeMap<_, _> = by_source.collect();
-    if let Some(changed) = name_at(target, name).and_then(|name| changes.get(name)) {
+    if let Some(changed) = change_of(name, target, changes) {
         let origin = match target {
-            ConfigTarget::Topic(_) | ConfigTarget::Group(_) => Origin::Topic,
+            ConfigTarget::Topic(_) | ConfigTarget::Group(_) | ConfigTarget::ClientMetrics(_) => {
+                Origin::Topic
+            }
             ConfigTarget::Broker(_) => Origin::Broker,
             ConfigTarget::Cluster => Origin::Cluster,
         };
-        by_source.insert(origin as i8, changed.as_deref());
+        match changed {
+            ConfigChange::Set(_, value) => by_source.insert(origin as i8, Some(value)),
+            ConfigChange::Delete(_) => by_source.remove(&(origin as i8)),
+        };
     }
     Some(
         by_source

@@ -1,0 +1,121 @@
+//! What a command does before it deletes: it asks on a terminal, warns a script, and has the backup take the records.
+//!
+//! Keeps: a script is never stopped, also if nothing can be counted.
+
+use chronik_client::each_node::Topics;
+use chronik_client::{Client, ClientError, ConfigChange, ConfigTarget};
+use chronik_deletions::{Preview, affects_topics, topics_at_risk};
+use clap::ArgMatches;
+
+use crate::confirm::{asks, confirm};
+use crate::output::note;
+use crate::remote::shorter_window;
+use crate::topic::backup::await_upload;
+use crate::{Failure, Outcome, cluster};
+
+/// Returns if the command may go on. `verb` names the action in the question.
+pub(crate) fn warn_or_ask(args: &ArgMatches, lines: &[String], verb: &str) -> Outcome {
+    if asks(args) && !lines.is_empty() {
+        return confirm(&lines.join("\n"), verb);
+    }
+    for line in lines {
+        note(&format!("chronik: warning: {line}"));
+    }
+    Ok(())
+}
+
+/// Before these topics are deleted.
+pub(crate) async fn before_deletion(
+    args: &ArgMatches,
+    client: &Client,
+    names: &[String],
+) -> Outcome {
+    let lines = match named_topics(client, names).await {
+        Ok(topics) => Box::pin(Preview::of_topics(client, &topics)).await.lines(),
+        Err(error) => vec![uncounted(&error)],
+    };
+    warn_or_ask(args, &lines, "delete")
+}
+
+/// Before settings are changed. Returns the warnings for the result, if nobody was asked.
+pub(crate) async fn before_settings(
+    args: &ArgMatches,
+    client: &Client,
+    target: &ConfigTarget,
+    changes: &[ConfigChange],
+) -> Result<Vec<String>, Failure> {
+    let (mut lines, at_risk) = preview_settings(client, target, changes).await;
+    if asks(args) && !lines.is_empty() {
+        confirm(
+            &std::mem::take(&mut lines).join("\n"),
+            "change the settings",
+        )?;
+    }
+    if !at_risk.is_empty() {
+        await_upload(args, client, &at_risk).await;
+    }
+    Ok(warnings(&lines))
+}
+
+pub(crate) fn warnings(lines: &[String]) -> Vec<String> {
+    lines
+        .iter()
+        .map(|line| format!("warning: {line}"))
+        .collect()
+}
+
+/// What the changes delete, and the topics that keep fewer records.
+pub(crate) async fn preview_settings(
+    client: &Client,
+    target: &ConfigTarget,
+    changes: &[ConfigChange],
+) -> (Vec<String>, Vec<String>) {
+    let (mut lines, mut at_risk) = (
+        Vec::from_iter(Box::pin(shorter_window(client, target, changes)).await),
+        Vec::new(),
+    );
+    if !affects_topics(target, changes) {
+        return (lines, at_risk);
+    }
+    let count = async {
+        match client.validate_configs(target, changes).await {
+            // The change itself fails in the same way.
+            Err(error @ ClientError::Refused { .. }) if !error.is_retriable() => {
+                return Ok(Vec::new());
+            }
+            validated => validated?,
+        }
+        let topics = match target {
+            ConfigTarget::Topic(name) => named_topics(client, std::slice::from_ref(name)).await?,
+            _ => client.all_topics().await?,
+        };
+        at_risk = topics_at_risk(client, &topics, target, changes).await?;
+        Ok(Preview::of_settings(client, &topics, target, changes)
+            .await?
+            .lines())
+    };
+    lines.extend(
+        Box::pin(count)
+            .await
+            .unwrap_or_else(|error| vec![uncounted(&error)]),
+    );
+    (lines, at_risk)
+}
+
+fn uncounted(error: &ClientError) -> String {
+    format!(
+        "this may delete records, which cannot be counted: {}",
+        cluster::words(error)
+    )
+}
+
+/// Those that exist.
+async fn named_topics(client: &Client, names: &[String]) -> Result<Topics, ClientError> {
+    let (cluster, _) = client
+        .metadata(&names.iter().map(String::as_str).collect::<Vec<_>>())
+        .await?;
+    Ok(names
+        .iter()
+        .filter_map(|name| Some((name.clone(), cluster.topics.get(name)?.clone())))
+        .collect())
+}
