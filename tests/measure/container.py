@@ -8,6 +8,7 @@ import os
 import random
 import re
 import resource
+import signal
 import socket
 import ssl
 import struct
@@ -23,6 +24,7 @@ from pathlib import Path
 
 import wire
 from backup import cpu_seconds, run
+from confluent_kafka import Producer
 from groups import CHRONIK, TARGET, chronik, create
 
 HOST, PORT, TLS_PORT = "127.0.0.1", int(CHRONIK.split(":")[1]), 19593
@@ -147,6 +149,29 @@ def paused(binary: str, count: int = 200) -> None:
         assert all(response(client) > 100_000 for client in clients)
 
 
+def catch_up(binary: str, count: int = 12) -> None:
+    """librdkafka consumers follow 10 MB/s, and all pause for 10 s."""
+    with limited(binary, 1024) as node, ExitStack() as stack:
+        run(binary, CHRONIK, "topic create t -p 4")
+        marks = [node.folder / f"read-{number}" for number in range(count)]
+        consume = ["kcat", "-Cqu", "-b", CHRONIK, "-t", "t", "-obeginning", "-f."]
+        consumers = [subprocess.Popen(consume, stdout=stack.enter_context(path.open("w"))) for path in marks]
+        for consumer in consumers:
+            stack.callback(consumer.kill)
+        producer, began = Producer({"bootstrap.servers": CHRONIK}), time.monotonic()
+        for sent in range(6_000):
+            time.sleep(max(0, began + sent / 100 - time.monotonic()))
+            producer.produce("t", b"x" * 100_000, partition=sent % 4)
+            producer.poll(0)
+            for consumer in consumers if sent in (300, 1_300) else []:
+                consumer.send_signal(signal.SIGSTOP if sent == 300 else signal.SIGCONT)
+            if sent > 1_300 and min(path.stat().st_size for path in marks) > sent - 50:
+                print(f"{count} consumers are within half a second again after {time.monotonic() - began - 13:.1f} s")
+                producer.flush()
+                return
+        raise AssertionError("the consumers do not catch up")
+
+
 def mixed(binary: str, seconds: int = 600) -> None:
     """Bulk, compressed and compacted loads, each read back, start again every minute."""
     loads = ["--rate max --producers 16 --consumers 8 --batch-size 900KiB --linger 100ms --partitions 8",
@@ -203,7 +228,7 @@ def storm(binary: str, partitions: int = 10_000) -> None:
 
 if __name__ == "__main__":
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    parts = {part.__name__: part for part in [compaction, connections, paused, mixed, storm]}
+    parts = {part.__name__: part for part in [compaction, connections, paused, catch_up, mixed, storm]}
     for argument in sys.argv[2:] or parts:
         name, *size = argument.split("=")
         parts[name](sys.argv[1], *map(int, size))

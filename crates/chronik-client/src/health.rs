@@ -15,6 +15,7 @@ mod budgets;
 mod dead_letters;
 mod levels;
 mod overview;
+mod racks;
 mod status;
 mod tables;
 mod transactions;
@@ -162,6 +163,7 @@ impl Health {
         (health.warnings).extend(overview.operations.iter().flat_map(backup_warnings));
         overview.tables.add_to(&mut health);
         health.warnings.extend(single_point_of_failure(overview));
+        health.warnings.extend(racks::warnings(overview));
         health.warnings.extend(suspended_deletions(overview));
         budgets::add_to(&mut health, overview);
         dead_letters::add_to(&mut health, overview);

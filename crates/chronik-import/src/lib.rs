@@ -49,8 +49,8 @@ pub use promote::{PromoteOptions, Promoted};
 pub use quiet::QuietOptions;
 pub use restore::{
     DamagedObject, ListedCluster, Moment, PlannedTopic, Restore, RestoreOptions, Restored,
-    SecurityPlan, Source, TargetState, Verified, VerifiedTopic, VerifyOptions, deleted_topics,
-    list_backups, verify_backups,
+    SecurityPlan, SettingsPlan, Source, TargetState, Verified, VerifiedTopic, VerifyOptions,
+    deleted_topics, list_backups, verify_backups,
 };
 pub use selection::{Pattern, Selection};
 pub use standby::{Forced, ForcedTopic, Stalest, Standby, Status, TopicState, TopicStatus};

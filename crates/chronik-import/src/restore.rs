@@ -1,13 +1,14 @@
 //! Fills a cluster from a backup: `chronik remote restore`.
 //!
 //! ```text
-//! plan ─► ACLs ─► topics ─► records ─► end open transactions ─► group offsets ─► users, quotas ─► promote
+//! plan ─► ACLs, settings ─► topics ─► records ─► end open transactions ─► group offsets ─► users, quotas ─► promote
 //! ```
 //! Keeps: the store is only read, and a topic takes writes only once it has all its records and offsets. All
 //! state is the target's, so every step can be interrupted and run again.
 
 mod checks;
 mod damage;
+mod dynamic_settings;
 mod list;
 mod offsets;
 mod pin;
@@ -35,6 +36,7 @@ use chronik_remote::{ArchiveError, Backup};
 use chronik_types::CollectBTree;
 
 pub use self::damage::DamagedObject;
+pub use self::dynamic_settings::SettingsPlan;
 pub use self::list::{ListedCluster, deleted_topics, list_backups};
 pub use self::plan::{PlannedTopic, RestoreOptions, TargetState};
 pub use self::security::SecurityPlan;
@@ -85,6 +87,10 @@ pub struct Restored {
     pub topics: Vec<String>,
     /// The groups whose offsets were set.
     pub groups: Vec<String>,
+    /// The dynamic settings that were set.
+    pub settings: SettingsPlan,
+    /// Those of `topics` that are tables. One whose folder has the former topic's rows is stopped.
+    pub tables: Vec<String>,
     /// The topics that are still read-only, each with the reason.
     pub failed: BTreeMap<String, String>,
 }
@@ -132,6 +138,9 @@ impl<'a> Restore<'a> {
     }
 
     fn warn_of_damage(&self, plan: &[&PlannedTopic]) {
+        for object in damage::of_copies(&self.backup) {
+            self.observer.warning(&object.to_string());
+        }
         for text in damage::consequences(plan, &self.damaged.borrow()) {
             self.observer.warning(&text);
         }
@@ -175,6 +184,7 @@ impl<'a> Restore<'a> {
         &self,
         plan: &[PlannedTopic],
         security: &SecurityPlan,
+        settings: &SettingsPlan,
         options: &RestoreOptions,
     ) -> Result<Restored, Error> {
         let has_schemas = plan.iter().any(PlannedTopic::is_registry_topic);
@@ -186,12 +196,18 @@ impl<'a> Restore<'a> {
         // Before anything is created, because a damaged snapshot needs the operator's decision.
         let offsets = self.read_offsets(&plan, options).await?;
         self.create_acls(security).await?;
+        // Topics then inherit what they inherited before. A group's settings can name a topic.
+        self.set_settings(settings, true, &mut restored.settings)
+            .await?;
         self.create(&plan, options).await?;
         let mut topics = self.await_topics(&plan).await?;
+        self.set_settings(settings, false, &mut restored.settings)
+            .await?;
         self.replace_settings(&plan, options).await?;
         (restored.bytes, restored.failed) = self.import_records(&topics).await;
         self.warn_of_damage(&plan);
         self.fail_if_overtaken(&plan, &mut restored.failed).await?;
+        self.hold_for_schemas(&plan, &mut restored.failed).await?;
         topics.retain(|(planned, _)| !restored.failed.contains_key(&planned.name));
         self.end_transactions(&topics).await?;
         self.reserve_schema_ids(&topics).await?;
@@ -207,6 +223,17 @@ impl<'a> Restore<'a> {
             self.hand_over_schemas().await?;
         }
         self.promote(&others).await?;
+        if others
+            .iter()
+            .any(|(topic, _)| topic.original.setting(table::MODE).is_some())
+        {
+            let status = self
+                .target
+                .client
+                .tables(Some(&restored.topics), false)
+                .await;
+            restored.tables = status.tables.into_iter().map(|table| table.topic).collect();
+        }
         Ok(restored)
     }
 
@@ -232,6 +259,9 @@ impl<'a> Restore<'a> {
         let defaults = self.target.defaults(&first.name).await?;
         defaults.warn_of_level(self.observer);
         let mut copies = Vec::new();
+        let has_schemas = plan.iter().any(|topic| topic.is_registry_topic())
+            || !self.has_other_schemas()
+            || self.schemas_at_target().await?.is_some();
         for planned in absent {
             let had = planned.original.replication_factor;
             let replicas = options
@@ -242,7 +272,7 @@ impl<'a> Restore<'a> {
                 settings::translate(&entries, &defaults.configs, replicas, defaults.can_tier);
             // Under another name it would start a second table, and without its schemas one with wrong columns.
             if planned.name == planned.original.name
-                && (plan.iter().any(|topic| topic.is_registry_topic()) || !self.has_other_schemas())
+                && has_schemas
                 && let Some(mode) = planned.original.setting(table::MODE)
                 && self
                     .target
@@ -251,6 +281,7 @@ impl<'a> Restore<'a> {
             {
                 settings.keep_table(&entries);
             }
+            planned.disarm(&mut settings.configs);
             settings.configs.extend(options.configs.clone());
             settings
                 .configs

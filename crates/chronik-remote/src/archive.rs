@@ -1,5 +1,7 @@
 //! Reads and writes the objects of one cluster. Every error names the object.
 
+mod copies;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::str::FromStr;
@@ -144,6 +146,8 @@ pub struct Archive {
     url: Arc<str>,
     cluster: ClusterId,
     counters: Arc<Counters>,
+    /// See [`Self::noting_damaged_copies`].
+    damaged_copies: Option<Arc<Mutex<Vec<ArchiveError>>>>,
     /// One is held for each chunk that is read whole, without its manifest.
     pub(crate) whole_reads: Arc<[futures_util::lock::Mutex<()>; 4]>,
 }
@@ -158,6 +162,7 @@ impl Archive {
             cluster,
             counters,
             whole_reads: Arc::default(),
+            damaged_copies: None,
         }
     }
 
@@ -345,13 +350,17 @@ impl Archive {
         self.put_parts(&key, vec![seal(&key, object)]).await
     }
 
-    /// Reads and checks a version.
+    /// Reads and checks a version, or else its second copy.
     pub async fn get<T: Object>(
         &self,
         folder: Folder,
         version: Version,
     ) -> Result<T, ArchiveError> {
-        self.get_object(&self.key(folder, version)).await
+        let first = self.get_object(&self.key(folder, version)).await;
+        match self.key_of_copy(folder, version) {
+            Some(copy) => self.or_copy(first, &copy).await,
+            None => first,
+        }
     }
 
     /// Whether a version is still there.
@@ -392,8 +401,13 @@ impl Archive {
 
     /// The nodes that have written an index.
     pub async fn nodes(&self) -> Result<BTreeSet<NodeId>, ArchiveError> {
-        let ids = self.list("nodes").await?.into_iter();
-        Ok(ids.map(NodeId::new).collect_btree())
+        let (ids, copied) =
+            futures_util::future::try_join(self.list("nodes"), self.list("nodes-copy")).await?;
+        Ok(ids
+            .into_iter()
+            .chain(copied)
+            .map(NodeId::new)
+            .collect_btree())
     }
 
     /// The greatest manifest of a partition.

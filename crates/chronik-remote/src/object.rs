@@ -91,6 +91,18 @@ pub enum Folder {
     Manifests(PartitionKey),
 }
 
+impl Folder {
+    /// Where its versions have their second copies, if the restore of every topic reads them.
+    pub(crate) fn of_copies(self) -> Option<String> {
+        match self {
+            Self::Catalog => Some("catalog-copy".to_owned()),
+            Self::Node(node) => Some(format!("nodes-copy/{node}")),
+            Self::Groups(shard) => Some(format!("groups-copy/{shard}")),
+            Self::Horizon | Self::Manifests(_) => None,
+        }
+    }
+}
+
 impl fmt::Display for Folder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -171,7 +171,7 @@ impl Backup {
     }
 
     async fn versions(&self, folder: Folder) -> Result<BTreeSet<Version>, ArchiveError> {
-        let mut versions = self.archive.versions(folder).await?;
+        let mut versions = self.archive.versions_with_copies(folder).await?;
         versions.retain(|version| self.at.is_none_or(|at| version.time <= at));
         Ok(versions)
     }

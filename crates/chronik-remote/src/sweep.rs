@@ -426,7 +426,7 @@ impl Sweep {
     }
 
     async fn delete_below_floor(&self, folder: Folder) -> Result<(), ArchiveError> {
-        let mut expired = self.archive.versions(folder).await?;
+        let mut expired = self.archive.versions_with_copies(folder).await?;
         let Some(floor) = self.horizon.floor(&expired) else {
             return Ok(());
         };
@@ -444,8 +444,11 @@ impl Sweep {
             }),
             Folder::Node(_) | Folder::Horizon | Folder::Catalog | Folder::Manifests(_) => {}
         }
-        self.delete_all(&folder.to_string(), expired).await?;
-        self.archive.clean(&folder.to_string(), false).await
+        for prefix in folder.of_copies().into_iter().chain([folder.to_string()]) {
+            self.delete_all(&prefix, &expired).await?;
+            self.archive.clean(&prefix, false).await?;
+        }
+        Ok(())
     }
 
     /// The topics that have objects, and that the newest catalog records as deleted before the horizon.

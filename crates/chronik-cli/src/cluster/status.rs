@@ -50,6 +50,7 @@ Node columns:
   MODE           maintenance: leads only what no other replica can lead
                  draining, drained: its replicas are moving, or have moved
                  removing: drains, and then leaves the cluster
+  RACK           its broker.rack; shown if a node has one
 
 Partition states, most severe first:
   offline           no working leader: produce and fetch requests fail
@@ -307,6 +308,14 @@ impl Seen {
         if has_operations {
             header.extend(["VERSION", "MODE"]);
         }
+        let rack_of = |node: &chronik_client::health::Node| node.registered.as_ref()?.rack.clone();
+        let has_racks = self
+            .0
+            .overview
+            .nodes
+            .values()
+            .any(|node| rack_of(node).is_some());
+        header.extend(has_racks.then_some("RACK"));
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         let rows = self.0.overview.nodes.iter().map(|(id, node)| {
             let replica = node.replica.as_ref();
@@ -332,6 +341,7 @@ impl Seen {
                 cells.push(or_dash(state.and_then(|state| state.version.clone())));
                 cells.push(or_dash(state.and_then(mode)));
             }
+            cells.extend(has_racks.then(|| or_dash(rack_of(node))));
             cells
         });
         table(&header, &[0, 4, 7], rows)

@@ -3,7 +3,7 @@
 use chronik_client::ClientOptions;
 use chronik_import::{
     DamagedObject, Error, Observer, PlannedTopic, Restore, RestoreOptions, Restored, SecurityPlan,
-    Source, TargetState,
+    SettingsPlan, Source, TargetState,
 };
 use chronik_records::time::rfc3339;
 use chronik_remote::OnDamage;
@@ -34,7 +34,7 @@ pub(super) fn command() -> Command {
         )
         .args([
             Arg::new("TOPIC").num_args(1..).value_delimiter(',').help("Topic names, also of deleted topics; or topic ids"),
-            flag("all", "All topics that the cluster had and backed up, with its users, ACLs and quotas"),
+            flag("all", "All topics that the cluster had and backed up, with its users, ACLs, quotas and dynamic settings"),
             migrate::exclude_option(),
             url_option("from"),
             instance_flag(),
@@ -53,6 +53,8 @@ pub(super) fn command() -> Command {
             flag("no-groups", "Do not set the groups' offsets"),
             flag("no-security", "With --all, do not restore users, ACLs and quotas"),
             flag("security", "Restore users, ACLs and quotas also with named topics, or after an earlier restore").conflicts_with("no-security"),
+            flag("no-settings", "With --all, do not restore the dynamic settings of the cluster and the groups"),
+            flag("settings", "Restore those settings also with named topics, or after an earlier restore").conflicts_with("no-settings"),
             flag("allow-empty", "Restore a partition empty if it was never backed up"),
             flag("skip-damaged", "Restore everything that missing or corrupt objects leave, and list what is lost"),
             flag("quiet", "Do not show progress"),
@@ -132,24 +134,34 @@ async fn restore(
     let is_first = plan
         .iter()
         .all(|topic| topic.state != TargetState::Restored);
-    let is_implied = args.get_flag("all") && !args.get_flag("no-security");
-    if is_implied && !is_first && !args.get_flag("security") {
-        console.warning("topics were restored before, so users, ACLs and quotas stay as they are; add --security to restore the missing ones");
-    }
-    let security = match args.get_flag("security") || (is_implied && is_first) {
+    let restores = |part: &str, subject: &str| {
+        let is_implied = args.get_flag("all") && !args.get_flag(&format!("no-{part}"));
+        if is_implied && !is_first && !args.get_flag(part) {
+            console.warning(&format!("topics were restored before, so {subject} stay as they are; add --{part} to restore the missing ones"));
+        }
+        args.get_flag(part) || (is_implied && is_first)
+    };
+    let security = match restores("security", "users, ACLs and quotas") {
         true => restore.plan_security().await.map_err(explain)?,
         false => SecurityPlan::default(),
     };
+    let settings = match restores("settings", "the settings of the cluster and the groups") {
+        true => restore.plan_settings(&plan).await.map_err(explain)?,
+        false => SettingsPlan::default(),
+    };
     let restored = match args.get_flag("dry-run") {
         true => restore.rehearse(&plan, options).await.map(|()| None),
-        false => restore.run(&plan, &security, options).await.map(Some),
+        false => restore
+            .run(&plan, &security, &settings, options)
+            .await
+            .map(Some),
     };
     let warnings = console.finish();
     let restored = restored.map_err(explain)?;
     report(
         args,
         &restore.cluster(),
-        (&plan, &security),
+        (&plan, &security, &settings),
         restored.as_ref(),
         (&restore.damaged(), &warnings),
     )
@@ -159,7 +171,7 @@ async fn restore(
 fn report(
     args: &ArgMatches,
     cluster: &str,
-    (plan, security): (&[PlannedTopic], &SecurityPlan),
+    (plan, security, settings): (&[PlannedTopic], &SecurityPlan, &SettingsPlan),
     restored: Option<&Restored>,
     (damaged, warnings): (&[DamagedObject], &[String]),
 ) -> Outcome {
@@ -190,8 +202,13 @@ fn report(
             "error": error(topic),
         })
     });
+    let settings = restored
+        .map_or(settings, |restored| &restored.settings)
+        .texts();
     let json = json!({
         "cluster_id": cluster,
+        "settings": settings,
+        "tables": restored.map(|restored| &restored.tables),
         "dry_run": restored.is_none(),
         "topics": topics.collect::<Vec<_>>(),
         "bytes": restored.map(|restored| restored.bytes),
@@ -226,22 +243,7 @@ fn report(
             counted(restored.groups.len(), "group"),
         ),
     };
-    let counts = [
-        (security.users.len(), "user"),
-        (security.acls.len(), "ACL"),
-        (security.quotas.len(), "quota"),
-    ];
-    if counts.iter().any(|(count, _)| *count > 0) {
-        let verb = if restored.is_some() {
-            "restored"
-        } else {
-            "to restore"
-        };
-        summary += &format!(
-            "\n{verb}: {}",
-            counts.map(|(count, noun)| counted(count, noun)).join(", ")
-        );
-    }
+    summary += &beside_topics(security, &settings, restored);
     if let Some(oldest) = plan.iter().filter_map(covered).min() {
         summary += &format!("\nthe backup has the records up to {}", with_age(oldest));
     }
@@ -260,4 +262,39 @@ fn report(
             some_of(failed.map(|(topic, _)| topic))
         )))
     })
+}
+
+/// The further lines of the summary.
+fn beside_topics(
+    security: &SecurityPlan,
+    settings: &[String],
+    restored: Option<&Restored>,
+) -> String {
+    let verb = if restored.is_some() {
+        "restored"
+    } else {
+        "to restore"
+    };
+    let counts = [
+        (security.users.len(), "user"),
+        (security.acls.len(), "ACL"),
+        (security.quotas.len(), "quota"),
+    ];
+    let mut text = String::new();
+    if counts.iter().any(|(count, _)| *count > 0) {
+        text += &format!(
+            "\n{verb}: {}",
+            counts.map(|(count, noun)| counted(count, noun)).join(", ")
+        );
+    }
+    for setting in settings {
+        text += &format!("\n{verb}: {}", output::printable(setting));
+    }
+    if let Some(restored) = restored.filter(|restored| !restored.tables.is_empty()) {
+        let tables = some_of(&restored.tables);
+        text += &format!(
+            "\nnext step: once no other cluster writes them, `chronik table resume --all` continues these tables: {tables}"
+        );
+    }
+    text
 }

@@ -501,3 +501,34 @@ fn a_hanging_transaction_is_a_problem_and_a_long_one_a_note() {
         "#]],
     );
 }
+
+#[test]
+fn a_rack_whose_loss_stops_the_quorum_or_a_partition_is_a_warning() {
+    for (racks, expected) in [
+        (["a", "b", "c"], &[][..]),
+        (["a", "a", "a"], &[]),
+        (["a", "b", "b"], &["rack \"b\" has 2 of the 3 voters"]),
+        (
+            ["a", "a", "b"],
+            &[
+                "rack \"a\" has 2 of the 3 voters",
+                "rack \"a\" has all replicas of a partition of orders",
+            ],
+        ),
+    ] {
+        let mut overview = healthy();
+        for (node, rack) in overview.nodes.values_mut().zip(racks) {
+            node.registered.as_mut().unwrap().rack = Some(rack.to_owned());
+        }
+        let partitions = &mut overview.topics.get_mut("orders").unwrap().partitions;
+        partitions.insert(PartitionId::new(2), partition(Some(1), &[1, 2], &[1, 2]));
+        let warnings = Health::of(&overview).warnings;
+        let found = warnings.iter().filter(|text| text.starts_with("rack"));
+        assert_eq!(
+            found
+                .map(|text| text.split([',', ';']).next().unwrap())
+                .collect::<Vec<_>>(),
+            expected
+        );
+    }
+}

@@ -58,6 +58,13 @@ pub(super) fn of_cluster(backup: &Backup) -> Vec<DamagedObject> {
     damaged
 }
 
+pub(super) fn of_copies(backup: &Backup) -> Vec<DamagedObject> {
+    without_partition(
+        &backup.archive.damaged_copies(),
+        "its other copy serves, so nothing is lost",
+    )
+}
+
 pub(super) fn of_snapshots(errors: &[ArchiveError]) -> Vec<DamagedObject> {
     without_partition(errors, "its groups get their previous offsets, or none")
 }

@@ -67,6 +67,8 @@ pub struct PlannedTopic {
     pub covered: Timestamp,
     /// The records before this time are left out.
     pub since: Option<Timestamp>,
+    /// Whether its settings are from an older catalog than the one that is due, or from none.
+    pub(super) has_guessed_settings: bool,
     pub(super) points: Vec<PartitionPoint>,
     /// The settings of retention that an unfinished restore has at the target.
     pub(super) retention: Vec<ConfigEntry>,
@@ -325,6 +327,8 @@ impl Restore<'_> {
                 state: TargetState::Absent,
                 covered: Timestamp::default(),
                 since: None,
+                has_guessed_settings: original.settings.is_empty()
+                    || !self.backup.damaged_catalogs.is_empty(),
                 points: Vec::new(),
                 retention: Vec::new(),
                 identity: self.prefix(original),

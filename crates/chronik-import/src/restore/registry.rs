@@ -3,17 +3,19 @@
 //! Keeps: no id is given out again that was given out after the backup. Records of other topics, and the caches
 //! of clients, may have such an id.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use chronik_client::{ConfigChange, ConfigSource};
-use chronik_controller::registry_topic;
+use chronik_controller::{registry_topic, schema_validation, table};
 use chronik_protocol::{BatchBuilder, BatchError, BatchIter, Codec, RecordIter};
 use chronik_registry::State;
 use chronik_remote::{Piece, Reading};
 use chronik_types::Offset;
 use futures_util::TryStreamExt;
 
-use super::Restore;
 use super::records::Topics;
+use super::{PlannedTopic, Restore};
 use crate::error::Error;
 use crate::requests::Import;
 use crate::route::Partition;
@@ -27,7 +29,68 @@ fn unreadable(error: BatchError) -> Error {
     Error::Failed(format!("{}: {error}", registry_topic::TOPIC))
 }
 
+/// Whether it would take unchecked records without the registry, or make untyped rows.
+fn needs_schemas(topic: &PlannedTopic) -> bool {
+    let setting = |name| topic.original.setting(name);
+    setting(table::MODE).is_some_and(table::is_on)
+        || schema_validation::NAMES
+            .into_iter()
+            .filter_map(setting)
+            .any(registry_topic::is_true)
+}
+
 impl Restore<'_> {
+    /// Adds the topics that must stay read-only, because `_schemas` is unfinished and this run does not finish it.
+    pub(super) async fn hold_for_schemas(
+        &self,
+        plan: &[&PlannedTopic],
+        failed: &mut BTreeMap<String, String>,
+    ) -> Result<(), Error> {
+        let name = registry_topic::TOPIC;
+        let waiting: Vec<_> = plan.iter().filter(|topic| needs_schemas(topic)).collect();
+        if waiting.is_empty() {
+            return Ok(());
+        }
+        let is_unfinished = match plan.iter().any(|topic| topic.name == name) {
+            true => failed.contains_key(name),
+            false => self
+                .schemas_at_target()
+                .await?
+                .is_some_and(|is_promoted| !is_promoted),
+        };
+        for topic in waiting.into_iter().filter(|_| is_unfinished) {
+            let cause = failed
+                .get(name)
+                .map_or("restore it too, or delete it", String::as_str);
+            let reason = format!(
+                "{} waits for {name}, which its validation or its table needs: {cause}",
+                topic.name
+            );
+            failed.entry(topic.name.clone()).or_insert(reason);
+        }
+        Ok(())
+    }
+
+    /// Whether the restore of this backup's `_schemas` is finished, if it has begun.
+    pub(super) async fn schemas_at_target(&self) -> Result<Option<bool>, Error> {
+        if !self.has_other_schemas() {
+            return Ok(None);
+        }
+        let name = registry_topic::TOPIC;
+        let copy = self
+            .target
+            .existing(&[name.to_owned()])
+            .await?
+            .remove(name)
+            .flatten();
+        Ok(copy
+            .filter(|copy| {
+                copy.identity
+                    .starts_with(&format!("backup/{}/", self.cluster()))
+            })
+            .map(|copy| copy.is_promoted()))
+    }
+
     /// Follows the promotion, so every run repeats it, unless the topic says who owns it.
     pub(super) async fn hand_over_schemas(&self) -> Result<(), Error> {
         let client = &self.target.client;

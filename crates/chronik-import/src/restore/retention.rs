@@ -1,8 +1,12 @@
-//! Warns of records that retention will delete as soon as their topic is restored.
+//! Warns of records that retention will delete as soon as their topic is restored, and keeps guessed settings from deleting any.
 
+use std::collections::BTreeMap;
+
+use chronik_controller::table;
 use chronik_controller::topic_config::list;
 use chronik_remote::{Entry, Manifest, PartitionKey};
 use chronik_types::Offset;
+use chronik_types::words::some_of;
 use futures_util::{StreamExt, stream};
 
 use super::source::SMALL_READS_AT_ONCE;
@@ -11,11 +15,41 @@ use super::{PlannedTopic, Restore, RestoreOptions, TargetState};
 /// Of each topic.
 const PARTITIONS_AT_ONCE: usize = 8;
 
+/// The first must not apply to `_schemas`, which is always compacted.
+const KEEPING: [(&str, &str); 4] = [
+    ("cleanup.policy", "delete"),
+    ("retention.ms", "-1"),
+    ("retention.bytes", "-1"),
+    ("unclean.leader.election.enable", "false"),
+];
+
+impl PlannedTopic {
+    /// Replaces the settings that can delete, if they are guessed.
+    pub(super) fn disarm(&self, configs: &mut BTreeMap<String, String>) {
+        if self.has_guessed_settings {
+            let keeping = KEEPING.iter().skip(usize::from(self.is_registry_topic()));
+            configs.extend(keeping.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
+            configs.remove(table::RETENTION);
+        }
+    }
+}
+
 impl Restore<'_> {
     pub(super) async fn warn_of_retention(&self, plan: &[PlannedTopic], options: &RestoreOptions) {
         let topics = plan
             .iter()
             .filter(|topic| topic.state != TargetState::Restored);
+        let guessed = some_of(
+            topics
+                .clone()
+                .filter(|topic| topic.has_guessed_settings)
+                .map(|topic| &topic.name),
+        );
+        if !guessed.is_empty() {
+            self.observer.warning(&format!(
+        "the latest settings of these topics are unknown, so they delete and compact nothing until you set cleanup.policy, retention.ms, retention.bytes and a table's retention again: {guessed}"
+    ));
+        }
         let checks =
             topics.map(|topic| async move { (topic, self.expired_bytes(topic, options).await) });
         let mut checks = stream::iter(checks).buffered(SMALL_READS_AT_ONCE / PARTITIONS_AT_ONCE);
@@ -44,6 +78,12 @@ impl Restore<'_> {
         let setting = |name| {
             replaced(name)
                 .or_else(|| begun(name))
+                .or_else(|| {
+                    KEEPING
+                        .iter()
+                        .find(|(kept, _)| topic.has_guessed_settings && *kept == name)
+                        .map(|(_, value)| *value)
+                })
                 .or_else(|| topic.original.setting(name))
         };
         if !setting("cleanup.policy")

@@ -41,7 +41,7 @@ pub struct Source {
 
 impl Source {
     pub(super) async fn open(&self, store: &Store, id: ClusterId) -> Result<Backup, Error> {
-        let archive = Archive::new(store, id, Arc::default());
+        let archive = Archive::new(store, id, Arc::default()).noting_damaged_copies();
         let at = self.at.map(|moment| moment.time);
         if let Some(backup) = Backup::open(archive.clone(), at, self.on_damage).await? {
             return Ok(backup);

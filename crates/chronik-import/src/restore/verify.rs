@@ -293,6 +293,7 @@ impl Verifier<'_> {
         damaged.sort_by(|a, b| a.url.cmp(&b.url));
         damaged.dedup();
         self.report(damage::of_snapshots(&damaged));
+        self.report(damage::of_copies(backup));
         if let Err(error) = MetadataImage::decode(&backup.catalog.image)
             && backup.damaged_catalogs.is_empty()
         {

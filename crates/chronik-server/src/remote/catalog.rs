@@ -40,6 +40,7 @@ struct Written {
     /// Of its image.
     applied: Option<LogIndex>,
     at: Instant,
+    read_back: Instant,
     /// The ids of its topics.
     known: BTreeSet<Uuid>,
     counts: BTreeMap<TopicId, usize>,
@@ -108,10 +109,18 @@ impl CatalogWriter {
     async fn write_if_due(&mut self, context: &Context, tick: Tick) -> Result<(), ArchiveError> {
         let image = context.node.image();
         let is_round = self.round != Some(tick.round);
-        let is_due = match &self.written {
+        let is_due = match &mut self.written {
             None => true,
             Some(written) if is_round => {
-                written.applied != image.applied() || is_superseded(context, written).await?
+                written.applied != image.applied()
+                    || is_superseded(context, written).await?
+                    || context
+                        .needs_rewrite::<Catalog>(
+                            Folder::Catalog,
+                            written.version,
+                            &mut written.read_back,
+                        )
+                        .await?
             }
             Some(written) => {
                 written.applied != image.applied()
@@ -129,7 +138,7 @@ impl CatalogWriter {
     async fn write(&mut self, context: &Context) -> Result<bool, ArchiveError> {
         let archive = &context.archive;
         let node = context.node.clone();
-        let versions = hedged(|| archive.versions(Folder::Catalog)).await?;
+        let versions = hedged(|| archive.versions_with_copies(Folder::Catalog)).await?;
         let mut before = newest(archive, &versions).await?;
         let stored = hedged(|| archive.topics()).await?;
         // After the reads, so that the image has every topic that they have shown, unless it is gone.
@@ -172,12 +181,15 @@ impl CatalogWriter {
             .iter()
             .filter_map(|topic| Some((topic.id, topic.deleted?)));
         self.unrecorded = deleted.collect_btree();
-        archive.put(Folder::Catalog, version, &catalog).await?;
+        context
+            .put_twice(Folder::Catalog, version, &catalog)
+            .await?;
         self.unrecorded.clear();
         self.written = Some(Written {
             version,
             applied,
             at: context.now(),
+            read_back: context.next_read_back(),
             known: catalog
                 .topics
                 .iter()

@@ -5,9 +5,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use chronik_io::sync::Mutex;
-use chronik_remote::{Archive, Horizon, Rounds, Sizes, UploadSettings, Version, WriteGate};
+use chronik_remote::{
+    Archive, ArchiveError, Folder, Horizon, Object, Rounds, Sizes, UploadSettings, Version,
+    WriteGate,
+};
 use chronik_settings::broker::BrokerSettings;
-use chronik_types::{Instant, LeaderEpoch, Timestamp};
+use chronik_types::{ChronikVersion, Instant, LeaderEpoch, Timestamp};
 use tokio::sync::{Semaphore, watch};
 
 use super::Remote;
@@ -29,6 +32,9 @@ const SWEEPS: Limits = Limits {
     active: 8,
     stalled: 8,
 };
+/// An object that all topics depend on, and that has not changed, is read back after this many upload intervals.
+const READ_BACK_INTERVALS: u32 = 10;
+const READ_BACK_MAX: Duration = Duration::from_secs(3_600);
 /// What a full chunk may take beyond a small request.
 const TRANSFER: Duration = Duration::from_secs(1);
 
@@ -129,6 +135,52 @@ impl Context {
     pub(super) fn next_version(&self, previous: Option<Version>, epoch: LeaderEpoch) -> Version {
         let epoch = u32::try_from(epoch.get()).unwrap_or(0);
         Version::after(previous, epoch, self.wall(), self.suffix())
+    }
+
+    fn writes_copies(&self) -> bool {
+        self.node.image().has_level(ChronikVersion::Safeguards)
+    }
+
+    /// Stores an object that all topics depend on, and then its second copy.
+    pub(super) async fn put_twice<T: Object + Sync>(
+        &self,
+        folder: Folder,
+        version: Version,
+        object: &T,
+    ) -> Result<(), ArchiveError> {
+        self.archive.put(folder, version, object).await?;
+        if self.writes_copies() {
+            self.archive.put_copy(folder, version, object).await?;
+        }
+        Ok(())
+    }
+
+    /// When such an object that was written or read now is read back.
+    pub(super) fn next_read_back(&self) -> Instant {
+        self.now() + (self.settings.interval * READ_BACK_INTERVALS).min(READ_BACK_MAX)
+    }
+
+    /// Reads both copies back if that is `due`. If one is damaged, the caller writes a new version.
+    pub(super) async fn needs_rewrite<T: Object>(
+        &self,
+        folder: Folder,
+        version: Version,
+        due: &mut Instant,
+    ) -> Result<bool, ArchiveError> {
+        if self.now() < *due {
+            return Ok(false);
+        }
+        if super::jobs::hedged(|| {
+            self.archive
+                .is_intact::<T>(folder, version, self.writes_copies())
+        })
+        .await?
+        {
+            *due = self.next_read_back();
+            return Ok(false);
+        }
+        tracing::warn!(event = "remote_object_replaced", %folder, %version, "an object of the backup or its second copy is missing or corrupt; writing a new version");
+        Ok(true)
     }
 
     /// The number of objects that this node has stored.

@@ -1,7 +1,7 @@
 //! Writes this node's index. Absent: when (`chronik-remote`: `rounds`).
 
 use chronik_remote::{ArchiveError, Folder, IndexedPartition, NodeIndex, Version};
-use chronik_types::{LeaderEpoch, PartitionId, Timestamp};
+use chronik_types::{Instant, LeaderEpoch, PartitionId, Timestamp};
 
 use super::context::Context;
 
@@ -14,6 +14,8 @@ struct IndexWriter {
     newest: Option<Version>,
     /// The last index with lists of its own.
     base: Option<(Version, Lists)>,
+    /// When that one is read back.
+    read_back: Instant,
 }
 
 /// Runs until it is aborted.
@@ -74,13 +76,20 @@ impl IndexWriter {
             (facts.catalog, (snapshots.collect(), partitions))
         };
         if self.newest.is_none() {
-            self.newest = archive.versions(folder).await?.pop_last();
+            self.newest = archive.versions_with_copies(folder).await?.pop_last();
         }
         let mut index = NodeIndex {
             sampled,
             catalog,
             ..NodeIndex::default()
         };
+        if let Some((base, _)) = self.base
+            && context
+                .needs_rewrite::<NodeIndex>(folder, base, &mut self.read_back)
+                .await?
+        {
+            self.base = None;
+        }
         match &self.base {
             Some((base, same)) if *same == lists && archive.has(folder, *base).await? => {
                 index.base = Some(*base);
@@ -91,8 +100,9 @@ impl IndexWriter {
         let version = context.next_version(self.newest, LeaderEpoch::new(0));
         // A write that fails may have stored the object.
         self.newest = Some(version);
-        archive.put(folder, version, &index).await?;
+        context.put_twice(folder, version, &index).await?;
         if index.base.is_none() {
+            self.read_back = context.next_read_back();
             self.base = Some((version, (index.groups, index.partitions)));
         }
         Ok(())

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use chronik_io::sync::Mutex;
 use chronik_remote::{ArchiveError, Backoff, Cause, Folder, GroupOffsets, Snapshot, Version};
 use chronik_settings::internal_topics::CONSUMER_OFFSETS;
-use chronik_types::{CollectBTree, LeaderEpoch, PartitionId, Timestamp};
+use chronik_types::{CollectBTree, Instant, LeaderEpoch, PartitionId, Timestamp};
 
 use super::context::Context;
 
@@ -36,6 +36,7 @@ struct Shard {
 struct Stored {
     version: Option<Version>,
     digest: u64,
+    read_back: Instant,
 }
 
 /// The groups of a shard as they were read.
@@ -103,9 +104,10 @@ impl OffsetsWriter {
             let unreadable = state.unreadable.take();
             match read {
                 Ok(groups)
-                    if state
-                        .stored
-                        .is_some_and(|stored| stored.digest == digest(&groups)) =>
+                    if state.stored.is_some_and(|stored| {
+                        stored.digest == digest(&groups)
+                            && (stored.version.is_none() || context.now() < stored.read_back)
+                    }) =>
                 {
                     state.round = Some(round);
                 }
@@ -182,12 +184,20 @@ impl Write {
             let shard = self.shard.lock();
             (shard.stored, shard.epoch)
         };
-        let before = match known {
+        let mut before = match known {
             Some(stored) => stored,
             None => newest(context, folder).await?,
         };
         if digest == before.digest {
-            return Ok(before);
+            let Some(version) = before.version else {
+                return Ok(before);
+            };
+            if !context
+                .needs_rewrite::<Snapshot>(folder, version, &mut before.read_back)
+                .await?
+            {
+                return Ok(before);
+            }
         }
         let previous = before.version;
         let groups = self.groups;
@@ -197,17 +207,23 @@ impl Write {
             .epoch
             .max(previous.map_or(0, |previous| previous.epoch));
         version.time = self.time;
-        (context
-            .archive
-            .put(folder, version, &Snapshot { previous, groups }))
-        .await?;
-        let version = Some(version);
-        Ok(Stored { version, digest })
+        context
+            .put_twice(folder, version, &Snapshot { previous, groups })
+            .await?;
+        Ok(Stored {
+            version: Some(version),
+            digest,
+            read_back: context.next_read_back(),
+        })
     }
 }
 
 async fn newest(context: &Context, folder: Folder) -> Result<Stored, ArchiveError> {
-    let version = context.archive.versions(folder).await?.pop_last();
+    let version = context
+        .archive
+        .versions_with_copies(folder)
+        .await?
+        .pop_last();
     let digest = match version {
         None => digest(&[]),
         Some(version) => match context.archive.get::<Snapshot>(folder, version).await {
@@ -215,5 +231,10 @@ async fn newest(context: &Context, folder: Folder) -> Result<Stored, ArchiveErro
             read => digest(&read?.groups),
         },
     };
-    Ok(Stored { version, digest })
+    // Its writer may have failed before the second copy.
+    Ok(Stored {
+        version,
+        digest,
+        read_back: context.now(),
+    })
 }

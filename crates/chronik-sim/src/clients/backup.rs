@@ -166,7 +166,14 @@ impl BackupClients {
         let run = async {
             let mut restore = Restore::open(&store, &source, client, self).await?;
             let plan = restore.plan(&options).await?;
-            restore.run(&plan, &SecurityPlan::default(), &options).await
+            restore
+                .run(
+                    &plan,
+                    &SecurityPlan::default(),
+                    &Default::default(),
+                    &options,
+                )
+                .await
         };
         let restored = Box::pin(run).await.map_err(|error| error.to_string())?;
         restored.failed.into_values().next().map_or(Ok(()), Err)

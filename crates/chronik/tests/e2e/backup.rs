@@ -2,6 +2,7 @@
 //!
 //! The client test `backup.restores` has the main path, with three nodes, real clients and killed leaders.
 
+mod copies;
 mod damage;
 mod intent;
 pub(crate) mod secured;
@@ -56,7 +57,7 @@ fn start_with_interval(data: &Path, store: &Path, window_ms: i64, interval_ms: i
 }
 
 /// The files below a directory whose paths contain `part`, sorted.
-fn files(dir: &Path, part: &str) -> Vec<PathBuf> {
+pub(crate) fn files(dir: &Path, part: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     // A sweep may remove the directory meanwhile.
     for entry in std::fs::read_dir(dir).into_iter().flatten() {

@@ -2,6 +2,10 @@
 //!
 //! The client tests `tables.*` have the main path, with three nodes and the engines that read the files.
 
+mod erasure;
+mod guard;
+mod order;
+mod recovery;
 mod removal;
 
 use std::path::Path;
@@ -176,6 +180,10 @@ fn the_catalog_and_the_setting_follow_the_acls_and_no_acl_or_quota_stops_the_wri
     assert_eq!(tables.as_array().unwrap().len(), 1, "{tables}");
     assert_eq!([&tables[0]["rows"], &tables[0]["bad_rows"]], [1, 0]);
 
+    assert_refused(
+        &run("analyst", "table erase orders --key a"),
+        "not authorized",
+    );
     let tables = "/iceberg/v1/namespaces/topics/tables";
     for (login, request, status, part) in [
         ("analyst", "GET /orders", 200, "\"name\":\"cents\""),

@@ -564,6 +564,20 @@ fn cluster_apis(t: &mut Table) {
     t.add(0, describe, m::FlushBackupRequest::default());
     // It only hides tables, of which this node has none; `tables.rs` has the rights.
     t.add(0, &[], m::DescribeTablesRequest::default());
+    t.add(
+        0,
+        &[topic(Describe)],
+        with!(InspectTableRequest {
+            topic: TOPIC.into()
+        }),
+    );
+    t.add(
+        0,
+        &[topic(Delete)],
+        with!(EraseTableRowsRequest {
+            topic: TOPIC.into()
+        }),
+    );
     t.add(0, alter, m::ImportTransactionsRequest::default());
     t.add(0, alter, m::ImportBatchesRequest::default());
     let configs = &[cluster(DescribeConfigs)];

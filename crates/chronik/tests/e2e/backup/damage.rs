@@ -26,7 +26,7 @@ fn site() -> Site {
     }
 }
 
-fn flip(path: &Path, at: usize) {
+pub(super) fn flip(path: &Path, at: usize) {
     let mut bytes = std::fs::read(path).unwrap();
     bytes[at] ^= 1;
     std::fs::write(path, bytes).unwrap();
@@ -218,6 +218,18 @@ async fn a_damaged_catalog_index_or_snapshot_is_named_and_the_previous_one_serve
             .into_iter()
             .max_by_key(|it| it.metadata().unwrap().modified().unwrap())
             .unwrap();
+        std::fs::remove_dir_all(
+            object
+                .to_str()
+                .unwrap()
+                .split(folder)
+                .next()
+                .unwrap()
+                .to_owned()
+                + folder.trim_end_matches('/')
+                + "-copy",
+        )
+        .unwrap();
         flip(&object, 12);
         assert_eq!(
             damaged(&site.inspect("verify").json(1)),
@@ -294,7 +306,7 @@ fn a_new_cluster_without_topics_passes_the_check_before_its_nodes_have_written()
     let site = site();
     site.backed_up();
     site.source.pause().unwrap();
-    for path in files(&site.store, "/nodes/") {
+    for path in files(&site.store, "/nodes") {
         std::fs::remove_file(path).unwrap();
     }
     assert_eq!(
@@ -309,7 +321,7 @@ fn a_copy_without_indexes_and_manifests_fails_the_check_and_its_chunks_return() 
     site.fill_slowly("orders", &["a", "b"]);
     let manifests = site.objects("orders", "manifests");
     site.source.pause().unwrap();
-    for path in manifests.iter().chain(&files(&site.store, "/nodes/")) {
+    for path in manifests.iter().chain(&files(&site.store, "/nodes")) {
         std::fs::remove_file(path).unwrap();
     }
     let errors = site.inspect("verify").json(1)["errors"].to_string();

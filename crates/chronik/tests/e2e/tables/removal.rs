@@ -4,6 +4,7 @@ use std::path::Path;
 
 use super::{attempt, caught_up, url};
 use crate::backup::until;
+use crate::filesystem::Filesystem;
 use crate::node::{Node, data_dir};
 
 const COMPACTED: &str =
@@ -14,6 +15,8 @@ fn start(dir: &Path, wait_max: &str) -> Node {
     let settings = [
         &url("table", &dir.join("lake")),
         &format!("chronik.table.wait.max.ms={wait_max}"),
+        &url("remote", &dir.join("store")),
+        "chronik.remote.upload.interval.ms=200",
         "log.cleaner.backoff.ms=100",
         "log.retention.check.interval.ms=100",
     ];
@@ -42,7 +45,11 @@ fn until_removed(node: &Node, topic: &str) {
 
 #[test]
 fn compaction_and_retention_wait_until_the_table_has_the_records() {
-    for policy in [COMPACTED, EXPIRING] {
+    for policy in [
+        COMPACTED,
+        EXPIRING,
+        &format!("{EXPIRING} -c remote.storage.enable=true"),
+    ] {
         let dir = data_dir();
         let node = start(dir.path(), "7d");
         node.run(
@@ -117,4 +124,28 @@ fn a_folder_without_metadata_is_refused_and_what_compaction_removes_beyond_the_w
         ],
         [4, 4, 6]
     );
+}
+
+#[test]
+fn a_filling_disk_ends_the_wait_for_a_table() {
+    let Some(volume) = Filesystem::tmpfs("a table that holds a filling disk", 256 << 20) else {
+        return;
+    };
+    let lake = data_dir();
+    let node = Node::start_with(
+        &volume.data(),
+        &[
+            "--set",
+            &url("table", lake.path()),
+            "--set",
+            "log.retention.check.interval.ms=100",
+        ],
+    );
+    node.run(&format!("topic create t -c segment.ms=1 {EXPIRING} -c chronik.table=append -c chronik.table.interval.ms=1d"), "");
+    caught_up(&node);
+    fill(&node, "t");
+    volume.fill_but(10 << 20);
+    node.wait_for_line("the disk is nearly full");
+    until_removed(&node, "t");
+    assert_eq!(caught_up(&node)["gaps"][0]["from"], 0);
 }

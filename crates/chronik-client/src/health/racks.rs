@@ -1,0 +1,44 @@
+//! What the loss of one rack would stop, in a cluster that spans several.
+
+use std::collections::BTreeSet;
+
+use chronik_types::NodeId;
+use chronik_types::words::some_of;
+
+use super::Overview;
+
+pub(super) fn warnings(overview: &Overview) -> Vec<String> {
+    let rack_of = |id: &NodeId| overview.nodes.get(id)?.registered.as_ref()?.rack.as_deref();
+    let registered = overview
+        .nodes
+        .values()
+        .filter_map(|node| node.registered.as_ref());
+    let racks: BTreeSet<_> = registered.map(|node| node.rack.as_deref()).collect();
+    let replicas = overview.quorum.iter().flat_map(|quorum| &quorum.replicas);
+    let voters: Vec<_> = replicas
+        .filter(|replica| replica.voter)
+        .map(|replica| replica.node)
+        .collect();
+    let mut warnings = Vec::new();
+    for rack in racks.iter().flatten().filter(|_| racks.len() > 1) {
+        let is_inside = |id: &NodeId| rack_of(id) == Some(rack);
+        let (inside, all) = (
+            voters.iter().filter(|id| is_inside(id)).count(),
+            voters.len(),
+        );
+        // Fewer voters have a warning of their own.
+        if all > 2 && 2 * inside >= all {
+            warnings.push(format!("rack {rack:?} has {inside} of the {all} voters, so its loss leaves the cluster without a controller; spread the voters over three racks"));
+        }
+        let confined = overview.topics.iter().filter(|(_, topic)| {
+            topic.partitions.values().any(|partition| {
+                partition.replicas.len() > 1 && partition.replicas.iter().all(is_inside)
+            })
+        });
+        let confined = some_of(confined.map(|(name, _)| name));
+        if !confined.is_empty() {
+            warnings.push(format!("rack {rack:?} has all replicas of a partition of {confined}; `chronik cluster rebalance` spreads them"));
+        }
+    }
+    warnings
+}

@@ -1,0 +1,200 @@
+//! Brings back the dynamic settings of the cluster, its groups and its subscriptions to client metrics.
+//!
+//! Keeps: no value that the target has set is replaced, and no restored default deletes from another topic. Whatever is
+//! left out is a warning with its value.
+
+use std::time::Duration;
+
+use chronik_client::health::ShorterWindow;
+use chronik_client::{ClientError, ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
+use chronik_controller::broker_config::broker_config;
+use chronik_controller::topic_config::Hazard;
+use chronik_controller::{ConfigResource, MetadataImage};
+
+use super::{PlannedTopic, Restore};
+use crate::error::Error;
+use crate::settings::is_same;
+
+/// The settings that the backup has and the target lacks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SettingsPlan(pub(super) Vec<(ConfigTarget, Vec<(String, String)>)>);
+
+impl SettingsPlan {
+    /// Each as `NAME=VALUE for TARGET`.
+    pub fn texts(&self) -> Vec<String> {
+        self.0
+            .iter()
+            .flat_map(|(target, settings)| {
+                settings
+                    .iter()
+                    .map(move |(name, value)| text(target, name, value))
+            })
+            .collect()
+    }
+}
+
+fn text(target: &ConfigTarget, name: &str, value: &str) -> String {
+    // An unknown name may be the password of a plug-in.
+    let is_hidden = matches!(target, ConfigTarget::Cluster | ConfigTarget::Broker(_))
+        && broker_config(name).is_none_or(|row| row.sensitive);
+    format!(
+        "{name}={} for {target}",
+        if is_hidden { "(hidden)" } else { value }
+    )
+}
+
+fn is_own(entry: &ConfigEntry) -> bool {
+    matches!(
+        entry.source,
+        ConfigSource::Cluster | ConfigSource::Group | ConfigSource::Other(_)
+    )
+}
+
+impl Restore<'_> {
+    /// Changes nothing.
+    pub async fn plan_settings(&self, topics: &[PlannedTopic]) -> Result<SettingsPlan, Error> {
+        let mut plan = SettingsPlan::default();
+        let Ok(image) = MetadataImage::decode(&self.backup.catalog.image) else {
+            self.observer.warning("the backup's settings of the cluster and the groups cannot be read, so set them again");
+            return Ok(plan);
+        };
+        for resource in image.configured() {
+            let target = match resource {
+                ConfigResource::Topic(_) => continue,
+                ConfigResource::ClusterDefault => ConfigTarget::Cluster,
+                ConfigResource::Broker(node) => ConfigTarget::Broker(*node),
+                ConfigResource::Group(name) => ConfigTarget::Group(name.clone()),
+                ConfigResource::ClientMetrics(name) => ConfigTarget::ClientMetrics(name.clone()),
+            };
+            let existing = match target {
+                ConfigTarget::Broker(_) => Err("it belongs to one machine".to_owned()),
+                _ => refusal(self.target.client.describe_configs(&target).await)?,
+            };
+            let mut settings = Vec::new();
+            for (name, value) in image.configs(resource).into_iter().flatten() {
+                let own = existing.as_ref().map(|entries| {
+                    entries
+                        .iter()
+                        .find(|entry| entry.name == *name && is_own(entry))
+                });
+                let obstacle = match own {
+                    Ok(Some(own)) if own.value.as_ref().is_none_or(|own| is_same(own, value)) => {
+                        continue;
+                    }
+                    Ok(Some(_)) => Some("the target has set another value"),
+                    Ok(None) if target == ConfigTarget::Cluster => {
+                        self.obstacle(name, value, topics).await?
+                    }
+                    Ok(None) => None,
+                    Err(reason) => Some(reason.as_str()),
+                };
+                match obstacle {
+                    Some(reason) => self.leave_out(&target, name, value, reason),
+                    None => settings.push((name.clone(), value.clone())),
+                }
+            }
+            plan.0
+                .extend((!settings.is_empty()).then_some((target, settings)));
+        }
+        Ok(plan)
+    }
+
+    /// Why a setting of the cluster would harm the target.
+    async fn obstacle(
+        &self,
+        name: &str,
+        value: &str,
+        planned: &[PlannedTopic],
+    ) -> Result<Option<&'static str>, Error> {
+        let (client, number) = (&self.target.client, value.trim().parse::<u64>().ok());
+        match name {
+            "max.connections.per.ip.overrides" => return Ok(Some("it names machines")),
+            "min.insync.replicas" if number > Some(client.cluster().brokers.len() as u64) => {
+                return Ok(Some("the target has fewer brokers"));
+            }
+            ShorterWindow::SETTING => {
+                let operations = client
+                    .describe_operations(false)
+                    .await
+                    .map_err(Error::Target)?;
+                if number.is_none_or(|millis| {
+                    ShorterWindow::of(&operations, Duration::from_millis(millis)).is_none()
+                }) {
+                    return Ok(None);
+                }
+            }
+            _ if broker_config(name).is_none_or(|row| row.hazard == Hazard::Keeps) => {
+                return Ok(None);
+            }
+            _ => {}
+        }
+        if !self.backup.damaged_catalogs.is_empty() {
+            return Ok(Some(
+                "it can delete, and may have changed since the last intact catalog",
+            ));
+        }
+        let mut others = client.all_topics().await.map_err(Error::Target)?;
+        for topic in planned
+            .iter()
+            .filter(|topic| topic.state != super::TargetState::Restored)
+        {
+            others.remove(&topic.name);
+        }
+        let is_in_use = others.values().any(|topic| !topic.internal)
+            || client.cluster().id == Some(self.cluster());
+        Ok(is_in_use.then_some("it can delete, and the target is in use; `chronik config set --cluster --dry-run` shows what"))
+    }
+
+    /// Sets those of the cluster, or else the others, and adds those that the target has taken to `restored`.
+    pub(super) async fn set_settings(
+        &self,
+        plan: &SettingsPlan,
+        of_cluster: bool,
+        restored: &mut SettingsPlan,
+    ) -> Result<(), Error> {
+        for (target, settings) in plan
+            .0
+            .iter()
+            .filter(|(target, _)| (*target == ConfigTarget::Cluster) == of_cluster)
+        {
+            let changes: Vec<_> = settings
+                .iter()
+                .cloned()
+                .map(|(name, value)| ConfigChange::Set(name, value))
+                .collect();
+            // Some are valid only together, and one that is refused must not cost the others.
+            let are_set =
+                refusal(self.target.client.alter_configs(target, &changes).await)?.is_ok();
+            let mut taken = Vec::new();
+            for (change, (name, value)) in changes.chunks(1).zip(settings) {
+                if !are_set
+                    && let Err(reason) =
+                        refusal(self.target.client.alter_configs(target, change).await)?
+                {
+                    self.leave_out(target, name, value, &reason);
+                } else {
+                    taken.push((name.clone(), value.clone()));
+                }
+            }
+            restored.0.push((target.clone(), taken));
+        }
+        Ok(())
+    }
+
+    fn leave_out(&self, target: &ConfigTarget, name: &str, value: &str, reason: &str) {
+        self.observer.warning(&format!(
+            "not restored: {}: {reason}",
+            text(target, name, value)
+        ));
+    }
+}
+
+/// The inner error is the target's reason for a refusal. Any other failure ends the restore.
+fn refusal<T>(result: Result<T, ClientError>) -> Result<Result<T, String>, Error> {
+    match result {
+        Err(error @ ClientError::Refused { .. }) if !error.is_retriable() => {
+            Ok(Err(error.to_string()))
+        }
+        result => result.map(Ok).map_err(Error::Target),
+    }
+}

@@ -1,0 +1,119 @@
+//! The second copies of the objects that the restore of every topic reads: catalogs, indexes and group offsets.
+//!
+//! A copy is written after its object and deleted before it. Below feature level 17 there are none.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{Archive, ArchiveError, Cause};
+use crate::object::{Folder, Object, Version, seal};
+
+impl Archive {
+    /// Reads both copies from now on, and notes each damaged one for which the other has served.
+    #[must_use]
+    pub fn noting_damaged_copies(mut self) -> Self {
+        self.damaged_copies = Some(Arc::default());
+        self
+    }
+
+    /// Those that were noted so far.
+    #[must_use]
+    pub fn damaged_copies(&self) -> Vec<ArchiveError> {
+        self.damaged_copies
+            .as_ref()
+            .map(|noted| noted.lock().clone())
+            .unwrap_or_default()
+    }
+
+    pub(super) fn key_of_copy(&self, folder: Folder, version: Version) -> Option<String> {
+        Some(format!(
+            "{}/{}/{version}",
+            self.cluster,
+            folder.of_copies()?
+        ))
+    }
+
+    /// Stores the second copy of a version.
+    pub async fn put_copy<T: Object>(
+        &self,
+        folder: Folder,
+        version: Version,
+        object: &T,
+    ) -> Result<(), ArchiveError> {
+        let key = self
+            .key_of_copy(folder, version)
+            .expect("this folder has copies");
+        self.put_parts(&key, vec![seal(&key, object)]).await
+    }
+
+    /// Whether a version can be read, and with `has_copy` its second copy too.
+    pub async fn is_intact<T: Object>(
+        &self,
+        folder: Folder,
+        version: Version,
+        has_copy: bool,
+    ) -> Result<bool, ArchiveError> {
+        let copy = self.key_of_copy(folder, version).filter(|_| has_copy);
+        for key in [self.key(folder, version)].into_iter().chain(copy) {
+            match self.get_object::<T>(&key).await {
+                Err(error) if error.is_damage() => return Ok(false),
+                read => drop(read?),
+            }
+        }
+        Ok(true)
+    }
+
+    /// The versions of which at least one copy is there.
+    pub async fn versions_with_copies(
+        &self,
+        folder: Folder,
+    ) -> Result<BTreeSet<Version>, ArchiveError> {
+        let Some(copies) = folder.of_copies() else {
+            return self.versions(folder).await;
+        };
+        let (mut versions, copies) =
+            futures_util::future::try_join(self.versions(folder), self.list::<Version>(&copies))
+                .await?;
+        versions.extend(copies);
+        Ok(versions)
+    }
+
+    pub(super) async fn or_copy<T: Object>(
+        &self,
+        first: Result<T, ArchiveError>,
+        copy: &str,
+    ) -> Result<T, ArchiveError> {
+        if !first
+            .as_ref()
+            .map_or_else(ArchiveError::is_damage, |_| self.damaged_copies.is_some())
+        {
+            return first;
+        }
+        let (object, damaged) = match (first, self.get_object(copy).await) {
+            (Err(damaged), Ok(object))
+            | (
+                Ok(object),
+                Err(
+                    damaged @ ArchiveError {
+                        cause: Cause::Corrupt(_),
+                        ..
+                    },
+                ),
+            ) => (object, damaged),
+            (Err(first), Err(second))
+                if !second.is_damage()
+                    || (first.cause == Cause::Missing && second.cause != Cause::Missing) =>
+            {
+                return Err(second);
+            }
+            (first, _) => return first,
+        };
+        if let Some(noted) = &self.damaged_copies {
+            let mut noted = noted.lock();
+            if !noted.contains(&damaged) {
+                noted.push(damaged);
+            }
+        }
+        Ok(object)
+    }
+}

@@ -1,0 +1,57 @@
+//! `chronik table erase`.
+
+use serde_json::json;
+
+use super::{attempt, caught_up, url};
+use crate::backup::files;
+use crate::node::{Node, data_dir};
+
+#[test]
+fn a_key_leaves_every_file_also_after_a_restart_and_the_command_says_when() {
+    let dir = data_dir();
+    let lake = dir.path().join("lake");
+    let start = || Node::start_with(&dir.path().join("data"), &["--set", &url("table", &lake)]);
+    let has_key = || {
+        files(&lake, "").iter().any(|path| {
+            String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).contains("anna")
+        })
+    };
+    let node = start();
+    node.run("topic create t -p 2 -c chronik.table=append", "");
+    for lines in ["anna:1\nbert:1\n\0\x01:1\n", "anna:2\n", "bert:2\n"] {
+        node.run("produce t -K :", lines);
+        caught_up(&node);
+    }
+    // The table does not have this one yet.
+    node.run("produce t -K :", "\"anna\":3\n");
+    let erase = "table erase t --key anna --key nobody --key-base64 AAE= --json";
+    assert_eq!(
+        attempt(&node, &format!("{erase} --dry-run")).json(0)["rows"],
+        4
+    );
+    assert_eq!(caught_up(&node)["rows"], 6);
+
+    let erased = attempt(&node, erase).json(0);
+    assert_eq!(
+        json!([erased["rows"], erased["files"], erased["unmatched_keys"]]),
+        json!([4, 3, ["nobody"]])
+    );
+    assert!(
+        erased["warnings"]
+            .to_string()
+            .contains("the topic and its backup may still have")
+    );
+    node.kill();
+    let node = start();
+    let table = caught_up(&node);
+    assert!(
+        table["rows"] == 2 && table["erased_until_ms"].is_i64() && has_key(),
+        "{table}"
+    );
+    attempt(&node, &format!("{erase} --wait 1ms")).json(1);
+
+    node.run("topic alter t -c chronik.table.history.ms=1000", "");
+    assert!(attempt(&node, &format!("{erase} --wait 60s")).json(0)["erased_until_ms"].is_null());
+    assert!(!has_key());
+    assert_eq!(caught_up(&node)["rows"], 2);
+}
