@@ -2,8 +2,11 @@
 //!
 //! Keeps: a script is never stopped, also if nothing can be counted.
 
+use std::time::Duration;
+
 use chronik_client::each_node::Topics;
 use chronik_client::{Client, ClientError, ConfigChange, ConfigTarget};
+use chronik_controller::table;
 use chronik_deletions::{Preview, affects_topics, topics_at_risk};
 use clap::ArgMatches;
 
@@ -35,6 +38,29 @@ pub(crate) async fn before_deletion(
         Err(error) => vec![uncounted(&error)],
     };
     warn_or_ask(args, &lines, "delete")
+}
+
+/// Before a topic takes over a table, to whose rows its retention then applies.
+pub(crate) async fn before_takeover(args: &ArgMatches, client: &Client, topic: &String) -> Outcome {
+    let count = async {
+        let configs = client.describe_topic_configs(topic).await?;
+        let retention = configs
+            .into_iter()
+            .find(|entry| entry.name == table::RETENTION);
+        let Some(millis) = retention.and_then(|entry| entry.value?.trim().parse().ok()) else {
+            return Ok(Vec::new());
+        };
+        let topics = named_topics(client, std::slice::from_ref(topic)).await?;
+        Ok(
+            Preview::of_table_retention(client, &topics, Duration::from_millis(millis))
+                .await
+                .lines(),
+        )
+    };
+    let lines = Box::pin(count)
+        .await
+        .unwrap_or_else(|error| vec![uncounted(&error)]);
+    warn_or_ask(args, &lines, "resume the table")
 }
 
 /// Before settings are changed. Returns the warnings for the result, if nobody was asked.

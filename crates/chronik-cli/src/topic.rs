@@ -314,6 +314,7 @@ async fn alter(args: &ArgMatches) -> Outcome {
         client
             .create_partitions(&topic, *count)
             .await
+            .inspect_err(|_| warnings.iter().for_each(|line| output::note(line)))
             .map_err(explain)?;
     }
     let json = json!({ "topic": topic, "altered": true });

@@ -12,8 +12,10 @@ mod retention;
 mod text;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use chronik_client::each_node::{Topics, Unavailable};
+use chronik_client::health::TableState;
 use chronik_client::{Client, ClientError, ConfigChange, ConfigTarget};
 use serde::Serialize;
 
@@ -42,6 +44,13 @@ impl Preview {
         let mut preview = Self::default();
         let causes = effects::causes(client, topics, target, changes, &mut preview).await?;
         preview.deletions = count::count(client, topics, &causes, &mut preview.unavailable).await;
+        let untiered = causes
+            .iter()
+            .filter(|(_, causes)| causes.contains(&Cause::Untiered));
+        let untiered: Vec<_> = untiered.map(|(name, _)| name.clone()).collect();
+        preview
+            .warnings
+            .extend(lagging_tables(client, &untiered).await);
         if preview.deletions.is_empty() {
             preview.warnings.extend(short_retentions(changes));
         }
@@ -50,10 +59,21 @@ impl Preview {
 
     /// Of deleting these topics.
     pub async fn of_topics(client: &Client, topics: &Topics) -> Self {
+        let mut preview = Self::of_cause(client, topics, Cause::TopicDeleted).await;
+        preview.warnings = lagging_tables(client, &Vec::from_iter(topics.keys().cloned())).await;
+        preview
+    }
+
+    /// Of a retention that begins to apply to a table's rows.
+    pub async fn of_table_retention(client: &Client, topics: &Topics, retention: Duration) -> Self {
+        Self::of_cause(client, topics, Cause::RowAge(retention)).await
+    }
+
+    async fn of_cause(client: &Client, topics: &Topics, cause: Cause) -> Self {
         let mut preview = Self::default();
         let causes: BTreeMap<_, _> = topics
             .keys()
-            .map(|name| (name.clone(), vec![Cause::TopicDeleted]))
+            .map(|name| (name.clone(), vec![cause]))
             .collect();
         preview.deletions = count::count(client, topics, &causes, &mut preview.unavailable).await;
         preview
@@ -84,4 +104,27 @@ pub async fn topics_at_risk(
         effects::causes(client, topics, target, changes, &mut Preview::default()).await?;
     causes.retain(|_, causes| causes.iter().any(|cause| cause.needs_upload()));
     Ok(causes.into_keys().collect())
+}
+
+/// A warning for each of these topics whose table may not catch up in the seconds for which a deletion waits.
+pub async fn lagging_tables(client: &Client, topics: &[String]) -> Vec<String> {
+    if topics.is_empty() {
+        return Vec::new();
+    }
+    let tables = client.tables(Some(topics), false).await.tables.into_iter();
+    let warnings = tables
+        .filter(|table| table.state != TableState::Current)
+        .map(|table| {
+            let lag = table
+                .lag_offsets
+                .filter(|lag| *lag > 0)
+                .map(|lag| format!(" and lacks {lag} offsets"));
+            format!(
+                "the table of {} is {}{}, so deleted records may never become rows",
+                table.topic,
+                table.state.name(),
+                lag.unwrap_or_default()
+            )
+        });
+    warnings.collect()
 }

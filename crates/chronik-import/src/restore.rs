@@ -239,7 +239,7 @@ impl<'a> Restore<'a> {
 
     async fn promote(&self, topics: &records::Topics<'_>) -> Result<(), Error> {
         for (planned, _) in topics {
-            self.set_validation(planned).await;
+            self.set_validation(planned).await?;
         }
         let copies: Vec<_> = topics.iter().map(|(_, copy)| Arc::clone(copy)).collect();
         let partitions = Partition::all_of(&copies);
@@ -356,21 +356,23 @@ impl<'a> Restore<'a> {
     }
 
     /// A target that refuses schema validation still gets the records.
-    async fn set_validation(&self, planned: &PlannedTopic) {
+    async fn set_validation(&self, planned: &PlannedTopic) -> Result<(), Error> {
         let (entries, _) = planned.settings();
         let settings = entries
             .into_iter()
             .filter_map(|entry| Some((entry.name, entry.value?)));
         let settings: BTreeMap<_, _> = settings.collect_btree();
         if settings.is_empty() {
-            return;
+            return Ok(());
         }
         let changes = settings
             .clone()
             .into_iter()
             .map(|(name, value)| ConfigChange::Set(name, value));
         let changes = [(planned.name.clone(), changes.collect())];
-        if let Err(error) = self.target.client.alter_topics(&changes).await {
+        if let Err(error) =
+            dynamic_settings::refusal(self.target.client.alter_topics(&changes).await)?
+        {
             let settings: Vec<_> = settings
                 .iter()
                 .map(|(name, value)| format!("{name}={value}"))
@@ -379,5 +381,6 @@ impl<'a> Restore<'a> {
             let settings = settings.join(", ");
             (self.observer).warning(&format!("{name} lacks the settings {settings}: {error}"));
         }
+        Ok(())
     }
 }

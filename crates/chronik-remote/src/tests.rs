@@ -322,3 +322,18 @@ async fn a_merged_chunk_has_each_abort_once_and_none_beyond_a_cut() {
         [aborted(1, 0, 2), aborted(2, 4, 5)]
     );
 }
+
+#[tokio::test]
+async fn the_stored_second_copies_of_level_17_serve_alone() {
+    let store = chronik_io::store::Store::directory(
+        concat!(env!("CARGO_MANIFEST_DIR"), "/samples/copies").into(),
+    );
+    let cluster = crate::clusters(&store).await.unwrap()[0];
+    let backup = open(&Archive::new(&store, cluster, Arc::default())).await;
+    assert!(backup.catalog.topics.iter().any(|topic| topic.name == "t"));
+    assert_eq!(backup.absent_nodes().count(), 0);
+    assert_eq!(
+        backup.offsets(backup.written).await.unwrap().groups[0].name,
+        "billing"
+    );
+}

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_iceberg::Metadata;
 use chronik_protocol::generated::{
@@ -17,6 +18,8 @@ use chronik_types::{ErrorCode, Instant, Uuid};
 /// files of the earlier snapshots are.
 const ERASED: &str = "chronik.erased";
 const WAITING_MAX: usize = 8;
+/// A dry run ends if its client has not asked for this long.
+const ABANDONED_AFTER: Duration = Duration::from_secs(15);
 /// The results that are kept for their clients.
 const FINISHED_MAX: usize = 32;
 
@@ -76,21 +79,30 @@ pub(crate) struct Erasure {
 /// They run in the order of their arrival.
 #[derive(Default)]
 pub(crate) struct Erasures {
-    waiting: VecDeque<Erasure>,
+    /// Each with the time of its latest request.
+    waiting: VecDeque<(Erasure, Instant)>,
     finished: VecDeque<(Uuid, Response)>,
 }
 
 impl Erasures {
     /// Adds a request unless its id is known, and returns its progress.
     pub(crate) fn submit(&mut self, request: &Request, now: Instant) -> Response {
-        let finished = self.finished.iter().map(|(id, progress)| (id, progress));
-        let mut known = self
-            .waiting
+        if let Some((_, progress)) = self
+            .finished
             .iter()
-            .map(|erasure| (&erasure.id, &erasure.progress))
-            .chain(finished);
-        if let Some((_, progress)) = known.find(|(id, _)| **id == request.erasure_id) {
+            .find(|(id, _)| *id == request.erasure_id)
+        {
             return progress.clone();
+        }
+        if let Some((erasures_ahead, (erasure, asked))) = (0..)
+            .zip(&mut self.waiting)
+            .find(|(_, (erasure, _))| erasure.id == request.erasure_id)
+        {
+            *asked = now;
+            return Response {
+                erasures_ahead,
+                ..erasure.progress.clone()
+            };
         }
         if self.waiting.len() == WAITING_MAX {
             return Response {
@@ -108,14 +120,17 @@ impl Erasures {
             rows: vec![0; request.keys.len()],
             ..Response::default()
         };
-        self.waiting.push_back(Erasure {
-            id: request.erasure_id,
-            submitted: now,
-            keys: Arc::new(Keys::of(request)),
-            is_dry_run: request.validate_only,
-            checked: BTreeSet::new(),
-            progress: progress.clone(),
-        });
+        self.waiting.push_back((
+            Erasure {
+                id: request.erasure_id,
+                submitted: now,
+                keys: Arc::new(Keys::of(request)),
+                is_dry_run: request.validate_only,
+                checked: BTreeSet::new(),
+                progress: progress.clone(),
+            },
+            now,
+        ));
         Response {
             is_new: true,
             ..progress
@@ -123,22 +138,27 @@ impl Erasures {
     }
 
     pub(crate) fn first(&self) -> Option<&Erasure> {
-        self.waiting.front()
+        self.waiting.front().map(|(erasure, _)| erasure)
+    }
+
+    /// Between two steps.
+    pub(crate) fn drop_abandoned(&mut self, now: Instant) {
+        self.waiting
+            .retain(|(erasure, asked)| !erasure.is_dry_run || now.since(*asked) < ABANDONED_AFTER);
     }
 
     /// Replaces the first one after a step.
     pub(crate) fn update(&mut self, erasure: Erasure) {
-        let former = self.waiting.pop_front();
-        assert_eq!(
-            former.map(|former| former.id),
-            Some(erasure.id),
-            "only the table's task takes steps"
-        );
+        let former = self
+            .waiting
+            .pop_front()
+            .filter(|(former, _)| former.id == erasure.id);
+        let (_, asked) = former.expect("only the table's task removes one");
         if erasure.progress.is_done {
             self.finished.truncate(FINISHED_MAX - 1);
             self.finished.push_front((erasure.id, erasure.progress));
         } else {
-            self.waiting.push_front(erasure);
+            self.waiting.push_front((erasure, asked));
         }
     }
 }

@@ -42,6 +42,14 @@ pub(crate) enum Error {
     Internal(String),
 }
 
+impl Error {
+    /// Whether a file is missing or corrupt, so that another attempt would not help.
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(self, Self::Unreadable(..))
+            || matches!(self, Self::Store(_, cause) if cause.kind() == io::ErrorKind::NotFound)
+    }
+}
+
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -121,7 +121,7 @@ pub(crate) fn of_record<'r>(
         row[*position] = column.value(record, &decoded).unwrap_or(Value::Null);
     }
     let mut errors = decoded.errors;
-    errors.extend(decoded.note.filter(|_| own_columns.is_empty()));
+
     let timestamp = match record.timestamp.as_millis() {
         -1 => Value::Null,
         millis @ 0..=TIMESTAMP_MS_MAX => Value::Long(millis * 1_000),

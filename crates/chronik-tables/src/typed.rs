@@ -185,7 +185,12 @@ impl<'a> Converter<'a> {
         let (json, repeated) = convert::parse(&value.json)?;
         let (typed, losses) = convert::row(&bound.binding, json, is_text);
         let (allowed, forbidden) = match losses.undeclared {
-            Some(field) if schema.validate(&value.bytes).is_ok() => (Some(field), None),
+            // Format 1 has no column for a note.
+            Some(field)
+                if !self.columns.own.is_empty() && schema.validate(&value.bytes).is_ok() =>
+            {
+                (Some(field), None)
+            }
             undeclared => (None, undeclared),
         };
         let error = value.loss.or(repeated).or(losses.misfit).or(forbidden);

@@ -113,12 +113,18 @@ impl Writer {
         if let Some(first) = erasures.first().filter(|_| !response.is_done) {
             let status = controls.status.lock();
             response.obstacle.clone_from(&first.progress.obstacle);
-            if status.caught_up < Some(first.submitted) {
+            if status.complete < Some(first.submitted) {
+                let open = (status.caught_up >= Some(first.submitted)).then(|| "the table lacks the records behind an open transaction, which `chronik txn list` shows".to_owned());
                 let unavailable = status
                     .unavailable
                     .first()
                     .map(|id| format!("no leader responds for partition {id}"));
-                response.obstacle = status.error.clone().or(unavailable).map(Into::into);
+                response.obstacle = status
+                    .error
+                    .clone()
+                    .or(unavailable)
+                    .or(open)
+                    .map(Into::into);
                 controls.commit_now.notify_one();
             }
         }

@@ -46,6 +46,8 @@ struct Found {
     /// For each key.
     rows: Vec<i64>,
     files: i64,
+    /// Why some files could not be checked.
+    damaged: Vec<String>,
 }
 
 impl Found {
@@ -110,6 +112,14 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
             )?;
             found = follow(args, &client, &request(false)).await?;
         }
+        if !found.damaged.is_empty() {
+            let verb = if is_dry_run { "found" } else { "erased" };
+            return Err(failure(format!(
+                "{verb} {}, but damaged files may have more: {}",
+                found.text(),
+                found.damaged.join("; ")
+            )));
+        }
         let wait = args.get_one::<Duration>("wait").copied();
         let until_ms = await_sweep(&client, &topics, wait.unwrap_or_default()).await?;
         let unmatched: Vec<_> = keys
@@ -163,6 +173,7 @@ async fn follow(
     let mut found = Found {
         rows: vec![0; request.keys.len()],
         files: 0,
+        damaged: Vec::new(),
     };
     let mut last = client
         .erase_table_rows(request)
@@ -200,7 +211,14 @@ async fn follow(
             .as_ref()
             .filter(|_| next.checked_files == last.checked_files)
         {
-            _ if next.is_done => return Ok(found),
+            _ if next.is_done => {
+                found.damaged.extend(
+                    next.damaged_files
+                        .iter()
+                        .map(|cause| printable(cause).into_owned()),
+                );
+                return Ok(found);
+            }
             Some(cause) if clock.now().since(worked) > OBSTACLE_MAX => {
                 return Err(failure(format!(
                     "not finished: {}. The writer keeps trying until it restarts; run the command again",
@@ -210,7 +228,10 @@ async fn follow(
             Some(cause) => line.show(&format!("waiting: {}", printable(cause))),
             None => {
                 worked = clock.now();
-                line.show(&format!("files checked: {}", next.checked_files));
+                line.show(&match next.erasures_ahead {
+                    0 => format!("files checked: {}", next.checked_files),
+                    count => format!("waiting for earlier erasures: {count}"),
+                });
             }
         }
         last = next;

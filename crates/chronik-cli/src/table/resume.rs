@@ -18,7 +18,7 @@ pub(super) fn command() -> Command {
         .arg(Arg::new("topic").value_name("TOPIC").required_unless_present("all").help("The topic whose table is stopped"))
         .arg(flag("all", "Resume the stopped tables of all restored or migrated topics").conflicts_with("topic"))
         .arg(flag("from-beginning", "Add all records, also restored or migrated ones: their source was not the table's topic"));
-    cluster::with_json_and_bootstrap(command)
+    cluster::with_json_and_bootstrap(command.arg(crate::confirm::yes_flag()))
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
@@ -73,6 +73,7 @@ async fn resume(
             "table {topic} is not stopped by a former topic; it is {state}{cause}"
         )));
     };
+    crate::guard::before_takeover(args, client, topic).await?;
     let from_beginning = args.get_flag("from-beginning") || !table.is_imported;
     let resume = Resume {
         former,

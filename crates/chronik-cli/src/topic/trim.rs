@@ -78,6 +78,10 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
                 .to_owned(),
         );
     }
+    if !warnings.is_empty() {
+        warnings
+            .extend(chronik_deletions::lagging_tables(&client, std::slice::from_ref(&topic)).await);
+    }
     let is_dry_run = args.get_flag("dry-run");
     let due = trims.iter().filter(|t| !is_dry_run && t.to > t.from);
     let due: Vec<_> = due.map(|trim| (trim.partition, trim.to)).collect();

@@ -190,7 +190,7 @@ impl Restore<'_> {
 }
 
 /// The inner error is the target's reason for a refusal. Any other failure ends the restore.
-fn refusal<T>(result: Result<T, ClientError>) -> Result<Result<T, String>, Error> {
+pub(super) fn refusal<T>(result: Result<T, ClientError>) -> Result<Result<T, String>, Error> {
     match result {
         Err(error @ ClientError::Refused { .. }) if !error.is_retriable() => {
             Ok(Err(error.to_string()))

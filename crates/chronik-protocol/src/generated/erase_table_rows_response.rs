@@ -15,10 +15,12 @@ pub struct EraseTableRowsResponse {
     pub checked_files: i64,
     pub matching_files: i64,
     pub obstacle: Option<Str>,
+    pub damaged_files: Vec<Str>,
+    pub erasures_ahead: i32,
 }
 
 impl Wire for EraseTableRowsResponse {
-    const MIN_WIRE: usize = 24;
+    const MIN_WIRE: usize = 29;
 
     #[inline]
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
@@ -31,6 +33,8 @@ impl Wire for EraseTableRowsResponse {
         m.checked_files = d.read()?;
         m.matching_files = d.read()?;
         m.obstacle = d.read()?;
+        m.damaged_files = d.read()?;
+        m.erasures_ahead = d.read()?;
         d.skip_tags(true)?;
         Ok(m)
     }
@@ -45,6 +49,8 @@ impl Wire for EraseTableRowsResponse {
         e.write(&self.checked_files)?;
         e.write(&self.matching_files)?;
         e.write(&self.obstacle)?;
+        e.write(&self.damaged_files)?;
+        e.write(&self.erasures_ahead)?;
         e.no_tags(true);
         Ok(())
     }

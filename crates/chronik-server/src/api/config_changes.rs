@@ -86,7 +86,16 @@ pub(super) async fn carry_out(
         Ok(Change::Stored(alteration)) => Some(alteration.clone()),
         Ok(Change::Loggers(_)) | Err(_) => None,
     });
-    let decided = decide(context, stored.collect(), validate_only).await;
+    let stored: Vec<_> = stored.collect();
+    if !validate_only {
+        let image = context.node.image();
+        let untiered = stored
+            .iter()
+            .filter_map(|alteration| untiered_topic(&image, alteration));
+        let deletions = untiered.map(|topic| (topic, None)).collect();
+        Box::pin(context.node.tables.catch_up(deletions, 0)).await;
+    }
+    let decided = decide(context, stored, validate_only).await;
     let outcome = |change| match change {
         Err(error) => Err(error),
         Ok(Change::Stored(alteration)) => decided
@@ -106,6 +115,29 @@ pub(super) async fn carry_out(
         }
     };
     changes.into_iter().map(outcome).collect()
+}
+
+/// The topic whose evicted records this deletes.
+fn untiered_topic(
+    image: &chronik_controller::MetadataImage,
+    alteration: &ConfigAlteration,
+) -> Option<chronik_types::TopicId> {
+    let ConfigResource::Topic(topic) = &alteration.resource else {
+        return None;
+    };
+    image
+        .config(&alteration.resource, tiering::ENABLED)
+        .filter(|value| registry_topic::is_true(value))?;
+    let is_turned_off = match alteration
+        .ops
+        .iter()
+        .find(|(name, _)| name == tiering::ENABLED)
+    {
+        Some((_, AlterConfigOp::Set(Some(value)))) => !registry_topic::is_true(value),
+        Some(_) => true,
+        None => alteration.replace,
+    };
+    is_turned_off.then_some(image.topic(topic.as_str())?.id)
 }
 
 fn check_table(context: &Context, alteration: &ConfigAlteration) -> Result<(), ApiError> {

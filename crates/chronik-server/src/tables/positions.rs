@@ -20,6 +20,8 @@ const POLL_MIN: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(5);
 /// Half of the clients' default timeout.
 const DELETION_WAIT_MAX: Duration = Duration::from_secs(15);
+/// A client may give no timeout.
+const DELETION_WAIT_MIN: Duration = Duration::from_secs(5);
 
 /// By topic, the offsets below which partitions are about to be deleted. `None` is the whole topic.
 pub(crate) type Deletions = BTreeMap<TopicId, Option<BTreeMap<PartitionId, Offset>>>;
@@ -55,7 +57,7 @@ impl Tables {
         }
     }
 
-    /// Lets the tables take what a client is about to delete, within half of its timeout.
+    /// Lets the tables take what a client is about to delete, within half of its timeout and the bounds.
     pub(crate) async fn catch_up(&self, mut deletions: Deletions, timeout_ms: i32) {
         let (image, clock) = (self.node.image(), &self.node.env.clock);
         deletions.retain(|id, _| {
@@ -86,7 +88,7 @@ impl Tables {
             }
         };
         let patience = Duration::from_millis(u64::try_from(timeout_ms / 2).unwrap_or(0))
-            .min(DELETION_WAIT_MAX)
+            .clamp(DELETION_WAIT_MIN, DELETION_WAIT_MAX)
             .min(self.node.config.table_wait_max);
         let _ = timeout(patience, Box::pin(caught_up)).await;
         for topic in deletions.keys().filter_map(|id| image.topic_by_id(*id)) {

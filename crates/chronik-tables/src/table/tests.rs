@@ -408,50 +408,96 @@ async fn a_store_that_creates_an_object_twice_is_refused() {
 }
 
 /// Each was written by the release that introduced its format, and never changes.
-const SAMPLES: [&str; 1] = ["format-1"];
+fn stored_sample(sample: &str) -> (Memory, Table) {
+    let (store, table) = faultless(None);
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("samples");
+    for folder in [names::METADATA, names::MANIFESTS, names::DATA] {
+        for file in std::fs::read_dir(root.join(sample).join(folder)).unwrap() {
+            let file = file.unwrap();
+            let key = format!("t/{folder}/{}", file.file_name().display());
+            let bytes = std::fs::read(file.path()).unwrap();
+            store.objects.lock().insert(key, bytes.into());
+        }
+    }
+    (store, table)
+}
+
+#[tokio::test]
+async fn a_stored_table_of_format_2_keeps_its_aliases_its_second_column_and_its_erasure() {
+    let (store, _) = stored_sample("format-2");
+    let url = "file:///proc/self/cwd/lake".parse().unwrap();
+    let table = Table::new(
+        &Store {
+            url,
+            ..store.store()
+        },
+        "t",
+        Rng::seeded(1),
+    );
+    let stored = table.load().await.unwrap();
+    let mut status = crate::status::Status::new(Default::default(), Duration::ZERO, Duration::ZERO);
+    status.observe(&stored);
+    let report = status.report("t", Default::default());
+    assert_eq!(
+        (
+            report.rows,
+            report.bad_rows,
+            &*report.second_columns[0].name
+        ),
+        (3, 1, "total")
+    );
+    assert!(report.bad_row_ms > 0 && report.erased_until_ms > report.bad_row_ms);
+
+    let mut columns = crate::typed::Columns::of(&stored).unwrap();
+    let identity = chronik_schema::FieldIdentity::Aliases {
+        record: "R".into(),
+        aliases: Vec::new(),
+    };
+    columns.bind(&ColumnType::Record(vec![ColumnField {
+        identity,
+        ..ColumnField::named("cost", ColumnType::Long)
+    }]));
+    assert!(columns.schema() == stored.schema() && columns.needs_registry());
+    let mut merged = FileWriter::new(stored.schema()).unwrap();
+    for entry in table.current(&stored).await.unwrap().small_files {
+        merged.copy(table.data_file(&entry).await.unwrap()).unwrap();
+    }
+    let merged = SerializedFileReader::new(merged.finish().unwrap().bytes).unwrap();
+    let row = merged.get_row_iter(None).unwrap().next().unwrap().unwrap();
+    assert!(row.to_string().ends_with(r#"kafka_schema_id: 2, kafka_schema_guid: null, kafka_type: "R", price: 2, total: null}"#), "{row}");
+}
 
 #[tokio::test]
 async fn a_stored_table_is_continued_merged_and_swept() {
-    for sample in SAMPLES {
-        let (store, table) = faultless(None);
-        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("samples");
-        for folder in [names::METADATA, names::MANIFESTS, names::DATA] {
-            for file in std::fs::read_dir(root.join(sample).join(folder)).unwrap() {
-                let file = file.unwrap();
-                let key = format!("t/{folder}/{}", file.file_name().display());
-                let bytes = std::fs::read(file.path()).unwrap();
-                store.objects.lock().insert(key, bytes.into());
-            }
-        }
-        let stored = table.load().await.unwrap();
-        assert_eq!(
-            (stored.version(), stored.rows(), position(&stored)),
-            (2, 2, 2)
-        );
-        assert_eq!(crate::status::bad_rows(&stored), 1);
-        let mut columns = crate::typed::Columns::of(&stored).unwrap();
-        columns.bind(&sample_type());
-        assert_eq!(
-            columns.schema(),
-            stored.schema(),
-            "each field finds its column"
-        );
+    let (store, table) = stored_sample("format-1");
+    let stored = table.load().await.unwrap();
+    assert_eq!(
+        (stored.version(), stored.rows(), position(&stored)),
+        (2, 2, 2)
+    );
+    assert_eq!(crate::status::bad_rows(&stored), 1);
+    let mut columns = crate::typed::Columns::of(&stored).unwrap();
+    columns.bind(&sample_type());
+    assert_eq!(
+        columns.schema(),
+        stored.schema(),
+        "each field finds its column"
+    );
 
-        let mut newest = stored;
-        while newest.snapshot().unwrap().summary["operation"] != "replace" {
-            newest = append(&table).await;
-        }
-        newest.expire_snapshots(i64::MAX);
-        let newest = table.commit(Commit::new(newest, 0)).await.unwrap();
-        table.sweep(&newest).await.unwrap();
-        assert_eq!(check(&table, &mut BTreeMap::new()).await, Ok(()));
-        let files = table.current(&newest).await.unwrap().small_files;
-        assert_eq!(store.list("t/data").await.unwrap().len(), 1);
-        let merged = SerializedFileReader::new(table.data_file(&files[0]).await.unwrap()).unwrap();
-        let row = merged.get_row_iter(None).unwrap().nth(1).unwrap().unwrap();
-        let typed = r#"kafka_error: null, a_b: "[1]", price: -0.05, tags: {"k" -> [true]}}"#;
-        assert!(row.to_string().ends_with(typed), "{row}");
+    let mut newest = stored;
+    while newest.snapshot().unwrap().summary["operation"] != "replace" {
+        newest = append(&table).await;
     }
+    newest.expire_snapshots(i64::MAX);
+    let newest = table.commit(Commit::new(newest, 0)).await.unwrap();
+    table.sweep(&newest).await.unwrap();
+    assert_eq!(check(&table, &mut BTreeMap::new()).await, Ok(()));
+    let files = table.current(&newest).await.unwrap().small_files;
+    assert_eq!(store.list("t/data").await.unwrap().len(), 1);
+    let merged = SerializedFileReader::new(table.data_file(&files[0]).await.unwrap()).unwrap();
+    let row = merged.get_row_iter(None).unwrap().nth(1).unwrap().unwrap();
+    let typed = r#"kafka_error: null, a_b: "[1]", price: -0.05, tags: {"k" -> [true]}}"#;
+    assert!(row.to_string().ends_with(typed), "{row}");
 }
 
 /// The values of the sample's topic.

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_iceberg::Change;
 use chronik_iceberg::data_file::{Selection, Value};
 use chronik_iceberg::manifest::Entry;
+use chronik_iceberg::{Change, Metadata};
 
 use chronik_types::Instant;
 
@@ -22,12 +22,21 @@ use crate::rows::KEY_COLUMNS;
 const STEP_TIME: Duration = Duration::from_secs(5);
 const STEP_FILES: i64 = 4;
 const RETRY: Duration = Duration::from_secs(2);
+const DAMAGED_NAMED_MAX: usize = 10;
+
+/// What a file has of the keys.
+struct Examined {
+    /// The rows of each key that it has.
+    counts: BTreeMap<usize, i64>,
+    /// `None` if the file stays.
+    change: Option<Change>,
+}
 
 impl Task {
     /// When the next step is due.
     pub(super) fn next_erasure(&self) -> Option<Instant> {
         let submitted = self.controls.erasures.lock().first()?.submitted;
-        let has_records = self.controls.status.lock().caught_up >= Some(submitted);
+        let has_records = self.controls.status.lock().complete >= Some(submitted);
         has_records.then(|| submitted.max(self.erasure_pause))
     }
 
@@ -45,6 +54,7 @@ impl Task {
     }
 
     pub(super) async fn run_erasure(&mut self) {
+        self.controls.erasures.lock().drop_abandoned(self.now());
         if self.next_erasure().is_none_or(|at| at > self.now()) {
             return;
         }
@@ -104,14 +114,24 @@ impl Task {
                     .reserve_for_rewrite(entry)
                     .await
                     .ok_or(Error::NoMemory)?;
-                let stored = self.table.data_file(entry).await?;
-                let (selection, counts) = self.find_keys(erasure, entry, stored.clone()).await?;
-                if counts.is_empty() || erasure.is_dry_run {
+                let Examined { counts, change } = match self.examine(erasure, &base, entry).await {
+                    // It must not keep the rows in all other files.
+                    Err(error) if error.is_damage() => {
+                        let named = &mut erasure.progress.damaged_files;
+                        named.extend(
+                            (named.len() < DAMAGED_NAMED_MAX).then(|| error.to_string().into()),
+                        );
+                        Examined {
+                            counts: BTreeMap::new(),
+                            change: None,
+                        }
+                    }
+                    examined => examined?,
+                };
+                let Some(change) = change else {
                     note_file(erasure, entry.sequence_number, &counts);
                     continue;
-                }
-                let rest = self.copy_without(&base, entry, stored, selection).await?;
-                let change = Change::replace(std::slice::from_ref(entry), rest);
+                };
                 current.full = (!manifest.has_small_files()).then_some((manifest, entries));
                 let replacement = erasure::mark(&mut base);
                 self.expire(&mut base);
@@ -130,15 +150,15 @@ impl Task {
         Ok(false)
     }
 
-    /// The rows of the keys, and how many each has.
-    async fn find_keys(
+    async fn examine(
         &self,
         erasure: &Erasure,
+        base: &Metadata,
         entry: &Entry,
-        stored: bytes::Bytes,
-    ) -> Result<(Selection, BTreeMap<usize, i64>), Error> {
-        let keys = Arc::clone(&erasure.keys);
-        self.compute(entry, move || {
+    ) -> Result<Examined, Error> {
+        let stored = self.table.data_file(entry).await?;
+        let (keys, searched) = (Arc::clone(&erasure.keys), stored.clone());
+        let search = move || {
             let mut counts = BTreeMap::new();
             let is_erased = |value: &Value<'_>| match value {
                 Value::Bytes(key) => keys
@@ -147,9 +167,15 @@ impl Task {
                     .is_some(),
                 _ => false,
             };
-            Ok((Selection::of(stored, &KEY_COLUMNS, is_erased)?, counts))
-        })
-        .await
+            Ok((Selection::of(searched, &KEY_COLUMNS, is_erased)?, counts))
+        };
+        let (selection, counts) = self.compute(entry, search).await?;
+        let mut change = None;
+        if !counts.is_empty() && !erasure.is_dry_run {
+            let rest = self.copy_without(base, entry, stored, selection).await?;
+            change = Some(Change::replace(std::slice::from_ref(entry), rest));
+        }
+        Ok(Examined { counts, change })
     }
 }
 

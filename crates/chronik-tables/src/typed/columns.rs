@@ -170,8 +170,12 @@ impl State {
         let index = self.origins.index(columns);
         let candidates: Vec<_> = fields.iter().map(|field| index.candidates(field)).collect();
         let (mut positions, mut claimed) = (vec![None; fields.len()], BTreeSet::new());
-        let declared = candidates.iter().map(|of| &of.declared).enumerate();
-        for (field, offered) in declared.chain(candidates.iter().map(|of| &of.by_name).enumerate())
+        let lists: Vec<_> = candidates
+            .iter()
+            .map(|of| [&of.certain, &of.likely, &of.by_name])
+            .collect();
+        for (field, offered) in
+            (0..3).flat_map(|rank| lists.iter().map(move |lists| lists[rank]).enumerate())
         {
             let claims = |at: &usize| {
                 self.fits(columns[*at].id, &columns[*at].kind, &fields[field].kind)
@@ -198,7 +202,11 @@ impl State {
                 columns.push(Field::optional(id, &name, kind));
             }
             if let Some(position) = *position {
-                let others = candidates.declared.iter().filter(is_free);
+                let others = candidates
+                    .certain
+                    .iter()
+                    .chain(&candidates.likely)
+                    .filter(is_free);
                 self.origins
                     .remember(field, &columns[position], others.map(|at| columns[*at].id));
             }

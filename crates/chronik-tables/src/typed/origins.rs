@@ -20,7 +20,7 @@ pub(super) struct Origins {
     /// The string columns that hold JSON.
     pub(super) json: BTreeSet<i32>,
     pub(super) own: BTreeMap<i32, OwnColumn>,
-    /// `message#number` in Protobuf. In Avro `record.name` of a field with aliases, and `record~alias`.
+    /// `type.name`, and also `type#number` in Protobuf and `type~alias` in Avro.
     identities: BTreeMap<i32, BTreeSet<String>>,
     /// Another name of a column's field.
     pub(super) renamed: BTreeMap<i32, String>,
@@ -35,10 +35,12 @@ pub(super) struct Origins {
 /// The positions of a struct's columns, by the names and the identities of their fields.
 pub(super) struct Index(BTreeMap<String, Vec<usize>>);
 
-/// The columns that may be a field's, the best first.
+/// The columns that may be a field's, the best first. Each list takes precedence over the later lists of other fields.
 pub(super) struct Candidates {
-    /// By its number or its aliases. These take precedence over the names of other fields.
-    pub(super) declared: Vec<usize>,
+    /// By its aliases in Avro. In Protobuf by its name within its message, because generated schemas renumber their fields.
+    pub(super) certain: Vec<usize>,
+    /// By its name within its Avro record, or by its Protobuf number.
+    pub(super) likely: Vec<usize>,
     pub(super) by_name: Vec<usize>,
 }
 
@@ -46,55 +48,79 @@ fn name_key(name: &str) -> String {
     format!("={name}")
 }
 
-fn avro_keys(record: &str, name: &str) -> [String; 3] {
-    [
-        format!("{record:.200}.{name}"),
-        name_key(name),
-        format!("{record:.200}~{name}"),
-    ]
+fn own_key(owner: &str, name: &str) -> String {
+    format!("{owner:.200}.{name}")
+}
+
+fn alias_key(record: &str, alias: &str) -> String {
+    format!("{record:.200}~{alias}")
+}
+
+fn number_key(message: &str, number: u32) -> String {
+    format!("{message:.200}#{number}")
 }
 
 /// What a column remembers of a field.
 fn identities(field: &ColumnField) -> Vec<String> {
     match &field.identity {
-        FieldIdentity::Number { message, number } => vec![format!("{message:.200}#{number}")],
-        FieldIdentity::Aliases { record, aliases } if !aliases.is_empty() => {
-            let [own, ..] = avro_keys(record, &field.name);
-            let former = aliases
-                .iter()
-                .map(|alias| avro_keys(record, alias))
-                .map(|[.., former]| former);
-            std::iter::once(own).chain(former).collect()
+        FieldIdentity::Number { message, number } => {
+            vec![own_key(message, &field.name), number_key(message, *number)]
         }
-        FieldIdentity::Aliases { .. } | FieldIdentity::Name => Vec::new(),
+        FieldIdentity::Aliases { record, aliases } => {
+            let former = aliases.iter().map(|alias| alias_key(record, alias));
+            std::iter::once(own_key(record, &field.name))
+                .chain(former)
+                .collect()
+        }
+        FieldIdentity::Name => Vec::new(),
     }
 }
 
 impl Index {
+    fn find(&self, keys: impl IntoIterator<Item = String>) -> Vec<usize> {
+        keys.into_iter()
+            .filter_map(|key| self.0.get(&key))
+            .flatten()
+            .copied()
+            .collect()
+    }
+
     pub(super) fn candidates(&self, field: &ColumnField) -> Candidates {
-        let find = |keys: &[String]| {
-            keys.iter()
-                .filter_map(|key| self.0.get(key))
-                .flatten()
-                .copied()
-                .collect()
+        let name = &field.name;
+        let mut found = Candidates {
+            certain: Vec::new(),
+            likely: Vec::new(),
+            by_name: self.find([name_key(name)]),
         };
-        let FieldIdentity::Aliases { record, aliases } = &field.identity else {
-            return Candidates {
-                declared: find(&identities(field)),
-                by_name: find(&[name_key(&field.name)]),
-            };
-        };
-        let names = std::iter::once(&field.name).chain(aliases);
-        let keys: Vec<_> = names.flat_map(|name| avro_keys(record, name)).collect();
-        Candidates {
-            declared: find(if aliases.is_empty() {
-                &keys[..1]
-            } else {
-                &keys
-            }),
-            by_name: find(&keys[1..3]),
+        match &field.identity {
+            FieldIdentity::Name => {}
+            FieldIdentity::Number { message, number } => {
+                found.certain = self.find([own_key(message, name)]);
+                if found.certain.is_empty() {
+                    found.likely = self.find([number_key(message, *number)]);
+                }
+            }
+            FieldIdentity::Aliases { record, aliases } if aliases.is_empty() => {
+                // A field that was renamed keeps the column from one that has taken its former name.
+                let renamed = self.find([alias_key(record, name)]);
+                if renamed.is_empty() {
+                    found.likely = self.find([own_key(record, name)]);
+                }
+                found.by_name =
+                    [self.find([own_key(record, name)]), renamed, found.by_name].concat();
+            }
+            FieldIdentity::Aliases { record, aliases } => {
+                let names = || std::iter::once(name).chain(aliases);
+                found.certain = self.find(
+                    names().flat_map(|name| [own_key(record, name), alias_key(record, name)]),
+                );
+                // The record may have been renamed too, or its columns be from format 1.
+                if found.certain.is_empty() {
+                    found.certain = self.find(names().map(|name| name_key(name)));
+                }
+            }
         }
+        found
     }
 }
 

@@ -83,8 +83,15 @@ pub(in crate::api) async fn preview_trim(call: &Call) -> Outcome {
         offset: trim.to.get(),
         end_offset: trim.end.get(),
     });
+    let mut text =
+        chronik_deletions::describe_trim(name, &plan, target, call.clock.wall().as_millis());
+    if let Some(text) = &mut text {
+        for warning in chronik_deletions::lagging_tables(client, std::slice::from_ref(name)).await {
+            *text += &format!("; {warning}");
+        }
+    }
     respond(Preview {
-        text: chronik_deletions::describe_trim(name, &plan, target, call.clock.wall().as_millis()),
+        text,
         topic_id: topic.id.map(|id| id.to_string()),
         items: items.collect(),
     })

@@ -294,3 +294,31 @@ async fn a_table_of_format_1_keeps_filling_the_columns_that_its_queries_read() {
         )
     );
 }
+
+#[tokio::test]
+async fn a_renumbered_field_and_the_name_of_another_event_type_take_no_wrong_column() {
+    let texts = ["int64 email = 1; int64 phone = 2;", "int64 phone = 1;"]
+        .map(|fields| format!(r#"syntax = "proto3"; message M {{ {fields} }}"#));
+    let mut renumbered = topic(Format::Protobuf, &texts.each_ref().map(String::as_str));
+    renumbered.write_json(1, "{}").await;
+    assert_eq!(
+        fields(&renumbered.write_json(2, r#"{"phone":1}"#).await),
+        "phone=1"
+    );
+
+    let texts = [("D", "price", &[][..]), ("W", "amount", &[]), ("D", "amount", &["price"])]
+        .map(|(record, name, aliases)| json!({"type": "record", "name": record, "fields": [{"name": name, "type": "long", "aliases": aliases}]}).to_string());
+    let mut shared = topic(Format::Avro, &texts.each_ref().map(String::as_str));
+    for (id, expected) in [
+        (1, "price=1"),
+        (2, "amount=1"),
+        (3, "price=1"),
+        (2, "amount=1"),
+    ] {
+        assert_eq!(
+            fields(&shared.write(None, frame(id, b"\x02")).await.unwrap()),
+            expected
+        );
+    }
+    assert!(renumbered.second_columns().is_empty() && shared.second_columns().is_empty());
+}

@@ -54,4 +54,10 @@ fn a_key_leaves_every_file_also_after_a_restart_and_the_command_says_when() {
     assert!(attempt(&node, &format!("{erase} --wait 60s")).json(0)["erased_until_ms"].is_null());
     assert!(!has_key());
     assert_eq!(caught_up(&node)["rows"], 2);
+
+    std::fs::write(&files(&lake, ".parquet")[0], "cut").unwrap();
+    super::assert_refused(
+        &attempt(&node, "table erase t --key bert"),
+        "erased 1 row in 1 file, but damaged files may have more",
+    );
 }

@@ -80,6 +80,16 @@ fn a_script_is_told_what_goes_and_the_backup_gets_it_first() {
     assert_eq!(files(dir.path(), "/chunks/").len(), 1);
     says("topic trim t --before 2200-01-01T00:30", "h in the future");
     assert_eq!(node.run("consume t --from-beginning --exit-at-end", ""), "");
+
+    node.run("topic delete t", "");
+    node.run(
+        "topic create t -c chronik.table=append -c chronik.table.retention.ms=1d",
+        "",
+    );
+    node.run("produce t", "a\n");
+    crate::backup::until("the table is stopped", || super::state(&node) == "stopped");
+    says("topic trim t --all --dry-run", "the table of t is stopped");
+    says("table resume t", "up to 2 of its 3 rows");
 }
 
 #[test]
