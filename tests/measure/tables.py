@@ -1,7 +1,7 @@
 """Measures Iceberg tables on MinIO with 50 ms added to each request, and prints the figures of docs/performance.md.
 
 Run it on a quiet machine, with the Python of the client tests, after they have installed MinIO:
-    target/clients/venv/bin/python tests/measure/tables.py target/release/chronik [backfill many latency commits]
+    target/clients/venv/bin/python tests/measure/tables.py target/release/chronik [backfill many latency commits month]
 """
 
 import decimal
@@ -15,6 +15,7 @@ import tempfile
 import time
 import uuid
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -176,8 +177,55 @@ def commits(binary: str, folder: str) -> None:
         print(f"files after {hint.read_text()} versions: {counts}")
 
 
+def file_times(table: Path) -> list[range]:
+    """The milliseconds of `kafka_timestamp` that each file of the current snapshot spans."""
+
+    def entries(url: str) -> list:
+        return list(fastavro.reader(io.BytesIO(Path(url.removeprefix("file://")).read_bytes())))
+
+    def millis(bounds: list[dict]) -> int:
+        return next(int.from_bytes(bound["value"], "little") for bound in bounds if bound["key"] == 3) // 1000
+
+    version = (table / "metadata/version-hint.text").read_text()
+    snapshot = json.loads((table / f"metadata/v{version}.metadata.json").read_text())["snapshots"][-1]
+    listed = [entry for one in entries(snapshot["manifest-list"]) for entry in entries(one["manifest_path"])]
+    files = [entry["data_file"] for entry in listed if entry["status"] != 2]
+    return [range(millis(file["lower_bounds"]), millis(file["upper_bounds"]) + 1) for file in files]
+
+
+def month(binary: str, folder: str, partitions: int = 12) -> None:
+    """A backfill of 30 days, and then the erasure of a key that every file has, beside another table."""
+    count, hour, first = 1_200_000, 3_600_000, int(time.time() - 31 * 86_400) * 1000
+    with started(binary, folder, f"file://{folder}/lake") as node:
+        node.run(f"topic create month -p {partitions} -c retention.ms=-1")
+        for number in range(count):
+            value, at = random.randbytes(250), first + number * 720 * hour // count
+            node.producer.produce("month", value, f"user-{number % 5_000}", timestamp=at)
+            node.producer.poll(0)
+        assert node.producer.flush(60) == 0
+        began = time.monotonic()
+        node.turn("month", "append")
+        node.peak_until([count])
+        files = file_times(Path(folder, "lake/month"))
+        hours = range(first, first + 720 * hour, hour)
+        opened = [sum(file.start < at + hour and at < file.stop for file in files) for at in hours]
+        print(f"an hour is in {spread(opened)} of {len(files)} files, after {time.monotonic() - began:.1f} s")
+        node.run("topic create other -p 1 -c chronik.table=append -c chronik.table.interval.ms=100")
+        began, delays = time.monotonic(), list[float]()
+        with ThreadPoolExecutor() as pool:
+            erasure = pool.submit(node.run, "table erase month --quiet --key user-7")
+            while not erasure.done():
+                node.fill("other", [b"value"])
+                sent = time.monotonic()
+                while node.rows()[1] != len(delays) + 1:
+                    time.sleep(0.02)
+                delays.append(time.monotonic() - sent)
+        assert erasure.result()["rows"] == count // 5_000 == count - (node.rows()[0] or 0)
+        print(f"erased in {time.monotonic() - began:.1f} s; another table's longest delay: {max(delays):.2f} s")
+
+
 def main() -> None:
-    binary, parts = sys.argv[1], {"backfill": backfill, "many": many, "latency": latency, "commits": commits}
+    binary, parts = sys.argv[1], {part.__name__: part for part in [backfill, many, latency, commits, month]}
     with tempfile.TemporaryDirectory(dir=TARGET) as store, ExitStack() as running:
         start_store(store, running)
         for name in sys.argv[2:] or parts:

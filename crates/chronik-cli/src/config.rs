@@ -13,7 +13,7 @@ use super::given::{self, with_settings};
 use super::output::{self, Output};
 use super::{Failure, Outcome, Server, cluster};
 
-pub(crate) use cluster_wide::remarks;
+pub(crate) use cluster_wide::{dry_run, remarks};
 
 pub(crate) fn command() -> Command {
     Command::new("config")

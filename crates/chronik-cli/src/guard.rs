@@ -27,17 +27,12 @@ pub(crate) fn warn_or_ask(args: &ArgMatches, lines: &[String], verb: &str) -> Ou
     Ok(())
 }
 
-/// Before these topics are deleted.
-pub(crate) async fn before_deletion(
-    args: &ArgMatches,
-    client: &Client,
-    names: &[String],
-) -> Outcome {
-    let lines = match named_topics(client, names).await {
+/// What deleting these topics deletes.
+pub(crate) async fn preview_deletion(client: &Client, names: &[String]) -> Vec<String> {
+    match named_topics(client, names).await {
         Ok(topics) => Box::pin(Preview::of_topics(client, &topics)).await.lines(),
         Err(error) => vec![uncounted(&error)],
-    };
-    warn_or_ask(args, &lines, "delete")
+    }
 }
 
 /// Before a topic takes over a table, to whose rows its retention then applies.

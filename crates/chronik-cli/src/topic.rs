@@ -59,6 +59,7 @@ pub(crate) fn command() -> Command {
                     "Do not fail if a topic does not exist",
                 ))
                 .args([backup::wait_option(), yes_flag()])
+                .arg(flag("dry-run", "Count the records, and delete nothing"))
                 .arg(flag(
                     "force",
                     "Allow deleting internal topics; deleting __consumer_offsets loses all committed offsets",
@@ -98,7 +99,7 @@ fn create_command() -> Command {
 fn alter_command() -> Command {
     // A refused change of the replication factor must not leave another change behind.
     const OTHER_CHANGES: [&str; 3] = ["partitions", "config", "delete-config"];
-    let move_options = operate::move_options().into_iter();
+    let [dry_run, waits @ ..] = operate::move_options();
     Command::new("alter")
         .about("Add partitions to a topic, or change its settings or its replication factor")
         .arg(Arg::new("NAME").required(true).help("Topic name"))
@@ -120,10 +121,11 @@ fn alter_command() -> Command {
                 .value_name("N")
                 .value_parser(value_parser!(i16).range(1..))
                 .conflicts_with_all(OTHER_CHANGES)
-                .help("New number of replicas of each partition; --dry-run, --wait and --timeout apply only to this change"),
+                .help("New number of replicas of each partition; --wait and --timeout apply only to this change"),
         )
         .args([backup::wait_option(), yes_flag()])
-        .args(move_options.map(|option| option.conflicts_with_all(OTHER_CHANGES)))
+        .arg(dry_run.conflicts_with("partitions").help("Show what the settings would delete, or the moves and the load of each node, and change nothing"))
+        .args(waits.map(|option| option.conflicts_with_all(OTHER_CHANGES)))
         .arg(output::json_flag())
         .group(
             ArgGroup::new("change")
@@ -298,11 +300,12 @@ async fn alter(args: &ArgMatches) -> Outcome {
         let operation = Operation::SetReplicationFactor(topic, *factor);
         return operate::run(&client, &operation, Mode::of(args), args.get_flag("json")).await;
     }
+    let target = ConfigTarget::Topic(topic.clone());
+    if args.get_flag("dry-run") {
+        return super::config::dry_run(args, &client, &target, &changes).await;
+    }
     let mut warnings = remarks(Scope::Topic, &changes);
-    warnings.extend(
-        guard::before_settings(args, &client, &ConfigTarget::Topic(topic.clone()), &changes)
-            .await?,
-    );
+    warnings.extend(guard::before_settings(args, &client, &target, &changes).await?);
     // Settings first: they are refused as a whole, and more partitions cannot be taken back.
     if !changes.is_empty() {
         client
@@ -329,7 +332,24 @@ async fn delete(args: &ArgMatches) -> Outcome {
     let client = cluster::connect(args).await?;
     let is_allowed = |name: &&String| lost_with(name).is_none() || args.get_flag("force");
     let allowed: Vec<_> = names.clone().filter(is_allowed).cloned().collect();
-    guard::before_deletion(args, &client, &allowed).await?;
+    let mut lines = guard::preview_deletion(&client, &allowed).await;
+    if args.get_flag("dry-run") {
+        let kept =
+            names.filter(|name| !is_allowed(name) || !client.cluster().topics.contains_key(*name));
+        lines.extend(kept.map(|name| {
+            format!(
+                "topic {} does not exist, is hidden from this user, or needs --force",
+                output::printable(name)
+            )
+        }));
+        return output::result_with_warnings(
+            args,
+            json!({ "dry_run": true }),
+            "dry run: nothing was deleted",
+            &guard::warnings(&lines),
+        );
+    }
+    guard::warn_or_ask(args, &lines, "delete")?;
     let has_backup = backup::await_upload(args, &client, &allowed).await;
     let mut results = Vec::new();
     for name in names {

@@ -119,6 +119,15 @@ async fn count_records(
         Cause::Compaction | Cause::TopicDeleted => ends.clone(),
         Cause::UncleanElection | Cause::RowAge(_) => starts.clone(),
     };
+    // Compaction may have removed the offsets before a partition's first record.
+    let firsts = match cause {
+        Cause::Age(_) => {
+            client
+                .offsets_of_all(topics, Position::Time(0), unavailable)
+                .await
+        }
+        _ => Offsets::new(),
+    };
     let mut deletions = Vec::new();
     for (name, topic) in topics {
         let mut deletion = Deletion::empty(name, cause);
@@ -126,6 +135,7 @@ async fn count_records(
             let key = (name.clone(), *id);
             match (starts.get(&key), kept.get(&key), ends.get(&key)) {
                 (Some(start), Some(kept), Some(end)) => {
+                    let start = firsts.get(&key).map_or(start, |first| first.max(start));
                     // A search by time finds -1 if all records are older.
                     let kept = if *kept < 0 { end } else { kept.min(end) };
                     deletion.records += (kept - start).max(0);

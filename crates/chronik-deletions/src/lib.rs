@@ -15,8 +15,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_client::each_node::{Topics, Unavailable};
-use chronik_client::health::TableState;
+use chronik_client::health::TableStatus;
 use chronik_client::{Client, ClientError, ConfigChange, ConfigTarget};
+use chronik_controller::table;
+use chronik_controller::topic_config::list;
 use serde::Serialize;
 
 pub use self::count::Deletion;
@@ -51,6 +53,18 @@ impl Preview {
         preview
             .warnings
             .extend(lagging_tables(client, &untiered).await);
+        let turns_table_off = changes.iter().any(|change| match change {
+            ConfigChange::Set(name, mode) => name == table::MODE && !table::is_on(mode),
+            ConfigChange::Delete(name) => name == table::MODE,
+        });
+        if turns_table_off {
+            preview.warnings.extend(
+                tables_of(client, &Vec::from_iter(topics.keys().cloned()))
+                    .await
+                    .iter()
+                    .filter_map(text::unswept),
+            );
+        }
         if preview.deletions.is_empty() {
             preview.warnings.extend(short_retentions(changes));
         }
@@ -60,7 +74,13 @@ impl Preview {
     /// Of deleting these topics.
     pub async fn of_topics(client: &Client, topics: &Topics) -> Self {
         let mut preview = Self::of_cause(client, topics, Cause::TopicDeleted).await;
-        preview.warnings = lagging_tables(client, &Vec::from_iter(topics.keys().cloned())).await;
+        let tables = tables_of(client, &Vec::from_iter(topics.keys().cloned())).await;
+        preview.warnings.extend(
+            tables
+                .iter()
+                .flat_map(|table| [text::lagging(table), text::unswept(table)])
+                .flatten(),
+        );
         preview
     }
 
@@ -108,23 +128,30 @@ pub async fn topics_at_risk(
 
 /// A warning for each of these topics whose table may not catch up in the seconds for which a deletion waits.
 pub async fn lagging_tables(client: &Client, topics: &[String]) -> Vec<String> {
-    if topics.is_empty() {
-        return Vec::new();
+    tables_of(client, topics)
+        .await
+        .iter()
+        .filter_map(text::lagging)
+        .collect()
+}
+
+async fn tables_of(client: &Client, topics: &[String]) -> Vec<TableStatus> {
+    match topics {
+        [] => Vec::new(),
+        _ => client.tables(Some(topics), false).await.tables,
     }
-    let tables = client.tables(Some(topics), false).await.tables.into_iter();
-    let warnings = tables
-        .filter(|table| table.state != TableState::Current)
-        .map(|table| {
-            let lag = table
-                .lag_offsets
-                .filter(|lag| *lag > 0)
-                .map(|lag| format!(" and lacks {lag} offsets"));
-            format!(
-                "the table of {} is {}{}, so deleted records may never become rows",
-                table.topic,
-                table.state.name(),
-                lag.unwrap_or_default()
-            )
-        });
-    warnings.collect()
+}
+
+/// Why DeleteRecords would refuse the topic, which it does without a reason.
+pub async fn trim_obstacle(
+    client: &Client,
+    topic: &str,
+) -> Result<Option<&'static str>, ClientError> {
+    let configs = client.describe_topic_configs(topic).await?;
+    let policy = configs
+        .iter()
+        .find(|entry| entry.name == "cleanup.policy")
+        .and_then(|entry| entry.value.as_deref());
+    let has = |wanted| list(policy.unwrap_or_default()).any(|item| item == wanted);
+    Ok((has("compact") && !has("delete")).then_some("only compaction removes records from a topic with cleanup.policy=compact; set it to compact,delete first"))
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use chronik_client::health::{TableState, TableStatus};
 use chronik_client::{ConfigChange, PlannedTrim, TrimTarget};
 use chronik_controller::table;
 use chronik_records::time::rfc3339;
@@ -159,5 +160,25 @@ pub fn describe_trim(
     Some(format!(
         "{text}: those before {}, which is {distance} {side}",
         rfc3339(time.as_millis())
+    ))
+}
+
+/// If the table may not get the records before they are deleted.
+pub(crate) fn lagging(table: &TableStatus) -> Option<String> {
+    let lag = table
+        .lag_offsets
+        .filter(|lag| *lag > 0)
+        .map(|lag| format!(" and lacks {}", number_of(lag, "offset")));
+    let (topic, state, lag) = (&table.topic, table.state.name(), lag.unwrap_or_default());
+    (table.state != TableState::Current).then(|| {
+        format!("the table of {topic} is {state}{lag}, so deleted records may never become rows")
+    })
+}
+
+/// If the end of the table's writer would leave erased rows in the store.
+pub(crate) fn unswept(table: &TableStatus) -> Option<String> {
+    let (topic, until) = (&table.topic, rfc3339(table.erased_until_ms?));
+    Some(format!(
+        "old files of the table of {topic} have erased rows, and stay unless the table is on after {until}"
     ))
 }

@@ -3,7 +3,7 @@
 //!
 //! A cluster keeps every setting that Kafka has, also those that do nothing here: both say so.
 
-use chronik_client::{ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
+use chronik_client::{Client, ConfigChange, ConfigEntry, ConfigSource, ConfigTarget};
 use chronik_settings::{Scope, Setting, broker_setting_effect, without_effect};
 use chronik_types::NodeId;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
@@ -183,14 +183,7 @@ async fn alter(args: &ArgMatches, changes: Vec<ConfigChange>) -> Outcome {
     let target = target(args);
     let client = cluster::connect(args).await?;
     if args.get_flag("dry-run") {
-        client
-            .validate_configs(&target, &changes)
-            .await
-            .map_err(cluster::explain)?;
-        let (lines, _) = guard::preview_settings(&client, &target, &changes).await;
-        let json = json!({ "target": target.to_string(), "changed": [], "dry_run": true });
-        let text = format!("dry run: the settings of {target} were not changed");
-        return output::result_with_warnings(args, json, &text, &guard::warnings(&lines));
+        return dry_run(args, &client, &target, &changes).await;
     }
     let deleted = guard::before_settings(args, &client, &target, &changes).await?;
     if let Err(error) = client.alter_configs(&target, &changes).await {
@@ -213,6 +206,33 @@ async fn alter(args: &ArgMatches, changes: Vec<ConfigChange>) -> Outcome {
         );
     }
     output::result_with_warnings(args, json, &text, &warnings)
+}
+
+/// Shows what the changes would delete.
+pub(crate) async fn dry_run(
+    args: &ArgMatches,
+    client: &Client,
+    target: &ConfigTarget,
+    changes: &[ConfigChange],
+) -> Outcome {
+    client
+        .validate_configs(target, changes)
+        .await
+        .map_err(cluster::explain)?;
+    let (lines, _) = guard::preview_settings(client, target, changes).await;
+    let json = json!({ "target": target.to_string(), "changed": [], "dry_run": true });
+    let verdict = if lines.is_empty() {
+        "; the change would delete nothing now"
+    } else {
+        ""
+    };
+    let text = format!("dry run: the settings of {target} were not changed{verdict}");
+    output::result_with_warnings(
+        args,
+        json,
+        &text,
+        &[remarks(scope(target), changes), guard::warnings(&lines)].concat(),
+    )
 }
 
 /// A line for each value that was set and does nothing.

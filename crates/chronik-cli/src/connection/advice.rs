@@ -176,7 +176,7 @@ fn topic_operation(api: ApiKey) -> &'static str {
         | ApiKey::AlterShareGroupOffsets
         | ApiKey::DeleteShareGroupOffsets => "read",
         ApiKey::CreateTopics => "create",
-        ApiKey::DeleteTopics | ApiKey::DeleteRecords => "delete",
+        ApiKey::DeleteTopics | ApiKey::EraseTableRows | ApiKey::DeleteRecords => "delete",
         ApiKey::CreatePartitions => "alter",
         ApiKey::DescribeConfigs => "describe-configs",
         ApiKey::IncrementalAlterConfigs => "alter-configs",

@@ -73,7 +73,11 @@ fn report(args: &ArgMatches, verified: &Verified, warnings: &[String]) -> Outcom
     let mut problems = errors.clone();
     if !damaged.is_empty() {
         let count = damage::count(damaged);
-        problems.push(format!("the backup has {count}; `chronik remote restore --skip-damaged` restores everything else"));
+        let advice = match damaged.iter().all(|object| object.has_intact_copy) {
+            true => "a restore loses nothing, and a running cluster writes new ones",
+            false => "`chronik remote restore --skip-damaged` restores everything else",
+        };
+        problems.push(format!("the backup has {count}; {advice}"));
     }
     let bytes: u64 = topics.iter().map(|verified| verified.bytes).sum();
     let listed = topics.iter().map(|verified| {

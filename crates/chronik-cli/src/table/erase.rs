@@ -5,6 +5,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use chronik_client::Client;
+use chronik_client::health::TableState;
 use chronik_io::Rng;
 use chronik_protocol::generated::EraseTableRowsRequest;
 use chronik_protocol::generated::erase_table_rows_request::ErasedKey;
@@ -103,7 +104,17 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     };
     cluster::run(async {
         let client = cluster::connect(args).await?;
-        super::observe(&client, Some(&topics)).await?;
+        let table = super::settled(&client, Some(&topics)).await?.remove(0);
+        if matches!(table.state, TableState::Stopped | TableState::Waiting) {
+            let cause = table
+                .error
+                .as_deref()
+                .unwrap_or("its topic is being imported");
+            return Err(failure(format!(
+                "nothing was erased from table {topic}: {}",
+                printable(cause)
+            )));
+        }
         let mut found = follow(args, &client, &request(is_dry_run || asks(args))).await?;
         if !is_dry_run && asks(args) && found.files > 0 {
             confirm(
@@ -137,7 +148,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         }
         let text = match (is_dry_run, until_ms) {
             (true, _) => format!(
-                "dry run: table {topic} has {}; nothing was erased",
+                "dry run: the keys have {} of table {topic}; nothing was erased",
                 found.text()
             ),
             (false, Some(time)) => format!(
@@ -229,6 +240,7 @@ async fn follow(
             None => {
                 worked = clock.now();
                 line.show(&match next.erasures_ahead {
+                    0 if next.checked_files == 0 => "checking the table's files".to_owned(),
                     0 => format!("files checked: {}", next.checked_files),
                     count => format!("waiting for earlier erasures: {count}"),
                 });

@@ -79,6 +79,12 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
         );
     }
     if !warnings.is_empty() {
+        // A user may lack DescribeConfigs.
+        if let Ok(Some(obstacle)) = chronik_deletions::trim_obstacle(&client, &topic).await {
+            return Err(failure(format!(
+                "cannot trim {topic}: {obstacle} (POLICY_VIOLATION)"
+            )));
+        }
         warnings
             .extend(chronik_deletions::lagging_tables(&client, std::slice::from_ref(&topic)).await);
     }

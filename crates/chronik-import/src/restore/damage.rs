@@ -22,6 +22,8 @@ pub struct DamagedObject {
     pub lost: Option<Range<Offset>>,
     /// What follows from it, as a sentence.
     pub effect: String,
+    /// Whether a restore reads its other copy instead.
+    pub has_intact_copy: bool,
 }
 
 impl DamagedObject {
@@ -46,6 +48,7 @@ fn without_partition(errors: &[ArchiveError], effect: &str) -> Vec<DamagedObject
         partition: None,
         lost: None,
         effect: effect.to_owned(),
+        has_intact_copy: false,
     };
     errors.iter().map(object).collect()
 }
@@ -59,10 +62,17 @@ pub(super) fn of_cluster(backup: &Backup) -> Vec<DamagedObject> {
 }
 
 pub(super) fn of_copies(backup: &Backup) -> Vec<DamagedObject> {
-    without_partition(
+    let damaged = without_partition(
         &backup.archive.damaged_copies(),
         "its other copy serves, so nothing is lost",
-    )
+    );
+    damaged
+        .into_iter()
+        .map(|object| DamagedObject {
+            has_intact_copy: true,
+            ..object
+        })
+        .collect()
 }
 
 pub(super) fn of_snapshots(errors: &[ArchiveError]) -> Vec<DamagedObject> {
@@ -115,6 +125,7 @@ pub(super) fn of_records(topic: &str, id: PartitionId, damage: Damage) -> Damage
     let lost = Some(damage.lost).filter(|lost| !lost.is_empty());
     DamagedObject {
         error: damage.error,
+        has_intact_copy: false,
         partition: Some((topic.to_owned(), id)),
         effect: lost.as_ref().map_or_else(
             || "the chunks of this page are found by their names".to_owned(),

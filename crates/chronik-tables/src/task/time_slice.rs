@@ -13,8 +13,8 @@ use crate::round::{Source, Stops};
 
 /// Leaves room for an error of the estimate on both sides: a file below 16 MiB is merged, and a round ends at 32.
 const SLICE_BYTES: i64 = 24 << 20;
-/// The last fetch from each partition reads past its stop, which must stay a small part.
-const SLICE_BYTES_PER_PARTITION: i64 = 128 << 10;
+/// The last fetch from each partition reads past its stop, so with many partitions a slice has several files.
+const SLICE_BYTES_PER_PARTITION: i64 = 64 << 10;
 /// Before the size of a row is known.
 const FIRST_OFFSETS: i64 = 10_000;
 const OFFSETS_MAX: i64 = 5_000_000;
@@ -25,6 +25,8 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
 pub(super) struct TimeSlices {
     /// The offsets and the bytes of the latest file.
     sample: Option<(i64, i64)>,
+    /// The latest slice. The next one waits for it, or the first partitions would run ahead of the others.
+    current: Stops,
 }
 
 /// A time in milliseconds, and how far the positions are from it: negative if they have passed it.
@@ -54,7 +56,7 @@ impl TimeSlices {
 
     /// The part of `stops` for the next round. At least one is ahead of its position.
     pub(super) async fn next(
-        &self,
+        &mut self,
         source: &Source<'_>,
         progress: &Progress,
         stops: &Stops,
@@ -64,16 +66,25 @@ impl TimeSlices {
         let wanted = self.sample.map_or(FIRST_OFFSETS, |(offsets, of)| {
             (offsets.saturating_mul(bytes) / of).clamp(1, OFFSETS_MAX)
         });
-        let mut best = stops.clone();
-        if stops.len() > 1 && ahead(progress, stops) > wanted + wanted / 4 {
-            let _ = timeout(
-                SEARCH_TIME_MAX,
-                search(source, progress, &mut best, wanted, now_ms),
-            )
-            .await;
-            best.retain(|id, stop| *stop > progress.positions[id].offset);
+        self.current.retain(|id, stop| {
+            stops
+                .get(id)
+                .is_some_and(|end| *stop <= *end && *stop > progress.positions[id].offset)
+        });
+        // A far larger one is from a wrong estimate, or from a search that has failed.
+        if self.current.is_empty() || ahead(progress, &self.current) > 2 * wanted {
+            self.current.clone_from(stops);
+            if stops.len() > 1 && ahead(progress, stops) > wanted + wanted / 4 {
+                let _ = timeout(
+                    SEARCH_TIME_MAX,
+                    search(source, progress, &mut self.current, wanted, now_ms),
+                )
+                .await;
+                self.current
+                    .retain(|id, stop| *stop > progress.positions[id].offset);
+            }
         }
-        best
+        self.current.clone()
     }
 }
 

@@ -182,7 +182,7 @@ fn the_catalog_and_the_setting_follow_the_acls_and_no_acl_or_quota_stops_the_wri
 
     assert_refused(
         &run("analyst", "table erase orders --key a"),
-        "not authorized",
+        "not authorized for delete",
     );
     let tables = "/iceberg/v1/namespaces/topics/tables";
     for (login, request, status, part) in [

@@ -2,7 +2,7 @@
 
 use chronik_client::{ClientError, IfMissing, TrimTarget};
 use chronik_controller::acl::{AclOperation, Resource};
-use chronik_controller::topic_config::list;
+
 use chronik_types::{Offset, PartitionId, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -103,16 +103,8 @@ async fn check_cleanup_policy(call: &Call) -> Result<(), ApiError> {
     if !(call.user).may(AclOperation::DescribeConfigs, Resource::topic(name)) {
         return Ok(());
     }
-    let configs = call.cluster.client.describe_topic_configs(name).await?;
-    let policy = configs.iter().find(|entry| entry.name == "cleanup.policy");
-    let policy = policy.and_then(|entry| entry.value.as_deref());
-    let has = |wanted| list(policy.unwrap_or_default()).any(|item| item == wanted);
-    match has("compact") && !has("delete") {
-        true => Err(ApiError::invalid(
-            "only compaction removes records from a topic with cleanup.policy=compact; set it to compact,delete first",
-        )),
-        false => Ok(()),
-    }
+    let obstacle = chronik_deletions::trim_obstacle(&call.cluster.client, name).await?;
+    obstacle.map_or(Ok(()), |text| Err(ApiError::invalid(text)))
 }
 
 #[derive(Deserialize)]

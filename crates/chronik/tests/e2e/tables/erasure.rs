@@ -49,6 +49,10 @@ fn a_key_leaves_every_file_also_after_a_restart_and_the_command_says_when() {
         "{table}"
     );
     attempt(&node, &format!("{erase} --wait 1ms")).json(1);
+    assert!(
+        node.run("topic alter t --dry-run -c chronik.table=off", "")
+            .contains("have erased rows")
+    );
 
     node.run("topic alter t -c chronik.table.history.ms=1000", "");
     assert!(attempt(&node, &format!("{erase} --wait 60s")).json(0)["erased_until_ms"].is_null());

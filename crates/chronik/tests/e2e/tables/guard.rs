@@ -70,8 +70,12 @@ fn a_script_is_told_what_goes_and_the_backup_gets_it_first() {
         "is in milliseconds",
     );
     says(
-        "config set --dry-run --topic t chronik.table=append",
+        "topic alter t --dry-run -c chronik.table=append",
         "up to 3 of its 3 rows",
+    );
+    says(
+        "topic delete t nope --dry-run",
+        "up to 3 records\nwarning: topic nope does not exist",
     );
     says(
         "topic alter t -c cleanup.policy=compact,delete",
@@ -89,6 +93,10 @@ fn a_script_is_told_what_goes_and_the_backup_gets_it_first() {
     node.run("produce t", "a\n");
     crate::backup::until("the table is stopped", || super::state(&node) == "stopped");
     says("topic trim t --all --dry-run", "the table of t is stopped");
+    super::assert_refused(
+        &attempt(&node, "table erase t --key k"),
+        "nothing was erased",
+    );
     says("table resume t", "up to 2 of its 3 rows");
 }
 
