@@ -1,6 +1,7 @@
 //! An ext4 volume with the caps of a plain gp3 volume. It adds no latency.
 //!
-//! The caps name only its own loop device. Little may wait in the page cache, so a short run behaves like a long one.
+//! The caps are on a second loop device below the mounted one, so writes count after the kernel has merged them, as in
+//! a cloud. Little may wait in the page cache, so a short run behaves like a long one.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,6 +18,8 @@ pub(crate) struct CappedVolume {
     path: PathBuf,
     /// Such as `/dev/loop0`.
     device: String,
+    /// The device that backs it, and has the caps.
+    lower: String,
 }
 
 impl CappedVolume {
@@ -31,20 +34,35 @@ impl CappedVolume {
         let created = std::fs::File::create(&image).and_then(|file| file.set_len(VOLUME_BYTES));
         created.map_err(Failure::io(image.display()))?;
         std::fs::create_dir(&path).map_err(Failure::io(path.display()))?;
-        let attach = ["--direct-io=on", "--find", "--show"];
-        let device = tools::run(Command::new("losetup").args(attach).arg(image))?;
-        let device = device.trim().to_owned();
-        let volume = Self { path, device };
+        let mut volume = Self {
+            path,
+            device: String::new(),
+            lower: attach(&image)?,
+        };
+        volume.device = attach(Path::new(&volume.lower))?;
         // Otherwise the kernel would zero its tables during the runs.
         let options = "lazy_itable_init=0,lazy_journal_init=0,nodiscard";
         tools::run(Command::new("mkfs.ext4").args(["-q", "-E", options, &volume.device]))?;
         tools::run(Command::new("mount").arg(&volume.device).arg(&volume.path))?;
-        for (rule, cap) in CAPS {
-            volume.throttle(rule, cap)?;
-        }
-        write(&volume.attribute("bdi/strict_limit"), 1)?;
-        write(&volume.attribute("bdi/max_bytes"), DIRTY_BYTES_MAX)?;
+        volume.set_capped(true)?;
+        write(&attribute(&volume.device, "bdi/strict_limit"), 1)?;
+        volume.limit_dirty_bytes(DIRTY_BYTES_MAX)?;
         Ok(volume)
+    }
+
+    pub(crate) fn limit_dirty_bytes(&self, bytes: u64) -> Result<(), Failure> {
+        write(&attribute(&self.device, "bdi/max_bytes"), bytes)
+    }
+
+    pub(crate) fn set_capped(&self, is_capped: bool) -> Result<(), Failure> {
+        let id = read(&attribute(&self.lower, "dev"))?;
+        CAPS.into_iter().try_for_each(|(rule, cap)| {
+            let cap = if is_capped { cap } else { 0 };
+            write(
+                &format!("{THROTTLE}.{rule}"),
+                format!("{} {cap}", id.trim()),
+            )
+        })
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -54,40 +72,53 @@ impl CappedVolume {
     /// Writes everything back, and returns the bytes that the device has written since it was attached.
     pub(crate) fn sync(&self) -> Result<u64, Failure> {
         tools::run(Command::new("sync").arg("--file-system").arg(&self.path))?;
-        let counters = self.read("stat")?;
-        let sectors = counters.split_whitespace().nth(6);
-        let sectors = sectors.and_then(|count| count.parse::<u64>().ok());
-        Ok(512 * sectors.ok_or_else(|| format!("no written sectors in {counters}"))?)
+        Ok(512 * self.counter(6)?)
     }
 
-    fn attribute(&self, name: &str) -> String {
-        let device = self.device.trim_start_matches("/dev/");
-        format!("/sys/block/{device}/{name}")
+    /// Writes and flushes so far, as the caps count them.
+    pub(crate) fn writes(&self) -> Result<u64, Failure> {
+        self.counter(4)
     }
 
-    fn read(&self, name: &str) -> Result<String, Failure> {
-        let path = self.attribute(name);
-        std::fs::read_to_string(&path).map_err(Failure::io(&path))
-    }
-
-    /// A cap of 0 removes the rule.
-    fn throttle(&self, rule: &str, cap: u64) -> Result<(), Failure> {
-        let line = format!("{} {cap}", self.read("dev")?.trim());
-        write(&format!("{THROTTLE}.{rule}"), line)
+    fn counter(&self, field: usize) -> Result<u64, Failure> {
+        let counters = read(&attribute(&self.lower, "stat"))?;
+        let count = counters
+            .split_whitespace()
+            .nth(field)
+            .and_then(|count| count.parse().ok());
+        Ok(count.ok_or_else(|| format!("no field {field} in {counters}"))?)
     }
 }
 
 impl Drop for CappedVolume {
     /// The next user of the loop device would inherit the caps. Steps fail for what `mount` has not reached.
     fn drop(&mut self) {
-        for (rule, _) in CAPS {
-            let _ = self.throttle(rule, 0);
-        }
-        let _ = write(&self.attribute("bdi/strict_limit"), 0);
-        let _ = write(&self.attribute("bdi/max_ratio"), 100);
+        let _ = self.set_capped(false);
+        let _ = write(&attribute(&self.device, "bdi/strict_limit"), 0);
+        let _ = write(&attribute(&self.device, "bdi/max_ratio"), 100);
         let _ = tools::run(Command::new("umount").arg("--lazy").arg(&self.path));
-        let _ = tools::run(Command::new("losetup").args(["--detach", &self.device]));
+        for device in [&self.device, &self.lower] {
+            let _ = tools::run(Command::new("losetup").args(["--detach", device]));
+        }
     }
+}
+
+/// Returns the new loop device.
+fn attach(backing: &Path) -> Result<String, Failure> {
+    let flags = ["--direct-io=on", "--find", "--show"];
+    Ok(
+        tools::run(Command::new("losetup").args(flags).arg(backing))?
+            .trim()
+            .to_owned(),
+    )
+}
+
+fn attribute(device: &str, name: &str) -> String {
+    format!("/sys/block/{}/{name}", device.trim_start_matches("/dev/"))
+}
+
+fn read(path: &str) -> Result<String, Failure> {
+    std::fs::read_to_string(path).map_err(Failure::io(path))
 }
 
 fn write(path: &str, value: impl std::fmt::Display) -> Result<(), Failure> {

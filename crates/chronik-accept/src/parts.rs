@@ -4,7 +4,6 @@ mod aged;
 mod background;
 mod binary;
 mod cluster;
-mod cold;
 pub(crate) mod compare;
 mod kill;
 mod million;
@@ -177,11 +176,6 @@ const STORAGE: &[Part] = &[
         name: "background",
         about: "checkpoints, retention and compaction beside a steady load",
         run: background::run,
-    },
-    Part {
-        name: "cold",
-        about: "consumers at the end of the log beside readers of cold data",
-        run: cold::run,
     },
     Part {
         name: "partitions",

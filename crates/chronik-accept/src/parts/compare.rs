@@ -8,7 +8,10 @@ mod capped;
 mod compaction;
 mod floor;
 mod follower;
+mod java_clients;
 mod ratios;
+mod replicated;
+mod spread;
 mod stats;
 mod steady;
 mod targets;
@@ -24,10 +27,11 @@ use self::workload::Session;
 use super::{Part, interleaved};
 use crate::capped_volume::CappedVolume;
 use crate::page_cache::PageCache;
+use crate::setup::block_on;
 use crate::{Failure, Outcome, Setup, Size, Verdict, tools};
 
 pub(super) const NOTES: &str = "\
-The broker runs on core 0 and librdkafka on core 1; in `readers` nothing is pinned. Kafka is one combined node with its default durability, the page
+The broker runs on core 0 and librdkafka on core 1; with Java's steady loads nothing is pinned. Kafka is one combined node with its default durability, the page
 cache. The broker that is not measured is stopped with SIGSTOP, which keeps what the JVM has compiled. Kafka is warmed
 up with rounds of 1 GB until three agree within 10 % in speed and CPU. Pairs run in the order A B B A, and the first is discarded. The
 page cache is filled before each run, and records are read back before a figure counts. A GB is 10^9 bytes of payload,
@@ -36,6 +40,9 @@ Chronik's divided by Kafka's. A throughput target is met by the median, any othe
 
 ";
 
+const STEADY: &str = "steady";
+const REPLICATED: &str = "replicated";
+const SPREAD: &str = "spread";
 const THROUGHPUT: &str = "throughput";
 const CAPPED: &str = "capped";
 const FOLLOWER: &str = "follower";
@@ -46,6 +53,21 @@ const TLS: &str = "tls";
 const COMPACTION: &str = "compaction";
 
 pub(super) const PARTS: &[Part] = &[
+    Part {
+        name: STEADY,
+        about: "CPU and latency of steady loads from Java's clients",
+        run: |setup, size| run(setup, size, STEADY),
+    },
+    Part {
+        name: REPLICATED,
+        about: "lighter steady loads on three nodes",
+        run: |setup, size| run(setup, size, REPLICATED),
+    },
+    Part {
+        name: SPREAD,
+        about: "10 MB/s on 1,000 partitions with and without the caps of gp3, without Kafka",
+        run: |setup, size| run(setup, size, SPREAD),
+    },
     Part {
         name: THROUGHPUT,
         about: "throughput and CPU on 16 partitions, also beside a minimal durable broker",
@@ -92,7 +114,7 @@ pub(super) const PARTS: &[Part] = &[
 #[derive(clap::Args, Clone, PartialEq, Debug, Default)]
 #[command(next_help_heading = "For `compare`; with any of them no page is written")]
 pub(crate) struct Options {
-    /// Measure only this row of `throughput`, `capped` or `readers`, such as idempotent or twenty; may be repeated
+    /// Measure only this row of a part, such as services, idempotent or twenty; may be repeated
     #[arg(long)]
     row: Vec<String>,
     /// Pairs of runs after the discarded first pair
@@ -142,7 +164,8 @@ impl Plan {
         let rows = [
             &COMPARED.map(|row| row.name)[..],
             &capped,
-            &steady::ROWS.map(|row| row.name),
+            &steady::ONE_NODE.map(|row| row.name),
+            &steady::READERS.map(|row| row.name),
         ]
         .concat();
         if let Some(unknown) = options.row.iter().find(|it| !rows.contains(&it.as_str())) {
@@ -156,19 +179,21 @@ impl Plan {
         let (pairs, warmup_rounds) = match part {
             _ if size == Size::Short => (1, 0),
             // The discarded pair is all the warm-up that it needs.
-            COMPACTION => (3, 0),
+            COMPACTION | SPREAD => (3, 0),
             _ if setup.quick => (2, 6),
             _ => (CLAIM_PAIRS, 20),
         };
+        let warms_clients = [STEADY, REPLICATED, READERS].contains(&part) && size == Size::Long;
+        let full_seconds = if part == SPREAD { 120.0 } else { 22.0 };
         Ok(Self {
-            first_pair: usize::from(!is_full && (part != READERS || size == Size::Short)),
+            first_pair: usize::from(!is_full && !warms_clients),
             pairs: options.pairs.unwrap_or(pairs),
             sustained_pairs: options.sustained_pairs.unwrap_or(usize::MAX),
             records: options.records.unwrap_or(records),
             warmup_rounds_max: options.warmup_rounds.unwrap_or(warmup_rounds),
             seconds: options
                 .seconds
-                .unwrap_or(if is_full { 22.0 } else { seconds }),
+                .unwrap_or(if is_full { full_seconds } else { seconds }),
             // The capped volume has a bound on its dirty pages instead.
             fill: is_full && !options.no_fill && part != CAPPED,
             cache_stays: true,
@@ -221,7 +246,13 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
         return Ok(outcome);
     };
     let (mut plan, folder) = (Plan::of(setup, size, part)?, setup.folder(part)?);
-    let is_capped = [CAPPED, FOLLOWER].contains(&part);
+    if part == REPLICATED {
+        return Ok(unjudged_if_short(
+            block_on(replicated::run(setup, &plan))?,
+            size,
+        ));
+    }
+    let is_capped = [CAPPED, FOLLOWER, SPREAD].contains(&part);
     if is_capped && !CappedVolume::is_possible() {
         outcome.skip(
             setup,
@@ -236,8 +267,13 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
     let dir = volume
         .as_ref()
         .map_or_else(|| folder.path(), CappedVolume::path);
-    if let Some(volume) = volume.as_ref().filter(|_| part == FOLLOWER) {
-        let outcome = follower::run(setup, &mut Session::new(&plan, client, dir), volume)?;
+    if let Some(volume) = volume.as_ref().filter(|_| part != CAPPED) {
+        let run = if part == SPREAD {
+            spread::run
+        } else {
+            follower::run
+        };
+        let outcome = run(setup, &mut Session::new(&plan, client, dir), volume)?;
         return Ok(unjudged_if_short(outcome, size));
     }
     plan.cache_stays = !plan.fill || PageCache::new(dir).stays_full()?;
@@ -245,15 +281,20 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
     let tls = tls.transpose()?;
     let mut session = Session::new(&plan, client, dir);
     let settings = volume.as_ref().map_or(&[][..], |_| &capped::SETTINGS);
-    let chronik = Broker::chronik(setup, dir, tls.as_ref(), settings, part != READERS)?;
+    let loads: &[_] = match part {
+        STEADY => &steady::ONE_NODE,
+        READERS => &steady::READERS,
+        _ => &[],
+    };
+    let chronik = Broker::chronik(setup, dir, tls.as_ref(), settings, loads.is_empty())?;
     session.warm(&chronik)?;
     chronik.node.pause()?;
-    let kafka = Broker::kafka(setup, dir, tls.as_ref(), part != READERS)?;
+    let kafka = Broker::kafka(setup, dir, tls.as_ref(), loads.is_empty())?;
     let is_kafka_warm = session.warm(&kafka)?;
     kafka.node.pause()?;
 
-    let mut clients = (part == READERS)
-        .then(|| steady::Clients::start(setup))
+    let mut clients = (!loads.is_empty())
+        .then(|| java_clients::Clients::start(setup))
         .transpose()?;
     let turns = interleaved(2, plan.pairs + 1).enumerate();
     for (turn, system) in turns.skip(2 * plan.first_pair) {
@@ -261,7 +302,7 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
         broker.node.resume()?;
         session.settle(broker)?;
         match (part, &tls, &volume, &mut clients) {
-            (.., Some(clients)) => session.steady(broker, clients, pair)?,
+            (.., Some(clients)) => session.steady(broker, clients, loads, pair)?,
             (_, Some(tls), ..) => session.tls(broker, tls, pair)?,
             (_, _, Some(volume), _) => session.capped(broker, volume, runner, pair)?,
             (THROUGHPUT, ..) => session.throughput(broker, pair)?,
@@ -278,7 +319,7 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
         }
     }
 
-    steady::judge(&session.runs, &mut outcome);
+    steady::judge(&session.runs, loads, &mut outcome);
     capped::judge(&session.runs, &mut outcome);
     targets::judge(&session.runs, part, &mut outcome);
     if part == THROUGHPUT {

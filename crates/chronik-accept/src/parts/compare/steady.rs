@@ -2,20 +2,14 @@
 //!
 //! Nothing is pinned, because the clients need more than one core at times.
 
-use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Stdio};
-use std::time::Instant;
-
-use chronik_testkit::process::supervised;
-use serde::Deserialize;
 
 use super::broker::Broker;
+use super::java_clients::Clients;
 use super::ratios::{Pairs, middle, ratios};
 use super::stats::spread;
 use super::workload::{Runs, Session};
-use crate::process::Cpu;
-use crate::{Failure, Outcome, Setup, disk};
+use crate::{Failure, Outcome, disk};
 
 /// The topic that `Steady.java` replays.
 const BACKLOG: &str = "backlog";
@@ -25,13 +19,23 @@ const BACKLOG: &str = "backlog";
 pub(super) struct Row {
     pub(super) name: &'static str,
     title: &'static str,
-    partitions: u32,
+    pub(super) partitions: u16,
     /// The words of `Steady.java` that differ from [`BASE`].
     load: &'static str,
     /// Its partitions, and its records in thousandths of `--records`.
     backlog: Option<(u32, u64)>,
     is_from_disk: bool,
     figures: &'static [Figure],
+}
+
+impl Row {
+    /// Its input line for `Steady.java`.
+    pub(super) fn words(&self, bootstrap: &str, topic: &str, seconds: f64) -> String {
+        format!(
+            "bootstrap.servers={bootstrap} topic={topic} seconds={seconds:.0} {BASE} {}",
+            self.load
+        )
+    }
 }
 
 /// The name, the heading, and the bounds of the median ratio to Kafka.
@@ -86,7 +90,83 @@ const REPLAY: Row = Row {
     ..DRAIN
 };
 
-pub(super) const ROWS: [Row; 9] = [
+const SERVICES: Row = Row {
+    name: "services",
+    title: "20 producers send 1.5 MB/s to 100 partitions",
+    partitions: 100,
+    load: "producers=20 rate=1500 members=4",
+    figures: &[
+        ("cores", "cores", Some(0.0..=0.5)),
+        ("p50_ms", "median, ms", Some(0.0..=1.1)),
+        ("p99_ms", "p99, ms", Some(0.0..=1.2)),
+    ],
+    ..WIDE
+};
+const FAN_OUT: Row = Row {
+    name: "fan-out",
+    title: "ten groups read 1 MB/s",
+    partitions: 12,
+    load: "rate=1000 groups=10",
+    ..SERVICES
+};
+const STREAM: Row = Row {
+    name: "stream",
+    title: "10 MB/s on 48 partitions",
+    partitions: 48,
+    load: "rate=10000 members=2",
+    ..SERVICES
+};
+/// The default linger of 5 ms hides the sync.
+const NO_LINGER: Row = Row {
+    name: "no-linger",
+    title: "200 records a second without linger",
+    load: "producers=4 rate=200 members=2 linger.ms=0",
+    figures: &[
+        ("cores", "cores", None),
+        ("p50_ms", "median, ms", None),
+        ("p99_ms", "p99, ms", None),
+    ],
+    ..NARROW
+};
+pub(super) const SPREAD: Row = Row {
+    name: "spread",
+    title: "10 MB/s on 1,000 partitions",
+    load: "rate=2500 bytes=4000 members=2",
+    ..WIDE
+};
+
+pub(super) const ONE_NODE: [Row; 5] = [
+    SERVICES,
+    FAN_OUT,
+    Row {
+        figures: SERVICES.figures,
+        ..WIDE
+    },
+    STREAM,
+    NO_LINGER,
+];
+
+/// At the rates of one node, three nodes of Kafka saturate two cores.
+pub(super) const THREE_NODES: [Row; 4] = [
+    Row {
+        title: "20 producers send 0.3 MB/s to 100 partitions",
+        load: "producers=20 rate=300 members=4",
+        ..SERVICES
+    },
+    Row {
+        title: "ten groups read 0.2 MB/s",
+        load: "rate=200 groups=10",
+        ..FAN_OUT
+    },
+    Row {
+        title: "2 MB/s on 48 partitions",
+        load: "rate=2000 members=2",
+        ..STREAM
+    },
+    NO_LINGER,
+];
+
+pub(super) const READERS: [Row; 9] = [
     NARROW,
     WIDE,
     Row {
@@ -120,85 +200,17 @@ pub(super) const ROWS: [Row; 9] = [
     },
 ];
 
-#[derive(Deserialize)]
-struct Report {
-    /// Pairs of a percentile and its latency.
-    latency_ms: Vec<(f64, f64)>,
-    catch_up_seconds: f64,
-    replayed_per_second: f64,
-}
-
-/// The JVM of the clients.
-pub(super) struct Clients {
-    process: Child,
-    output: Lines<BufReader<ChildStdout>>,
-}
-
-impl Clients {
-    pub(super) fn start(setup: &Setup) -> Result<Self, Failure> {
-        let mut java = supervised("java");
-        java.args([
-            "-Xms2g",
-            "-Xmx2g",
-            "-XX:+AlwaysPreTouch",
-            "-XX:+UseParallelGC",
-            "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
-            "-cp",
-        ]);
-        java.arg(setup.installed.join("java-4.4/libs/*"))
-            .arg(setup.repository.join("tests/measure/Steady.java"));
-        let mut process = java
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .map_err(Failure::io("java"))?;
-        let output = BufReader::new(process.stdout.take().expect("it is piped")).lines();
-        Ok(Self { process, output })
-    }
-
-    fn next_line(&mut self) -> Result<String, Failure> {
-        let line = self
-            .output
-            .next()
-            .ok_or_else(|| Failure::new("the Java clients have failed"))?;
-        line.map_err(Failure::io("java"))
-    }
-
-    /// Also returns the cores that the broker used in the measured time.
-    fn run(&mut self, broker: u32, words: &str) -> Result<(Report, f64), Failure> {
-        writeln!(self.process.stdin.as_mut().expect("it is piped"), "{words}")
-            .map_err(Failure::io("java"))?;
-        self.next_line()?;
-        let (began, before) = (Instant::now(), Cpu::of(broker)?);
-        self.next_line()?;
-        let cores = Cpu::of(broker)?
-            .since(&before)
-            .div_duration_f64(began.elapsed());
-        let line = self.next_line()?;
-        Ok((
-            serde_json::from_str(&line).map_err(|error| format!("{error}: {line}"))?,
-            cores,
-        ))
-    }
-}
-
-impl Drop for Clients {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
 impl Session<'_> {
     /// One run of every chosen row.
     pub(super) fn steady(
         &mut self,
         broker: &Broker,
         clients: &mut Clients,
+        rows: &[Row],
         pair: usize,
     ) -> Result<(), String> {
         let plan = self.plan;
-        for row in ROWS.iter().filter(|row| plan.measures_row(row.name, pair)) {
+        for row in rows.iter().filter(|row| plan.measures_row(row.name, pair)) {
             let topic = format!("{}-{pair}", row.name);
             let create = |topic, partitions: u32, records: u64| {
                 self.say(
@@ -213,32 +225,13 @@ impl Session<'_> {
                     ],
                 )
             };
-            create(&topic, row.partitions, 0)?;
+            create(&topic, row.partitions.into(), 0)?;
             if let Some((partitions, permille)) = row.backlog {
                 create(BACKLOG, partitions, plan.records * permille / 1000)?;
                 settle_backlog(broker.data_dir(), partitions, row.is_from_disk)?;
             }
-            let words = format!(
-                "bootstrap.servers={} topic={topic} seconds={:.0} {BASE} {}",
-                broker.bootstrap(),
-                plan.seconds,
-                row.load
-            );
-            let (report, cores) = clients.run(broker.pid(), &words)?;
-            let latency = |wanted: f64| {
-                report
-                    .latency_ms
-                    .iter()
-                    .find(|(percentile, _)| *percentile >= wanted)
-                    .map_or(f64::NAN, |(_, millis)| *millis)
-            };
-            let figures = [
-                ("cores", cores),
-                ("p50_ms", latency(50.0)),
-                ("p90_ms", latency(90.0)),
-                ("catch_up_seconds", report.catch_up_seconds),
-                ("replay_mb_per_s", report.replayed_per_second * 1024.0 / 1e6),
-            ];
+            let words = row.words(&broker.bootstrap(), &topic, plan.seconds);
+            let figures = clients.run(&[broker.pid()], &words)?;
             self.runs
                 .add([row.name, broker.system.name()], pair, &figures);
             for topic in [Some(&*topic), row.backlog.map(|_| BACKLOG)]
@@ -260,9 +253,9 @@ fn settle_backlog(data_dir: &Path, partitions: u32, evicts: bool) -> Result<(), 
         .try_for_each(|partition| disk::make_cold(&data_dir.join(format!("{BACKLOG}-{partition}"))))
 }
 
-pub(super) fn judge(runs: &Runs, outcome: &mut Outcome) {
+pub(super) fn judge(runs: &Runs, rows: &[Row], outcome: &mut Outcome) {
     let cores = |row: &Row| runs.column(row.name, "chronik", "cores");
-    for row in ROWS.iter().filter(|row| !cores(row).is_empty()) {
+    for row in rows.iter().filter(|row| !cores(row).is_empty()) {
         for (figure, heading, bounds) in row.figures {
             let (what, pairs) = (
                 format!("{}: {heading}", row.title),
