@@ -91,7 +91,7 @@ pub(super) async fn carry_out(
         let image = context.node.image();
         let untiered = stored
             .iter()
-            .filter_map(|alteration| untiered_topic(&image, alteration));
+            .filter_map(|alteration| untiered_topic(context, &image, alteration));
         let deletions = untiered.map(|topic| (topic, None)).collect();
         Box::pin(context.node.tables.catch_up(deletions, 0)).await;
     }
@@ -119,7 +119,8 @@ pub(super) async fn carry_out(
 
 /// The topic whose evicted records this deletes.
 fn untiered_topic(
-    image: &chronik_controller::MetadataImage,
+    context: &Context,
+    image: &MetadataImage,
     alteration: &ConfigAlteration,
 ) -> Option<chronik_types::TopicId> {
     let ConfigResource::Topic(topic) = &alteration.resource else {
@@ -137,7 +138,7 @@ fn untiered_topic(
         Some(_) => true,
         None => alteration.replace,
     };
-    is_turned_off.then_some(image.topic(topic.as_str())?.id)
+    is_turned_off.then_some(context.deletable_topic(image, topic.as_str())?.id)
 }
 
 fn check_table(context: &Context, alteration: &ConfigAlteration) -> Result<(), ApiError> {
