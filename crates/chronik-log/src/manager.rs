@@ -20,6 +20,7 @@ mod bursts;
 mod bypass;
 mod callbacks;
 mod checkpoint_files;
+mod checkpoint_pace;
 mod chooser;
 mod cleaner;
 mod disk_activity;

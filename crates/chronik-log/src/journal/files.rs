@@ -127,6 +127,10 @@ impl Files {
         inner.in_use |= is_blocked;
     }
 
+    pub(crate) fn is_writer_blocked(&self) -> bool {
+        self.inner.lock().is_writer_blocked
+    }
+
     /// Whether there is a file to switch to besides the spare.
     pub(crate) fn has_next(&self) -> bool {
         self.inner.lock().next().is_some()

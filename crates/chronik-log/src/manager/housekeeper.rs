@@ -15,11 +15,15 @@ use chronik_variants::BrokenVariant;
 use tokio::sync::{oneshot, watch};
 
 use super::Logs;
+use super::checkpoint_pace::Pace;
 use crate::error::{FileError, LogError};
 use crate::log::{PartitionLog, Scope, Shared, sync};
 
 /// How long a full disk is given before what it put off is tried again.
 const PUT_OFF: Duration = Duration::from_secs(5);
+
+/// How often a paced checkpoint looks at its schedule.
+const PACE_TICK: Duration = Duration::from_millis(10);
 
 /// The most logs that are synced together.
 const CHECKPOINT_LOGS: usize = 256;
@@ -83,8 +87,10 @@ async fn work(shared: &Arc<Shared>, logs: &Mutex<Logs>, again: bool) -> Result<(
     let due = shared.is_checkpoint_due();
     // Each is asked, because asking takes it back.
     let asked = shared.housekeeper.take_request() | (again && shared.housekeeper.take_put_off());
-    if due || shared.journal.files.wants_checkpoint() || asked {
+    if shared.journal.files.wants_checkpoint() || asked {
         checkpoint(shared, Scope::Journaled).await?;
+    } else if due {
+        paced_checkpoint(shared).await?;
     }
     if shared.descriptors.are_scarce() {
         close_files(shared, logs).await?;
@@ -127,16 +133,65 @@ pub(super) async fn checkpoint_detached(
 /// Syncs every dirty log, says so in the journal, and frees the files no operation needs.
 async fn checkpoint(shared: &Arc<Shared>, scope: Scope) -> Result<(), FileError> {
     let _alone = shared.housekeeper.checkpointing.lock().await;
+    let needed_from = begin_checkpoint(shared).await?;
+    checkpoint_logs(shared, &shared.housekeeper.dirty(), scope).await;
+    end_checkpoint(shared, needed_from).await
+}
+
+/// A checkpoint that nothing waits for. Other checkpoints may run between its steps.
+async fn paced_checkpoint(shared: &Arc<Shared>) -> Result<(), FileError> {
+    let (state, clock) = (&shared.housekeeper, &shared.env.clock);
+    let mut alone = state.checkpointing.lock().await;
+    let needed_from = begin_checkpoint(shared).await?;
+    let (logs, began) = (state.dirty(), clock.now());
+    let pace = Pace::new(logs.len(), shared.options.checkpoint_bytes);
+    let mut done = 0;
+    loop {
+        let due = match is_awaited(shared) {
+            true => logs.len(),
+            false => pace
+                .due(clock.now().since(began), state.since_checkpoint())
+                .max(done),
+        };
+        checkpoint_logs(shared, &logs[done..due], Scope::Journaled).await;
+        if due == logs.len() {
+            return end_checkpoint(shared, needed_from).await;
+        }
+        drop(alone);
+        if due == done {
+            tokio::time::sleep(PACE_TICK).await;
+        }
+        done = due;
+        alone = state.checkpointing.lock().await;
+    }
+}
+
+/// Whether something needs the housekeeper, or the journal files that its checkpoint frees.
+fn is_awaited(shared: &Shared) -> bool {
+    let files = &shared.journal.files;
+    files.is_writer_blocked()
+        || files.is_short_of_room()
+        || shared.descriptors.are_scarce()
+        || shared.housekeeper.is_requested()
+        || shared.is_closing.load(Ordering::Relaxed)
+}
+
+/// Returns the sequence of the oldest journal file that the checkpoint does not cover.
+async fn begin_checkpoint(shared: &Shared) -> Result<u64, FileError> {
     shared.housekeeper.start_checkpoint_count();
     // What this checkpoint covers shall lie in files of its own, so that recovery need not read
     // it. Without a free file the journal stays where it is, and the next checkpoint sees to it.
     let _ = shared.journal.queue.ask_for_next_file().await;
     // The file being written now is the oldest a concurrent append can go into.
-    let mut needed_from = shared.journal.files.current_sequence();
+    let needed_from = shared.journal.files.current_sequence();
     if BrokenVariant::JournalRecycledEarly.is_active() {
         shared.journal.files.recycle(needed_from).await?;
     }
-    checkpoint_logs(shared, &shared.housekeeper.dirty(), scope).await;
+    Ok(needed_from)
+}
+
+/// Frees the journal files that no operation needs.
+async fn end_checkpoint(shared: &Shared, mut needed_from: u64) -> Result<(), FileError> {
     for log in shared.housekeeper.dirty() {
         if let Some(oldest) = log.settle() {
             needed_from = needed_from.min(oldest);

@@ -16,7 +16,7 @@ pub(crate) struct HousekeeperState<L> {
     work: Notify,
     /// Weak: the manager and the journal writer own the logs, and logs point here.
     dirty: Mutex<BTreeMap<LogId, Weak<L>>>,
-    /// Held during a checkpoint: one at a time.
+    /// Held from taking a log's files until the journal says that they are synced, and while journal files are freed.
     pub(crate) checkpointing: Arc<tokio::sync::Mutex<()>>,
     /// Logs that wait in `PartitionLog::flush_to_disk`.
     pub(crate) flush_requests: Mutex<Vec<Arc<L>>>,
@@ -97,6 +97,10 @@ impl<L> HousekeeperState<L> {
     pub(crate) fn request_checkpoint(&self) {
         self.is_requested.store(true, Ordering::Relaxed);
         self.wake();
+    }
+
+    pub(crate) fn is_requested(&self) -> bool {
+        self.is_requested.load(Ordering::Relaxed)
     }
 
     pub(crate) fn take_request(&self) -> bool {

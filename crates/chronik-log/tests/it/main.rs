@@ -15,6 +15,7 @@ mod gaps;
 mod growth;
 mod inspect;
 mod journal;
+mod pacing;
 mod paused_disk;
 mod region;
 mod removal;

@@ -1,0 +1,66 @@
+//! Spreads a checkpoint of many logs over time, so that commits do not queue behind thousands of writes.
+//!
+//! The schedule follows the journal: all logs are due when half of the next interval has been journaled. A disk that
+//! falls behind gets larger steps, which cost less per log. Absent: I/O, which is in `housekeeper`.
+
+use std::time::Duration;
+
+/// Logs that are synced together. They share one commit of the filesystem's journal.
+const STEP_LOGS_MAX: u64 = 16;
+/// A very short interval has smaller steps: one log for this many of its bytes.
+const INTERVAL_BYTES_PER_LOG: u64 = 64 << 10;
+/// Under a light load, the time between two steps and that of the whole checkpoint.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+const DURATION_MAX: Duration = Duration::from_secs(10);
+
+/// The schedule of one checkpoint.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pace {
+    logs: usize,
+    step_logs: usize,
+    interval_bytes: u64,
+}
+
+impl Pace {
+    pub(super) fn new(logs: usize, interval_bytes: u64) -> Self {
+        let step_logs = (interval_bytes / INTERVAL_BYTES_PER_LOG).clamp(1, STEP_LOGS_MAX) as usize;
+        Self {
+            logs,
+            step_logs,
+            interval_bytes,
+        }
+    }
+
+    /// How many logs are due, given the time and the journaled bytes since the checkpoint began.
+    pub(super) fn due(self, elapsed: Duration, journaled: u64) -> usize {
+        let steps = self.logs.div_ceil(self.step_logs) as f64;
+        let share = (2.0 * journaled as f64 / self.interval_bytes as f64)
+            .max(elapsed.div_duration_f64(DURATION_MAX));
+        let passed = (share * steps)
+            .max(elapsed.div_duration_f64(PAUSE_MAX))
+            .min(steps);
+        ((passed as usize + 1) * self.step_logs).min(self.logs)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logs_become_due_with_the_journal_or_with_time() {
+        let due = |logs, millis, mib: u64| {
+            Pace::new(logs, 64 << 20).due(Duration::from_millis(millis), mib << 20)
+        };
+        assert_eq!([0, 16, 1024].map(|logs| due(logs, 0, 0)), [0, 16, 16]);
+        assert_eq!(
+            [16, 32, 9999].map(|mib| due(1024, 0, mib)),
+            [528, 1024, 1024]
+        );
+        assert_eq!(
+            [99, 250, 6400].map(|millis| due(1024, millis, 0)),
+            [16, 48, 1024]
+        );
+        assert_eq!(due(50_000, 10_000, 0), 50_000);
+    }
+}
