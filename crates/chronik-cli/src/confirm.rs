@@ -15,7 +15,12 @@ pub(crate) fn yes_flag() -> Arg {
 
 /// Whether somebody can see a question and answer it, and has not passed `--yes`.
 pub(crate) fn asks(args: &ArgMatches) -> bool {
-    !args.get_flag("yes") && io::stdin().is_terminal() && io::stderr().is_terminal()
+    can_answer(args) && io::stderr().is_terminal()
+}
+
+/// As [`asks`], wherever standard error goes.
+pub(crate) fn can_answer(args: &ArgMatches) -> bool {
+    !args.get_flag("yes") && io::stdin().is_terminal()
 }
 
 /// Shows the plan, and returns if the operator accepts it. `verb` names the action in the prompt.

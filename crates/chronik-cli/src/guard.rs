@@ -5,12 +5,13 @@
 use std::time::Duration;
 
 use chronik_client::each_node::Topics;
+use chronik_client::health::ShorterWindow;
 use chronik_client::{Client, ClientError, ConfigChange, ConfigTarget};
 use chronik_controller::table;
 use chronik_deletions::{Preview, affects_topics, topics_at_risk};
 use clap::ArgMatches;
 
-use crate::confirm::{asks, confirm};
+use crate::confirm::{asks, can_answer, confirm};
 use crate::output::note;
 use crate::remote::shorter_window;
 use crate::topic::backup::await_upload;
@@ -66,7 +67,11 @@ pub(crate) async fn before_settings(
     changes: &[ConfigChange],
 ) -> Result<Vec<String>, Failure> {
     let (mut lines, at_risk) = preview_settings(client, target, changes).await;
-    if asks(args) && !lines.is_empty() {
+    // Operators of 0.4.0 rely on this question also behind `2>&1 | tee`.
+    let is_window = changes.iter().any(
+        |(ConfigChange::Set(name, _) | ConfigChange::Delete(name))| name == ShorterWindow::SETTING,
+    );
+    if (asks(args) || (is_window && can_answer(args))) && !lines.is_empty() {
         confirm(
             &std::mem::take(&mut lines).join("\n"),
             "change the settings",
