@@ -201,6 +201,9 @@ async fn a_group_that_committed_more_than_its_topic_holds_since_it_was_made_anew
 
     topic(&["create", "anew", "--partitions", "1"]);
     write(&connection, "anew", 2).await;
+    // The deletion's preview has asked too.
+    let asked_for_ends = "chronik_requests_total{api=\"ListOffsets\"}";
+    let asked_before = node.metrics().value(asked_for_ends);
     // The consumer has not noticed.
     assert_eq!(commit(&connection, "late", who, "anew", 5).await, "NONE");
     for (part, said) in [
@@ -212,8 +215,7 @@ async fn a_group_that_committed_more_than_its_topic_holds_since_it_was_made_anew
         assert_eq!(code, Some(0), "{text}");
         assert!(text.contains(said), "{part}: {text}");
     }
-    let asked_for_ends = "chronik_requests_total{api=\"ListOffsets\"}";
-    assert!(!node.metrics().has(asked_for_ends));
+    assert_eq!(node.metrics().value(asked_for_ends), asked_before);
 
     let (_, text) = group(&node, &["describe", "late"]);
     let beyond = ["anew", "0", "5", "2", "-3", member];
@@ -228,7 +230,7 @@ async fn a_group_that_committed_more_than_its_topic_holds_since_it_was_made_anew
         assert_eq!(page["groups"][0]["offsets"][0]["lag"], -3, "{page}");
     }
     let metrics = node.metrics();
-    assert!(metrics.has(asked_for_ends), "{metrics}");
+    assert!(metrics.value(asked_for_ends) > asked_before, "{metrics}");
     let lag = "chronik_group_lag{group=\"late\",topic=\"anew\",partition=\"0\"}";
     assert_eq!(metrics.value(lag), Some(-3.0), "{metrics}");
     let members = "chronik_group_members{group=\"late\",state=\"Stable\"}";
