@@ -8,7 +8,7 @@ use chronik_client::each_node::Topics;
 use chronik_client::health::ShorterWindow;
 use chronik_client::{Client, ClientError, ConfigChange, ConfigTarget};
 use chronik_controller::table;
-use chronik_deletions::{Preview, affects_topics, topics_at_risk};
+use chronik_deletions::{Preview, affects_topics};
 use clap::ArgMatches;
 
 use crate::confirm::{asks, can_answer, confirm};
@@ -115,10 +115,9 @@ pub(crate) async fn preview_settings(
             ConfigTarget::Topic(name) => named_topics(client, std::slice::from_ref(name)).await?,
             _ => client.all_topics().await?,
         };
-        at_risk = topics_at_risk(client, &topics, target, changes).await?;
-        Ok(Preview::of_settings(client, &topics, target, changes)
-            .await?
-            .lines())
+        let preview = Preview::of_settings(client, &topics, target, changes).await?;
+        at_risk.clone_from(&preview.at_risk);
+        Ok(preview.lines())
     };
     lines.extend(
         Box::pin(count)

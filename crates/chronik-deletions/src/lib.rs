@@ -33,6 +33,9 @@ pub struct Preview {
     pub deletions: Vec<Deletion>,
     pub warnings: Vec<String>,
     pub unavailable: Unavailable,
+    /// For a change of settings, what [`topics_at_risk`] returns.
+    #[serde(skip)]
+    pub at_risk: Vec<String>,
 }
 
 impl Preview {
@@ -68,6 +71,7 @@ impl Preview {
         if preview.deletions.is_empty() {
             preview.warnings.extend(short_retentions(changes));
         }
+        preview.at_risk = needing_upload(causes);
         Ok(preview)
     }
 
@@ -120,10 +124,13 @@ pub async fn topics_at_risk(
     target: &ConfigTarget,
     changes: &[ConfigChange],
 ) -> Result<Vec<String>, ClientError> {
-    let mut causes =
-        effects::causes(client, topics, target, changes, &mut Preview::default()).await?;
+    let causes = effects::causes(client, topics, target, changes, &mut Preview::default()).await?;
+    Ok(needing_upload(causes))
+}
+
+fn needing_upload(mut causes: BTreeMap<String, Vec<Cause>>) -> Vec<String> {
     causes.retain(|_, causes| causes.iter().any(|cause| cause.needs_upload()));
-    Ok(causes.into_keys().collect())
+    causes.into_keys().collect()
 }
 
 /// A warning for each of these topics whose table may not catch up in the seconds for which a deletion waits.
