@@ -6,7 +6,7 @@
 //!            pause: the backlog is written back at once
 //! ```
 //!
-//! While it defers, appends start no writeback, large ones do not bypass the journal, and the journal's size
+//! While it defers, appends start no writeback, large ones bypass the journal only on a saturated device, and the journal's size
 //! starts no checkpoint: each would force the writeback. A load that outlasts this is absorbed again only after a second without it.
 //! A checkpoint that something else needs is never delayed. Absent: I/O, which is in `bursts`.
 

@@ -9,7 +9,7 @@
 //! The journal needs one sync for all logs, but writes each byte twice. Which way is faster depends on the device's
 //! limits and on the clients' bytes in flight, so both are measured. The choice moves the size from which the appends
 //! of a log [bypass](super::bypass) the journal, and lets their sync wait for more of them. No promise depends on it.
-//! In a burst everything goes to the journal. A small commit may first wait for more appends (`gather`).
+//! In a burst everything goes to the journal until the device is saturated. A small commit may first wait for more appends (`gather`).
 
 mod gather;
 
@@ -38,6 +38,10 @@ const PAUSES_S: [u64; 4] = [1, 4, 16, 64];
 const FORGET: Duration = Duration::from_secs(3);
 /// The journal is measured again after this long, since other work may have slowed it.
 const STAY_MAX: Duration = Duration::from_secs(600);
+/// In a burst the journal has made only the first of each byte's two writes, so this share of its bytes counts. That is an
+/// estimate, and the journal is measured again sooner.
+const BURST_PERCENT: u64 = 60;
+const BURST_STAY_MAX: Duration = Duration::from_secs(30);
 /// With `Way::Segments` a sync waits at most this long for more appends, and this long for the next one. Each sync
 /// costs several writes per file, of which a cloud volume allows a few thousand a second.
 const PATIENCE: Duration = Duration::from_millis(25);
@@ -110,7 +114,7 @@ impl Rate {
 /// A stay with `Way::Segments`.
 #[derive(Clone, Copy, Debug)]
 struct Stay {
-    since: Instant,
+    until: Instant,
     periods: usize,
     rate: Rate,
 }
@@ -164,7 +168,7 @@ impl Chooser {
     /// The bytes of one log from which they bypass the journal now.
     pub(super) fn bypass_bytes(&self) -> Option<u64> {
         match self.way() {
-            _ if self.is_burst => None,
+            Way::Journal if self.is_burst => None,
             Way::Journal => self.bypass_bytes,
             Way::Segments => self.bytes_min(),
         }
@@ -175,7 +179,7 @@ impl Chooser {
         let bytes = self.bypass_bytes.filter(|_| self.way() == Way::Segments)?;
         let due = match parked.is_blocked {
             true => (parked.since + PATIENCE_WITH_CHECKPOINT).min(now + QUIET),
-            false if parked.bytes >= parked.logs.saturating_mul(bytes / 2) => now,
+            false if parked.bytes >= parked.logs.saturating_mul(bytes / 4) => now,
             false => (parked.since + PATIENCE).min(parked.last + QUIET),
         };
         (due > now).then_some(due)
@@ -187,10 +191,11 @@ impl Chooser {
     }
 
     pub(super) fn on_committed(&mut self, now: Instant, commit: Commit) {
-        // In a burst the journal's rate is not one that lasts.
-        if self.is_burst {
-            return;
-        }
+        let percent = if self.is_burst && commit.way == Way::Journal {
+            BURST_PERCENT
+        } else {
+            100
+        };
         let is_chosen = commit.way == self.way();
         let last_end = self.last_end.replace(now);
         let period = &mut self.period;
@@ -201,8 +206,8 @@ impl Chooser {
             return;
         };
         period.has_gap |= last_end.is_some_and(|end| commit.began >= end + GAP);
-        period.bytes += commit.bytes;
-        period.large_bytes += commit.large_bytes;
+        period.bytes += commit.bytes * percent / 100;
+        period.large_bytes += commit.large_bytes * percent / 100;
         if is_chosen {
             period.commits += 1;
             period.waiting +=
@@ -242,7 +247,12 @@ impl Chooser {
         let Some(stay) = &mut load.stay else {
             load.journal.add(period.bytes, time);
             load.stay = (now >= load.next_trial).then_some(Stay {
-                since: now,
+                until: now
+                    + if self.is_burst {
+                        BURST_STAY_MAX
+                    } else {
+                        STAY_MAX
+                    },
                 periods: 0,
                 rate: Rate::default(),
             });
@@ -252,7 +262,7 @@ impl Chooser {
         let trial = TRIAL.get(stay.periods).copied();
         stay.periods += 1;
         let pays = is_saturated && stay.rate.reaches(trial.unwrap_or(1.0), load.journal);
-        if pays && now < stay.since + STAY_MAX {
+        if pays && now < stay.until {
             return;
         }
         if pays {
@@ -380,12 +390,27 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_uses_the_journal_and_is_not_measured() {
+    fn a_burst_uses_the_journal_unless_it_saturates_the_device() {
         let mut model = Model::new();
         model.0.set_burst(true);
-        assert_eq!((model.run(CAPPED, 5), model.0.bypass_bytes()), (0, None));
+        let saturated = Device {
+            journal: 125,
+            ..CAPPED
+        };
+        let light = Device {
+            pending_bytes: 320 << 10,
+            ..saturated
+        };
+        assert_eq!((model.run(light, 5), model.0.bypass_bytes()), (0, None));
+        assert!(model.run(saturated, 10) >= 90);
+        assert_eq!(model.0.bypass_bytes(), Some(32 << 10));
         model.0.set_burst(false);
-        assert!(model.run(CAPPED, 10) >= 90);
+        assert_eq!(model.run(CAPPED, 10), 100);
+        model.run(saturated, 20);
+        assert!(
+            model.run(saturated, 60) <= 3,
+            "the journal keeps its rate after the burst"
+        );
     }
 
     #[test]
