@@ -123,17 +123,15 @@ pub(crate) struct Assignment {
 /// records of a client's batch stay where the socket put them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Batches {
-    /// A rewritten header, or empty.
-    head: Bytes,
-    rest: Bytes,
+    /// A rewritten header or nothing, and the rest.
+    pieces: [Bytes; 2],
 }
 
 impl Batches {
     /// Batches as a leader placed them.
     pub(crate) fn verbatim(batches: Bytes) -> Self {
         Self {
-            head: Bytes::new(),
-            rest: batches,
+            pieces: [Bytes::new(), batches],
         }
     }
 
@@ -151,30 +149,30 @@ impl Batches {
             head[17..21].copy_from_slice(&crc.to_be_bytes());
         }
         Self {
-            head: head.freeze(),
-            rest,
+            pieces: [head.freeze(), rest],
         }
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.head.len() + self.rest.len()
+        self.pieces.iter().map(Bytes::len).sum()
     }
 
     /// The bytes, in order; the first piece may be empty.
-    pub(crate) fn pieces(&self) -> [Bytes; 2] {
-        [self.head.clone(), self.rest.clone()]
+    pub(crate) const fn pieces(&self) -> &[Bytes; 2] {
+        &self.pieces
     }
 
-    /// Every batch: its header, and its bytes from the end of the header on.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (Header, &[u8])> {
-        let placed = Header::parse(&self.head).map(|header| (header, &self.rest[..]));
-        let verbatim = if placed.is_none() {
-            &self.rest[..]
-        } else {
-            &[]
-        };
-        let others = headers(verbatim)
-            .map(move |(at, header)| (header, &verbatim[at + HEADER_BYTES..at + header.size]));
+    /// Every batch: its header, and the bytes of that header and of its records.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Header, [&[u8]; 2])> {
+        let [head, rest] = &self.pieces;
+        let placed = Header::parse(head).map(|header| (header, [&head[..], &rest[..]]));
+        let verbatim = if placed.is_none() { &rest[..] } else { &[] };
+        let others = headers(verbatim).map(move |(at, header)| {
+            (
+                header,
+                verbatim[at..at + header.size].split_at(HEADER_BYTES).into(),
+            )
+        });
         placed.into_iter().chain(others)
     }
 }
@@ -246,7 +244,10 @@ mod tests {
         assert_eq!(header.next_offset(), Offset::new(41));
         assert_eq!(header.leader_epoch, LeaderEpoch::new(3));
         let (first, records) = placed.iter().next().unwrap();
-        assert_eq!((first, records), (header, &batch[HEADER_BYTES..]));
+        assert_eq!(
+            (first, records),
+            (header, batch.split_at(HEADER_BYTES).into())
+        );
         let twice = Batches::verbatim([&batch[..], &batch].concat().into());
         assert_eq!(twice.iter().count(), 2);
         assert!(twice.iter().all(|both| both == (header, records)));

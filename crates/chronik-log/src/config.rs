@@ -94,7 +94,7 @@ pub struct LogManagerOptions {
     pub idle_cover: Duration,
     /// The most log files kept open beyond those that must be.
     pub open_files_max: usize,
-    /// Bytes appended to the whole node within which an append counts as recent (resident).
+    /// Bytes appended to the whole node within which an append counts as recent (resident). The tail cache has a sixteenth of it.
     pub recent_bytes: u64,
     /// Whether recovery takes the logs that the journal cannot vouch for from their own files. Records may be missing.
     pub salvages: bool,

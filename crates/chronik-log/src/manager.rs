@@ -389,6 +389,11 @@ impl LogManager {
         housekeeper::checkpoint_detached(&self.shared, Scope::Journaled).await
     }
 
+    /// [`Self::checkpoint`] of distinct logs alone, for their retention. It frees no journal file.
+    pub async fn checkpoint_only(&self, logs: Vec<Arc<PartitionLog>>) -> Result<(), LogError> {
+        housekeeper::checkpoint_only(&self.shared, logs).await
+    }
+
     /// Stops: everything is checkpointed, Kafka's checkpoint files are written, the tasks end.
     /// Appends after this fail.
     pub async fn close(&self) -> Result<(), LogError> {

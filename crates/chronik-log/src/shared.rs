@@ -7,6 +7,9 @@
 //! - `descriptors`: the limit of open files. - `integrity`: corrupt logs and scrub requests.
 //! - `regions`: zero-copy reads in flight.
 //! - `producer_memory`: the memory of all producer state.
+//! - `tail_cache`: the latest small batches. - `backoff`: pauses of background writes.
+
+pub(crate) mod backoff;
 
 mod bursts;
 mod cleaner;
@@ -16,6 +19,7 @@ mod integrity;
 pub(crate) mod producer_memory;
 pub(crate) mod regions;
 pub(crate) mod remover;
+pub(crate) mod tail_cache;
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
@@ -33,6 +37,7 @@ use housekeeper::HousekeeperState;
 use integrity::Integrity;
 use producer_memory::ProducerMemory;
 use remover::RemoverState;
+use tail_cache::TailCache;
 
 /// The state that one manager shares with its logs, which have the type `L`.
 #[derive(Debug)]
@@ -51,6 +56,7 @@ pub(crate) struct SharedState<L> {
     pub(crate) descriptors: Descriptors,
     pub(crate) integrity: Integrity,
     pub(crate) producer_memory: ProducerMemory,
+    pub(crate) tail_cache: TailCache,
     pub(crate) stats: Counters,
     /// Bytes appended to all logs since the start.
     pub(crate) appended: AtomicU64,
@@ -75,6 +81,7 @@ impl<L> SharedState<L> {
             descriptors: Descriptors::new(options.open_files_max),
             integrity: Integrity::default(),
             producer_memory: ProducerMemory::default(),
+            tail_cache: TailCache::new((options.recent_bytes / 16) as usize),
             stats: Counters::default(),
             appended: AtomicU64::new(0),
             is_closing: AtomicBool::new(false),

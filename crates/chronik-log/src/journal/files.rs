@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_io::fs::Disk;
 use chronik_io::sync::Mutex;
@@ -183,7 +184,7 @@ impl Files {
             return Ok(largest);
         }
         let bytes = spare_bytes(&self.options, catalog_bytes);
-        match self.prepare(bytes).await {
+        match self.prepare(bytes, || Duration::ZERO).await {
             Err(error) if error.is_full() => Ok(None),
             prepared => prepared.map(Some),
         }
@@ -236,8 +237,12 @@ impl Files {
         is_covered.then(|| inner.live[0].1.clone())
     }
 
-    /// Prepares the files that are missing, as far as the disk has space for them.
-    pub(crate) async fn prepare_ahead(&self) -> Result<(), FileError> {
+    /// Prepares the files that are missing, as far as the disk has space for them. After each step it waits for as
+    /// long as `pause` says.
+    pub(crate) async fn prepare_ahead(
+        &self,
+        mut pause: impl FnMut() -> Duration,
+    ) -> Result<(), FileError> {
         let left = self.options.journal_free_bytes_min;
         let is_filling =
             self.has_burst_files() && !self.has_space_for(&self.dir, 0, self.burst_floor());
@@ -252,7 +257,7 @@ impl Files {
                 }
                 Some(Missing::FullSize(_)) | None => return Ok(()),
             };
-            let file = self.prepare(bytes).await?;
+            let file = self.prepare(bytes, &mut pause).await?;
             self.inner.lock().add_free(file);
             self.freed.notify_one();
         }
@@ -311,10 +316,18 @@ impl Files {
         Ok(is_wanted)
     }
 
-    async fn prepare(&self, bytes: u64) -> Result<JournalFile, FileError> {
+    async fn prepare(
+        &self,
+        bytes: u64,
+        mut pause: impl FnMut() -> Duration,
+    ) -> Result<JournalFile, FileError> {
         let made = self.allocate(bytes).await?;
         for at in (0..made.bytes).step_by(FILL_STEP_BYTES as usize) {
             self.fill_step(&made, at).await?;
+            let pause = pause();
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
         }
         self.sync_names().await?;
         Ok(made)

@@ -73,8 +73,7 @@ pub(crate) fn encode(
     head.put_u64(file_sequence);
     head.put_u64(frame_sequence);
     head.put_u64(durable_upto);
-    let parts: Vec<&[u8]> = payload.iter().map(|part| &part[..]).collect();
-    let crc = crc(&head, &parts);
+    let crc = crc(&head, &payload);
     head.put_u32(crc);
     head.put_u32(0);
     out.push(head.freeze());
@@ -89,11 +88,11 @@ pub(crate) fn encode(
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "a 32-bit checksum")]
-fn crc(head: &[u8], payload: &[&[u8]]) -> u32 {
+fn crc(head: &[u8], payload: &[impl AsRef<[u8]>]) -> u32 {
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     digest.update(head);
     for part in payload {
-        digest.update(part);
+        digest.update(part.as_ref());
     }
     digest.finalize() as u32
 }

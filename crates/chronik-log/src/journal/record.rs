@@ -108,8 +108,11 @@ impl Record {
 
     /// Appends the encoded record to `out`: a head, and for an append the batches as they are.
     pub(crate) fn encode(&self, id: LogId, operation: u64, out: &mut Vec<Bytes>) {
-        let mut body = BytesMut::new();
-        let mut tail = [const { Bytes::new() }; 2];
+        // The body follows the header, which is filled in below. An append needs one allocation.
+        let mut body =
+            BytesMut::with_capacity(RECORD_HEADER_BYTES + 8 + crate::batch::HEADER_BYTES);
+        body.put_bytes(0, RECORD_HEADER_BYTES);
+        let mut tail = Bytes::new();
         match self {
             Self::Create { name, class } => {
                 body.put_u8(class_code(*class));
@@ -121,7 +124,9 @@ impl Record {
                 batches,
             } => {
                 body.put_i64(base_offset.get());
-                tail = batches.pieces();
+                let [batch_header, records] = batches.pieces();
+                body.put_slice(batch_header);
+                tail = records.clone();
             }
             Self::Truncate { to } => body.put_i64(to.get()),
             Self::Reset { start } | Self::LogStart { start } => body.put_i64(start.get()),
@@ -131,8 +136,8 @@ impl Record {
             }
             Self::Delete { name } => put_name(&mut body, name),
         }
-        let body_bytes = body.len() + tail.iter().map(Bytes::len).sum::<usize>();
-        let mut head = BytesMut::with_capacity(RECORD_HEADER_BYTES + body.len());
+        let body_bytes = body.len() - RECORD_HEADER_BYTES + tail.len();
+        let mut head = &mut body[..RECORD_HEADER_BYTES];
         head.put_u8(self.kind());
         head.put_bytes(0, 3);
         head.put_u32(u32::try_from(body_bytes).expect("a batch's own length is an i32"));
@@ -140,9 +145,8 @@ impl Record {
         head.put_i32(id.partition.get());
         head.put_u32(0);
         head.put_u64(operation);
-        head.put_slice(&body);
-        out.push(head.freeze());
-        out.extend(tail.into_iter().filter(|piece| !piece.is_empty()));
+        out.push(body.freeze());
+        out.extend(Some(tail).filter(|tail| !tail.is_empty()));
     }
 
     /// The bytes [`Record::encode`] makes of it, at most.

@@ -285,8 +285,11 @@ impl PartitionLog {
         active.write(shared, batches)?;
         active.written_at = now.as_millis();
         state.directory.names_dirty |= appears;
-        for (header, records) in batches.iter() {
+        for (header, [head, records]) in batches.iter() {
             let active = state.active().expect("it was checked above");
+            active
+                .tail
+                .push(&shared.tail_cache, &header, [head, records]);
             if let Err(error) = active.note(shared, &header, interval) {
                 // The batches are whole; only an index entry is missing, and it is derived.
                 tracing::warn!(event = "index_entry_missing", log = self.dir_name, %error, "cannot write an index entry");
@@ -442,7 +445,7 @@ impl PartitionLog {
                 self.begin_gaps(state);
             }
             if state.class == Durability::QuorumMemory {
-                shared.housekeeper.request_checkpoint();
+                shared.housekeeper.request_urgent_checkpoint();
             }
         }
         state

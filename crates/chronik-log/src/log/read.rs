@@ -3,7 +3,7 @@
 //!
 //! Whoever reads on where a read ended is found by a mark instead of the index: one `pread` for a
 //! consumer that catches up. A read that may wait for the disk asks for what comes next as well.
-//! Much that is in memory need not be read at all: see `region`.
+//! Much that is in memory need not be read at all: see `region` and `tail`.
 //!
 //! Compaction leaves empty batches, from which followers learn leader epochs and producer state.
 //! Reads for consumers omit them, because kafka-go fails on two in a row. Only an empty batch at
@@ -12,6 +12,7 @@
 mod checksums;
 pub(super) mod cursor;
 pub(super) mod region;
+pub(super) mod tail;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -11,6 +11,7 @@ use chronik_io::fs::{File, IoFuture, OpenMode};
 use chronik_types::{Offset, Timestamp};
 
 use super::index_builder::IndexBuilder;
+use super::read::tail::Tail;
 use super::scan::SegmentScan;
 use crate::batch::{Batches, Header};
 use crate::error::FileError;
@@ -41,6 +42,7 @@ pub(super) struct Segment {
     pub(super) dirty: bool,
     pub(super) offsets: Index<OffsetEntry>,
     pub(super) times: Index<TimeEntry>,
+    pub(super) tail: Tail,
     /// `None` unless it has the marker of an aborted transaction.
     pub(super) aborted: Option<Box<TransactionIndex>>,
     /// The greatest timestamp and the last offset of the first batch that has it.
@@ -91,6 +93,7 @@ impl Segment {
             dirty: false,
             offsets: Index::empty(dir.join(file_name(base, ".index"))),
             times: Index::empty(dir.join(file_name(base, ".timeindex"))),
+            tail: Tail::default(),
             aborted: None,
             max_timestamp: None,
             first_timestamp: None,
@@ -179,7 +182,7 @@ impl Segment {
     pub(super) fn write(&mut self, shared: &Shared, batches: &Batches) -> Result<(), FileError> {
         let file = self.file_to_write(shared)?;
         self.dirty = true;
-        if let Err(error) = file.write_at(&batches.pieces(), self.size) {
+        if let Err(error) = file.write_at(batches.pieces(), self.size) {
             file.set_len(self.size)
                 .map_err(|e| FileError::new("truncate", &self.path, e))?;
             return Err(FileError::new("write", &self.path, error));
@@ -269,6 +272,7 @@ impl Segment {
 
     /// Completes the indexes of a segment that will not be appended to, in the page cache.
     pub(super) fn finish(&mut self, shared: &Shared) -> Result<(), FileError> {
+        self.tail = Tail::default();
         self.push_time(shared)?;
         self.flush_indexes(shared)
     }
@@ -318,6 +322,7 @@ impl Segment {
     /// timestamp is now.
     pub(super) fn cut(&mut self, shared: &Shared, size: u64, end: Offset) -> Result<(), FileError> {
         let file = self.file_to_write(shared)?;
+        self.tail = Tail::default();
         // Only what is committed is lent, so this takes an unclean election, or a recovery.
         let cut = if size < self.lent_upto {
             self.lent_upto = size;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 /// Logs that are synced together. They share one commit of the filesystem's journal.
-const STEP_LOGS_MAX: u64 = 16;
+pub(super) const STEP_LOGS_MAX: u64 = 16;
 /// A very short interval has smaller steps: one log for this many of its bytes.
 const INTERVAL_BYTES_PER_LOG: u64 = 64 << 10;
 /// Under a light load, the time between two steps and that of the whole checkpoint.

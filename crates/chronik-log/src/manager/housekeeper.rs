@@ -15,15 +15,19 @@ use chronik_variants::BrokenVariant;
 use tokio::sync::{oneshot, watch};
 
 use super::Logs;
-use super::checkpoint_pace::Pace;
+use super::checkpoint_pace::{Pace, STEP_LOGS_MAX};
 use crate::error::{FileError, LogError};
 use crate::log::{PartitionLog, Scope, Shared, sync};
+use crate::shared::backoff::Backoff;
 
 /// How long a full disk is given before what it put off is tried again.
 const PUT_OFF: Duration = Duration::from_secs(5);
 
 /// How often a paced checkpoint looks at its schedule.
 const PACE_TICK: Duration = Duration::from_millis(10);
+
+/// After this long without an append, there are no commits to make room for.
+const IDLE: Duration = Duration::from_secs(1);
 
 /// The most logs that are synced together.
 const CHECKPOINT_LOGS: usize = 256;
@@ -77,7 +81,7 @@ pub(super) async fn run(
 }
 
 async fn work(shared: &Arc<Shared>, logs: &Mutex<Logs>, again: bool) -> Result<(), FileError> {
-    match shared.journal.files.prepare_ahead().await {
+    match prepare_journal_files(shared).await {
         // A checkpoint may free a file instead.
         Err(error) if error.is_full() => {
             tracing::warn!(event = "journal_file_missing", %error, "cannot preallocate the next journal file");
@@ -86,10 +90,11 @@ async fn work(shared: &Arc<Shared>, logs: &Mutex<Logs>, again: bool) -> Result<(
     }
     let due = shared.is_checkpoint_due();
     // Each is asked, because asking takes it back.
-    let asked = shared.housekeeper.take_request() | (again && shared.housekeeper.take_put_off());
-    if shared.journal.files.wants_checkpoint() || asked {
+    let is_requested = shared.housekeeper.take_request();
+    let is_retried = again && shared.housekeeper.take_put_off();
+    if shared.housekeeper.take_urgent() || shared.journal.files.wants_checkpoint() || is_retried {
         checkpoint(shared, Scope::Journaled).await?;
-    } else if due {
+    } else if due || is_requested {
         paced_checkpoint(shared).await?;
     }
     if shared.descriptors.are_scarce() {
@@ -97,6 +102,22 @@ async fn work(shared: &Arc<Shared>, logs: &Mutex<Logs>, again: bool) -> Result<(
     }
     shared.descriptors.end_wait();
     Ok(())
+}
+
+/// Gives way to slow commits while the journal has room.
+async fn prepare_journal_files(shared: &Shared) -> Result<(), FileError> {
+    let mut backoff = Backoff::new(shared);
+    let pause = || {
+        let now = shared.env.clock.now();
+        let due = if is_awaited(shared) || shared.is_checkpoint_due() {
+            now
+        } else {
+            backoff.next_step(shared, now)
+        };
+        backoff.resume(due);
+        due.since(now)
+    };
+    shared.journal.files.prepare_ahead(pause).await
 }
 
 /// Closes the files that are synced. If too many remain, syncs those of `quorum-fsync` logs, and
@@ -130,6 +151,31 @@ pub(super) async fn checkpoint_detached(
         .map_err(LogError::File)
 }
 
+/// Syncs only `logs`, a few at a time, and gives way to slow commits between the steps.
+pub(super) async fn checkpoint_only(
+    shared: &Arc<Shared>,
+    logs: Vec<Arc<PartitionLog>>,
+) -> Result<(), LogError> {
+    let (sender, done) = oneshot::channel();
+    let own = Arc::clone(shared);
+    shared.journal.queue.flush().await;
+    spawn_owner(&shared.env.exit, "checkpoint", async move {
+        let mut backoff = Backoff::new(&own);
+        for step in logs.chunks(STEP_LOGS_MAX as usize) {
+            let alone = own.housekeeper.checkpointing.lock().await;
+            if own.is_closing.load(Ordering::Relaxed) {
+                return;
+            }
+            checkpoint_logs(&own, step, Scope::Journaled).await;
+            drop(alone);
+            backoff.pause(&own).await;
+        }
+        own.cleaner.wake();
+        let _ = sender.send(());
+    });
+    done.await.map_err(|_| LogError::Closed)
+}
+
 /// Syncs every dirty log, says so in the journal, and frees the files no operation needs.
 async fn checkpoint(shared: &Arc<Shared>, scope: Scope) -> Result<(), FileError> {
     let _alone = shared.housekeeper.checkpointing.lock().await;
@@ -146,12 +192,17 @@ async fn paced_checkpoint(shared: &Arc<Shared>) -> Result<(), FileError> {
     let (logs, began) = (state.dirty(), clock.now());
     let pace = Pace::new(logs.len(), shared.options.checkpoint_bytes);
     let mut done = 0;
+    let mut appended = (shared.appended.load(Ordering::Relaxed), began);
     loop {
-        let due = match is_awaited(shared) {
-            true => logs.len(),
-            false => pace
-                .due(clock.now().since(began), state.since_checkpoint())
-                .max(done),
+        let (bytes, now) = (shared.appended.load(Ordering::Relaxed), clock.now());
+        if bytes != appended.0 {
+            appended = (bytes, now);
+        }
+        let due = if is_awaited(shared) || now.since(appended.1) >= IDLE {
+            logs.len()
+        } else {
+            pace.due(now.since(began), state.since_checkpoint())
+                .max(done)
         };
         checkpoint_logs(shared, &logs[done..due], Scope::Journaled).await;
         if due == logs.len() {
@@ -172,7 +223,7 @@ fn is_awaited(shared: &Shared) -> bool {
     files.is_writer_blocked()
         || files.is_short_of_room()
         || shared.descriptors.are_scarce()
-        || shared.housekeeper.is_requested()
+        || shared.housekeeper.is_urgent()
         || shared.is_closing.load(Ordering::Relaxed)
 }
 

@@ -1,7 +1,8 @@
 //! The remover: takes files and directories of deleted segments and partitions off the disk.
 //!
 //! On a task of its own, because it goes no faster than a bandwidth of its own, far above what a node
-//! can be written to: cleaning may be slow, but freeing space may not. What cannot be removed is reported and left for the next start, as is what is still to
+//! can be written to: cleaning may be slow, but freeing space may not. While commits are slow, it gives way to them
+//! between two segments or partitions. What cannot be removed is reported and left for the next start, as is what is still to
 //! be done when the manager closes.
 
 use std::path::{Path, PathBuf};
@@ -17,6 +18,7 @@ use tokio::task::JoinSet;
 use crate::error::FileError;
 use crate::index::open_if_there;
 use crate::log::Shared;
+use crate::shared::backoff::Backoff;
 use crate::shared::remover::Deletion;
 
 /// So much is freed per second.
@@ -57,8 +59,10 @@ impl Remover {
 
     async fn work(mut self) {
         loop {
+            let mut backoff = Backoff::new(&self.shared);
             for deletion in self.shared.remover.take_deletions() {
                 report(self.remove(&deletion).await);
+                backoff.pause(&self.shared).await;
             }
             tokio::select! {
                 biased;

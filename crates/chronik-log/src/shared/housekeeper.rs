@@ -23,6 +23,7 @@ pub(crate) struct HousekeeperState<L> {
     /// Bytes journaled since the last checkpoint began.
     since_checkpoint: AtomicU64,
     is_requested: AtomicBool,
+    is_urgent: AtomicBool,
     is_put_off: AtomicBool,
     is_busy: AtomicBool,
 }
@@ -36,6 +37,7 @@ impl<L> HousekeeperState<L> {
             flush_requests: Mutex::default(),
             since_checkpoint: AtomicU64::new(0),
             is_requested: AtomicBool::new(false),
+            is_urgent: AtomicBool::new(false),
             is_put_off: AtomicBool::new(false),
             is_busy: AtomicBool::new(false),
         }
@@ -93,14 +95,24 @@ impl<L> HousekeeperState<L> {
         self.since_checkpoint.store(0, Ordering::Relaxed);
     }
 
-    /// Requests a checkpoint however little was journaled, as after the roll of a `quorum-memory` log.
-    pub(crate) fn request_checkpoint(&self) {
-        self.is_requested.store(true, Ordering::Relaxed);
+    /// Requests a checkpoint that is not paced, for a closed segment whose records are in no journal.
+    pub(crate) fn request_urgent_checkpoint(&self) {
+        self.is_urgent.store(true, Ordering::Relaxed);
         self.wake();
     }
 
-    pub(crate) fn is_requested(&self) -> bool {
-        self.is_requested.load(Ordering::Relaxed)
+    pub(crate) fn is_urgent(&self) -> bool {
+        self.is_urgent.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn take_urgent(&self) -> bool {
+        self.is_urgent.swap(false, Ordering::Relaxed)
+    }
+
+    /// Requests a checkpoint however little was journaled.
+    pub(crate) fn request_checkpoint(&self) {
+        self.is_requested.store(true, Ordering::Relaxed);
+        self.wake();
     }
 
     pub(crate) fn take_request(&self) -> bool {

@@ -24,6 +24,7 @@ mod retention;
 mod roll;
 mod snapshots;
 mod support;
+mod tail;
 mod time;
 mod transactions;
 mod upkeep;

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_io::fs::Disk;
+use chronik_io::fs::sim::Fault;
 use chronik_log::{LogConfig, LogManager, LogManagerOptions, PartitionLog};
-use chronik_types::Durability;
+use chronik_types::{Durability, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use crate::support::*;
@@ -98,4 +100,80 @@ async fn a_power_cut_between_steps_or_after_them_loses_nothing() {
             assert!(read_all(&manager.get(key.topic_id, key.partition).unwrap()) == written);
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn retention_syncs_only_the_log_that_it_waits_for() {
+    let world = SimWorld::new();
+    let (manager, logs) = in_a_checkpoint(&world).await;
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(manager.stats().checkpoints, 4, "it ends when the load does");
+    for log in &logs {
+        write_one(&manager, log).await;
+    }
+    let retain = || {
+        logs[0].apply_retention(
+            Timestamp::from_millis(i64::MAX / 2),
+            logs[0].offsets().log_end,
+        )
+    };
+    assert!(retain().await.unwrap().wants_checkpoint);
+    let before = manager.stats().checkpoint_syncs;
+    manager.checkpoint_only(logs[..1].to_vec()).await.unwrap();
+    assert!(manager.stats().checkpoint_syncs - before <= 8);
+    assert!(retain().await.unwrap().freed > 0);
+}
+
+/// How long the directories of 40 deleted partitions take to go, beside commits of `commit` each.
+async fn time_to_delete(commit: Duration) -> Duration {
+    let world = SimWorld::new();
+    let (manager, logs) = in_a_checkpoint(&world).await;
+    sleep(Duration::from_secs(2)).await;
+    let slow = |time| Fault::SlowSync {
+        min: time,
+        max: time,
+    };
+    world.disk.inject("*.journal", slow(commit));
+    world.disk.inject("/data", slow(Duration::from_millis(50)));
+    let entries = || world.disk.list("/data".as_ref()).unwrap().len();
+    let (began, left) = (Instant::now(), entries() - 40);
+    for log in &logs[1..=40] {
+        manager
+            .delete(log.key().topic_id, log.key().partition)
+            .await
+            .unwrap();
+    }
+    while entries() > left {
+        write_one(&manager, &logs[0]).await;
+    }
+    began.elapsed()
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletion_keeps_half_of_its_speed_while_commits_are_slow() {
+    let fast = time_to_delete(Duration::from_millis(5)).await;
+    let slow = time_to_delete(Duration::from_millis(15)).await;
+    assert!(
+        (1.7..2.1).contains(&slow.div_duration_f64(fast)),
+        "{slow:?}, {fast:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_segment_without_a_journal_does_not_wait_for_the_schedule() {
+    let world = SimWorld::new();
+    let (manager, _logs) = in_a_checkpoint(&world).await;
+    let config = LogConfig {
+        segment_bytes: 4000,
+        ..LogConfig::default()
+    };
+    let log = manager
+        .create(key("z", 0), Durability::QuorumMemory, config)
+        .unwrap();
+    manager.flush().await;
+    for _ in 0..2 {
+        write(&log, 1, &[7; 3000]);
+    }
+    sleep(Duration::from_millis(50)).await;
+    assert!(world.disk.counters("*z-0/*0.log").syncs > 0);
 }

@@ -152,6 +152,17 @@ impl ReplicaManager {
         self.partitions.read().values().cloned().collect()
     }
 
+    /// Checkpoints the logs of these partitions, and no others.
+    pub(crate) async fn checkpoint(
+        &self,
+        partitions: &[Arc<Partition>],
+    ) -> Result<(), chronik_log::LogError> {
+        let logs = partitions
+            .iter()
+            .map(|partition| Arc::clone(&partition.log));
+        self.logs().checkpoint_only(logs.collect()).await
+    }
+
     /// Carries out what changed. Called in the order of the metadata log.
     pub(crate) async fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
         // First, so that no new replica starts at an outdated rate.

@@ -79,7 +79,7 @@ async fn apply_all(node: &Broker, partitions: Vec<Arc<Partition>>) {
         tokio::task::coop::consume_budget().await;
     }
     // One checkpoint for all of them; without it what goes unwritten to would stay for ever.
-    if !waiting.is_empty() && node.replicas.logs().checkpoint().await.is_ok() {
+    if !waiting.is_empty() && node.replicas.checkpoint(&waiting).await.is_ok() {
         for partition in waiting {
             apply(node, &partition).await;
         }

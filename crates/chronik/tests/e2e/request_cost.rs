@@ -97,3 +97,32 @@ fn pipelined_requests_share_their_context_switches() {
     let [switches] = cost(&node, count);
     assert!(switches <= 4.0, "{switches} per request");
 }
+
+#[test]
+fn a_consumer_at_the_end_of_the_log_causes_no_reads_of_the_file() {
+    let dir = data_dir();
+    let node = Node::start(dir.path());
+    node.run("topic create t --partitions 1", "");
+    let reads = || {
+        let io = std::fs::read_to_string(format!("/proc/{}/io", node.pid())).unwrap();
+        io.lines()
+            .find_map(|line| line.strip_prefix("rchar: ")?.parse::<usize>().ok())
+            .unwrap()
+    };
+    let (before, value) = (reads(), "x".repeat(20_000) + "\n");
+    for offset in 0..20 {
+        node.run("produce t", &value);
+        assert_eq!(
+            node.run(
+                &format!("consume t --partition 0 --offset {offset} --count 1"),
+                ""
+            ),
+            value
+        );
+    }
+    assert!(
+        reads() - before < 10 * value.len(),
+        "{} bytes",
+        reads() - before
+    );
+}

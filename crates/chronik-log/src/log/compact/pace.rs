@@ -1,18 +1,14 @@
-//! Throttles a compaction, and stops it when the manager closes.
-//!
-//! While commits are slow, it pauses for as long as it has worked, so it always keeps half of its speed.
+//! Throttles a compaction, by its rate and while commits are slow, and stops it when the manager closes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
-use chronik_types::Instant;
 use tokio::sync::watch;
 
 use super::CleanError;
 use crate::config::MaintenanceOptions;
 use crate::log::Shared;
-use crate::stats::are_commits_slow;
+use crate::shared::backoff::Backoff;
 
 /// How fast a compaction may go, and whether it may go on.
 #[derive(Debug)]
@@ -21,10 +17,7 @@ pub(crate) struct Pace {
     /// Tells that there may be another rate.
     upkeep: watch::Receiver<MaintenanceOptions>,
     stopped: watch::Receiver<bool>,
-    /// The count and the total time of the journal's commits, as last seen.
-    commits: (u64, Duration),
-    has_slow_commits: bool,
-    resumed: Instant,
+    backoff: Backoff,
 }
 
 impl Pace {
@@ -32,9 +25,7 @@ impl Pace {
         Self {
             shared: Arc::clone(shared),
             upkeep: shared.maintenance_changes(),
-            commits: shared.stats.commits(),
-            has_slow_commits: false,
-            resumed: shared.env.clock.now(),
+            backoff: Backoff::new(shared),
             stopped,
         }
     }
@@ -55,15 +46,8 @@ impl Pace {
             .fetch_add(written, Ordering::Relaxed);
         let clock = &shared.env.clock;
         let now = clock.now();
-        let mut due = shared.cleaner.bandwidth.lock().spend(now, read + written);
-        let before = std::mem::replace(&mut self.commits, stats.commits());
-        // One slow commit lasts for several steps.
-        if before != self.commits || shared.journal.queue.pending_bytes() == 0 {
-            self.has_slow_commits = are_commits_slow(before, self.commits);
-        }
-        if self.has_slow_commits {
-            due = due.max(now + now.since(self.resumed));
-        }
+        let due = shared.cleaner.bandwidth.lock().spend(now, read + written);
+        let due = due.max(self.backoff.next_step(shared, now));
         let wait = async {
             if now < due {
                 tokio::select! {
@@ -79,7 +63,7 @@ impl Pace {
             () = wait => {}
             _ = stop.wait_for(|stopped| *stopped) => {}
         }
-        self.resumed = clock.now();
+        self.backoff.resume(clock.now());
         if *stopped.borrow() {
             return Err(CleanError::Changed);
         }

@@ -22,7 +22,7 @@ use crate::log::{PartitionLog, State};
 use crate::shared::regions::Ticket;
 
 /// Less is copied: the system calls of a loan cost as much as that.
-const REGION_BYTES_MIN: usize = 64 << 10;
+pub(super) const REGION_BYTES_MIN: usize = 64 << 10;
 /// No loan ends behind a recovery point by less. A recovery spares the sockets of the process before it
 /// at the price of a write to the device, and shall not pay that for thousands of barely dirty logs.
 pub(in crate::log) const LENT_TAIL_BYTES_MIN: u64 = 256 << 10;

@@ -194,8 +194,23 @@ impl Partition {
         if from >= upto || (request.max_bytes == 0 && !request.at_least_one) {
             return Ok(Records::Copied(Bytes::new()));
         }
+        match self.log.read_cached(from, request.max_bytes, upto) {
+            Some(read) => Ok(Records::Copied(read.batches)),
+            // Boxed, so that the state of a fetch at the end of the log stays small.
+            None => Box::pin(self.read_file(request, upto, positions.leader_epoch, throttle)).await,
+        }
+    }
+
+    async fn read_file(
+        &self,
+        request: ReadRequest,
+        upto: Offset,
+        epoch: LeaderEpoch,
+        throttle: &ColdReadThrottle,
+    ) -> Result<Records, ErrorCode> {
+        let from = request.from;
         let read = self
-            .within_epoch(positions.leader_epoch, self.read_checked(request, upto))
+            .within_epoch(epoch, self.read_checked(request, upto))
             .await?;
         if let Ok(records) = &read
             && !self.log.is_recent(from)
@@ -222,7 +237,7 @@ impl Partition {
             read => read,
         };
         match read {
-            // It was evicted or deleted since `positions`, and the next look says which.
+            // It was evicted or deleted since the fetch's visit, and the next look says which.
             Err(ReadError::OutOfRange { log_start, .. })
                 if from < log_start && self.tiering().is_some() =>
             {
@@ -328,6 +343,9 @@ impl Partition {
         let (log, from, upto) = (Arc::clone(&self.log), offsets.start, offsets.end);
         if from >= upto {
             return log.read(from, bytes_max, upto, true);
+        }
+        if has_sent && let Some(read) = log.read_cached(from, bytes_max, upto) {
+            return Ok(read);
         }
         let is_recent = log.is_recent(from);
         if has_sent
