@@ -21,7 +21,7 @@ import org.apache.kafka.common.serialization.*;
  * was due. It exits with 1 unless every group has read every record.
  */
 public class Steady {
-    static final int LEAD_IN_SECONDS = 3;
+    static final int LEAD_IN_SECONDS = 2;
     static final long SECOND = 1_000_000_000L;
     static final double[] PERCENTILES = {50, 75, 90, 95, 99, 99.5, 99.9};
 

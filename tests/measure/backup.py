@@ -17,9 +17,10 @@ from pathlib import Path
 from statistics import median
 
 from groups import CHRONIK, TARGET, chronik
+from scale import pick
 
 OTHER = "127.0.0.1:19692"
-PAIRS, INTERVAL_MS = 5, 5_000
+PAIRS, INTERVAL_MS, RECORDS = pick(5, 1), 5_000, pick(1_000_000, 5_000)
 
 
 def run(binary: str, address: str, line: str) -> dict:
@@ -57,7 +58,7 @@ def spread(values: list[float]) -> str:
 
 def cost(binary: str) -> None:
     """A GB at 50 MB/s, read back."""
-    load = "bench produce --rate 48828 --duration 20s --warmup 0s --keep-topic --quiet"
+    load = f"bench produce --rate {pick(48_828, 1_000)} --duration {pick(20, 1)}s --warmup 0s --keep-topic --quiet"
     seconds: dict[bool, list[float]] = {False: [], True: []}
     lags = []
     for pair in range(PAIRS):
@@ -80,13 +81,13 @@ def cost(binary: str) -> None:
 
 def restore(binary: str) -> None:
     with node(binary, CHRONIK, True) as (_, url), node(binary, OTHER, False):
-        run(binary, CHRONIK, "bench produce --records 1000000 --warmup 0s --partitions 4 --keep-topic --quiet")
+        run(binary, CHRONIK, f"bench produce --records {RECORDS} --warmup 0s --partitions 4 --keep-topic --quiet")
         run(binary, CHRONIK, "remote status --wait 120s")
         restoring, copying = [], []
         for _ in range(1 + PAIRS):
             seconds, restored = timed(binary, OTHER, f"remote restore --from {url} --all --quiet")
             topic, size = restored["topics"][0]["topic"], restored["bytes"]
-            assert restored["topics"][0]["offsets"] == 1_000_000
+            assert restored["topics"][0]["offsets"] == RECORDS
             restoring.append(size / 1e6 / seconds)
             run(binary, OTHER, f"topic delete {topic}")
             seconds, copied = timed(binary, OTHER, f"migrate copy --from {CHRONIK} {topic} --once --quiet")
@@ -98,7 +99,7 @@ def restore(binary: str) -> None:
 
 
 def many(binary: str) -> None:
-    for partitions in [1_000, 5_000]:
+    for partitions in [pick(1_000, 10), pick(5_000, 20)]:
         with node(binary, CHRONIK, True) as (_, url), node(binary, OTHER, False):
             records = 100 * partitions
             load = f"--records {records} --record-size 100 --keys {records} --partitions {partitions}"

@@ -20,12 +20,13 @@ from statistics import median
 import wire
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
+from scale import pick
 
 HERE = Path(__file__).resolve().parent
 TARGET = HERE.parent.parent / "target"
 KAFKA, CHRONIK = "127.0.0.1:19492", "127.0.0.1:19592"
-RECORDS, SHARE_MEMBERS, WARM_UP, ROUNDS = 2_000_000, 16, 3, 3
-MEMBERS, PARTITIONS = 1_000, 10_000
+RECORDS, SHARE_MEMBERS, WARM_UP, ROUNDS = pick(2_000_000, 5_000), pick(16, 2), pick(3, 0), pick(3, 1)
+MEMBERS, PARTITIONS = pick(1_000, 5), pick(10_000, 20)
 # The pause of clients between two attempts to find a coordinator.
 BACKOFF = 0.1
 

@@ -16,10 +16,11 @@ from statistics import median
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from groups import CHRONIK, KAFKA, TARGET, chronik, create, kafka
+from scale import pick
 
 VALUE = b"x" * 1000
-RECORDS, PARTITIONS, PAIRS = 1_000_000, 4, 5
-LAG_RATE, LAG_SECONDS = 20_000, 20
+RECORDS, PARTITIONS, PAIRS = pick(1_000_000, 5_000), 4, pick(5, 1)
+LAG_RATE, LAG_SECONDS = pick(20_000, 1_000), pick(20, 1)
 
 
 def command(binary: str, *words: str) -> list[str]:

@@ -16,9 +16,10 @@ from backup import OTHER, run, spread
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from groups import CHRONIK, TARGET, chronik
+from scale import pick
 from tiering import start_store, until
 
-RECORDS, TOPICS, ROUNDS = 1 << 20, 2_000, 3
+RECORDS, TOPICS, ROUNDS = pick(1 << 20, 5_000), pick(2_000, 10), pick(3, 1)
 
 
 def remote(binary: str, url: str, line: str) -> tuple[float, float, dict]:

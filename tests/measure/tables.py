@@ -24,10 +24,11 @@ from backup import cpu_seconds, run, spread
 from confluent_kafka import Producer
 from confluent_kafka import schema_registry as sr
 from groups import CHRONIK, TARGET, chronik, create
+from scale import pick
 from tiering import start_store, until
 
 REGISTRY = "127.0.0.1:19705"
-SAMPLES, ROUNDS, PAIRS, TABLES, COMMITS = 200_000, 3, 9, 100, 10_000
+SAMPLES, ROUNDS, PAIRS, TABLES, COMMITS = pick(200_000, 1_000), pick(3, 1), 9, 100, 10_000
 ITEM = {"type": "record", "name": "Item", "fields": [{"name": "sku", "type": "string"}, {"name": "n", "type": "int"}]}
 FIELDS = {
     "id": "long",

@@ -20,9 +20,11 @@ from pathlib import Path
 
 from backup import OTHER, run, spread
 from groups import CHRONIK, TARGET, chronik
+from scale import IS_BRIEF, pick
 
 MINIO, PROXY, HTTP = ("127.0.0.1", 19700), ("127.0.0.1", 19701), "127.0.0.1:19702"
-DELAY, RECORDS, RECORD_BYTES, SEGMENT_BYTES, ROUNDS = 0.05, 2 << 20, 1024, 64 << 20, 3
+DELAY, RECORDS, RECORD_BYTES = 0.05, pick(2 << 20, 10_000), 1024
+SEGMENT_BYTES, ROUNDS = pick(64 << 20, 1 << 20), pick(3, 1)
 # The store, its delay and the cold consumer stand for other machines.
 NICE = ["nice", "-n", "19"]
 
@@ -79,7 +81,7 @@ def hot_p99(binary: str, cold: list[str] | None) -> float:
     with subprocess.Popen([*NICE, *(cold or ["true"])], stdout=subprocess.DEVNULL) as reader:
         load = "bench e2e --rate 2000 --duration 6s --warmup 1s --partitions 2 --replication-factor 1 --quiet"
         result = run(binary, CHRONIK, load)
-        assert not cold or reader.poll() is None, "the cold reader has ended early"
+        assert IS_BRIEF or not cold or reader.poll() is None, "the cold reader has ended early"
         reader.kill()
     return float(result["consume"]["latency_ms"]["p99"])
 

@@ -1,4 +1,4 @@
-//! The program in `tests/clients/rdkafka`: librdkafka's client suite, loads, and produce's floor.
+//! The program in `tests/clients/rdkafka`: librdkafka's client suite and loads.
 //!
 //! It is a workspace of its own, because librdkafka is C and takes a compiler, `make` and a minute;
 //! so each of its checks is asked for here by name. Everything goes below `target/clients/rdkafka`.

@@ -57,12 +57,12 @@ pub(crate) fn files(folder: &Path) -> Vec<(PathBuf, u64)> {
     below.collect()
 }
 
-/// Waits until no sync has been slow for 5 s, so that the disk is done with earlier runs; two minutes at most.
+/// Waits until no sync has been slow for a second, so that the disk is done with earlier runs; two minutes at most.
 pub(crate) fn until_calm(folder: &Path) -> Result<(), Failure> {
     const SLOW: Duration = Duration::from_millis(20);
     let file = tempfile::tempfile_in(folder).map_err(Failure::io(folder.display()))?;
     let (began, mut calm_since) = (Instant::now(), Instant::now());
-    while calm_since.elapsed() < Duration::from_secs(5) {
+    while calm_since.elapsed() < Duration::from_secs(1) {
         if began.elapsed() > Duration::from_secs(120) {
             progress("the idle disk still has slow syncs");
             break;

@@ -12,6 +12,7 @@
 mod bench;
 mod capped_volume;
 pub mod chaos;
+mod check;
 mod cli;
 mod cluster;
 mod committed;

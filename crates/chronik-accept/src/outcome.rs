@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Failure, Setup};
+use crate::{Failure, Setup, Size};
 
 /// What a row says about its target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -73,6 +73,25 @@ impl Outcome {
             measured,
             verdict,
         });
+    }
+
+    /// Says why the figures may not be published, if there is a reason.
+    pub(crate) fn disclaim(&mut self, reasons: &[&str]) {
+        if !reasons.is_empty() {
+            self.figure("**no claim**", reasons.join("; "));
+        }
+    }
+
+    /// A debug build beside a cold JVM says nothing about a ratio.
+    pub(crate) fn unjudged_if_short(mut self, size: Size) -> Self {
+        for row in self
+            .rows
+            .iter_mut()
+            .filter(|row| size == Size::Short && row.verdict != Verdict::Skipped)
+        {
+            row.verdict = Verdict::Figure;
+        }
+        self
     }
 
     /// Whether no row missed its target.

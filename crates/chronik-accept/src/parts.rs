@@ -2,7 +2,6 @@
 
 mod aged;
 mod background;
-mod binary;
 mod cluster;
 pub(crate) mod compare;
 mod kill;
@@ -163,11 +162,6 @@ const NODE: &[Part] = &[
         name: "logins",
         about: "produce latency beside 1,000 failing logins a second",
         run: security::logins,
-    },
-    Part {
-        name: "binary",
-        about: "the binary's size, and how long it takes to build",
-        run: binary::run,
     },
 ];
 

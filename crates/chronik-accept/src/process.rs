@@ -56,6 +56,22 @@ impl Cpu {
         }
     }
 
+    /// The part of [`Self::since`] that the compiler threads of a JVM have used.
+    pub(crate) fn compiling_since(&self, earlier: &Self, pid: u32) -> Duration {
+        let is_compiler = |thread: &u32| {
+            read(pid, &format!("task/{thread}/comm"))
+                .is_ok_and(|name| name.contains(" CompilerThre"))
+        };
+        let compilers = self
+            .by_thread
+            .iter()
+            .filter(|(thread, _)| is_compiler(thread));
+        let used = compilers.map(|(thread, nanos)| {
+            nanos.saturating_sub(earlier.by_thread.get(thread).copied().unwrap_or(0))
+        });
+        Duration::from_nanos(used.sum())
+    }
+
     /// In steps of 10 ms.
     pub(crate) fn user_and_system_since(&self, earlier: &Self) -> [Duration; 2] {
         [0, 1].map(|kind| Duration::from_millis(10 * (self.ticks[kind] - earlier.ticks[kind])))

@@ -271,9 +271,18 @@ pub(super) const STAGES: &[Stage] = &[
         run: |run| fuzz::run_stage(&run.log, run.deadline),
     },
     Stage {
+        name: "measure",
+        about: "the scripts in tests/measure work, with small counts",
+        // The client tests install MinIO.
+        after: &["setup", "build", "cluster", "clients", "fuzz"],
+        is_long: true,
+        minutes_max: 5,
+        run: measure,
+    },
+    Stage {
         name: "xfs",
         about: "the tests of power cuts, full disks and truncation on XFS",
-        after: &["setup", "build", "test", "fuzz"],
+        after: &["setup", "build", "test", "fuzz", "measure"],
         is_long: true,
         minutes_max: 20,
         run: xfs,
@@ -475,6 +484,33 @@ fn test(run: &Run) -> Result<(), String> {
         run.cargo(for_tests(on_tested(["test", "--no-fail-fast"]))),
         rdkafka_tests("--no-fail-fast").and_then(|test| run.cargo(test)),
     ])
+}
+
+fn measure(run: &Run) -> Result<(), String> {
+    const SCRIPTS: [(&str, &[&str]); 7] = [
+        ("backup", &[]),
+        ("container", &["connections=20", "paused=5"]),
+        ("groups", &[]),
+        ("migration", &["catch-up", "lag"]),
+        ("restore", &[]),
+        ("tables", &["backfill"]),
+        ("tiering", &[]),
+    ];
+    let target = crate::process::target();
+    all(SCRIPTS.map(|(script, parts)| {
+        if script == "container" && !Path::new("/sys/fs/cgroup/memory").exists() {
+            return append(
+                &run.log,
+                "skipped suite measure: container.py needs cgroup v1",
+            );
+        }
+        let mut python = command(target.join("clients/venv/bin/python"));
+        python
+            .arg(format!("tests/measure/{script}.py"))
+            .arg(target.join("debug/chronik"))
+            .args(parts);
+        run_logged(python.env("MEASURE_BRIEFLY", "1"), &run.log, run.deadline)
+    }))
 }
 
 /// Runs the tests that depend on the filesystem with their own volumes, and their temporary directories, on XFS.

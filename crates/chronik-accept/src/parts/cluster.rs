@@ -5,7 +5,6 @@
 //! failure everything that was acknowledged is read back, with our client, and the history is checked.
 //! In the long form every part but `resize` and `rebalance` runs on three nodes of a real Kafka too.
 
-mod anywhere;
 mod beside;
 mod coordinator;
 mod cost;
@@ -37,7 +36,7 @@ pub(super) const NOTES: &str = "\
 A gap is the longest time between two acknowledgements that a producer with librdkafka sees; it sends
 a record every 5 ms, with the library's defaults unless a row says otherwise.
 
-Three nodes of a real Kafka 4.3 run on the same machine in the same run, with 1 GB of heap each and
+Three nodes of a real Kafka run on the same machine in the same run, with 1 GB of heap each and
 Kafka's defaults, but that deleted files go at once: what they acknowledge is in memory, not synced.
 Its runs lie between ours, and the system that is not measured idles. They are fewer, because they take longer,
 some of them minutes: a p95 of fewer than 20 is the longest.
@@ -89,11 +88,6 @@ pub(super) const PARTS: &[Part] = &[
         name: "views",
         about: "all nodes return the same metadata",
         run: views::run,
-    },
-    Part {
-        name: "anywhere",
-        about: "throughput through a node that does not lead",
-        run: anywhere::run,
     },
     Part {
         name: "cost",

@@ -119,26 +119,6 @@ fn configs(args: &mut Args) -> Result<Vec<(String, String)>, String> {
     read.ok_or_else(|| "--config is KEY=VALUE".to_owned())
 }
 
-/// The command: gives a topic these configurations and no others. Its line says that they hold.
-pub(crate) fn configure(mut args: Args) -> Result<(), String> {
-    let bootstrap: String = args.need("bootstrap")?;
-    let topic: String = args.need("topic")?;
-    let configs = configs(&mut args)?;
-    args.end()?;
-    let admin: AdminClient<DefaultClientContext> =
-        config(&bootstrap, &[]).create().map_err(text)?;
-    let mut change = AlterConfig::new(ResourceSpecifier::Topic(&topic));
-    for (key, value) in &configs {
-        change = change.set(key, value);
-    }
-    let options = AdminOptions::new().operation_timeout(Some(PATIENCE));
-    let changed = futures_executor::block_on(admin.alter_configs([&change], &options));
-    for result in changed.map_err(text)? {
-        result.map_err(|(_, code)| format!("cannot configure {topic}: {code}"))?;
-    }
-    println!("configured");
-    Ok(())
-}
 
 fn is_led(admin: &AdminClient<DefaultClientContext>, topic: &str) -> Result<bool, String> {
     let metadata = admin

@@ -1,17 +1,13 @@
-//! Tests and loads made with librdkafka through the `rdkafka` crate, and the floor of produce.
+//! Tests and loads made with librdkafka through the `rdkafka` crate.
 //!
-//! `roundtrip` is a client suite; `produce`, `consume` and `latency` load a broker and print one
-//! line of JSON; `steady`, `paced` and `follow` show what a client sees while nodes come and go;
-//! `floor` is the least that a durable broker must do for `produce`.
+//! `roundtrip` is a client suite; `produce` and `consume` load a broker and print one
+//! line of JSON; `steady`, `paced` and `follow` show what a client sees while nodes come and go.
 //! `cargo xtask clients`, `compare` and `accept` run it. Consumers are assigned by hand, so that only
 //! `follow` needs a group coordinator, though librdkafka always wants a group's name.
 
 mod args;
 mod client;
-mod compacted;
-mod floor;
 mod follow;
-mod latency;
 mod load;
 mod paced;
 mod roundtrip;
@@ -26,19 +22,14 @@ const USAGE: &str = "rdkafka-clients COMMAND [--NAME VALUE]...
                [--batch-bytes 65536] [--acks all] [--compression none] [--keys 0]
                [--idempotent false] [--linger-ms 5] [--producers 1] [--create true]
   consume      --bootstrap H:P --topic T --records N [--max-fetch-bytes N]
-  latency      --bootstrap H:P --topic T [--rate-mb 5] [--size 1024] [--seconds 30]
-               [--warmup-seconds 2] [--partitions 4] [--linger-ms 0] [--consume true]
-  compacted    --bootstrap H:P --topic T --records N --keys N
   steady       --bootstrap H:P --topic T --partition N [--every-ms 5] [--stream 1]
                [--socket-timeout-ms 60000]
   paced        --bootstrap H:P --topic T --partitions N [--first 0] [--size 10000]
                [--every-ms 1]
   follow       --bootstrap H:P --topic T --group G
-  configure    --bootstrap H:P --topic T [--config KEY=VALUE]...
   delete       --bootstrap H:P --topic T
   version
-  floor        --dir D --way before|segments, or --way burst --journal-bytes N
-`produce` and `latency` create the topic if it is not there, with [--replicas 1] and
+`produce` creates the topic if it is not there, with [--replicas 1] and
 [--config KEY=VALUE]... A value begins with its number.";
 
 fn main() -> ExitCode {
@@ -48,19 +39,15 @@ fn main() -> ExitCode {
         "roundtrip" => roundtrip::run(args),
         "produce" => load::produce(args),
         "consume" => load::consume(args),
-        "latency" => latency::run(args),
-        "compacted" => compacted::read(args),
         "steady" => steady::run(args),
         "paced" => paced::run(args),
         "follow" => follow::run(args),
-        "configure" => client::configure(args),
         "delete" => client::delete(args),
         "version" => {
             let (_, version) = rdkafka::util::get_rdkafka_version();
             println!("librdkafka {version}");
             args.end()
         }
-        "floor" => floor::run(args),
         _ => Err(USAGE.to_owned()),
     });
     match result {

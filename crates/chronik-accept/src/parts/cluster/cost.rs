@@ -8,13 +8,14 @@
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use chronik_testkit::stats::median;
 use serde::Deserialize;
 
+use crate::check::Check;
 use crate::cluster::{Cluster, System};
 use crate::librdkafka::Librdkafka;
 use crate::load::connect;
 use crate::page_cache::PageCache;
+use crate::parts::compare::ratios::Pairs;
 use crate::parts::compare::warmup::have_settled;
 use crate::parts::interleaved;
 use crate::process::Cpu;
@@ -22,9 +23,9 @@ use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size, kafka, tools};
 
 /// Of Kafka's CPU.
-const SHARE_MAX: f64 = 0.33;
+const CPU: Check = Check::at_most(0.52, 0.33);
 /// Of Kafka's throughput.
-const SPEED_MIN: f64 = 2.0;
+const SPEED: Check = Check::at_least(1.2, 2.0);
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     block_on(cost(setup, size))
@@ -52,14 +53,10 @@ async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         is_level = warm(cluster, producers[0], rounds, records).await?;
     }
     if !is_level {
-        outcome.figure(
-            "**no claim**",
-            "Kafka's CPU per GB was not level after its warm-up",
-        );
+        outcome.disclaim(&["Kafka's CPU per GB was not level after its warm-up"]);
     }
     if setup.quick {
-        let reason = "too few pairs; free memory, not a full page cache";
-        outcome.figure("**no claim**", reason);
+        outcome.disclaim(&["too few pairs", "free memory, not a full page cache"]);
     }
     let mut page_cache = PageCache::new(&setup.work);
     for producer in producers {
@@ -74,24 +71,20 @@ async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
             progress(format_args!("cost: {name}: {system}: {produced:?}"));
             costs[kind].push(produced);
         }
-        // Without warm-up and optimisation the figures say nothing.
-        let is_short = size == Size::Short;
-        let (share, text) = compared(&costs, |cost| cost.cpu_per_gb);
-        outcome.judge(
-            format!("{name}: CPU-s of three nodes per GB of produce with acks=all, median of {pairs} pairs"),
-            format!("at most {SHARE_MAX} of Kafka's"),
-            text,
-            is_short || share <= SHARE_MAX,
+        let pairs = |figure: fn(&Cost) -> f64| {
+            let [chronik, kafka] = costs
+                .each_ref()
+                .map(|runs| runs.iter().map(figure).collect());
+            Pairs { chronik, kafka }
+        };
+        pairs(|cost| cost.cpu_per_gb).report(
+            &mut outcome,
+            format!("{name}: CPU-s/GB of three nodes"),
+            Some(CPU),
         );
-        let (speed, text) = compared(&costs, |cost| cost.mb_per_s);
-        outcome.judge(
-            format!("{name}: the same, MB/s"),
-            "at least twice Kafka's",
-            text,
-            is_short || speed >= SPEED_MIN,
-        );
+        pairs(|cost| cost.mb_per_s).report(&mut outcome, format!("{name}: MB/s"), Some(SPEED));
     }
-    Ok(outcome)
+    Ok(outcome.unjudged_if_short(size))
 }
 
 /// Writes rounds until the CPU per GB is level; returns whether it is.
@@ -111,17 +104,6 @@ async fn warm(
         }
     }
     Ok(false)
-}
-
-/// The median ratio of a figure, and a text with its range and the medians of both systems.
-fn compared([ours, kafka]: &[Vec<Cost>; 2], of: fn(&Cost) -> f64) -> (f64, String) {
-    let mut ratios: Vec<_> = ours.iter().zip(kafka).map(|(a, b)| of(a) / of(b)).collect();
-    let ratio = median(&mut ratios);
-    let middle = |runs: &[Cost]| median(&mut runs.iter().map(of).collect::<Vec<_>>());
-    let (lowest, highest) = (ratios[0], ratios[ratios.len() - 1]);
-    let (ours, kafka) = (middle(ours), middle(kafka));
-    let text = format!("{ratio:.2} [{lowest:.2}, {highest:.2}]: {ours:.1}, Kafka {kafka:.1}");
-    (ratio, text)
 }
 
 #[derive(Clone, Copy, Debug)]

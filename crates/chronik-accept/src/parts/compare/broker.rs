@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use chronik_testkit::process::supervised;
-use chronik_testkit::{Launcher, Metrics, Node, Reserved};
+use chronik_testkit::{Launcher, Node, Reserved};
 
 use super::tls::TlsFiles;
 use crate::cluster::View;
@@ -22,17 +22,16 @@ pub(super) const BROKER_CORE: &str = "0";
 pub(super) const CLIENT_CORE: &str = "1";
 
 /// What differs from Kafka's defaults. A stopped node must not lose its session, and files of
-/// deleted topics must be gone before the next run; neither takes part in a run. Its cleaner looks
-/// for work often, so that it begins when it is told to; nothing limits its rate, and its map has
-/// room for five million keys, as by default.
+/// deleted topics must be gone before the next run; neither takes part in a run. A new group
+/// waits less for its members, which shortens the time between two runs.
 const KAFKA_SET: [&str; 3] = [
     "broker.session.timeout.ms=86400000",
     "log.segment.delete.delay.ms=100",
-    "log.cleaner.backoff.ms=100",
+    "group.initial.rebalance.delay.ms=500",
 ];
 
-/// What differs from Chronik's: the same for its cleaner.
-const CHRONIK_SET: [(&str, &str); 1] = [("log.cleaner.backoff.ms", "100")];
+/// What differs from Chronik's: the same for a new group.
+const CHRONIK_SET: [(&str, &str); 1] = [("group.initial.rebalance.delay.ms", "500")];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum System {
@@ -76,12 +75,11 @@ pub(super) fn on_client_core(program: &Path) -> Command {
 }
 
 impl Broker {
-    /// The node with its defaults, but for `CHRONIK_SET` and `more`, on an empty directory below `dir`.
+    /// The node with its defaults, but for `CHRONIK_SET`, on an empty directory below `dir`.
     pub(super) fn chronik(
         setup: &Setup,
         dir: &Path,
         tls: Option<&TlsFiles>,
-        more: &[(&str, &str)],
         is_pinned: bool,
     ) -> Result<Self, String> {
         let (system, data_dir) = (System::Chronik, dir.join("chronik"));
@@ -91,7 +89,7 @@ impl Broker {
             &setup.work,
             is_pinned,
         );
-        let settings = [&CHRONIK_SET, more].concat();
+        let settings = CHRONIK_SET;
         for (setting, value) in &settings {
             launcher.setting(setting, value);
         }
@@ -177,34 +175,6 @@ impl Broker {
     pub(super) fn data_dir(&self) -> &Path {
         &self.data_dir
     }
-
-    /// The offset below which the broker calls the first partition of a topic clean: both write it
-    /// to a file once everything below is in place.
-    pub(super) fn cleaned_to(&self, topic: &str) -> Option<u64> {
-        let read = |file: &str| std::fs::read_to_string(self.data_dir.join(file)).ok();
-        match self.system {
-            // Its format, and the offset.
-            System::Chronik => read(&format!("{topic}-0/cleaner-offset"))?
-                .lines()
-                .nth(1)?
-                .parse()
-                .ok(),
-            // Its format, the number of lines, and one for each partition.
-            System::Kafka => read("cleaner-offset-checkpoint")?
-                .lines()
-                .find_map(|line| line.strip_prefix(&format!("{topic} 0 ")))?
-                .parse()
-                .ok(),
-        }
-    }
-
-    /// Journal windows so far and the microseconds their syncs took; none for Kafka.
-    pub(super) fn journal(&self) -> Result<Option<Journal>, String> {
-        match self.system {
-            System::Chronik => Journal::read(&self.node.metrics()?).map(Some),
-            System::Kafka => Ok(None),
-        }
-    }
 }
 
 fn client_listeners(ports: &[Reserved]) -> String {
@@ -221,49 +191,5 @@ async fn until_registered(address: &str) {
         .is_ok_and(|view| !view.brokers.is_empty())
     {
         tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Journal {
-    windows: f64,
-    sync_seconds: f64,
-}
-
-impl Journal {
-    fn read(metrics: &Metrics) -> Result<Self, String> {
-        let value = |name| {
-            metrics
-                .value(name)
-                .ok_or_else(|| format!("/metrics has no {name}"))
-        };
-        Ok(Self {
-            windows: value("chronik_journal_windows")?,
-            sync_seconds: value("chronik_journal_sync_seconds_sum")?,
-        })
-    }
-
-    /// Milliseconds that a window's sync took on average since then.
-    pub(super) fn window_ms(&self, before: &Self) -> f64 {
-        (self.sync_seconds - before.sync_seconds) / (self.windows - before.windows) * 1e3
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_window_is_the_mean_of_the_syncs_between_two_readings() {
-        let page = |windows: u32, seconds: f64| {
-            format!(
-                "# TYPE chronik_journal_windows gauge\nchronik_journal_windows {windows}\n\
-                 chronik_journal_sync_seconds_sum {seconds}\n"
-            )
-        };
-        let parse = |text: &str| Journal::read(&Metrics::parse(text).unwrap());
-        let read = |windows, seconds| parse(&page(windows, seconds)).expect("both are there");
-        assert_eq!(read(30, 10.0).window_ms(&read(10, 2.0)), 400.0);
-        assert!(parse("chronik_journal_windows 3\n").is_err());
     }
 }

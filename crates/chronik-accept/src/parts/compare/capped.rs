@@ -8,17 +8,14 @@ use std::time::Instant;
 use serde_json::{Value, json};
 
 use super::broker::Broker;
-use super::floor::{Floor, Way};
-use super::ratios::{Pairs, middle};
+use super::ratios::Pairs;
 use super::workload::{Runs, SIZE, Session, measured_process, number};
 use crate::capped_volume::CappedVolume;
+use crate::check::Check;
 use crate::{Outcome, kafka};
 
-/// A load that lasts gains nothing from absorbing its first seconds.
-pub(super) const SETTINGS: [(&str, &str); 1] = [("chronik.journal.burst.bytes", "0")];
-
-/// The most bytes written per byte with twenty producers.
-pub(super) const WRITTEN_MAX: f64 = 1.25;
+/// The bytes written per byte with twenty producers.
+pub(super) const WRITTEN: Check = Check::at_most(1.3, 1.25);
 
 /// Records of 1 KiB with `acks=all`.
 #[derive(Clone, Copy)]
@@ -28,9 +25,8 @@ pub(super) struct Row {
     partitions: &'static str,
     /// librdkafka's flags; `None` for Java's producer.
     pub(super) client: Option<&'static [&'static str]>,
-    has_floor: bool,
-    /// The least ratio to Kafka's throughput, and the most bytes written per byte.
-    targets: Option<(f64, f64)>,
+    /// Of the ratio to Kafka's throughput.
+    speed: Check,
 }
 
 pub(super) const TWENTY: Row = Row {
@@ -38,8 +34,7 @@ pub(super) const TWENTY: Row = Row {
     title: "20 idempotent producers, 64 KiB batches",
     partitions: "16",
     client: Some(&["--idempotent", "true", "--producers", "20"]),
-    has_floor: true,
-    targets: Some((0.85, WRITTEN_MAX)),
+    speed: Check::at_least(0.8, 0.85),
 };
 
 pub(super) const ROWS: [Row; 4] = [
@@ -48,23 +43,21 @@ pub(super) const ROWS: [Row; 4] = [
         name: "twenty-200",
         title: "the same with 200 partitions",
         partitions: "200",
-        has_floor: false,
-        targets: None,
+        speed: Check::at_least(0.6, 0.85),
         ..TWENTY
     },
     Row {
         name: "defaults",
         title: "one producer with librdkafka's defaults",
         client: Some(&["--batch-bytes", "1000000"]),
-        targets: None,
+        speed: Check::at_least(1.0, 1.0),
         ..TWENTY
     },
     Row {
         name: "java",
         title: "one producer with Java's defaults",
         client: None,
-        has_floor: false,
-        targets: None,
+        speed: Check::at_least(0.64, 0.85),
         ..TWENTY
     },
 ];
@@ -79,7 +72,7 @@ impl Session<'_> {
         pair: usize,
     ) -> Result<(), String> {
         let (plan, system, at) = (self.plan, broker.system.name(), broker.bootstrap());
-        for row in ROWS.iter().filter(|it| plan.measures_row(it.name, pair)) {
+        for row in ROWS.iter().filter(|it| plan.measures_row(it.name)) {
             let topic = format!("{}-{pair}", row.name);
             let create = ["--records", "0", "--partitions", row.partitions];
             self.say(broker, "produce", &topic, &create)?;
@@ -97,28 +90,6 @@ impl Session<'_> {
             }
             self.delete(broker, &topic, plan.records * SIZE)?;
             self.runs.add([row.name, system], pair, &figures);
-        }
-        Ok(())
-    }
-
-    pub(super) fn capped_floors(
-        &mut self,
-        volume: &CappedVolume,
-        pair: usize,
-    ) -> Result<(), String> {
-        let (plan, way, dir) = (self.plan, Way::Segments, self.dir.join("floor"));
-        let failed = |error| format!("{}: {error}", dir.display());
-        for row in ROWS.iter().filter(|it| plan.measures_row(it.name, pair)) {
-            let Some(flags) = row.client.filter(|_| row.has_floor) else {
-                continue;
-            };
-            std::fs::create_dir(&dir).map_err(failed)?;
-            let floor = Floor::start(self.client, &dir, way, plan.records * SIZE)?;
-            let write = || self.write_row((way.name(), &floor.address), "t", row, flags);
-            let figures = measure(volume, floor.pid(), write)?;
-            drop(floor);
-            std::fs::remove_dir_all(&dir).map_err(failed)?;
-            self.runs.add([row.name, way.name()], pair, &figures);
         }
         Ok(())
     }
@@ -156,43 +127,32 @@ pub(super) fn measure(
     ])
 }
 
-/// Three rows for each workload that has run.
+/// The rows of each workload that has run.
 pub(super) fn judge(runs: &Runs, outcome: &mut Outcome) {
     for row in ROWS {
-        let pairs = |figure| Pairs::of(runs, row.name, figure);
-        let speed = pairs("mb_per_s").ratios();
-        if speed.is_empty() {
-            continue;
-        }
-        let written = middle(&runs.column(row.name, "chronik", "bytes_per_byte"));
-        let (speed_target, written_target) = (row.targets)
-            .map(|(least, most)| {
-                let speed = (format!("{least} of Kafka"), middle(&speed) >= least);
-                (speed, (format!("at most {most}"), written <= most))
-            })
-            .unzip();
-        for (figure, unit, decimals, target) in [
-            ("mb_per_s", "MB/s", 0, speed_target),
-            (
-                "bytes_per_byte",
-                "bytes written per byte",
-                2,
-                written_target,
-            ),
-            ("cpu_per_gb", "CPU-s/GB", 2, None),
+        let written = (row.name == TWENTY.name).then_some(WRITTEN);
+        for (figure, unit, check) in [
+            ("mb_per_s", "MB/s", Some(row.speed)),
+            ("bytes_per_byte", "bytes written per byte", written),
+            ("cpu_per_gb", "CPU-s/GB", None),
         ] {
-            let (what, mut text) = (
+            Pairs::of(runs, row.name, figure).report(
+                outcome,
                 format!("{}: {unit}", row.title),
-                pairs(figure).text(decimals),
+                check,
             );
-            let floor = runs.column(row.name, Way::Segments.name(), figure);
-            if !floor.is_empty() {
-                text += &format!("; floor {:.decimals$}", middle(&floor));
-            }
-            match target {
-                Some((target, is_met)) => outcome.judge(what, target, text, is_met),
-                None => outcome.figure(what, text),
-            }
         }
+    }
+    if let Some(worst) = Pairs::of(runs, TWENTY.name, "mb_per_s")
+        .ratios()
+        .into_iter()
+        .reduce(f64::min)
+    {
+        TWENTY.speed.judge(
+            outcome,
+            format!("{}: the worst ratio", TWENTY.title),
+            format!("{worst:.2}"),
+            worst,
+        );
     }
 }

@@ -4,9 +4,8 @@ use chronik_client::Connection;
 use chronik_protocol::generated::CreateTopicsRequest;
 use chronik_types::ErrorCode;
 
-use super::capped::{SETTINGS, TWENTY, WRITTEN_MAX, measure};
-use super::ratios::middle;
-use super::stats::spread;
+use super::capped::{TWENTY, WRITTEN, measure};
+use super::ratios::{middle, spread};
 use super::workload::Session;
 use crate::capped_volume::CappedVolume;
 use crate::cluster::{Cluster, System, index};
@@ -30,14 +29,11 @@ pub(super) fn run(
     for (id, dir) in [(LEADER, memory.path()), (FOLLOWER, volume.path())] {
         let launcher = cluster.nodes.launcher_mut(index(id));
         launcher.data_dir(dir.join("chronik"));
-        for (setting, value) in SETTINGS {
-            launcher.setting(setting, value);
-        }
     }
     cluster.start_all()?;
     let (plan, at) = (session.plan, cluster.bootstrap());
     let (to, pid) = ((ROW[1], &*at), cluster.nodes.node(index(FOLLOWER))?.pid());
-    for run in plan.first_pair..=plan.pairs {
+    for run in 0..=plan.pairs {
         let topic = format!("follower-{run}");
         block_on(create(&cluster, &topic))?;
         let flags = TWENTY.client.unwrap_or_default();
@@ -51,11 +47,11 @@ pub(super) fn run(
     let column = |figure| session.runs.column(ROW[0], ROW[1], figure);
     let (mut outcome, written) = (Outcome::default(), column("bytes_per_byte"));
     outcome.figure("MB/s", spread(&column("mb_per_s"), 0));
-    outcome.judge(
+    WRITTEN.judge(
+        &mut outcome,
         "bytes written per byte",
-        format!("at most {WRITTEN_MAX}"),
         spread(&written, 2),
-        middle(&written) <= WRITTEN_MAX,
+        middle(&written),
     );
     outcome.figure("the follower's CPU-s/GB", spread(&column("cpu_per_gb"), 2));
     Ok(outcome)

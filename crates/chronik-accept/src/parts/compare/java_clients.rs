@@ -10,6 +10,17 @@ use serde::Deserialize;
 use crate::process::Cpu;
 use crate::{Failure, Setup};
 
+/// Those of `Steady.java`, with the names of their figures.
+pub(super) const PERCENTILES: [(f64, &str); 7] = [
+    (50.0, "p50_ms"),
+    (75.0, "p75_ms"),
+    (90.0, "p90_ms"),
+    (95.0, "p95_ms"),
+    (99.0, "p99_ms"),
+    (99.5, "p995_ms"),
+    (99.9, "p999_ms"),
+];
+
 #[derive(Deserialize)]
 struct Report {
     /// Pairs of a percentile and its latency.
@@ -22,6 +33,7 @@ struct Report {
 pub(super) struct Clients {
     process: Child,
     output: Lines<BufReader<ChildStdout>>,
+    topics: usize,
 }
 
 impl Clients {
@@ -43,7 +55,17 @@ impl Clients {
             .spawn()
             .map_err(Failure::io("java"))?;
         let output = BufReader::new(process.stdout.take().expect("it is piped")).lines();
-        Ok(Self { process, output })
+        Ok(Self {
+            process,
+            output,
+            topics: 0,
+        })
+    }
+
+    /// A name that no earlier run has used for its topic and its groups.
+    pub(super) fn new_topic(&mut self) -> String {
+        self.topics += 1;
+        format!("steady-{}", self.topics)
     }
 
     fn next_line(&mut self) -> Result<String, Failure> {
@@ -54,7 +76,7 @@ impl Clients {
         line.map_err(Failure::io("java"))
     }
 
-    /// `brokers` are the processes whose CPU time counts.
+    /// `brokers` are the processes whose CPU time counts, without that of a JVM's compilers.
     pub(super) fn run(
         &mut self,
         brokers: &[u32],
@@ -70,14 +92,16 @@ impl Clients {
         writeln!(self.process.stdin.as_mut().expect("it is piped"), "{words}")
             .map_err(Failure::io("java"))?;
         self.next_line()?;
-        let (began, before) = (Instant::now(), cpu()?);
+        let (began, before, machine_before) = (Instant::now(), cpu()?, machine_ticks()?);
         self.next_line()?;
-        let used: Duration = cpu()?
-            .iter()
-            .zip(&before)
-            .map(|(now, then)| now.since(then))
-            .sum();
-        let cores = used.div_duration_f64(began.elapsed());
+        let (mut used, mut compiling) = (Duration::ZERO, Duration::ZERO);
+        for ((now, then), pid) in cpu()?.iter().zip(&before).zip(brokers) {
+            used += now.since(then);
+            compiling += now.compiling_since(then, *pid);
+        }
+        let cores = (used - compiling).div_duration_f64(began.elapsed());
+        let [busy, all] = machine_ticks()?;
+        let busy = (busy - machine_before[0]) / (all - machine_before[1]);
         let line = self.next_line()?;
         let report: Report =
             serde_json::from_str(&line).map_err(|error| format!("{error}: {line}"))?;
@@ -88,15 +112,32 @@ impl Clients {
                 .find(|(percentile, _)| *percentile >= wanted);
             found.map_or(f64::NAN, |(_, millis)| *millis)
         };
-        Ok(vec![
+        let figures = [
             ("cores", cores),
-            ("p50_ms", latency(50.0)),
-            ("p90_ms", latency(90.0)),
-            ("p99_ms", latency(99.0)),
+            ("compiling", compiling.div_duration_f64(used)),
+            ("busy", busy),
             ("catch_up_seconds", report.catch_up_seconds),
             ("replay_mb_per_s", report.replayed_per_second * 1024.0 / 1e6),
-        ])
+        ];
+        Ok([
+            &figures[..],
+            &PERCENTILES.map(|(percentile, name)| (name, latency(percentile))),
+        ]
+        .concat())
     }
+}
+
+/// The busy and the total time of all cores (proc_stat(5)).
+fn machine_ticks() -> Result<[f64; 2], Failure> {
+    let stat = std::fs::read_to_string("/proc/stat").map_err(Failure::io("/proc/stat"))?;
+    let ticks = || {
+        stat.split_whitespace()
+            .skip(1)
+            .take(8)
+            .flat_map(str::parse::<f64>)
+    };
+    let (all, idle): (f64, f64) = (ticks().sum(), ticks().skip(3).take(2).sum());
+    Ok([all - idle, all])
 }
 
 impl Drop for Clients {

@@ -2,11 +2,11 @@
 
 use super::Plan;
 use super::java_clients::Clients;
-use super::steady::{THREE_NODES, judge};
+use super::steady::{THREE_NODES, is_compiled, judge};
 use super::workload::Runs;
 use crate::cluster::{Cluster, System};
 use crate::load::connect;
-use crate::parts::interleaved;
+
 use crate::{Failure, Outcome, Setup};
 
 pub(super) async fn run(setup: &Setup, plan: &Plan) -> Result<Outcome, Failure> {
@@ -18,35 +18,31 @@ pub(super) async fn run(setup: &Setup, plan: &Plan) -> Result<Outcome, Failure> 
         clusters.push((name, cluster));
     }
     let (mut clients, mut runs) = (Clients::start(setup)?, Runs::default());
-    for (turn, system) in interleaved(2, plan.pairs + 1)
-        .enumerate()
-        .skip(2 * plan.first_pair)
-    {
-        let ((name, cluster), pair) = (&clusters[system], turn / 2);
+    let mut run_rows = async |pair: usize, system: usize| {
+        let (name, cluster) = &clusters[system];
         let (at, pids) = (cluster.bootstrap(), Vec::from_iter(cluster.pids()));
-        for row in THREE_NODES
-            .iter()
-            .filter(|row| plan.measures_row(row.name, pair))
-        {
-            let topic = format!("{}-{pair}", row.name);
+        let mut is_warm = true;
+        for row in THREE_NODES.iter().filter(|row| plan.measures_row(row.name)) {
+            let topic = clients.new_topic();
             cluster.create(&topic, row.partitions.into()).await?;
             cluster.whole().await?;
             let figures = clients.run(&pids, &row.words(&at, &topic, plan.seconds))?;
+            is_warm &= is_compiled(&figures);
             runs.add([row.name, name], pair, &figures);
             connect(&at).await?.delete_topic(&topic).await?;
         }
+        Ok::<_, Failure>(is_warm)
+    };
+    let mut is_warm = false;
+    for _ in 0..plan.warmup_rounds_max {
+        is_warm = is_warm || run_rows(0, 1).await?;
+    }
+    for (pair, system) in plan.turns() {
+        run_rows(pair, system).await?;
     }
     let mut outcome = Outcome::default();
     judge(&runs, &THREE_NODES, &mut outcome);
-    let is_level = |row: &super::steady::Row| {
-        !plan.measures_row(row.name, 1)
-            || super::warmup::have_settled(&runs.column(row.name, "kafka", "cores"))
-    };
-    if plan.pairs < super::CLAIM_PAIRS || !THREE_NODES.iter().all(is_level) {
-        outcome.figure(
-            "**no claim**",
-            "too few pairs, or Kafka's CPU was not level in the last three",
-        );
-    }
+    plan.require_rows(&outcome)?;
+    outcome.disclaim(&plan.shortfalls(is_warm));
     Ok(outcome)
 }

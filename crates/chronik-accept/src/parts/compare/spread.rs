@@ -4,16 +4,16 @@ use std::time::Instant;
 
 use super::broker::Broker;
 use super::java_clients::Clients;
-use super::ratios::{middle, ratios};
-use super::stats::spread;
-use super::steady::SPREAD;
+use super::ratios::{middle, ratios, spread};
+use super::steady::{BUSY_MAX, SPREAD};
 use super::workload::Session;
 use crate::capped_volume::CappedVolume;
-use crate::parts::interleaved;
+use crate::check::Check;
+
 use crate::{Failure, Outcome, Setup};
 
 const SIDES: [&str; 2] = ["uncapped", "capped"];
-const P99_TIMES_MAX: f64 = 3.0;
+const P99_TIMES: Check = Check::at_most(3.0, 3.0);
 /// More than a run writes, so that the kernel throttles no append.
 const DIRTY_BYTES_MAX: u64 = 3000 << 20;
 
@@ -23,14 +23,17 @@ pub(super) fn run(
     volume: &CappedVolume,
 ) -> Result<Outcome, Failure> {
     volume.limit_dirty_bytes(DIRTY_BYTES_MAX)?;
-    let broker = Broker::chronik(setup, volume.path(), None, &[], false)?;
+    let broker = Broker::chronik(setup, volume.path(), None, false)?;
     let (plan, mut clients) = (session.plan, Clients::start(setup)?);
     let partitions = SPREAD.partitions.to_string();
-    for (turn, side) in interleaved(2, plan.pairs + 1)
-        .enumerate()
-        .skip(2 * plan.first_pair)
-    {
-        let topic = format!("spread-{turn}");
+    // The first run warms the clients, and is not counted.
+    for (pair, side) in [(0, 0)].into_iter().chain(plan.turns()) {
+        let topic = format!("spread-{pair}-{side}");
+        let seconds = if pair == 0 {
+            plan.seconds.min(40.0)
+        } else {
+            plan.seconds
+        };
         session.say(
             &broker,
             "produce",
@@ -42,22 +45,21 @@ pub(super) fn run(
         let (began, before) = (Instant::now(), volume.writes()?);
         let mut figures = clients.run(
             &[broker.pid()],
-            &SPREAD.words(&broker.bootstrap(), &topic, plan.seconds),
+            &SPREAD.words(&broker.bootstrap(), &topic, seconds),
         )?;
         figures.push((
             "writes_per_s",
             (volume.writes()? - before) as f64 / began.elapsed().as_secs_f64(),
         ));
-        session
-            .runs
-            .add([SPREAD.name, SIDES[side]], turn / 2, &figures);
+        session.runs.add([SPREAD.name, SIDES[side]], pair, &figures);
         volume.set_capped(false)?;
-        session.delete(&broker, &topic, (plan.seconds * 1e7) as u64)?;
+        session.delete(&broker, &topic, (seconds * 1e7) as u64)?;
     }
     let mut outcome = Outcome::default();
     let columns = |figure| SIDES.map(|side| session.runs.column(SPREAD.name, side, figure));
     for (figure, heading) in [
         ("cores", "cores"),
+        ("busy", "the busy share of all cores"),
         ("writes_per_s", "writes and flushes a second"),
         ("p50_ms", "median, ms"),
         ("p99_ms", "p99, ms"),
@@ -67,11 +69,14 @@ pub(super) fn run(
     }
     let [free, capped] = columns("p99_ms");
     let times = ratios(&capped, &free);
-    outcome.judge(
+    P99_TIMES.judge(
+        &mut outcome,
         "p99 to that without caps",
-        format!("at most {P99_TIMES_MAX}"),
         spread(&times, 2),
-        middle(&times) <= P99_TIMES_MAX,
+        middle(&times),
     );
+    if columns("busy").iter().any(|busy| middle(busy) > BUSY_MAX) {
+        outcome.disclaim(&["the cores are saturated"]);
+    }
     Ok(outcome)
 }

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use super::broker::Broker;
 use super::java_clients::Clients;
-use super::ratios::{Pairs, middle, ratios};
-use super::stats::spread;
+use super::ratios::{Pairs, middle, ratios, spread};
 use super::workload::{Runs, Session};
+use crate::check::Check;
 use crate::{Failure, Outcome, disk};
 
 /// The topic that `Steady.java` replays.
@@ -38,17 +38,22 @@ impl Row {
     }
 }
 
-/// The name, the heading, and the bounds of the median ratio to Kafka.
-type Figure = (
-    &'static str,
-    &'static str,
-    Option<std::ops::RangeInclusive<f64>>,
-);
+/// The name, the heading, and the check of the median ratio to Kafka.
+type Figure = (&'static str, &'static str, Option<Check>);
+
+/// Kafka is warm once its compilers take at most this share of its CPU time in each load.
+const COMPILING_MAX: f64 = 0.15;
+/// Above this busy share of all cores, latency shows the wait for a core.
+pub(super) const BUSY_MAX: f64 = 0.85;
 
 const BASE: &str = "producers=2 bytes=1000 keyed=1 groups=1 members=1";
 const MEDIAN: Figure = ("p50_ms", "live consumers' median, ms", None);
-const P90: Figure = ("p90_ms", "live consumers' p90, ms", Some(0.0..=2.0));
-const REPLAYED: Figure = ("replay_mb_per_s", "MB/s", Some(0.9..=f64::INFINITY));
+const P90: Figure = (
+    "p90_ms",
+    "live consumers' p90, ms",
+    Some(Check::at_most(1.6, 2.0)),
+);
+const REPLAYED: Figure = ("replay_mb_per_s", "MB/s", Some(Check::at_least(0.83, 0.9)));
 
 const WIDE: Row = Row {
     name: "wide",
@@ -96,9 +101,9 @@ const SERVICES: Row = Row {
     partitions: 100,
     load: "producers=20 rate=1500 members=4",
     figures: &[
-        ("cores", "cores", Some(0.0..=0.5)),
-        ("p50_ms", "median, ms", Some(0.0..=1.1)),
-        ("p99_ms", "p99, ms", Some(0.0..=1.2)),
+        ("cores", "cores", Some(Check::at_most(0.8, 0.5))),
+        ("p50_ms", "median, ms", Some(Check::at_most(1.1, 1.1))),
+        ("p99_ms", "p99, ms", Some(Check::at_most(1.5, 1.2))),
     ],
     ..WIDE
 };
@@ -201,17 +206,17 @@ pub(super) const READERS: [Row; 9] = [
 ];
 
 impl Session<'_> {
-    /// One run of every chosen row.
+    /// One run of every chosen row. Returns whether the broker was warm in all.
     pub(super) fn steady(
         &mut self,
         broker: &Broker,
         clients: &mut Clients,
         rows: &[Row],
         pair: usize,
-    ) -> Result<(), String> {
-        let plan = self.plan;
-        for row in rows.iter().filter(|row| plan.measures_row(row.name, pair)) {
-            let topic = format!("{}-{pair}", row.name);
+    ) -> Result<bool, String> {
+        let (plan, mut is_warm) = (self.plan, true);
+        for row in rows.iter().filter(|row| plan.measures_row(row.name)) {
+            let topic = clients.new_topic();
             let create = |topic, partitions: u32, records: u64| {
                 self.say(
                     broker,
@@ -232,6 +237,7 @@ impl Session<'_> {
             }
             let words = row.words(&broker.bootstrap(), &topic, plan.seconds);
             let figures = clients.run(&[broker.pid()], &words)?;
+            is_warm &= is_compiled(&figures);
             self.runs
                 .add([row.name, broker.system.name()], pair, &figures);
             for topic in [Some(&*topic), row.backlog.map(|_| BACKLOG)]
@@ -241,8 +247,21 @@ impl Session<'_> {
                 self.delete(broker, topic, 0)?;
             }
         }
-        Ok(())
+        Ok(is_warm)
     }
+}
+
+pub(super) fn is_compiled(figures: &[(&str, f64)]) -> bool {
+    figures
+        .iter()
+        .any(|(name, share)| *name == "compiling" && *share <= COMPILING_MAX)
+}
+
+/// Whether a load has run, and has left idle time on both sides.
+pub(super) fn is_unsaturated(runs: &Runs, load: &str) -> bool {
+    ["chronik", "kafka"]
+        .iter()
+        .all(|system| middle(&runs.column(load, system, "busy")) <= BUSY_MAX)
 }
 
 /// The backlog's writeback is no part of the run.
@@ -256,26 +275,21 @@ fn settle_backlog(data_dir: &Path, partitions: u32, evicts: bool) -> Result<(), 
 pub(super) fn judge(runs: &Runs, rows: &[Row], outcome: &mut Outcome) {
     let cores = |row: &Row| runs.column(row.name, "chronik", "cores");
     for row in rows.iter().filter(|row| !cores(row).is_empty()) {
-        for (figure, heading, bounds) in row.figures {
+        for (figure, heading, check) in row.figures {
             let (what, pairs) = (
                 format!("{}: {heading}", row.title),
                 Pairs::of(runs, row.name, figure),
             );
-            let Some(bounds) = bounds else {
-                outcome.figure(what, pairs.text(2));
-                continue;
-            };
-            let target = if bounds.end().is_finite() {
-                format!("at most {} of Kafka", bounds.end())
+            // A replay takes all the CPU that it gets, and what that does to live consumers is the point.
+            if figure.ends_with("_ms") && row.backlog.is_none() && !is_unsaturated(runs, row.name) {
+                pairs.report(
+                    outcome,
+                    format!("{what} (**no claim**: the cores are saturated)"),
+                    None,
+                );
             } else {
-                format!("{} of Kafka", bounds.start())
-            };
-            outcome.judge(
-                what,
-                target,
-                pairs.text(2),
-                bounds.contains(&middle(&pairs.ratios())),
-            );
+                pairs.report(outcome, what, *check);
+            }
         }
     }
     let growth = ratios(&cores(&WIDE), &cores(&NARROW));

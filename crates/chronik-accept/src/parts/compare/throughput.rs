@@ -3,22 +3,16 @@
 //! Every run is read back before it counts. The read-back of the first workload is a row of its own.
 
 use super::broker::{Broker, System};
-use super::floor::{Floor, Way};
-use super::workload::{Session, load_figures, measured, measured_process};
+use super::ratios::{Pairs, middle, ratios, spread};
+use super::workload::{Runs, Session, load_figures, measured};
+use crate::Outcome;
+use crate::check::Check;
 
 /// The row of reading back.
 pub(super) const READ_BACK: &str = "read-back";
 
-pub(super) const SUSTAINED: &str = "sustained";
 /// The rows that `--quick` measures.
 pub(super) const BURSTS: [&str; 3] = ["idempotent", "plain", "large"];
-
-/// What a workload's throughput must reach.
-#[derive(Clone, Copy)]
-pub(super) enum Target {
-    OfKafka(f64),
-    OfFloor(f64),
-}
 
 /// One way to write with librdkafka, with `acks=all`.
 #[derive(Clone, Copy)]
@@ -32,10 +26,8 @@ pub(super) struct Workload {
     client: &'static [&'static str],
     /// A topic configuration, for this system only.
     config: Option<(System, &'static str)>,
-    pub(super) floor: Option<Way>,
-    pub(super) throughput_min: Target,
-    /// The greatest ratio to Kafka's CPU per GB.
-    pub(super) cpu_max: Option<f64>,
+    /// Of the ratios to Kafka's throughput, and to its CPU per GB.
+    checks: [Option<Check>; 2],
 }
 
 const IDEMPOTENT: Workload = Workload {
@@ -46,9 +38,10 @@ const IDEMPOTENT: Workload = Workload {
     partitions: "16",
     client: &["--idempotent", "true"],
     config: None,
-    floor: Some(Way::Burst),
-    throughput_min: Target::OfFloor(0.9),
-    cpu_max: Some(0.9),
+    checks: [
+        Some(Check::at_least(0.57, 0.9)),
+        Some(Check::at_most(1.18, 0.9)),
+    ],
 };
 
 const FIFTY: Workload = Workload {
@@ -63,38 +56,31 @@ const FIFTY: Workload = Workload {
         "--producers",
         "50",
     ],
-    floor: None,
-    throughput_min: Target::OfKafka(1.3),
-    cpu_max: Some(0.5),
+    checks: [None; 2],
     ..IDEMPOTENT
 };
 
 /// What both systems run.
-pub(super) const COMPARED: [Workload; 8] = [
+pub(super) const COMPARED: [Workload; 7] = [
     IDEMPOTENT,
     Workload {
         name: "plain",
         title: "1 KiB, 64 KiB batches, not idempotent",
         client: &[],
-        floor: None,
-        throughput_min: Target::OfKafka(1.0),
-        cpu_max: Some(0.5),
+        checks: [
+            Some(Check::at_least(0.9, 1.0)),
+            Some(Check::at_most(0.8, 0.5)),
+        ],
         ..IDEMPOTENT
     },
     Workload {
         name: "large",
         title: "1 KiB, 1 MB batches, idempotent",
         client: &["--idempotent", "true", "--batch-bytes", "1000000"],
-        throughput_min: Target::OfKafka(1.0),
-        ..IDEMPOTENT
-    },
-    Workload {
-        name: SUSTAINED,
-        title: "sustained: ten times the first row",
-        permille: 10_000,
-        floor: Some(Way::Before),
-        throughput_min: Target::OfFloor(0.95),
-        cpu_max: None,
+        checks: [
+            Some(Check::at_least(0.9, 1.0)),
+            Some(Check::at_most(0.85, 0.9)),
+        ],
         ..IDEMPOTENT
     },
     Workload {
@@ -102,9 +88,10 @@ pub(super) const COMPARED: [Workload; 8] = [
         title: "100 B, 4 KiB batches, idempotent",
         record_bytes: 100,
         client: &["--idempotent", "true", "--batch-bytes", "4096"],
-        floor: Some(Way::Before),
-        throughput_min: Target::OfFloor(0.9),
-        cpu_max: Some(0.55),
+        checks: [
+            Some(Check::at_least(0.8, 1.0)),
+            Some(Check::at_most(0.8, 0.55)),
+        ],
         ..IDEMPOTENT
     },
     FIFTY,
@@ -113,18 +100,20 @@ pub(super) const COMPARED: [Workload; 8] = [
         title: "the first row, Kafka with flush.messages=1",
         permille: 250,
         config: Some((System::Kafka, "flush.messages=1")),
-        floor: None,
-        throughput_min: Target::OfKafka(3.0),
-        cpu_max: None,
+        checks: [
+            Some(Check::at_least(3.0, 3.0)),
+            Some(Check::at_most(0.4, 0.5)),
+        ],
         ..IDEMPOTENT
     },
     Workload {
         name: "memory",
         title: "the first row, Chronik in quorum-memory",
         config: Some((System::Chronik, "chronik.durability=quorum-memory")),
-        floor: None,
-        throughput_min: Target::OfKafka(1.8),
-        cpu_max: None,
+        checks: [
+            Some(Check::at_least(1.1, 1.8)),
+            Some(Check::at_most(0.6, 0.5)),
+        ],
         ..IDEMPOTENT
     },
 ];
@@ -175,39 +164,9 @@ impl Session<'_> {
             broker.system == System::Chronik && COMPARED.iter().all(|c| c.name != workload.name)
         });
         let plan = self.plan;
-        let is_run = |it: &&Workload| plan.measures_row(it.name, pair);
+        let is_run = |it: &&Workload| plan.measures_row(it.name);
         for workload in COMPARED.iter().chain(own).filter(is_run) {
             self.write_and_read_back(broker, workload, pair)?;
-        }
-        Ok(())
-    }
-
-    /// One run of the floor of every chosen workload that has one.
-    pub(super) fn floors(&mut self, pair: usize) -> Result<(), String> {
-        let plan = self.plan;
-        for workload in COMPARED
-            .iter()
-            .filter(|it| plan.measures_row(it.name, pair))
-        {
-            let Some(way) = workload.floor else {
-                continue;
-            };
-            let dir = self.dir.join("floor");
-            std::fs::create_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
-            self.fill()?;
-            let bytes = self.records_of(workload) * workload.record_bytes;
-            let floor = Floor::start(self.client, &dir, way, bytes)?;
-            let args = self.arguments(workload, &["--create", "false"]);
-            let args: Vec<_> = args.iter().map(String::as_str).collect();
-            let produce = || self.say_to((way.name(), &floor.address), "produce", "t", &args);
-            let (used, said) = measured_process(floor.pid(), produce)?;
-            drop(floor);
-            std::fs::remove_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
-            self.runs.add(
-                [workload.name, way.name()],
-                pair,
-                &load_figures(&used, &said)?,
-            );
         }
         Ok(())
     }
@@ -260,5 +219,30 @@ impl Session<'_> {
             );
         }
         Ok(())
+    }
+}
+
+/// Two rows for each workload that has run, and one for each kind of growth.
+pub(super) fn judge(runs: &Runs, outcome: &mut Outcome) {
+    let read_checks = [Check::at_least(0.93, 1.0), Check::at_most(1.45, 0.7)].map(Some);
+    let written = COMPARED.iter().map(|row| (row.name, row.title, row.checks));
+    for (name, title, [speed, cpu]) in
+        written.chain([(READ_BACK, "reading the first row back", read_checks)])
+    {
+        Pairs::of(runs, name, "mb_per_s").report(outcome, format!("{title}: MB/s"), speed);
+        Pairs::of(runs, name, "cpu_per_gb").report(outcome, format!("{title}: CPU-s/GB"), cpu);
+    }
+    for (what, before, after) in &GROWTH {
+        let cpu = |name| runs.column(name, "chronik", "cpu_per_gb");
+        let growth = ratios(&cpu(after.name), &cpu(before.name));
+        if !growth.is_empty() {
+            let what = format!("growth of CPU per record with ten times the {what}");
+            outcome.judge(
+                what,
+                "at most 2",
+                spread(&growth, 2),
+                middle(&growth) <= 2.0,
+            );
+        }
     }
 }

@@ -12,8 +12,10 @@ use serde_json::Value;
 
 use super::TLS;
 use super::broker::{Broker, on_client_core};
-use super::workload::{SIZE, Session, measured};
-use crate::tools;
+use super::ratios::Pairs;
+use super::workload::{Runs, SIZE, Session, measured};
+use crate::check::Check;
+use crate::{Outcome, tools};
 
 /// The certificates of both brokers, and the records that kcat sends.
 pub(super) struct TlsFiles {
@@ -116,5 +118,18 @@ impl Session<'_> {
             );
         }
         Ok(())
+    }
+}
+
+pub(super) fn judge(runs: &Runs, outcome: &mut Outcome) {
+    for (figure, what) in [
+        ("produce_cpu_per_gb", "producing"),
+        ("consume_cpu_per_gb", "consuming"),
+    ] {
+        Pairs::of(runs, TLS, figure).report(
+            outcome,
+            format!("CPU-s/GB of {what}"),
+            Some(Check::at_most(0.65, 0.6)),
+        );
     }
 }

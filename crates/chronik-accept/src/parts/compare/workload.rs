@@ -1,7 +1,4 @@
 //! The workloads of a comparison, each one run of one system, and the runs as they end.
-//!
-//! The price of a tail fetch is what a broker spends more on a load when a consumer follows it, so
-//! each tail run makes the load twice. The throughput workloads are in `throughput`.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -10,9 +7,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use super::Plan;
 use super::broker::{Broker, on_client_core};
-use super::{LATENCY, Plan, TAIL};
-use crate::disk::until_calm;
 use crate::page_cache::PageCache;
 use crate::process::{BytesRead, Cpu};
 use crate::setup::progress;
@@ -20,7 +16,6 @@ use crate::setup::progress;
 pub(super) const SIZE: u64 = 1024;
 const PARTITIONS: &str = "16";
 const BATCH_BYTES: &str = "65536";
-const TAIL_RATE_MB: &str = "10";
 const GONE_MAX: Duration = Duration::from_secs(120);
 
 /// The figures of all runs so far, by workload, system and name. Each is in the order of the pairs.
@@ -85,63 +80,6 @@ impl<'a> Session<'a> {
         self.produce(broker, "settle", 50_000).map(drop)
     }
 
-    pub(super) fn latency(&mut self, broker: &Broker, pair: usize) -> Result<(), String> {
-        if self.plan.cache_stays {
-            self.fill()?;
-        }
-        until_calm(self.dir)?;
-        let (topic, seconds) = (format!("latency-{pair}"), self.plan.seconds);
-        let args = ["--rate-mb", "5", "--seconds", &seconds.to_string()];
-        let journal = broker.journal()?;
-        let (used, said) = measured(broker, || self.open_loop(broker, &topic, &args))?;
-        let window = match (broker.journal()?, journal) {
-            (Some(after), Some(before)) => Some(after.window_ms(&before)),
-            _ => None,
-        };
-        self.delete(broker, &topic, number(&said, "bytes")? as u64)?;
-        let mut figures = Vec::new();
-        for name in ["p50_ms", "p99_ms", "p999_ms", "max_ms", "samples"] {
-            figures.push((name, number(&said, name)?));
-        }
-        figures.push(("cpu_per_gb", used.cpu / gb(&said)?));
-        figures.extend(window.map(|ms| ("window_ms", ms)));
-        self.runs
-            .add([LATENCY, broker.system.name()], pair, &figures);
-        Ok(())
-    }
-
-    pub(super) fn tail(&mut self, broker: &Broker, pair: usize) -> Result<(), String> {
-        let seconds = self.plan.seconds.to_string();
-        let mut run = |consume: &str| {
-            self.fill()?;
-            let topic = format!("tail-{pair}-{consume}");
-            let (rate, linger) = (["--rate-mb", TAIL_RATE_MB], ["--linger-ms", "1"]);
-            let args = [
-                rate,
-                linger,
-                ["--seconds", &seconds],
-                ["--consume", consume],
-            ]
-            .concat();
-            let result = measured(broker, || self.open_loop(broker, &topic, &args))?;
-            self.delete(broker, &topic, number(&result.1, "bytes")? as u64)?;
-            Ok::<_, String>(result)
-        };
-        let (alone, _) = run("false")?;
-        let (followed, said) = run("true")?;
-        let gb = gb(&said)?;
-        self.runs.add(
-            [TAIL, broker.system.name()],
-            pair,
-            &[
-                ("cpu_per_gb", (followed.cpu - alone.cpu) / gb),
-                ("load_cpu_per_gb", alone.cpu / gb),
-                ("fetch_bytes_mean", number(&said, "fetch_bytes_mean")?),
-            ],
-        );
-        Ok(())
-    }
-
     pub(super) fn fill(&mut self) -> Result<(), String> {
         if self.plan.fill {
             self.page_cache.fill()?;
@@ -182,10 +120,6 @@ impl<'a> Session<'a> {
             read if read == records => Ok(said),
             read => Err(format!("{read} of {records} records were read back")),
         }
-    }
-
-    fn open_loop(&self, broker: &Broker, topic: &str, args: &[&str]) -> Result<Value, String> {
-        self.say(broker, "latency", topic, args)
     }
 
     /// Runs the client on its core; the line of JSON that it prints.

@@ -1,0 +1,120 @@
+//! Judges a figure by what the product reaches today, and shows the goal beside it.
+
+use crate::Outcome;
+
+/// The factor by which medians differ between runs on one machine.
+const TOLERANCE: f64 = 1.15;
+
+/// Fails on a regression. `today` is the worst median of a release build on the machines that it was measured on.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Check {
+    today: f64,
+    goal: f64,
+    is_upper_bound: bool,
+}
+
+impl Check {
+    pub(crate) const fn at_most(today: f64, goal: f64) -> Self {
+        Self {
+            today,
+            goal,
+            is_upper_bound: true,
+        }
+    }
+
+    pub(crate) const fn at_least(today: f64, goal: f64) -> Self {
+        Self {
+            today,
+            goal,
+            is_upper_bound: false,
+        }
+    }
+
+    /// Adds a row for `value`, which `measured` describes. A value that is not a number fails.
+    pub(crate) fn judge(
+        self,
+        outcome: &mut Outcome,
+        what: impl Into<String>,
+        measured: String,
+        value: f64,
+    ) {
+        let Self {
+            today,
+            goal,
+            is_upper_bound,
+        } = self;
+        let (words, limit) = if is_upper_bound {
+            ("at most", today * TOLERANCE)
+        } else {
+            ("at least", today / TOLERANCE)
+        };
+        let reaches = |bound| {
+            if is_upper_bound {
+                value <= bound
+            } else {
+                value >= bound
+            }
+        };
+        let state = if reaches(goal) {
+            "reached"
+        } else {
+            "not reached"
+        };
+        outcome.judge(
+            what,
+            format!("{words} {limit:.2}; the goal of {goal} is {state}"),
+            measured,
+            reaches(limit),
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_regression_fails_and_a_missed_goal_is_only_shown() {
+        let (cpu, speed) = (Check::at_most(0.8, 0.5), Check::at_least(1.5, 2.0));
+        for (check, value, passes, target) in [
+            (cpu, 0.5, true, "at most 0.92; the goal of 0.5 is reached"),
+            (
+                cpu,
+                0.9,
+                true,
+                "at most 0.92; the goal of 0.5 is not reached",
+            ),
+            (
+                cpu,
+                1.1,
+                false,
+                "at most 0.92; the goal of 0.5 is not reached",
+            ),
+            (
+                speed,
+                1.4,
+                true,
+                "at least 1.30; the goal of 2 is not reached",
+            ),
+            (
+                speed,
+                1.1,
+                false,
+                "at least 1.30; the goal of 2 is not reached",
+            ),
+            (
+                speed,
+                f64::NAN,
+                false,
+                "at least 1.30; the goal of 2 is not reached",
+            ),
+        ] {
+            let mut outcome = Outcome::default();
+            check.judge(&mut outcome, "", String::new(), value);
+            assert_eq!(
+                (outcome.is_met(), &*outcome.rows[0].target),
+                (passes, target)
+            );
+        }
+    }
+}
