@@ -5,7 +5,8 @@ use crate::Outcome;
 /// The factor by which medians differ between runs on one machine.
 const TOLERANCE: f64 = 1.15;
 
-/// Fails on a regression. `today` is the worst median of a release build on the machines that it was measured on.
+/// Fails on a regression. `today` is the last measured figure. Ratios differ between kinds of machine, so on another
+/// one, first measure the previous release.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Check {
     today: f64,

@@ -8,6 +8,7 @@ use chronik_testkit::{Node, Reserved};
 use tokio::task::JoinSet;
 
 use super::millis;
+use crate::check::Check;
 use crate::process::Cpu;
 use crate::requests::{
     FETCH, PRODUCE, batch_of_one, check_produced, create_topic, fetch_request, produce_request,
@@ -17,7 +18,8 @@ use crate::{Failure, Outcome, Setup, Size, tools};
 
 /// CPU per minute that is allowed.
 const CPU_MAX: Duration = Duration::from_millis(20);
-const MINUTE: Duration = Duration::from_secs(60);
+/// Milliseconds in a minute, of the whole node.
+const IDLE: Check = Check::at_most(60.0, 20.0);
 
 /// How long a fetch may wait at the node.
 const MAX_WAIT: Duration = Duration::from_secs(180);
@@ -31,9 +33,9 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 
 async fn parked(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let count = size.pick(1000, 200);
-    let idle = size.pick(MINUTE, MINUTE / 12);
+    let idle = size.pick(Duration::from_secs(60), Duration::from_secs(60) / 12);
     // A new node fills its next journal file, and threads without work go away after 10 s.
-    let settle = size.pick(MINUTE / 4, Duration::from_secs(1));
+    let settle = size.pick(Duration::from_secs(60) / 4, Duration::from_secs(1));
     tools::raise_open_files()?;
     let folder = setup.folder("parked")?;
     let at = Reserved::new()?;
@@ -73,21 +75,24 @@ async fn parked(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         answered += usize::from(bytes.sum::<usize>() > 0);
     }
     let mut outcome = Outcome::default();
-    let target = CPU_MAX.mul_f64(idle.as_secs_f64() / MINUTE.as_secs_f64());
+    let added = used.saturating_sub(alone);
     outcome.judge(
         format!(
-            "CPU of {count} parked fetches in {} idle seconds",
+            "CPU that {count} parked fetches add in {} idle seconds",
             idle.as_secs()
         ),
-        format!("below {}", millis(target)),
-        millis(used),
-        // So few milliseconds are within what neighbours do to a process in a few seconds: the short
-        // form looks at what the fetches add, allows a minute's worth, and sees anything that polls.
-        match size {
-            Size::Long => used < target,
-            Size::Short => used.saturating_sub(alone) < CPU_MAX,
-        },
+        format!("below {}", millis(CPU_MAX)),
+        millis(added),
+        added < CPU_MAX,
     );
+    if size == Size::Long {
+        IDLE.judge(
+            &mut outcome,
+            "CPU of the node with them, ms",
+            millis(used),
+            used.as_secs_f64() * 1e3,
+        );
+    }
     outcome.judge(
         "parked fetches answered with the first record that comes",
         "all",

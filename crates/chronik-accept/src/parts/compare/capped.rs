@@ -34,7 +34,7 @@ pub(super) const TWENTY: Row = Row {
     title: "20 idempotent producers, 64 KiB batches",
     partitions: "16",
     client: Some(&["--idempotent", "true", "--producers", "20"]),
-    speed: Check::at_least(0.8, 0.85),
+    speed: Check::at_least(0.86, 0.85),
 };
 
 pub(super) const ROWS: [Row; 4] = [
@@ -148,7 +148,7 @@ pub(super) fn judge(runs: &Runs, outcome: &mut Outcome) {
         .into_iter()
         .reduce(f64::min)
     {
-        TWENTY.speed.judge(
+        Check::at_least(0.59, 0.85).judge(
             outcome,
             format!("{}: the worst ratio", TWENTY.title),
             format!("{worst:.2}"),

@@ -13,7 +13,7 @@ use crate::check::Check;
 use crate::{Failure, Outcome, Setup};
 
 const SIDES: [&str; 2] = ["uncapped", "capped"];
-const P99_TIMES: Check = Check::at_most(3.0, 3.0);
+const P99_TIMES: Check = Check::at_most(1.5, 3.0);
 /// More than a run writes, so that the kernel throttles no append.
 const DIRTY_BYTES_MAX: u64 = 3000 << 20;
 

@@ -95,16 +95,21 @@ const REPLAY: Row = Row {
     ..DRAIN
 };
 
+/// `cpu` is today's ratio to Kafka.
+const fn compared(cpu: f64) -> [Figure; 3] {
+    [
+        ("cores", "cores", Some(Check::at_most(cpu, 0.5))),
+        ("p50_ms", "median, ms", Some(Check::at_most(1.17, 1.1))),
+        ("p99_ms", "p99, ms", Some(Check::at_most(1.2, 1.2))),
+    ]
+}
+
 const SERVICES: Row = Row {
     name: "services",
     title: "20 producers send 1.5 MB/s to 100 partitions",
     partitions: 100,
     load: "producers=20 rate=1500 members=4",
-    figures: &[
-        ("cores", "cores", Some(Check::at_most(0.8, 0.5))),
-        ("p50_ms", "median, ms", Some(Check::at_most(1.1, 1.1))),
-        ("p99_ms", "p99, ms", Some(Check::at_most(1.5, 1.2))),
-    ],
+    figures: &compared(0.57),
     ..WIDE
 };
 const FAN_OUT: Row = Row {
@@ -112,6 +117,7 @@ const FAN_OUT: Row = Row {
     title: "ten groups read 1 MB/s",
     partitions: 12,
     load: "rate=1000 groups=10",
+    figures: &compared(0.4),
     ..SERVICES
 };
 const STREAM: Row = Row {
@@ -119,6 +125,7 @@ const STREAM: Row = Row {
     title: "10 MB/s on 48 partitions",
     partitions: 48,
     load: "rate=10000 members=2",
+    figures: &compared(0.52),
     ..SERVICES
 };
 /// The default linger of 5 ms hides the sync.
@@ -144,7 +151,7 @@ pub(super) const ONE_NODE: [Row; 5] = [
     SERVICES,
     FAN_OUT,
     Row {
-        figures: SERVICES.figures,
+        figures: &compared(0.32),
         ..WIDE
     },
     STREAM,
@@ -156,16 +163,19 @@ pub(super) const THREE_NODES: [Row; 4] = [
     Row {
         title: "20 producers send 0.3 MB/s to 100 partitions",
         load: "producers=20 rate=300 members=4",
+        figures: NO_LINGER.figures,
         ..SERVICES
     },
     Row {
         title: "ten groups read 0.2 MB/s",
         load: "rate=200 groups=10",
+        figures: NO_LINGER.figures,
         ..FAN_OUT
     },
     Row {
         title: "2 MB/s on 48 partitions",
         load: "rate=2000 members=2",
+        figures: NO_LINGER.figures,
         ..STREAM
     },
     NO_LINGER,

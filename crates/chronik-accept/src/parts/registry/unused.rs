@@ -6,7 +6,7 @@ use chronik_testkit::Reserved;
 use chronik_testkit::stats::median;
 
 use super::super::mib;
-use super::super::rest::EMPTY_MAX;
+use super::super::rest::{EMPTY_MAX, EMPTY_TARGET};
 use super::LISTENER;
 use crate::process::{anonymous_bytes, resident_bytes};
 use crate::{Failure, Outcome, SLACK, Setup, Size};
@@ -37,7 +37,7 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let off = at_rest(setup, size, Kind::Off)?;
     outcome.judge(
         "VmRSS of an empty node with the registry off",
-        "below 20 MiB",
+        EMPTY_TARGET,
         text(&off),
         off.resident < EMPTY_MAX * slack,
     );
