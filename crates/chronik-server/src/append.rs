@@ -62,6 +62,7 @@ pub(crate) async fn append_batch(
     node.cold_reads.note_write(instant);
     let append = partition
         .append(request.acks, |log, leadership| {
+            sequenced.map_or(Ok(()), |batch| batch.check_first(log))?;
             let append = chronik_log::AppendAsLeader {
                 now,
                 leader_epoch: leadership.epoch,

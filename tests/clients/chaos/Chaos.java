@@ -8,8 +8,6 @@ import java.io.InputStreamReader;
 import java.time.Duration;
 import java.util.Base64;
 import java.util.Collection;
-import java.util.HashMap;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -26,8 +24,6 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 public class Chaos {
     private static final Set<String> LEAVING = ConcurrentHashMap.newKeySet();
-    // For each recreated topic, the partitions that were written to since.
-    private static final Map<String, Set<Integer>> RECREATED = new HashMap<>();
 
     public static void main(String[] args) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> fail(thread.getName(), error));
@@ -53,26 +49,20 @@ public class Chaos {
                 }
                 case "leave" -> LEAVING.add(words[1]);
                 // The producer follows a new topic id by itself.
-                case "recreated" -> RECREATED.put(words[1], new HashSet<>());
+                case "recreated" -> { }
                 default -> throw new IllegalArgumentException("unknown command " + line);
             }
         }
         System.exit(0);
     }
 
-    private static void send(KafkaProducer<byte[], byte[]> producer, String id, String topic, int partition, String value)
-            throws Exception {
-        var sent = producer.send(new ProducerRecord<>(topic, partition, null, Base64.getDecoder().decode(value)), (written, error) -> {
+    private static void send(KafkaProducer<byte[], byte[]> producer, String id, String topic, int partition, String value) {
+        producer.send(new ProducerRecord<>(topic, partition, null, Base64.getDecoder().decode(value)), (written, error) -> {
             if (error != null) {
                 fail("a record for " + topic + "-" + partition + " was not delivered", error);
             }
             System.out.println("acked " + id + " " + written.offset());
         });
-        // A first batch goes to the deleted topic. A later one could overtake its retry, which the new partition
-        // would then refuse for good, as in Kafka.
-        if (RECREATED.containsKey(topic) && RECREATED.get(topic).add(partition)) {
-            sent.get();
-        }
     }
 
     private static void consume(String bootstrap, String member, String protocol, String group, List<String> topics) {

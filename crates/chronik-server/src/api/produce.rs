@@ -292,6 +292,13 @@ impl Writer<'_> {
         Ok(found)
     }
 
+    /// Outside a transaction, Kafka's Java producer bumps its epoch and sends its batches again.
+    fn can_restart_sequences(&self) -> bool {
+        let software = self.context.connection.software.get();
+        self.transactional_id == Ok(None)
+            && software.is_some_and(|(name, _)| name == "apache-kafka-java")
+    }
+
     /// A client writes to an internal topic only with this client id, besides the WRITE permission.
     fn is_admin(&self) -> bool {
         self.context.client_id.as_deref() == Some("__admin_client")
@@ -308,6 +315,7 @@ impl Writer<'_> {
         let sequenced = data.records.as_deref().and_then(|records| {
             let named = (&*topic.name, topic.topic_id);
             SequencedBatch::of(named, PartitionId::new(data.index), records)
+                .map(|batch| batch.restartable(self.can_restart_sequences()))
         });
         let response = match found {
             // A client without the right must not affect the producer that its batch names.

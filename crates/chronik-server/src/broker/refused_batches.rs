@@ -15,6 +15,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use chronik_io::sync::Mutex;
+use chronik_log::{AppendError, PartitionLog};
 use chronik_protocol::BatchHeader;
 use chronik_types::{ErrorCode, Instant, PartitionId, ProducerEpoch, ProducerId, Sequence};
 
@@ -57,6 +58,8 @@ struct Refusal {
 pub(crate) struct SequencedBatch {
     writer: Writer,
     sequence: Sequence,
+    /// Whether its producer starts again at 0 after OUT_OF_ORDER_SEQUENCE_NUMBER, unnoticed by the application.
+    can_restart: bool,
 }
 
 impl SequencedBatch {
@@ -76,7 +79,29 @@ impl SequencedBatch {
                 partition,
             },
             sequence: Sequence::new(header.base_sequence),
+            can_restart: false,
         })
+    }
+
+    pub(crate) const fn restartable(self, can_restart: bool) -> Self {
+        Self {
+            can_restart,
+            ..self
+        }
+    }
+
+    /// A log that was never written takes only sequence 0 (KAFKA-15591), since an earlier batch may have gone to another
+    /// node or to a deleted topic of this name. A producer for which that error is fatal is exempt (decision 0055).
+    pub(crate) fn check_first(&self, log: &PartitionLog) -> Result<(), AppendError> {
+        let expected = Sequence::new(0);
+        if self.can_restart && self.sequence != expected && log.offsets().log_end.get() == 0 {
+            return Err(AppendError::OutOfOrderSequence {
+                producer_id: self.writer.id,
+                expected,
+                got: self.sequence,
+            });
+        }
+        Ok(())
     }
 
     pub(crate) fn producer_id(&self) -> ProducerId {
@@ -101,7 +126,10 @@ impl RefusedBatches {
         if let Some(previous) = state.by_writer.remove(&batch.writer) {
             state.by_time.remove(&(previous.at, batch.writer));
         }
-        if !code.is_retriable() {
+        // After `check_first`, another producer's append would otherwise let the later batches in.
+        let is_sent_again = code.is_retriable()
+            || (batch.can_restart && code == ErrorCode::OutOfOrderSequenceNumber);
+        if !is_sent_again {
             return;
         }
         while let Some(&(at, writer)) = state.by_time.first()
@@ -139,6 +167,7 @@ mod tests {
 
     fn batch(producer: i64, sequence: i32) -> SequencedBatch {
         SequencedBatch {
+            can_restart: false,
             writer: Writer {
                 id: ProducerId::new(producer),
                 epoch: ProducerEpoch::new(0),
@@ -164,6 +193,17 @@ mod tests {
                 refused.record(&batch(1, first), outcome, START);
                 assert_eq!(error(1, later), None);
             }
+        }
+    }
+
+    #[test]
+    fn no_batch_overtakes_one_that_its_producer_will_send_again_from_sequence_0() {
+        let code = ErrorCode::OutOfOrderSequenceNumber;
+        for (can_restart, expected) in [(true, Some(code)), (false, None)] {
+            let refused = RefusedBatches::default();
+            refused.record(&batch(1, 5).restartable(can_restart), code, START);
+            refused.record(&batch(2, 0), ErrorCode::None, START);
+            assert_eq!(refused.error_before(&batch(1, 6), START), expected);
         }
     }
 
