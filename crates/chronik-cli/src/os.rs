@@ -9,11 +9,16 @@ use crate::Failure;
 /// Raises the soft limit of open files, often only 1,024, to the hard one.
 pub fn raise_open_files() -> std::io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
-    if limit.current == limit.maximum {
+    let wanted = limit
+        .maximum
+        .into_iter()
+        .chain(chronik_io::system_open_files_max())
+        .min();
+    if limit.current.unwrap_or(u64::MAX) >= wanted.unwrap_or(u64::MAX) {
         return Ok(());
     }
     let raised = Rlimit {
-        current: limit.maximum,
+        current: wanted,
         maximum: limit.maximum,
     };
     Ok(setrlimit(Resource::Nofile, raised)?)

@@ -9,6 +9,8 @@ pub mod allocator;
 pub mod env;
 pub mod fs;
 mod machine;
+#[cfg(target_os = "macos")]
+mod macos;
 pub mod net;
 pub mod panic;
 mod process;
@@ -22,7 +24,8 @@ mod waits;
 pub use env::{Clock, Env, Exit, ExitCode, MOVE_ASIDE, Rng, WallReference};
 pub use machine::{
     host_name, is_device_error, is_out_of_space, is_too_many_open_files, is_world_readable,
-    memory_bytes, open_files_max, processors, too_many_open_files,
+    memory_bytes, open_files_max, page_bytes, processors, system_open_files_max,
+    too_many_open_files,
 };
 pub use process::ProcessUsage;
 pub use resolver::use_built_in_name_services;

@@ -66,7 +66,31 @@ fn cgroup_memory_limit(cgroups: &str, mount: &std::path::Path) -> Option<u64> {
 #[cfg(not(target_os = "linux"))]
 #[must_use]
 pub fn memory_bytes() -> Option<u64> {
+    #[cfg(target_os = "macos")]
+    return crate::macos::sysctl(c"hw.memsize");
+    #[cfg(not(target_os = "macos"))]
     None
+}
+
+/// The most open files of a process, on a system whose hard limit does not show that.
+#[must_use]
+pub fn system_open_files_max() -> Option<u64> {
+    #[cfg(target_os = "macos")]
+    return crate::macos::sysctl(c"kern.maxfilesperproc");
+    #[cfg(not(target_os = "macos"))]
+    None
+}
+
+/// The size of a page of memory. A simulation has 4 KiB on every machine.
+#[must_use]
+pub fn page_bytes() -> u64 {
+    static BYTES: std::sync::LazyLock<u64> = std::sync::LazyLock::new(|| {
+        // SAFETY: the call takes no memory of ours.
+        #[allow(unsafe_code)]
+        let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
+        u64::try_from(bytes).unwrap_or(4096)
+    });
+    if cfg!(feature = "sim") { 4096 } else { *BYTES }
 }
 
 /// Processors this process may use; 1 where the system does not tell.

@@ -26,6 +26,10 @@ impl ProcessUsage {
     /// Reads the present values. Lists all file descriptors, so it may take milliseconds.
     #[must_use]
     pub fn read() -> Self {
+        #[cfg(target_os = "macos")]
+        if let Some(usage) = crate::macos::process_usage() {
+            return usage;
+        }
         let read = |path| std::fs::read_to_string(path).unwrap_or_default();
         let descriptors = std::fs::read_dir("/proc/self/fd").ok();
         Self {

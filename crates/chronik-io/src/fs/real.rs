@@ -172,13 +172,11 @@ impl Disk for RealDisk {
         })
     }
 
-    #[cfg(target_os = "linux")]
     fn sync_files(&self, files: Vec<Arc<dyn File>>) -> IoFuture<()> {
         self.pool
             .run(Urgency::Background, move || sync_descriptors(&files))
     }
 
-    #[cfg(target_os = "linux")]
     fn commit_files(&self, files: Vec<Arc<dyn File>>) -> IoFuture<()> {
         self.pool
             .run(Urgency::Commit, move || sync_descriptors(&files))
@@ -380,8 +378,8 @@ impl File for RealFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        // Linux refuses an empty range.
-        if len == 0 {
+        // Linux refuses an empty range. On macOS, rustix would cut a longer file to `len`.
+        if len == 0 || (cfg!(target_os = "macos") && len_of(&self.fd)? >= len) {
             return Ok(());
         }
         match retry_on_intr(|| rustix::fs::fallocate(&self.fd, FallocateFlags::empty(), 0, len)) {
@@ -457,10 +455,15 @@ impl DirLock for RealLock {}
 
 /// Whether a sandbox (gVisor, seccomp) or the filesystem lacks a system call or one of its flags.
 fn is_unsupported(errno: Errno) -> bool {
-    matches!(
-        errno,
-        Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM | Errno::INVAL
-    )
+    // Linux has one number for ENOTSUP and EOPNOTSUPP, and macOS has two.
+    [
+        Errno::NOSYS,
+        Errno::NOTSUP,
+        Errno::OPNOTSUPP,
+        Errno::PERM,
+        Errno::INVAL,
+    ]
+    .contains(&errno)
 }
 
 /// `flock`, or a POSIX record lock where that is not supported. `WouldBlock` if it is taken.
@@ -586,7 +589,27 @@ fn sync_data(fd: impl AsFd) -> io::Result<()> {
 /// macOS has no `fdatasync`, and its `fsync` leaves the device's cache alone.
 #[cfg(target_vendor = "apple")]
 fn sync_data(fd: impl AsFd) -> io::Result<()> {
-    Ok(retry_on_intr(|| rustix::fs::fcntl_fullfsync(&fd))?)
+    match retry_on_intr(|| rustix::fs::fcntl_fullfsync(&fd)) {
+        // Network and FUSE filesystems may have only `fsync`.
+        Err(errno) if errno == Errno::NOTTY || is_unsupported(errno) => {
+            Ok(retry_on_intr(|| rustix::fs::fsync(&fd))?)
+        }
+        synced => Ok(synced?),
+    }
+}
+
+/// Hands every file to its device, and then flushes each device's cache once, which is the slow part on macOS.
+#[cfg(not(target_os = "linux"))]
+fn sync_descriptors(files: &[Arc<dyn File>]) -> io::Result<()> {
+    let mut by_device = std::collections::BTreeMap::new();
+    for file in files {
+        let fd = file
+            .descriptor()
+            .ok_or_else(|| io::Error::other("the file belongs to a different disk"))?;
+        retry_on_intr(|| rustix::fs::fsync(fd))?;
+        by_device.insert(rustix::fs::fstat(fd)?.st_dev, fd);
+    }
+    by_device.values().try_for_each(sync_data)
 }
 
 fn open_directory(path: &Path) -> io::Result<OwnedFd> {
@@ -599,7 +622,7 @@ fn open_directory(path: &Path) -> io::Result<OwnedFd> {
 fn sync_directory(fd: &OwnedFd) -> io::Result<()> {
     match retry_on_intr(|| rustix::fs::fsync(fd)) {
         // The filesystem has no sync for directories (SMB, some FUSE filesystems).
-        Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok(()),
+        Err(errno) if [Errno::INVAL, Errno::NOTSUP, Errno::OPNOTSUPP].contains(&errno) => Ok(()),
         synced => Ok(synced?),
     }
 }
@@ -791,7 +814,12 @@ fn name_of(stat: &rustix::fs::StatFs) -> Option<&'static str> {
     })
 }
 
-#[cfg(not(target_os = "linux"))]
+#[cfg(target_os = "macos")]
+fn kind_of(path: &Path) -> Option<&'static str> {
+    crate::macos::filesystem(&retry_on_intr(|| rustix::fs::statfs(path)).ok()?)
+}
+
+#[cfg(not(any(target_os = "linux", target_os = "macos")))]
 fn kind_of(_path: &Path) -> Option<&'static str> {
     None
 }

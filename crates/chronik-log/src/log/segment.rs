@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_io::fs::{File, IoFuture, OpenMode};
+use chronik_io::page_bytes;
 use chronik_types::{Offset, Timestamp};
 
 use super::index_builder::IndexBuilder;
@@ -67,7 +68,6 @@ pub(super) struct Segment {
 /// So much is written back at a time while a segment grows. A checkpoint would otherwise send all of
 /// it at once, and the journal's syncs would wait behind that.
 const WRITEBACK_BYTES: u64 = 256 << 10;
-const PAGE_BYTES: u64 = 4096;
 
 /// A writeback that has begun.
 pub(crate) struct Writeback {
@@ -205,7 +205,7 @@ impl Segment {
     /// Writes back the oldest pages that were not yet, about `bytes_max` of them at most.
     pub(super) fn write_back(&mut self, bytes_max: u64) -> Option<Writeback> {
         let left = self.whole_pages().saturating_sub(self.written_back);
-        let bytes = left.min(bytes_max.next_multiple_of(PAGE_BYTES));
+        let bytes = left.min(bytes_max.next_multiple_of(page_bytes()));
         let file = self.file.as_ref().filter(|_| self.dirty && bytes > 0)?;
         let done = file.write_back(self.written_back, bytes);
         self.written_back += bytes;
@@ -221,7 +221,7 @@ impl Segment {
 
     /// The last page is left out: the next append would wait for its writeback.
     fn whole_pages(&self) -> u64 {
-        self.size / PAGE_BYTES * PAGE_BYTES
+        self.size / page_bytes() * page_bytes()
     }
 
     /// Takes note of a batch written at the end.

@@ -104,15 +104,8 @@ pub(super) fn is_cached(fd: &OwnedFd, offset: u64, len: usize) -> bool {
             0,
         )
     };
-    let page = page_bytes();
+    let page = crate::page_bytes();
     let pages = (offset + len as u64).div_ceil(page) - offset / page;
     // overlayfs counts no pages, because its lower file has them.
     (result == 0 && counts[0] == pages) || is_resident(fd, offset, len)
-}
-
-pub(super) fn page_bytes() -> u64 {
-    // SAFETY: the call takes no memory of ours.
-    #[allow(unsafe_code)]
-    let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
-    u64::try_from(bytes).unwrap_or(BLOCK_BYTES as u64)
 }

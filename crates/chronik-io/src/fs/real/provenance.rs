@@ -70,7 +70,7 @@ impl Provenance {
         }
         drop(accessed);
         // An append to an evicted file reads its last page back, but not the one before.
-        let before = offset.checked_sub(page_cache::page_bytes());
+        let before = offset.checked_sub(crate::page_bytes());
         before.is_some_and(|before| page_cache::is_cached(fd, before, 1))
             && offset >= self.reread_end.load(Ordering::SeqCst)
     }
