@@ -81,6 +81,9 @@ pub(crate) fn run(args: &ArgMatches, version: &str) -> Outcome {
         .then(|| fault_after(args))
         .transpose()?;
     let html = ResultFile::open(args, "report")?;
+    if let Some(notice) = crate::UNOPTIMISED {
+        eprintln!("chronik: warning: {notice}");
+    }
     // With the lower limit, a connection that cannot be opened reports its own error.
     let _ = os::raise_open_files();
     os::keep_free_memory();

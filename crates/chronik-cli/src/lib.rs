@@ -71,6 +71,15 @@ pub struct Server {
     pub check_tls: fn(&NodeConfig) -> Result<Vec<String>, String>,
 }
 
+/// The notice of a binary that was built without optimisation.
+pub const UNOPTIMISED: Option<&str> = if chronik_types::IS_DEBUG_BUILD {
+    Some(
+        "this build is unoptimised and many times slower than a release, which `cargo install --locked --path crates/chronik` builds",
+    )
+} else {
+    None
+};
+
 /// What a command ended with.
 pub type Outcome = Result<(), Failure>;
 

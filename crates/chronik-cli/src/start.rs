@@ -1,8 +1,10 @@
 //! `chronik start`: reads the settings of a node, which the binary then runs.
 
+mod demo;
 mod summary;
 
 use chronik_io::ExitCode;
+use chronik_io::store::StoreUrl;
 use chronik_settings::{NodeConfig, Source};
 use clap::{ArgMatches, Command};
 use tempfile::TempDir;
@@ -20,6 +22,8 @@ pub struct Start {
     pub remarks: Vec<String>,
     /// Printed when the node is ready.
     pub summary: Summary,
+    /// Whether the end of standard input stops the node.
+    pub stops_with_stdin: bool,
 }
 
 pub(crate) fn command() -> Command {
@@ -35,6 +39,14 @@ pub(crate) fn command() -> Command {
             "For development and tests: use a temporary data directory unless one is set, let consumer groups start without a delay, and print the addresses when ready",
         ))
         .arg(flag(
+            "demo",
+            "Add sample data: a topic of orders with a schema and a live flow, a consumer group that lags, and a table",
+        ).requires("dev"))
+        .arg(flag(
+            "stop-on-stdin-close",
+            "Stop when standard input closes, so that the node ends with the program that started it",
+        ))
+        .arg(flag(
             "json",
             "When ready, print the addresses as one line of JSON to standard output",
         ));
@@ -44,7 +56,7 @@ pub(crate) fn command() -> Command {
 pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
     let file = args.get_one::<String>(given::FILE).map(String::as_str);
     let defaults = match args.get_flag("dev") {
-        true => development_defaults(),
+        true => development_defaults(args.get_flag("demo")),
         false => Given::new(),
     };
     let Configured {
@@ -57,17 +69,40 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
         true => Some(use_temporary_directory(&mut config)?),
         false => None,
     };
+    if args.get_flag("demo") {
+        let dir = temporary.as_ref().ok_or_else(|| {
+            crate::usage(
+                "--demo writes only to a temporary directory: leave out --data-dir and log.dirs"
+                    .to_owned(),
+            )
+        })?;
+        let tables = dir.path().join("tables");
+        let value = (format!("file://{}", tables.display()), Source::Flag);
+        config.values.insert("chronik.table.url".to_owned(), value);
+        config.table_url = Some(StoreUrl::Directory(tables));
+    }
     let summary = Summary::new(args, &config, temporary.is_some());
     (server.run)(Start {
         config,
         remarks,
         summary,
+        stops_with_stdin: args.get_flag("stop-on-stdin-close"),
     })
 }
 
-fn development_defaults() -> Given {
-    let name = "group.initial.rebalance.delay.ms";
-    vec![(name.to_owned(), "0".to_owned(), Source::Flag)]
+fn development_defaults(has_demo: bool) -> Given {
+    let mut defaults = vec![("group.initial.rebalance.delay.ms", "0")];
+    if has_demo {
+        // Log lines would push the things to try off the screen.
+        defaults.extend([
+            ("chronik.registry.listener", "127.0.0.1:0"),
+            ("chronik.log.level", "warn"),
+        ]);
+    }
+    defaults
+        .into_iter()
+        .map(|(name, value)| (name.to_owned(), value.to_owned(), Source::Flag))
+        .collect()
 }
 
 fn use_temporary_directory(config: &mut NodeConfig) -> Result<TempDir, Failure> {

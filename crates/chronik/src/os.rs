@@ -53,3 +53,10 @@ pub(crate) fn raise_open_files() {
         tracing::warn!(event = "open_files_limited", %error, "cannot raise the open file limit (RLIMIT_NOFILE)");
     }
 }
+
+/// Reads standard input to its end. An input that cannot be read counts as closed.
+pub(crate) async fn until_stdin_closes() {
+    let _ =
+        chronik_io::task::blocking(|| std::io::copy(&mut std::io::stdin(), &mut std::io::sink()))
+            .await;
+}

@@ -2,16 +2,20 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use chronik_io::task::LocalBoxFuture;
 use chronik_settings::NodeConfig;
 use clap::ArgMatches;
 use serde_json::json;
 
 use super::super::output::Output;
+use super::demo::{self, Demo};
+use crate::{Failure, UNOPTIMISED, failure};
 
 /// The parts of the summary that are known before the start.
 pub struct Summary {
     is_wanted: bool,
     as_json: bool,
+    has_demo: bool,
     node_id: i32,
     data_dir: String,
     is_temporary: bool,
@@ -23,6 +27,7 @@ impl Summary {
         Self {
             is_wanted: args.get_flag("dev") || args.get_flag("json"),
             as_json: args.get_flag("json"),
+            has_demo: args.get_flag("demo"),
             node_id: config.node_id.get(),
             data_dir: config.data_dir.display().to_string(),
             is_temporary,
@@ -30,20 +35,41 @@ impl Summary {
         }
     }
 
-    /// Prints the addresses that the node listens on, if the command line asks for them.
-    pub fn print(
+    /// Prints the addresses that the node listens on, and runs the demo, if the command line asks for these.
+    /// Ends only if the demo cannot be set up.
+    pub fn announce(
         &self,
         kafka: &[SocketAddr],
         http: Option<SocketAddr>,
         registry: Option<SocketAddr>,
-    ) {
-        if !self.is_wanted {
-            return;
-        }
-        let kafka = kafka.iter().copied().map(local);
-        let kafka: Vec<_> = kafka.collect();
+    ) -> LocalBoxFuture<'_, Failure> {
+        let kafka: Vec<_> = kafka.iter().copied().map(local).collect();
         let url = |address| format!("{}://{}", self.http_scheme, local(address));
         let (http, registry) = (http.map(url), registry.map(url));
+        Box::pin(async move {
+            let mut demo = None;
+            if self.has_demo {
+                match Demo::set_up(&kafka, registry.as_deref().unwrap_or_default()).await {
+                    Ok(ready) => demo = Some(ready),
+                    Err(cause) => {
+                        return failure(format!(
+                            "cannot create the demo's data, which needs a node without TLS and logins: {cause}"
+                        ));
+                    }
+                }
+            }
+            if self.is_wanted {
+                self.print(&kafka, http.as_deref(), registry);
+            }
+            if let Some(demo) = demo {
+                let Err(cause) = demo.run().await;
+                eprintln!("chronik: warning: the demo writes no more orders: {cause}");
+            }
+            std::future::pending().await
+        })
+    }
+
+    fn print(&self, kafka: &[String], http: Option<&str>, registry: Option<String>) {
         let mut out = Output::with_clean_up();
         let written = match self.as_json {
             true => out.json(&json!({
@@ -54,7 +80,7 @@ impl Summary {
                 "data_dir": self.data_dir,
                 "temporary": self.is_temporary,
             })),
-            false => out.line(&self.text(&kafka, http.as_deref(), registry)),
+            false => out.line(&self.text(kafka, http, registry)),
         };
         // The node keeps running if standard output is closed.
         let _ = written.and_then(|()| out.flush());
@@ -66,13 +92,19 @@ impl Summary {
             false => "",
         };
         let registry = registry.map(|url| format!("\n  Schema registry  {url}"));
-        format!(
+        let mut lines = vec![format!(
             "Chronik is ready. Ctrl-C stops it.\n  Kafka  {}\n  HTTP   {}\n  Data   {}{fate}{}",
             kafka.join(", "),
             http.unwrap_or("disabled"),
             self.data_dir,
             registry.unwrap_or_default()
-        )
+        )];
+        lines.extend(UNOPTIMISED.map(|notice| format!("Note: {notice}.")));
+        lines.extend(
+            self.has_demo
+                .then(|| demo::suggestions(&kafka.join(","), http)),
+        );
+        lines.join("\n")
     }
 }
 

@@ -13,13 +13,13 @@ pub(crate) const SETTINGS: &[Setting] = &[
         URL,
         "",
         Kind::Text,
-        "http or https URL of an external schema registry, which the console then uses instead of the built-in one.",
+        "http or https URL of an external schema registry, which the console and the tables then use instead of the built-in one.",
     ),
     plain(
         USER,
         "",
         Kind::Text,
-        "User name or API key with which the console logs in to the external schema registry.",
+        "User name or API key with which the console and the tables log in to the external schema registry.",
     ),
     plain(
         PASSWORD,

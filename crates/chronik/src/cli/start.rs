@@ -20,6 +20,7 @@ pub(super) fn run(start: Start) -> Outcome {
         config,
         remarks,
         summary,
+        stops_with_stdin,
     } = start;
     let levels = logging::init(
         config.text("chronik.log.level"),
@@ -28,6 +29,9 @@ pub(super) fn run(start: Start) -> Outcome {
     .map_err(|message| Failure::new(ExitCode::Usage, message))?;
     for remark in remarks {
         tracing::warn!(event = "settings", "{remark}");
+    }
+    if let Some(notice) = chronik_cli::UNOPTIMISED {
+        tracing::info!(event = "unoptimised_build", "{notice}");
     }
     os::raise_open_files();
     let memory = chronik_io::memory_bytes().unwrap_or(u64::MAX);
@@ -45,7 +49,7 @@ pub(super) fn run(start: Start) -> Outcome {
                 format!("cannot start the worker threads: {e}"),
             )
         })?;
-    let outcome = runtime.block_on(serve(config, Arc::new(levels), &summary));
+    let outcome = runtime.block_on(serve(config, Arc::new(levels), &summary, stops_with_stdin));
     chronik_io::panic::uninstall();
     // Whatever still runs holds nothing that must be written: shutdown has done that.
     runtime.shutdown_background();
@@ -63,7 +67,12 @@ fn threads_for(memory: u64) -> tokio::runtime::Builder {
     builder
 }
 
-async fn serve(config: NodeConfig, levels: Arc<logging::Levels>, summary: &Summary) -> Outcome {
+async fn serve(
+    config: NodeConfig,
+    levels: Arc<logging::Levels>,
+    summary: &Summary,
+    stops_with_stdin: bool,
+) -> Outcome {
     let env = Env::process();
     let mut terminate = signals(SignalKind::terminate())?;
     let mut interrupt = signals(SignalKind::interrupt())?;
@@ -104,16 +113,18 @@ async fn serve(config: NodeConfig, levels: Arc<logging::Levels>, summary: &Summa
             os::notify("READY=1");
         }
         let (http, registry) = (node.http_address(), node.registry_address());
-        summary.print(node.kafka_addresses(), http, registry);
-        std::future::pending().await
+        summary
+            .announce(node.kafka_addresses(), http, registry)
+            .await
     };
-    tokio::select! {
-        () = announce => {}
+    let outcome = tokio::select! {
+        failure = announce => Err(failure),
         () = os::Watchdog::from_environment().run() => unreachable!("the watchdog runs for ever"),
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
-    stop(node, &levels, terminate, interrupt).await
+        () = os::until_stdin_closes(), if stops_with_stdin => Ok(()),
+        _ = terminate.recv() => Ok(()),
+        _ = interrupt.recv() => Ok(()),
+    };
+    outcome.and(stop(node, &levels, terminate, interrupt).await)
 }
 
 /// Stops cleanly; a second signal ends at once, which is safe: nothing acknowledged depends on it.

@@ -15,6 +15,7 @@ mod configs;
 mod console;
 mod consume;
 mod containers;
+mod demo;
 mod dense_requests;
 mod deployment;
 mod disk;

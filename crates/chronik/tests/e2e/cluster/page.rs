@@ -58,13 +58,27 @@ fn the_commands_about_scaling_work_as_written() {
     }
 }
 
+/// For a page that names no ports.
+const DEFAULT_PORTS: &str = "export CHRONIK_LISTENERS=127.0.0.1:9092 CHRONIK_BOOTSTRAP=127.0.0.1:9092 \
+    CHRONIK_HTTP_LISTENER=127.0.0.1:9080\n";
+
+#[test]
+fn the_first_steps_of_the_tables_guide_write_a_row() {
+    let page = repository_file("docs/tables.md");
+    let (first_steps, _) = page.split_once("## Querying").unwrap();
+    let script = blocks(first_steps, "sh").replace("--registry ", "--registry 127.0.0.1:8081 ");
+    let said = run(DEFAULT_PORTS.to_owned() + &script);
+    assert!(
+        said.contains("\norders  current     1         0 "),
+        "{said}"
+    );
+}
+
 #[test]
 fn the_first_steps_of_the_backup_guide_restore_a_deleted_topic() {
     let page = repository_file("docs/backup.md");
     let (first_steps, _) = page.split_once("## Turning it on").unwrap();
-    let defaults = "export CHRONIK_LISTENERS=127.0.0.1:9092 CHRONIK_BOOTSTRAP=127.0.0.1:9092 \
-        CHRONIK_HTTP_LISTENER=127.0.0.1:9080\n";
-    let said = run(defaults.to_owned() + &blocks(first_steps, "sh"));
+    let said = run(DEFAULT_PORTS.to_owned() + &blocks(first_steps, "sh"));
     for text in ["would be lost now: no records", "\nfirst order\n"] {
         assert!(said.contains(text), "{text}: {said}");
     }

@@ -1,0 +1,171 @@
+//! The sample data of `chronik start --dev --demo`: a client in the node's process writes orders, and commits a group's
+//! offsets ever further behind them.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_client::{
+    Client, Delivery, GroupOffsets, NewTopic, Producer, ProducerOptions, ProducerRecord,
+};
+use chronik_io::Rng;
+use chronik_registry_client::{Definition, Encoder, HttpTransport, Login, Registry};
+use chronik_types::{Offset, PartitionId};
+use serde_json::json;
+
+const TOPIC: &str = "orders";
+const SUBJECT: &str = "orders-value";
+const GROUP: &str = "billing";
+const PARTITIONS: i32 = 3;
+/// Written before the node is announced.
+const FIRST_ORDERS: i64 = 120;
+const PAUSE: Duration = Duration::from_millis(500);
+const SCHEMA: &str = r#"{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"},
+    {"name": "customer", "type": "string"}, {"name": "item", "type": "string"}, {"name": "cents", "type": "long"}]}"#;
+const ITEMS: [(&str, u64); 4] = [
+    ("coffee", 1250),
+    ("grinder", 8900),
+    ("kettle", 4500),
+    ("mug", 900),
+];
+
+/// The writer of the sample data.
+pub(super) struct Demo {
+    client: Client,
+    producer: Producer,
+    encoder: Encoder,
+    rng: Rng,
+    orders: i64,
+}
+
+impl Demo {
+    /// Creates the topic with its schema, its table, its group and the first orders.
+    pub(super) async fn set_up(kafka: &[String], registry_url: &str) -> Result<Self, String> {
+        let client = Client::connect(kafka).await.map_err(text)?;
+        let configs = [
+            ("chronik.table", "append"),
+            ("chronik.table.interval.ms", "10000"),
+        ];
+        let topic = NewTopic {
+            name: TOPIC.to_owned(),
+            partitions: Some(PARTITIONS),
+            replication_factor: None,
+            configs: configs
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .to_vec(),
+        };
+        client.create_topic(&topic).await.map_err(text)?;
+        let http = chronik_http::Client {
+            tls: None,
+            timeout: Duration::from_secs(30),
+        };
+        let registry = Registry::new(Arc::new(HttpTransport::new(
+            registry_url,
+            http,
+            Login::None,
+        )?));
+        let definition = Definition {
+            schema: SCHEMA.to_owned(),
+            ..Definition::default()
+        };
+        registry
+            .register(SUBJECT, &definition, false)
+            .await
+            .map_err(text)?;
+        let mut demo = Self {
+            encoder: Encoder::new(&registry, SUBJECT, None, None)
+                .await
+                .map_err(text)?,
+            producer: Producer::new(client.clone(), ProducerOptions::default())
+                .await
+                .map_err(text)?,
+            client,
+            rng: Rng::seeded(1),
+            orders: 0,
+        };
+        demo.write(FIRST_ORDERS).await?;
+        demo.commit().await?;
+        Ok(demo)
+    }
+
+    /// Writes orders until that fails, as it does after the user has changed the topic.
+    pub(super) async fn run(mut self) -> Result<Infallible, String> {
+        let mut owns_group = true;
+        loop {
+            tokio::time::sleep(PAUSE).await;
+            self.write(1).await?;
+            // A commit is refused while the user's own consumer is in the group, which is theirs from then on.
+            owns_group = owns_group && self.commit().await.is_ok();
+        }
+    }
+
+    async fn write(&mut self, count: i64) -> Result<(), String> {
+        let mut deliveries = Vec::new();
+        for _ in 0..count {
+            deliveries.push(self.send_order().await?);
+        }
+        for delivery in deliveries {
+            delivery.await.map_err(|error| text(error.cause))?;
+        }
+        Ok(())
+    }
+
+    async fn send_order(&mut self) -> Result<Delivery, String> {
+        let partition = i32::try_from(self.orders % i64::from(PARTITIONS)).map_err(text)?;
+        self.orders += 1;
+        let (item, price) = ITEMS[self.rng.below(ITEMS.len() as u64) as usize];
+        let customer = format!("customer-{}{partition}", 1 + self.rng.below(9));
+        let order = json!({"id": self.orders, "customer": customer, "item": item, "cents": price * (1 + self.rng.below(3))});
+        let record = ProducerRecord {
+            timestamp: self.client.clock().wall(),
+            key: Some(customer.into()),
+            value: Some(self.encoder.encode(&order.to_string())?.into()),
+            headers: Vec::new(),
+        };
+        self.producer
+            .send(TOPIC, Some(PartitionId::new(partition)), record)
+            .await
+            .map_err(text)
+    }
+
+    /// The group has read half of the orders, unless the user has moved it further.
+    async fn commit(&self) -> Result<(), String> {
+        let committed = self.client.group_offsets(GROUP).await.map_err(text)?;
+        let offset = Offset::new(self.orders / i64::from(PARTITIONS) / 2);
+        if committed.values().any(|known| *known >= offset) {
+            return Ok(());
+        }
+        let mut offsets = GroupOffsets::new();
+        for partition in (0..PARTITIONS).map(PartitionId::new) {
+            offsets.insert((TOPIC.to_owned(), partition), offset);
+        }
+        self.client
+            .set_group_offsets(GROUP, &offsets)
+            .await
+            .map_err(text)
+    }
+}
+
+/// Three things to try, as commands that can be pasted.
+pub(super) fn suggestions(bootstrap: &str, http: Option<&str>) -> String {
+    let program = std::env::args_os().next().unwrap_or_default();
+    let program = program.to_string_lossy();
+    // Even the default, because a profile may name another cluster.
+    let address = format!(" -b {bootstrap}");
+    let third = match http {
+        Some(url) => {
+            format!("Open the console, and look at the topic and its table\n       {url}/")
+        }
+        None => format!("See the topic's table grow\n       {program} table status{address}"),
+    };
+    format!(
+        "\nThe topic {TOPIC} gets two records a second. Try these in another terminal:\n  \
+         1. Follow the large orders\n       {program} consume {TOPIC} --decode --filter 'cents > 5000' --last 5 --follow{address}\n  \
+         2. See how far a consumer group lags\n       {program} group describe {GROUP}{address}\n  \
+         3. {third}"
+    )
+}
+
+fn text(error: impl std::fmt::Display) -> String {
+    error.to_string()
+}
