@@ -39,6 +39,36 @@ jobs:
           path: target/dist/chronik*
           if-no-files-found: error
 
+  # For development only. A failure here does not hold back the release for Linux.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install stable --profile minimal
+      - run: cargo build --locked --release -p chronik
+      - name: Produce, kill the node, restart it and consume
+        run: |
+          export PATH="$PWD/target/release:$PATH"
+          for value in first second; do
+            chronik start --data-dir target/data --create-topic orders:1 &
+            chronik health --wait 60s
+            echo "$value" | chronik produce orders
+            chronik consume orders --from-beginning >target/consumed
+            kill -9 $!
+            wait $! || true
+          done
+          printf 'first\nsecond\n' | cmp - target/consumed
+      - name: Pack the wheel and the npm package, and run the test of docs/testing.md
+        run: |
+          python3 deploy/testing/pack.py target/release/chronik target/dist
+          python3 -m venv target/venv
+          target/venv/bin/pip install target/dist/*.whl pytest confluent-kafka
+          sed -n '/^import pytest/,/consumer.close/p' docs/testing.md >target/test_orders.py
+          target/venv/bin/pytest target/test_orders.py
+
   release:
     if: github.ref_type == 'tag'
     needs: packages

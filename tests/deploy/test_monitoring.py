@@ -35,11 +35,12 @@ class Monitoring(Case):
     def test_every_panel_has_data_and_an_alert_follows_the_node(self) -> None:
         needs("prometheus")
         chronik = self.unpack_tarball() / "bin/chronik"
-        backup = f"--set=chronik.remote.url=file://{self.dir}/store"
-        node = self.spawn(chronik, "start", "--dev", backup, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        stores = [f"--set=chronik.{kind}.url=file://{self.dir}/{kind}" for kind in ["remote", "table"]]
+        node = self.spawn(chronik, "start", "--dev", *stores, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         self.round_trip(chronik)
         run(chronik, "consume", "greetings", "-g", "g", "--from-beginning", "-e")
         run(chronik, "topic", "create", "greetings", "--if-not-exists")
+        run(chronik, "topic", "alter", "greetings", "--config", "chronik.table=append")
         config = {
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
             "rule_files": [str(RULES)],

@@ -25,9 +25,9 @@ def script(step: str) -> str:
 
 
 class Release(Case):
-    def test_the_workflow_passes_actionlint(self) -> None:
+    def test_the_workflows_pass_actionlint(self) -> None:
         needs("actionlint")
-        run("actionlint", WORKFLOW, cwd=ROOT)
+        run("actionlint", *WORKFLOW.parent.glob("*.yml"), cwd=ROOT)
 
     def test_the_published_chart_and_the_compose_files_name_the_published_image(self) -> None:
         needs("buildah", "docker-registry", "openssl")

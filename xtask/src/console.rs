@@ -90,6 +90,19 @@ pub(crate) fn check() -> Command {
     script("check")
 }
 
+/// Biome and the type checker on the npm package for tests, which has no tools of its own.
+pub(crate) fn check_npm_package() -> [Command; 2] {
+    let modules = workplace().join("node_modules");
+    let [mut biome, mut tsc] =
+        ["biome", "tsc"].map(|tool| command(modules.join(".bin").join(tool)));
+    biome
+        .args(["check", "--error-on-warnings", "."])
+        .current_dir(root().join("deploy/testing/npm"));
+    tsc.args(["--project", "deploy/testing/npm", "--typeRoots"])
+        .arg(modules.join("@types"));
+    [biome, tsc]
+}
+
 /// The browser tests, against the debug binary.
 pub(crate) fn browser_tests() -> Command {
     on_nodes("test", &built("debug", "chronik"))

@@ -1,4 +1,4 @@
-//! `cargo xtask dist`: the tarball, the Debian package and the container images of this machine's
+//! `cargo xtask dist`: the tarball, the Debian package, the images, the wheel and the npm package of this machine's
 //! architecture. All have the same stripped binary; its symbols are a file beside them.
 //!
 //! The same binary and commit give the same bytes: archives have sorted names, fixed owners and the
@@ -115,6 +115,16 @@ fn package(binary: Option<&Path>) -> Result<Vec<PathBuf>, String> {
         image::build(&release, &name, image::Variant::Plain)?,
         symbols,
     ];
+    let mut pack = command("python3");
+    pack.arg(deploy("testing/pack.py"))
+        .args([&release.binary, &release.out]);
+    pack.arg("--notices")
+        .arg(prefix.join("share/doc/chronik").join(NOTICES));
+    names.extend(
+        output(pack.args(release.libraries.is_empty().then_some("--static")))?
+            .lines()
+            .map(str::to_owned),
+    );
     match image::has_static_busybox() {
         true => names.push(image::build(&release, &name, image::Variant::Shell)?),
         false => eprintln!("warning: skipped the image with a shell; install busybox-static"),

@@ -24,6 +24,19 @@ pub(crate) fn ruff(program: &Path, files: &[String]) -> Command {
     ruff
 }
 
+/// Type-checks the source of the wheel. `python` has pytest.
+pub(crate) fn mypy(program: &Path, python: &Path) -> Command {
+    let mut mypy = command(program);
+    mypy.args([
+        "--strict",
+        "--cache-dir=target/mypy",
+        "deploy/testing",
+        "--python-executable",
+    ])
+    .arg(python);
+    mypy
+}
+
 /// `go vet` checks whole packages, so its findings in older files are dropped here.
 pub(crate) fn go_vet(files: &[String], log: &Path) -> Result<(), String> {
     let packages: BTreeSet<_> = files

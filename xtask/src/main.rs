@@ -13,6 +13,7 @@ mod foreign;
 mod fuzz;
 mod kafka;
 mod lint;
+mod platforms;
 mod process;
 mod rdkafka;
 mod setup;

@@ -43,7 +43,14 @@ const SYSTEM: &[(&str, &[&str])] = &[
 ];
 
 /// The same for programs that only `verify --full` needs.
-const SYSTEM_FULL: &[(&str, &[&str])] = &[("chromium", &["chromium"])];
+const SYSTEM_FULL: &[(&str, &[&str])] = &[
+    ("chromium", &["chromium"]),
+    (
+        "aarch64-linux-gnu-gcc",
+        &["gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross"],
+    ),
+    ("qemu-aarch64-static", &["qemu-user-static"]),
+];
 
 /// The same for `tests/deploy`. Only CI installs them, because Debian starts some of them as services.
 const SYSTEM_DEPLOY: &[(&str, &[&str])] = &[
@@ -136,7 +143,7 @@ pub(crate) fn run(log: &Path, scope: Scope, system: bool) -> Result<(), String> 
         ("Java clients, Kafka Streams and Connect", &java_clients),
         ("kafkajs", &foreign::kafkajs),
         ("clients in Go", &foreign::go),
-        ("cargo-deny and ruff", &|log| {
+        ("cargo-deny, ruff and mypy", &|log| {
             venv(
                 &target().join("tools/venv"),
                 "xtask/tools-requirements.txt",

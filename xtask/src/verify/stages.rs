@@ -6,7 +6,7 @@ use crate::process::{
     PACKAGES, build_tested, cargo, cargo_in_background, command, in_ci, installed, on_simulator,
     on_tested, run_logged,
 };
-use crate::{accept, chaos, codegen, console, dist, fuzz, lint, rdkafka, setup, tidy};
+use crate::{accept, chaos, codegen, console, dist, fuzz, lint, platforms, rdkafka, setup, tidy};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -75,7 +75,7 @@ pub(super) const STAGES: &[Stage] = &[
     },
     Stage {
         name: "lint",
-        about: "ruff and go vet on newer files; Biome, tsc and current assets for the console",
+        about: "ruff and go vet on newer files; Biome, tsc and current assets for the console; the packages for tests",
         after: &["setup"],
         is_long: false,
         minutes_max: 5,
@@ -295,6 +295,22 @@ pub(super) const STAGES: &[Stage] = &[
         minutes_max: 60,
         run: |run| simulator(run, &["matrix"]),
     },
+    Stage {
+        name: "macos",
+        about: "the binary type-checks for macOS",
+        after: &["setup", "matrix"],
+        is_long: true,
+        minutes_max: BUILD_MINUTES_MAX,
+        run: |run| on_platform(run, platforms::check_macos),
+    },
+    Stage {
+        name: "arm64",
+        about: "under emulation, a node opens the stored samples, produces, restarts and consumes",
+        after: &["setup", "build", "matrix", "macos"],
+        is_long: true,
+        minutes_max: BUILD_MINUTES_MAX,
+        run: |run| on_platform(run, platforms::test_arm64),
+    },
 ];
 
 /// The stages of `--quick`.
@@ -447,10 +463,18 @@ fn lint(run: &Run) -> Result<(), String> {
         _ => skip("go vet"),
     };
     let pages = match installed("npm") {
-        true => console::prepare(&run.log).and_then(|()| run.cargo(console::check())),
+        true => console::prepare(&run.log).and_then(|()| {
+            all(std::iter::once(console::check())
+                .chain(console::check_npm_package())
+                .map(|check| run.cargo(check)))
+        }),
         false => skip("npm"),
     };
-    all([python, go, pages])
+    let types = match setup::tool("mypy").zip(setup::clients_python()) {
+        Some((mypy, python)) => run.cargo(lint::mypy(&mypy, &python)),
+        None => skip("mypy"),
+    };
+    all([python, types, go, pages])
 }
 
 fn browser(run: &Run) -> Result<(), String> {
@@ -484,6 +508,17 @@ fn test(run: &Run) -> Result<(), String> {
         run.cargo(for_tests(on_tested(["test", "--no-fail-fast"]))),
         rdkafka_tests("--no-fail-fast").and_then(|test| run.cargo(test)),
     ])
+}
+
+fn on_platform(run: &Run, check: fn(&Path, Duration) -> Result<(), String>) -> Result<(), String> {
+    match platforms::missing() {
+        None => check(&run.log, run.deadline),
+        Some(program) if in_ci() => Err(format!("{program} is not installed")),
+        Some(program) => append(
+            &run.log,
+            &format!("skipped suite platforms: {program} is not installed"),
+        ),
+    }
 }
 
 fn measure(run: &Run) -> Result<(), String> {
