@@ -95,7 +95,7 @@ fn development_defaults(has_demo: bool) -> Given {
     if has_demo {
         // Log lines would push the things to try off the screen.
         defaults.extend([
-            ("chronik.registry.listener", "127.0.0.1:0"),
+            ("chronik.registry.listener", demo::registry_address()),
             ("chronik.log.level", "warn"),
         ]);
     }

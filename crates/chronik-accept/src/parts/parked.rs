@@ -33,9 +33,9 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 
 async fn parked(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let count = size.pick(1000, 200);
-    let idle = size.pick(Duration::from_secs(60), Duration::from_secs(60) / 12);
+    let idle = size.pick(Duration::from_secs(60), Duration::from_secs(5));
     // A new node fills its next journal file, and threads without work go away after 10 s.
-    let settle = size.pick(Duration::from_secs(60) / 4, Duration::from_secs(1));
+    let settle = size.pick(Duration::from_secs(15), Duration::from_secs(1));
     tools::raise_open_files()?;
     let folder = setup.folder("parked")?;
     let at = Reserved::new()?;

@@ -13,6 +13,7 @@ use chronik_registry_client::{Definition, Encoder, HttpTransport, Login, Registr
 use chronik_types::{Offset, PartitionId};
 use serde_json::json;
 
+const USUAL_REGISTRY: &str = "127.0.0.1:8081";
 const TOPIC: &str = "orders";
 const SUBJECT: &str = "orders-value";
 const GROUP: &str = "billing";
@@ -146,8 +147,21 @@ impl Demo {
     }
 }
 
+/// Commands find a registry only on a fixed port. But another program on that port must not stop a first run.
+pub(super) fn registry_address() -> &'static str {
+    if std::net::TcpListener::bind(USUAL_REGISTRY).is_ok() {
+        USUAL_REGISTRY
+    } else {
+        "127.0.0.1:0"
+    }
+}
+
 /// Three things to try, as commands that can be pasted.
-pub(super) fn suggestions(bootstrap: &str, http: Option<&str>) -> String {
+pub(super) fn suggestions(bootstrap: &str, http: Option<&str>, registry: Option<&str>) -> String {
+    let registry = registry
+        .filter(|url| !url.ends_with(USUAL_REGISTRY))
+        .map(|url| format!(" --registry-url {url}"))
+        .unwrap_or_default();
     let program = std::env::args_os().next().unwrap_or_default();
     let program = program.to_string_lossy();
     // Even the default, because a profile may name another cluster.
@@ -160,7 +174,7 @@ pub(super) fn suggestions(bootstrap: &str, http: Option<&str>) -> String {
     };
     format!(
         "\nThe topic {TOPIC} gets two records a second. Try these in another terminal:\n  \
-         1. Follow the large orders\n       {program} consume {TOPIC} --decode --filter 'cents > 5000' --last 5 --follow{address}\n  \
+         1. Follow the large orders\n       {program} consume {TOPIC} --decode --filter 'cents > 5000' --last 5 --follow{address}{registry}\n  \
          2. See how far a consumer group lags\n       {program} group describe {GROUP}{address}\n  \
          3. {third}"
     )

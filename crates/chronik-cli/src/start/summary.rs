@@ -91,6 +91,9 @@ impl Summary {
             true => " (deleted when the node stops)",
             false => "",
         };
+        let suggestions = self
+            .has_demo
+            .then(|| demo::suggestions(&kafka.join(","), http, registry.as_deref()));
         let registry = registry.map(|url| format!("\n  Schema registry  {url}"));
         let mut lines = vec![format!(
             "Chronik is ready. Ctrl-C stops it.\n  Kafka  {}\n  HTTP   {}\n  Data   {}{fate}{}",
@@ -100,10 +103,7 @@ impl Summary {
             registry.unwrap_or_default()
         )];
         lines.extend(UNOPTIMISED.map(|notice| format!("Note: {notice}.")));
-        lines.extend(
-            self.has_demo
-                .then(|| demo::suggestions(&kafka.join(","), http)),
-        );
+        lines.extend(suggestions);
         lines.join("\n")
     }
 }

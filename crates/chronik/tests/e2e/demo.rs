@@ -10,6 +10,7 @@ fn the_demo_has_live_orders_a_lagging_group_and_a_table_and_leaves_nothing() {
     let dir = data_dir();
     let mut node = Command::new(BINARY)
         .args("start --dev --demo --stop-on-stdin-close --listen=127.0.0.1:0 --http=".split(' '))
+        .arg("--registry=127.0.0.1:0")
         .env("TMPDIR", dir.path())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

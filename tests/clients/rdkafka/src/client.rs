@@ -2,9 +2,7 @@
 
 use crate::args::Args;
 use rdkafka::ClientContext;
-use rdkafka::admin::{
-    AdminClient, AdminOptions, AlterConfig, NewTopic, ResourceSpecifier, TopicReplication,
-};
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{Consumer, ConsumerContext};
@@ -118,7 +116,6 @@ fn configs(args: &mut Args) -> Result<Vec<(String, String)>, String> {
     let read = pairs.iter().map(pair).collect::<Option<_>>();
     read.ok_or_else(|| "--config is KEY=VALUE".to_owned())
 }
-
 
 fn is_led(admin: &AdminClient<DefaultClientContext>, topic: &str) -> Result<bool, String> {
     let metadata = admin
