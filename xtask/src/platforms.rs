@@ -112,8 +112,11 @@ pub(crate) fn test_arm64(log: &Path, deadline: Duration) -> Result<(), String> {
         folder().join("emulated"),
         folder().join(ARM64).join("debug/chronik"),
     );
+    let evidence = folder().join("emulated-runs");
+    let _ = std::fs::remove_file(&evidence);
     let script = format!(
-        "#!/bin/sh\nexec {QEMU} -L /usr/aarch64-linux-gnu '{}' \"$@\"\n",
+        "#!/bin/sh\necho \"$1\" >>'{}'\nexec {QEMU} -L /usr/aarch64-linux-gnu '{}' \"$@\"\n",
+        evidence.display(),
         binary.display()
     );
     std::fs::write(&emulated, script)
@@ -136,5 +139,11 @@ pub(crate) fn test_arm64(log: &Path, deadline: Duration) -> Result<(), String> {
     ]);
     let mut tests = on_tested(["test", "--test", "e2e"]);
     tests.arg(format!("--config=target.'cfg(unix)'.runner={runner}"));
-    run_logged(tests.args(["--", "sample::"]), log, deadline)
+    run_logged(tests.args(["--", "sample::"]), log, deadline)?;
+    let commands = std::fs::read_to_string(&evidence).unwrap_or_default();
+    if commands.lines().any(|command| command == "start") {
+        Ok(())
+    } else {
+        Err("no test started the arm64 binary".to_owned())
+    }
 }
