@@ -39,13 +39,32 @@ pub fn parse_time(text: &str, now: i64) -> Result<i64, String> {
         let before = i64::try_from(before.as_millis()).unwrap_or(i64::MAX);
         return Ok(now.saturating_sub(before));
     }
-    let mut endings = ["", "Z", ":00Z", "T00:00:00Z"].iter();
-    let time = endings.find_map(|ending| parse_rfc3339(&format!("{text}{ending}")));
+    let time = match split_zone(text) {
+        Some((local, zone)) => ["", ":00"]
+            .iter()
+            .find_map(|seconds| parse_rfc3339(&format!("{local}{seconds}{zone}"))),
+        None => ["", "Z", ":00Z", "T00:00:00Z"]
+            .iter()
+            .find_map(|ending| parse_rfc3339(&format!("{text}{ending}"))),
+    };
     time.ok_or_else(|| {
         format!(
             "{text:?} is not a valid time: use a date (2026-11-21), RFC 3339 (2026-11-21T16:00:00Z), now, or a relative time (-15m)"
         )
     })
+}
+
+/// The text before a numeric zone, and that zone as `+01:00`. `date`, git and Java write `+0100`, and PostgreSQL `+01`.
+fn split_zone(text: &str) -> Option<(&str, String)> {
+    let (local, zone) = text.split_at(
+        text.rfind(['+', '-'])
+            .filter(|at| *at > "2026-11-21".len())?,
+    );
+    let zone = match zone.split_at_checked("+01".len())? {
+        (hours, "") => format!("{hours}:00"),
+        (hours, minutes) => format!("{hours}:{}", minutes.strip_prefix(':').unwrap_or(minutes)),
+    };
+    Some((local.trim_end(), zone))
 }
 
 /// Digits below a millisecond are truncated, and a leap second counts as the second after it.
@@ -95,6 +114,9 @@ mod tests {
             ("2000-02-29T00:00:00Z", 951_782_400_000),
             ("2026-11-21T16:00:45.678Z", NOW),
             ("2026-11-21 17:00:45.678+01:00", NOW),
+            ("2026-11-21T16:00:45.678+0000", NOW),
+            ("2026-11-21 14:30:45.678 -0130", NOW),
+            ("2026-11-21 17:00:45.678+01", NOW),
             ("2026-11-21t10:30:45.6789999-05:30", NOW),
             ("1969-12-31T23:59:59.999Z", -1),
             ("2026-11-21T16:00:45.6z", NOW - 78),
@@ -139,7 +161,7 @@ mod tests {
             "2026-11-21T+6:00:00Z",
             "2026-11-21T16:00:61Z",
             "2026-11-21T16:00:00+24:00",
-            "2026-11-21T16:00:00+0100",
+            "2026-11-21T16:00:00+010",
             "2026-11-21T16:00:00\u{2212}01:00",
             "15m",
             "-15",

@@ -449,3 +449,17 @@ fn the_descriptor_of_an_edition_is_stored_in_a_syntax_with_its_meaning() {
     }
     assert_refused(&edition(1002, &[]), "only 2023 and 2024");
 }
+
+#[test]
+fn a_comment_ends_at_every_kind_of_line_end() {
+    let text = "syntax = \"proto3\";\nmessage A {}\n// B follows.\nmessage B {}\n";
+    let printed = |text: &str| with_imports(text, &[]).canonical().to_owned();
+    for saved in [
+        text.replace('\n', "\r"),
+        text.replace('\n', "\r") + "\n",
+        text.replace('\n', "\r\n"),
+        text.replace("B f", "B\rf"),
+    ] {
+        assert_eq!(printed(&saved), printed(text), "{saved:?}");
+    }
+}

@@ -25,6 +25,10 @@ use crate::Invalid;
 const NO_EDITIONS: &str = "Protobuf editions are not supported as text: send the FileDescriptorProto in base64, or use proto2 or proto3";
 
 pub(super) fn parse(source: &str) -> Result<File, Invalid> {
+    // In a file with other line ends, a stray CR is part of its comment, as it is to protoc.
+    if source.matches('\r').count() > 2 * source.matches('\n').count() {
+        return parse(&source.replace("\r\n", "\n").replace('\r', "\n"));
+    }
     let masked = mask(source)?;
     let file = protox_parse::parse("", &masked).map_err(|error| {
         let offset = error.span().map_or(source.len(), |span| span.start);
