@@ -60,6 +60,9 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
         true => Mode::DryRun,
         false => Mode::Submit,
     };
+    if mode == Mode::DryRun {
+        note("chronik: warning: without --dry-run, each listed partition loses all its records");
+    }
     if mode == Mode::Submit && !args.get_flag("yes") {
         let plan = client.operate(&operation, true).await;
         let plan = plan.map_err(operate::explain)?;

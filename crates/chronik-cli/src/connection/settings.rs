@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::super::Failure;
 use crate::usage;
 
-pub(super) const BOOTSTRAP: &str = "bootstrap";
+pub(crate) const BOOTSTRAP: &str = "bootstrap";
 pub(super) const COMMAND_CONFIG: &str = "command-config";
 pub(super) const PROTOCOL: &str = "security-protocol";
 pub(super) const TLS: &str = "tls";

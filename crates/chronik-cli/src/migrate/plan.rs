@@ -3,6 +3,7 @@
 use chronik_client::ClientOptions;
 use chronik_import::{Finding, MovePlan, PlanOptions};
 use chronik_types::words::{counted, some_of, span};
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
@@ -10,6 +11,7 @@ use super::{
     connect_source, explain, findings_json, rate_option, replicas_option, selection, source,
 };
 use crate::args::value;
+use crate::connection::settings::BOOTSTRAP;
 use crate::output::{self, printable, size, table};
 use crate::{Outcome, cluster, failure};
 
@@ -36,7 +38,8 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     };
     cluster::run(async {
         let source = connect_source(&source).await?;
-        let is_named = target.addresses != [cluster::DEFAULT_ADDRESS];
+        let is_named = target.addresses != [cluster::DEFAULT_ADDRESS]
+            || args.value_source(BOOTSTRAP) > Some(ValueSource::DefaultValue);
         // The default address may have nothing yet, or the source itself.
         let target = match cluster::connect_to(&target, ClientOptions::default()).await {
             connected if is_named => Some(connected?),

@@ -49,7 +49,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         match others.is_empty() {
             true => Ok(()),
             false => Err(failure(format!(
-                "not resumed: {}; see `chronik table status`",
+                "not resumed: {}; see `chronik table status`, and resume each by its name",
                 some_of(others)
             ))),
         }
