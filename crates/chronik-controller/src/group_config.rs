@@ -31,6 +31,7 @@ impl GroupConfig {
     pub fn broker_synonym(&self) -> Option<&'static str> {
         match self.name {
             ASSIGNOR => Some("group.streams.assignors"),
+            BACKOFF_MAX => Some(BACKOFF_LIMIT),
             name => broker_config(&format!("group.{name}")).map(|row| row.name),
         }
     }
@@ -58,6 +59,14 @@ const fn at_least(min: f64) -> Bounds {
 
 /// The name of a share group's dead-letter topic.
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// Whether and how a released record waits before its next delivery (KIP-1395, from Kafka 4.5).
+pub const BACKOFF_MODE: &str = "share.release.backoff.mode";
+/// Its first wait.
+pub const BACKOFF: &str = "share.release.backoff.ms";
+/// Its longest wait.
+pub const BACKOFF_MAX: &str = "share.release.backoff.max.ms";
+/// The broker configuration that limits both.
+pub const BACKOFF_LIMIT: &str = "group.share.max.release.backoff.ms";
 const ASSIGNOR: &str = "streams.assignor.name";
 
 use Bounds::{Any, OneOf};
@@ -90,6 +99,12 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
         "Maximum number of record locks per share partition."),
     row("share.record.lock.duration.ms", Int, "30000", at_least(1000.0),
         "Duration of a record's acquisition lock, in milliseconds."),
+    row(BACKOFF_MAX, Int, "60000", at_least(1.0),
+        "Longest wait of a released record before its next delivery, in milliseconds."),
+    row(BACKOFF_MODE, Text, "off", OneOf("off|fixed|exponential"),
+        "Whether a released record waits before its next delivery: off, fixed, or exponential, which doubles the wait each time."),
+    row(BACKOFF, Int, "2000", at_least(1.0),
+        "First wait of a released record before its next delivery, in milliseconds."),
     row("share.renew.acknowledge.enable", Boolean, "true", Any,
         "Whether members can renew the acquisition lock of a record."),
     row("share.session.timeout.ms", Int, "45000", at_least(1.0),
@@ -229,7 +244,8 @@ fn check_limits(
     value: &str,
     broker: &dyn Fn(&str) -> Option<String>,
 ) -> Result<(), ApiError> {
-    let Some((kind, rest)) = name.split_once('.') else {
+    let limited = if name == BACKOFF_MAX { BACKOFF } else { name };
+    let Some((kind, rest)) = limited.split_once('.') else {
         return Ok(());
     };
     let rest = rest.strip_prefix("num.").unwrap_or(rest);

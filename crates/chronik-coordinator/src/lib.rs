@@ -64,6 +64,6 @@ pub use placement::partition_of;
 pub use shard::{Facts, FollowUp, GroupShard, Request};
 pub use share::{
     Acknowledgement, AcquireLimit, Acquired, BatchSpan, DeadLetter, DeadLetterCause, Delivery,
-    DeliverySettings,
+    DeliverySettings, ReleaseBackoff,
 };
 pub use streams::StreamsHeartbeat;

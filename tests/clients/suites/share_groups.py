@@ -273,6 +273,26 @@ def with_java(context, scenario):
     SCENARIOS[scenario](context, java(context))
 
 
+# `registry` leaves out Kafka, which has no back-off before 4.5.
+@test("share_groups.java.outage", NEEDS, ["java", "javac"], 180, ["short", "20s"], long=["20s"], registry=True)
+def outage(context, length):
+    """The worker releases every job while a service downstream is away."""
+    queue = Queue(context, java(context), **{"share.release.backoff.mode": "exponential"})
+    member, jobs, done = queue.join(), queue.write(40), []
+    queue.acknowledge(member, ["release" for _ in queue.hold(member)])
+    end = time.monotonic() + (20 if length == "20s" else 3)
+
+    def work():
+        if polled := queue.poll(member):
+            is_back = time.monotonic() > end
+            queue.acknowledge(member, ["accept" if is_back else "release"] * len(polled))
+            done.extend(delivery.offset for delivery in polled if is_back)
+        return len(done) >= len(jobs)
+
+    eventually("all jobs are done", work, 90)
+    assert sorted(done) == jobs, done
+
+
 @test("share_groups.java.renew", NEEDS, ["java", "javac"], seconds_max=180, long=True)
 def renew(context):
     queue = Queue(context, java(context), **{"share.record.lock.duration.ms": LOCK_SECONDS * 1000})

@@ -11,7 +11,8 @@ use crate::broker_config::{broker_config, validate_broker};
 use crate::config_def::MIN_ISR;
 use crate::error::{ApiError, ItemResult};
 use crate::group_config::{
-    client_metrics_config, group_config, validate_client_metrics, validate_group,
+    BACKOFF, BACKOFF_MAX, BACKOFF_MODE, client_metrics_config, group_config,
+    validate_client_metrics, validate_group,
 };
 use crate::image::{Capability, MetadataImage};
 use crate::record::{ConfigResource, MAX_RECORDS_PER_USER_REQUEST, MetadataRecord};
@@ -104,6 +105,13 @@ fn alter_one(
         registry_topic::complete(image, name.as_str(), partitions, &mut after)?;
         crate::schema_validation::check(image, &after)?;
         check_levels(image, &after)?;
+    }
+    if matches!(resource, ConfigResource::Group(_))
+        && [BACKOFF_MODE, BACKOFF, BACKOFF_MAX]
+            .iter()
+            .any(|name| after.contains_key(*name))
+    {
+        image.check_level(Capability::ReleaseBackoff)?;
     }
     check_sizes(&after)?;
     check_kept(resource, &before, &after)?;

@@ -1,6 +1,7 @@
 //! Transcripts: requests in, what changed and what was answered out.
 
 mod acls;
+mod backoff;
 mod brokers;
 mod capacity;
 mod disks;

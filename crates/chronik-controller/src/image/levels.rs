@@ -35,6 +35,8 @@ pub enum Capability {
     SmallSegments,
     /// Tables, which an older node would not write.
     Tables,
+    /// The back-off of share groups. An older leader would deliver at once.
+    ReleaseBackoff,
 }
 
 impl MetadataImage {
@@ -56,6 +58,10 @@ impl MetadataImage {
                 ChronikVersion::CutOver,
             ),
             Capability::SmallSegments => ("internal.segment.bytes needs", ChronikVersion::CutOver),
+            Capability::ReleaseBackoff => (
+                "The back-off of share groups needs",
+                ChronikVersion::Safeguards,
+            ),
             Capability::Tables => ("Tables need", ChronikVersion::Tables),
             Capability::Backup => ("The backup needs", ChronikVersion::Backup),
             Capability::Tiering => ("Tiered storage needs", ChronikVersion::Tiering),

@@ -9,11 +9,15 @@
 //!     end of the session        has failed                       or the group has no such topic
 //! ```
 //!
+//! With a back-off, a released record is Waiting before it is Available. That is not stored, so a new leader
+//! delivers it at once.
+//!
 //! The window goes from the first unfinished offset to the last one that was read, in runs of offsets
 //! with the same state. It grows only while it is shorter than the limit of record locks.
 
 mod acknowledge;
 mod acquire;
+mod backoff;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,6 +29,7 @@ use chronik_variants::BrokenVariant;
 
 pub use self::acknowledge::Acknowledgement;
 pub use self::acquire::{AcquireLimit, Acquired, BatchSpan};
+pub use self::backoff::ReleaseBackoff;
 use crate::group::share_state::{ShareSnapshot, StoredRange, StoredState};
 
 /// The group's configuration that delivery depends on.
@@ -40,6 +45,8 @@ pub struct DeliverySettings {
     pub may_renew: bool,
     /// Whether the group has a dead-letter topic.
     pub has_dead_letters: bool,
+    /// `None` if a released record is available at once.
+    pub backoff: Option<ReleaseBackoff>,
 }
 
 /// Why a record goes to the dead-letter topic.
@@ -65,6 +72,7 @@ pub struct DeadLetter {
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum State {
     Available,
+    Waiting { until: Instant },
     Acquired { member: Str, until: Instant },
     Acknowledged,
     Archiving(DeadLetterCause),
@@ -90,10 +98,17 @@ impl Run {
     }
 
     /// Ends a delivery that has failed.
-    fn release(&mut self, settings: &DeliverySettings) {
-        match self.count >= settings.count_limit {
-            true => self.give_up(DeadLetterCause::Exhausted, settings),
-            false => self.state = State::Available,
+    fn release(&mut self, now: Instant, settings: &DeliverySettings) {
+        match settings.backoff {
+            _ if self.count >= settings.count_limit => {
+                self.give_up(DeadLetterCause::Exhausted, settings)
+            }
+            Some(backoff) => {
+                self.state = State::Waiting {
+                    until: now + backoff.wait(self.count, now),
+                }
+            }
+            None => self.state = State::Available,
         }
     }
 
@@ -151,7 +166,7 @@ impl Delivery {
         let mut ranges: Vec<StoredRange> = Vec::new();
         for (&first, run) in &self.runs {
             let (state, count) = match run.state {
-                State::Available => (StoredState::Available, run.count),
+                State::Available | State::Waiting { .. } => (StoredState::Available, run.count),
                 State::Acquired { .. } if BrokenVariant::AcquiredStoredAsAccepted.is_active() => {
                     (StoredState::Acknowledged, run.count)
                 }
@@ -194,33 +209,58 @@ impl Delivery {
         acquired.map(|(first, run)| run.end - first).sum()
     }
 
-    /// When the first lock times out.
+    /// When the first lock or back-off ends.
     pub fn next_timeout(&self) -> Option<Instant> {
         let timeouts = self.runs.values().filter_map(|run| match run.state {
-            State::Acquired { until, .. } => Some(until),
+            State::Acquired { until, .. } | State::Waiting { until } => Some(until),
             _ => None,
         });
         timeouts.min()
     }
 
-    /// Releases the records whose locks have timed out, and returns how many.
+    /// Ends the back-offs that are over. Releases the records whose locks have timed out, and returns how many.
     pub fn expire(&mut self, now: Instant, settings: &DeliverySettings) -> i64 {
+        self.end_backoffs(now, settings);
         if BrokenVariant::ShareLocksNeverExpire.is_active() {
             return 0;
         }
         let is_due = |run: &Run| matches!(run.state, State::Acquired { until, .. } if until <= now);
-        self.release_where(is_due, settings)
+        self.release_where(is_due, now, settings)
+    }
+
+    fn end_backoffs(&mut self, now: Instant, settings: &DeliverySettings) {
+        let mut has_ended = false;
+        for run in self.runs.values_mut() {
+            if matches!(run.state, State::Waiting { until } if until <= now || settings.backoff.is_none())
+            {
+                run.state = State::Available;
+                has_ended = true;
+            }
+        }
+        if has_ended {
+            self.normalize();
+        }
     }
 
     /// Releases the records of a member whose session has ended, and returns how many.
-    pub fn release_member(&mut self, member: &Str, settings: &DeliverySettings) -> i64 {
-        self.release_where(|run| run.is_acquired_by(member), settings)
+    pub fn release_member(
+        &mut self,
+        member: &Str,
+        now: Instant,
+        settings: &DeliverySettings,
+    ) -> i64 {
+        self.release_where(|run| run.is_acquired_by(member), now, settings)
     }
 
-    fn release_where(&mut self, is_due: impl Fn(&Run) -> bool, settings: &DeliverySettings) -> i64 {
+    fn release_where(
+        &mut self,
+        is_due: impl Fn(&Run) -> bool,
+        now: Instant,
+        settings: &DeliverySettings,
+    ) -> i64 {
         let mut released = 0;
         for (first, run) in self.runs.iter_mut().filter(|(_, run)| is_due(run)) {
-            run.release(settings);
+            run.release(now, settings);
             released += run.end - first;
         }
         if released > 0 {

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use chronik_controller::MetadataImage;
-use chronik_controller::group_config::{DEAD_LETTER_TOPIC, parse_duration};
-use chronik_coordinator::DeliverySettings;
+use chronik_controller::group_config::{
+    BACKOFF, BACKOFF_LIMIT, BACKOFF_MAX, BACKOFF_MODE, DEAD_LETTER_TOPIC, parse_duration,
+};
+use chronik_coordinator::{DeliverySettings, ReleaseBackoff};
 use chronik_settings::{NodeConfig, OfGroup};
 use chronik_types::{GroupProtocol, IsolationLevel};
 
@@ -50,6 +52,13 @@ impl ShareConfig {
                 locks_max: i64::try_from(locks_max).expect("the node's settings limit it"),
                 may_renew: group.is_true("share.renew.acknowledge.enable"),
                 has_dead_letters: topic.is_some(),
+                backoff: (group.text(BACKOFF_MODE) != "off").then(|| ReleaseBackoff {
+                    initial: group.millis(BACKOFF),
+                    max: group.millis(BACKOFF_MAX).min(Duration::from_millis(
+                        config.group_protocols.numbers[BACKOFF_LIMIT],
+                    )),
+                    is_exponential: group.text(BACKOFF_MODE) == "exponential",
+                }),
             },
             isolation: match group.text("share.isolation.level") {
                 "read_committed" => IsolationLevel::ReadCommitted,

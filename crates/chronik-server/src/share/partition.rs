@@ -189,7 +189,7 @@ impl SharePartition {
     /// Returns whether the member held any records.
     pub(super) fn release_member(&self, shares: &Shares, member: &Str) -> bool {
         self.change(shares, |delivery, settings| {
-            delivery.release_member(member, settings) > 0
+            delivery.release_member(member, shares.node.env.clock.now(), settings) > 0
         })
     }
 

@@ -64,6 +64,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Maximum number of locks that a share group can set."),
     int("group.share.max.record.lock.duration.ms", "60000", 30_000, 3_600_000,
         "Maximum lock duration that a share group can set, in milliseconds."),
+    int("group.share.max.release.backoff.ms", "60000", 1, MAX,
+        "Longest wait of a released record that a share group can set, in milliseconds."),
     int("group.share.max.session.timeout.ms", "60000", 1, MAX,
         "Maximum session timeout that a share group can set, in milliseconds."),
     int("group.share.max.share.sessions", "2000", 1, MAX,

@@ -125,11 +125,16 @@ impl GroupClients {
                 configs: configs.collect(),
             }
         };
-        let earliest = [("share.auto.offset.reset", "earliest")];
+        let backoff = ["off", "fixed", "exponential"][rng.below(3) as usize];
+        let share = [
+            ("share.auto.offset.reset", "earliest"),
+            ("share.release.backoff.mode", backoff),
+            ("share.release.backoff.ms", "100"),
+        ];
         let compaction = [("segment.ms", "700"), ("min.cleanable.dirty.ratio", "0.01")];
         let request = m::IncrementalAlterConfigsRequest {
             resources: vec![
-                resource(GROUP_RESOURCE, Protocol::Share.group(), &earliest),
+                resource(GROUP_RESOURCE, Protocol::Share.group(), &share),
                 resource(TOPIC_RESOURCE, CONSUMER_OFFSETS, &compaction),
             ],
             validate_only: false,

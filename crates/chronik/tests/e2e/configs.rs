@@ -186,6 +186,8 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
         // Kafka's authorizer reads these itself, so Kafka lists them only when they are set.
         here.remove("super.users");
         here.remove("allow.everyone.if.no.acl.found");
+        // These are Kafka 4.5's.
+        here.retain(|name, _| !name.contains(".release.backoff."));
         // An internal configuration of Kafka, which it does not list.
         here.remove("producer.id.expiration.check.interval.ms");
         let ours = here

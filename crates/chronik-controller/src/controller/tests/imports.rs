@@ -19,13 +19,27 @@ pub(super) fn alter(
     replace: bool,
     changes: &[(&str, Option<&str>)],
 ) -> Result<(), ErrorCode> {
+    alter_resource(
+        world,
+        ConfigResource::Topic(TopicName::new(topic).unwrap()),
+        replace,
+        changes,
+    )
+}
+
+pub(super) fn alter_resource(
+    world: &mut World,
+    resource: ConfigResource,
+    replace: bool,
+    changes: &[(&str, Option<&str>)],
+) -> Result<(), ErrorCode> {
     let op = |(name, value): &(&str, Option<&str>)| {
         let set = |value: &str| AlterConfigOp::Set(Some(value.to_owned()));
         ((*name).to_owned(), value.map_or(AlterConfigOp::Delete, set))
     };
     let request = ControllerRequest::IncrementalAlterConfigs(IncrementalAlterConfigs {
         resources: vec![ConfigAlteration {
-            resource: ConfigResource::Topic(TopicName::new(topic).unwrap()),
+            resource,
             ops: changes.iter().map(op).collect(),
             replace,
         }],

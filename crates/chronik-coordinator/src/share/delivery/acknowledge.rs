@@ -71,7 +71,7 @@ impl Delivery {
                     match same[0] {
                         GAP => run.state = State::Archived,
                         ACCEPT => run.state = State::Acknowledged,
-                        RELEASE => run.release(settings),
+                        RELEASE => run.release(now, settings),
                         REJECT => run.give_up(DeadLetterCause::Rejected, settings),
                         _ => {
                             let (member, until) = (member.clone(), now + settings.lock_duration);

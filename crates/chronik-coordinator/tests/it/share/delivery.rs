@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use chronik_coordinator::{
     Acknowledgement, AcquireLimit, Acquired, BatchSpan, DeadLetterCause, Delivery,
-    DeliverySettings, ShareOwner, StoredRange, StoredState,
+    DeliverySettings, ReleaseBackoff, ShareOwner, StoredRange, StoredState,
 };
 use chronik_types::{Instant, Timestamp};
 use proptest::prelude::*;
@@ -23,6 +23,7 @@ const SETTINGS: DeliverySettings = DeliverySettings {
     locks_max: 100,
     may_renew: true,
     has_dead_letters: false,
+    backoff: None,
 };
 
 fn restore(start: i64, ranges: Vec<StoredRange>, settings: &DeliverySettings) -> Delivery {
@@ -90,7 +91,7 @@ fn only_the_record_that_crashes_its_consumer_is_archived() {
             assert!(!offsets.is_empty());
             if offsets.contains(&poison) {
                 attempts += 1;
-                delivery.release_member(&"a".into(), &SETTINGS);
+                delivery.release_member(&"a".into(), Instant::default(), &SETTINGS);
                 continue;
             }
             let all: Vec<_> = offsets.iter().map(|it| ack(*it, *it, &[ACCEPT])).collect();
@@ -141,6 +142,52 @@ fn invalid_acknowledgements_get_the_codes_of_kafka_and_change_nothing() {
     assert_eq!(refused.unwrap_err().code, InvalidRecordState);
     assert_eq!(acknowledge(&mut delivery, &[ack(0, 9, &[REJECT])]), Ok(()));
     assert_eq!(delivery.ranges(), []);
+}
+
+const BACKOFF: ReleaseBackoff = ReleaseBackoff {
+    initial: Duration::from_secs(2),
+    max: Duration::from_secs(60),
+    is_exponential: true,
+};
+
+#[test]
+fn a_wait_doubles_and_varies_by_a_fifth_within_the_maximum() {
+    let fixed = ReleaseBackoff {
+        is_exponential: false,
+        ..BACKOFF
+    };
+    for (backoff, count, expected) in [
+        (BACKOFF, 1, (1600, 2400)),
+        (BACKOFF, 4, (12_800, 19_200)),
+        (BACKOFF, i16::MAX, (48_000, 60_000)),
+        (fixed, 4, (1600, 2400)),
+    ] {
+        let waits = (0..5000).map(|second| backoff.wait(count, instant(second)).as_millis());
+        assert_eq!(waits.clone().min().zip(waits.max()), Some(expected));
+    }
+}
+
+#[test]
+fn later_records_pass_a_waiting_one_until_the_backoff_is_turned_off() {
+    let settings = DeliverySettings {
+        backoff: Some(BACKOFF),
+        ..SETTINGS
+    };
+    let mut delivery = restore(0, Vec::new(), &settings);
+    acquire(&mut delivery, 0..10, 1, true);
+    delivery
+        .acknowledge(&"a".into(), &[ack(0, 0, &[RELEASE])], instant(0), &settings)
+        .unwrap();
+    delivery.expire(instant(1), &settings);
+    assert_eq!(acquire(&mut delivery, 0..10, 10, true)[0].offsets, 1..10);
+    delivery.expire(instant(1), &SETTINGS);
+    assert_eq!(
+        acquire(&mut delivery, 0..10, 10, true),
+        [Acquired {
+            offsets: 0..1,
+            count: 2
+        }]
+    );
 }
 
 #[test]
@@ -205,6 +252,7 @@ enum Record {
     Available,
     /// By a member, until a second.
     Held(usize, u64),
+    Waiting(Instant),
     Accepted,
     Archiving,
     Archived,
@@ -303,9 +351,20 @@ impl World {
         let is_last = self.model[at].1 >= self.settings.count_limit;
         self.model[at].0 = if is_last {
             self.given_up()
+        } else if let Some(backoff) = self.settings.backoff {
+            let now = instant(self.second);
+            Record::Waiting(now + backoff.wait(self.model[at].1, now))
         } else {
             Record::Available
         };
+    }
+
+    fn end_waits(&mut self, is_over: impl Fn(Instant) -> bool) {
+        for (record, _) in &mut self.model {
+            if matches!(*record, Record::Waiting(until) if is_over(until)) {
+                *record = Record::Available;
+            }
+        }
     }
 
     fn release_where(&mut self, is_due: impl Fn(usize, u64) -> bool) -> i64 {
@@ -422,13 +481,16 @@ impl World {
             Action::Pass(time) => {
                 let now = self.second + time;
                 self.second = now;
+                self.end_waits(|until| until <= instant(now));
                 let released = self.delivery.expire(instant(now), &self.settings);
                 assert_eq!(released, self.release_where(|_, until| until <= now));
             }
             Action::Close(member) => {
-                let released = self
-                    .delivery
-                    .release_member(&MEMBERS[member].into(), &self.settings);
+                let released = self.delivery.release_member(
+                    &MEMBERS[member].into(),
+                    instant(self.second),
+                    &self.settings,
+                );
                 assert_eq!(released, self.release_where(|by, _| by == member));
             }
             Action::MoveLogStart(by) => {
@@ -448,6 +510,7 @@ impl World {
             Action::Restore => {
                 self.delivery = restore(before.0.get(), before.1.clone(), &self.settings);
                 changes = None;
+                self.end_waits(|_| true);
                 for record in self
                     .model
                     .iter_mut()
@@ -468,14 +531,18 @@ impl World {
 
     fn compare(&self) {
         let (start, ranges) = (self.delivery.start().get(), self.delivery.ranges());
-        let (mut held, mut timeout) = (0, None);
+        let (mut held, mut timeouts) = (0, Vec::new());
         for (offset, &(record, count)) in (0..).zip(&self.model).filter(|it| self.is_record(it.0)) {
             let expected = match record {
                 Record::Available => (StoredState::Available, count),
                 Record::Held(_, until) => {
                     held += 1;
-                    timeout = Some(until.min(timeout.unwrap_or(u64::MAX)));
+                    timeouts.push(instant(until));
                     (StoredState::Available, count - 1)
+                }
+                Record::Waiting(until) => {
+                    timeouts.push(until);
+                    (StoredState::Available, count)
                 }
                 Record::Accepted => (StoredState::Acknowledged, count),
                 Record::Archiving => (StoredState::Archiving, count),
@@ -495,12 +562,13 @@ impl World {
             );
         }
         assert_eq!(self.delivery.acquired_records(), held);
-        assert_eq!(self.delivery.next_timeout(), timeout.map(instant));
+        assert_eq!(self.delivery.next_timeout(), timeouts.into_iter().min());
     }
 
     /// One member accepts all that is left.
     fn drain(&mut self) {
         self.apply(Action::Pass(30));
+        self.apply(Action::Pass(BACKOFF.max.as_secs()));
         let end = self.log.last().unwrap().offsets.end;
         while self.delivery.start().get() < end {
             let start = self.delivery.start();
@@ -531,9 +599,10 @@ proptest! {
     fn a_record_has_one_holder_at_a_time_and_ends_accepted_or_archived(
         batches in prop::collection::vec((prop_oneof![3 => Just(0), 1 => 1..4_i64], 1..=5_i64, prop::bool::weighted(0.8)), 1..15),
         (count_limit, locks_max, has_dead_letters) in (2..6_i16, 1..25_i64, any::<bool>()),
+        backoff in prop::option::of(Just(BACKOFF)),
         actions in prop::collection::vec(action(), 0..80),
     ) {
-        let settings = DeliverySettings { count_limit, locks_max, has_dead_letters, ..SETTINGS };
+        let settings = DeliverySettings { count_limit, locks_max, has_dead_letters, backoff, ..SETTINGS };
         let mut world = World::new(&batches, settings);
         for action in actions {
             world.apply(action);

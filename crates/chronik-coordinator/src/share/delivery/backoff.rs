@@ -1,0 +1,33 @@
+//! How long a released record waits before its next delivery (KIP-1395).
+
+use std::time::Duration;
+
+use chronik_types::Instant;
+
+/// The `share.release.backoff.*` configuration of a group whose mode is not `off`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ReleaseBackoff {
+    /// The wait after the first delivery.
+    pub initial: Duration,
+    /// The longest wait.
+    pub max: Duration,
+    /// Whether the wait doubles with each delivery.
+    pub is_exponential: bool,
+}
+
+impl ReleaseBackoff {
+    /// The wait after delivery number `count` has failed. It varies by up to 20 % with `now`, so records that are
+    /// released together stay in one run.
+    pub fn wait(&self, count: i16, now: Instant) -> Duration {
+        let doublings = if self.is_exponential {
+            count.clamp(1, 31) - 1
+        } else {
+            0
+        };
+        let usual = self.initial.saturating_mul(1 << doublings).min(self.max);
+        // Fibonacci hashing spreads neighbouring times over the whole range.
+        let hash = now.as_nanos().wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let per_mille = 800 + ((u128::from(hash) * 401) >> 64) as u32;
+        (usual.saturating_mul(per_mille) / 1000).min(self.max)
+    }
+}
