@@ -1,6 +1,6 @@
 //! `chronik acl add|remove|list`: access control lists, through Kafka's APIs.
 
-mod check;
+pub(crate) mod check;
 mod selection;
 
 use chronik_client::Client;

@@ -3,6 +3,7 @@
 //! Absent: the node. The binary passes it in as a [`Server`], so an edit to it does not compile this crate.
 
 mod acl;
+mod apply;
 mod args;
 mod bench;
 mod cluster;
@@ -57,6 +58,7 @@ use chronik_records::{json_line as record_json, time};
 use chronik_settings::NodeConfig;
 use clap::{ArgMatches, Command};
 
+pub use apply::{OwnNode, StartupFiles};
 pub use remote::{open_shared_store, open_store};
 pub use start::{Start, Summary};
 pub use time::rfc3339;
@@ -147,6 +149,7 @@ fn command(version: &'static str) -> Command {
         .subcommand(user::command())
         .subcommand(acl::command())
         .subcommand(quota::command())
+        .subcommands(apply::commands())
         .subcommand(security::command())
         .subcommand(profile::command())
         .subcommand(log::command())
@@ -207,6 +210,7 @@ fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
         Some(("user", args)) => user::run(args),
         Some(("acl", args)) => acl::run(args),
         Some(("quota", args)) => quota::run(args),
+        Some((name @ ("apply" | "diff" | "export"), args)) => apply::run(name, args),
         Some(("security", args)) => security::run(args),
         Some(("profile", args)) => profile::run(args),
         Some(("log", args)) => log::run(args),

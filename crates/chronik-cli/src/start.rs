@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 pub use self::summary::Summary;
 use super::given::{self, Configured, Given, with_settings};
-use super::{Failure, Outcome, Server};
+use super::{Failure, Outcome, Server, StartupFiles};
 use crate::args::flag;
 
 /// A node to run.
@@ -20,6 +20,8 @@ pub struct Start {
     pub config: NodeConfig,
     /// Warnings about the settings, to be logged once logging has started.
     pub remarks: Vec<String>,
+    /// Applied once the node serves.
+    pub files: Option<StartupFiles>,
     /// Printed when the node is ready.
     pub summary: Summary,
     /// Whether the end of standard input stops the node.
@@ -83,6 +85,7 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
     }
     let summary = Summary::new(args, &config, temporary.is_some());
     (server.run)(Start {
+        files: StartupFiles::read(&config, args.get_flag("dev"), temporary.is_some())?,
         config,
         remarks,
         summary,

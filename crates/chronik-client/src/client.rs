@@ -408,7 +408,7 @@ impl Client {
 
     /// The addresses we were started with, since somebody chose them, then the nodes known; after a doubt
     /// it is another's turn.
-    fn candidates(&self) -> Vec<String> {
+    pub fn candidates(&self) -> Vec<String> {
         let cluster = self.cluster();
         let mut addresses: Vec<String> = Vec::new();
         let known = cluster.brokers.values().map(|broker| &broker.addr);

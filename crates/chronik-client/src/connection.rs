@@ -35,7 +35,7 @@ use tokio::time::timeout;
 use crate::security::tls;
 use crate::{ClientError, Sasl, Security, SecurityError};
 use session::Session;
-pub use transport::{Transport, address_of, node_at};
+pub use transport::{Transport, address_of, node_at, node_transport};
 use versions::Ranges;
 pub(crate) use versions::request as api_versions_request;
 

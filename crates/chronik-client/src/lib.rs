@@ -45,7 +45,9 @@ pub use client::{
     PlannedNode, Unplaced,
 };
 pub use client::{GroupStates, PlannedOffset, ResetPlan, ResetScope, ResetTarget, ShareDelivery};
-pub use connection::{Connection, ConnectionOptions, Transport, address_of, node_at};
+pub use connection::{
+    Connection, ConnectionOptions, Transport, address_of, node_at, node_transport,
+};
 pub use error::ClientError;
 pub use fetcher::{
     AbortedTransactions, FetchedRecord, Fetcher, FetcherOptions, PartitionRange, Start, Stop,

@@ -55,6 +55,7 @@ pub(crate) async fn causes(
     topics: &Topics,
     target: &ConfigTarget,
     changes: &[ConfigChange],
+    of_topics: &BTreeMap<String, Vec<ConfigChange>>,
     preview: &mut Preview,
 ) -> Result<BTreeMap<String, Vec<Cause>>, ClientError> {
     let nodes = match target {
@@ -78,8 +79,13 @@ pub(crate) async fn causes(
                 }
                 let (name, message) = (&topic.resource_name, topic.error_message.as_deref());
                 ClientError::check(ApiKey::DescribeConfigs, name, topic.error_code, message)?;
-                let before = Retention::read(|name| value(topic, name, target, &[]));
-                let after = Retention::read(|name| value(topic, name, target, changes));
+                let own = of_topics.get(name.as_str()).map_or(&[][..], Vec::as_slice);
+                let all = [
+                    (target, changes),
+                    (&ConfigTarget::Topic(name.to_string()), own),
+                ];
+                let before = Retention::read(|name| value(topic, name, &[]));
+                let after = Retention::read(|name| value(topic, name, &all));
                 let causes = found.entry(name.to_string()).or_default();
                 causes.extend(before.causes_of_deletion(&after));
             }
@@ -120,8 +126,7 @@ fn request(topics: &[&String]) -> DescribeConfigsRequest {
 fn value(
     topic: &DescribeConfigsResult,
     name: &'static str,
-    target: &ConfigTarget,
-    changes: &[ConfigChange],
+    all: &[(&ConfigTarget, &[ConfigChange])],
 ) -> Option<String> {
     let row = topic_config(name)?;
     // Some are listed only where they are set.
@@ -129,6 +134,15 @@ fn value(
         .configs
         .iter()
         .filter(|config| config.name.as_str() == name);
+    // Kafka's value can come from `log.retention.hours`, which is not among the synonyms.
+    let in_force = listed.clone().find_map(|config| config.value.as_deref());
+    if in_force.is_some()
+        && all
+            .iter()
+            .all(|(target, changes)| change_of(name, target, changes).is_none())
+    {
+        return in_force.map(str::to_owned);
+    }
     // Synonyms of other names, such as `log.retention.hours`, have other units.
     let synonyms = listed
         .flat_map(|config| &config.synonyms)
@@ -138,7 +152,10 @@ fn value(
     // The source with the lowest number applies.
     let by_source = synonyms.map(|synonym| (synonym.source, synonym.value.as_deref()));
     let mut by_source: BTreeMap<_, _> = by_source.collect();
-    if let Some(changed) = change_of(name, target, changes) {
+    for (target, changes) in all {
+        let Some(changed) = change_of(name, target, changes) else {
+            continue;
+        };
         let origin = match target {
             ConfigTarget::Topic(_) | ConfigTarget::Group(_) | ConfigTarget::ClientMetrics(_) => {
                 Origin::Topic

@@ -46,8 +46,20 @@ impl Preview {
         target: &ConfigTarget,
         changes: &[ConfigChange],
     ) -> Result<Self, ClientError> {
+        Self::of_combined_settings(client, topics, target, changes, &BTreeMap::new()).await
+    }
+
+    /// As [`Self::of_settings`], while topics also change their own settings.
+    pub async fn of_combined_settings(
+        client: &Client,
+        topics: &Topics,
+        target: &ConfigTarget,
+        changes: &[ConfigChange],
+        of_topics: &BTreeMap<String, Vec<ConfigChange>>,
+    ) -> Result<Self, ClientError> {
         let mut preview = Self::default();
-        let causes = effects::causes(client, topics, target, changes, &mut preview).await?;
+        let causes =
+            effects::causes(client, topics, target, changes, of_topics, &mut preview).await?;
         preview.deletions = count::count(client, topics, &causes, &mut preview.unavailable).await;
         let untiered = causes
             .iter()
@@ -56,20 +68,30 @@ impl Preview {
         preview
             .warnings
             .extend(lagging_tables(client, &untiered).await);
-        let turns_table_off = changes.iter().any(|change| match change {
+        let turns_table_off = |change: &ConfigChange| match change {
             ConfigChange::Set(name, mode) => name == table::MODE && !table::is_on(mode),
             ConfigChange::Delete(name) => name == table::MODE,
-        });
-        if turns_table_off {
-            preview.warnings.extend(
-                tables_of(client, &Vec::from_iter(topics.keys().cloned()))
-                    .await
-                    .iter()
-                    .filter_map(text::unswept),
-            );
-        }
+        };
+        let loses_table = |name: &&String| {
+            changes
+                .iter()
+                .chain(of_topics.get(*name).into_iter().flatten())
+                .any(turns_table_off)
+        };
+        let tables = tables_of(
+            client,
+            &Vec::from_iter(topics.keys().filter(loses_table).cloned()),
+        )
+        .await;
+        preview
+            .warnings
+            .extend(tables.iter().filter_map(text::unswept));
         if preview.deletions.is_empty() {
             preview.warnings.extend(short_retentions(changes));
+            preview
+                .warnings
+                .extend(of_topics.values().flat_map(|own| short_retentions(own)));
+            preview.warnings.dedup();
         }
         preview.at_risk = needing_upload(causes);
         Ok(preview)
@@ -124,7 +146,15 @@ pub async fn topics_at_risk(
     target: &ConfigTarget,
     changes: &[ConfigChange],
 ) -> Result<Vec<String>, ClientError> {
-    let causes = effects::causes(client, topics, target, changes, &mut Preview::default()).await?;
+    let causes = effects::causes(
+        client,
+        topics,
+        target,
+        changes,
+        &BTreeMap::new(),
+        &mut Preview::default(),
+    )
+    .await?;
     Ok(needing_upload(causes))
 }
 

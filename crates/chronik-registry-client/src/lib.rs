@@ -27,4 +27,4 @@ pub use finding::Finding;
 pub use http::{HttpTransport, Login, RenewedToken};
 pub use registry::{Config, Deleted, Registry, escape};
 pub use transport::{Request, Response, Transport};
-pub use version::{Definition, Reference, Version, context_of, qualify};
+pub use version::{Definition, Reference, Version, context_of, detect_format, qualify};

@@ -1,5 +1,7 @@
 //! Schemas and versions as the REST API has them, and the names of subjects in contexts.
 
+use std::path::Path;
+
 use chronik_schema::Format;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
@@ -102,4 +104,29 @@ pub fn qualify(subject: &str, referrer: &str) -> String {
 
 fn null_as_empty<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Reference>, D::Error> {
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
+}
+
+/// The type of a schema, by its file's extension and its content.
+/// Many Avro schemas are in `.json` files, and as a JSON Schema most of them would be invalid.
+pub fn detect_format(path: &str, text: &str) -> Option<Format> {
+    let extension = Path::new(path)
+        .extension()
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    let json: Value = serde_json::from_str(text).unwrap_or_default();
+    let kind = json["type"].as_str();
+    match extension.to_str() {
+        Some("avsc" | "avro") => Some(Format::Avro),
+        Some("proto") => Some(Format::Protobuf),
+        _ if matches!(kind, Some("record" | "enum" | "fixed" | "map"))
+            || json.is_array()
+            || json.is_string() =>
+        {
+            Some(Format::Avro)
+        }
+        Some("json") => Some(Format::Json),
+        _ if json["$schema"].is_string() || kind == Some("object") => Some(Format::Json),
+        _ if text.lines().any(|line| line.starts_with("syntax")) => Some(Format::Protobuf),
+        _ => None,
+    }
 }

@@ -4,7 +4,7 @@
 
 pub(crate) mod forwarded;
 pub(crate) mod http;
+pub(crate) mod internal_client;
 pub(crate) mod kafka;
 pub(crate) mod peer;
 mod sessions;
-pub(crate) mod table_source;

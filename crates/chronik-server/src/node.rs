@@ -16,6 +16,7 @@ mod listeners;
 mod sizing;
 mod slow_start;
 mod start_error;
+mod startup_access;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -33,6 +34,7 @@ use chronik_settings::{NodeConfig, REGISTRY_LISTENER};
 use chronik_types::Principal;
 
 pub use self::start_error::StartError;
+pub use self::startup_access::StartupAccess;
 use crate::broker::Broker;
 use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse, SchemaRegistry};
 use crate::listener::http::gateway::Console;
@@ -144,6 +146,12 @@ impl Node {
             listener: REGISTRY_LISTENER,
             request,
         }))
+    }
+
+    /// For the client that applies the files of `chronik.apply`.
+    #[must_use]
+    pub fn startup_access(&self) -> StartupAccess {
+        StartupAccess::new(&self.broker, &self.services)
     }
 
     /// What a simulation may see of it.

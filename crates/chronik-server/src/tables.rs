@@ -38,7 +38,7 @@ pub trait TableEngine: Send + Sync {
     /// Writes the assigned tables until the future is dropped.
     fn run(
         &self,
-        node: Arc<dyn TableNode>,
+        node: Arc<dyn NodeAccess>,
         assignments: watch::Receiver<Assignments>,
     ) -> BoxFuture<'static, ()>;
 
@@ -65,8 +65,9 @@ pub trait TableEngine: Send + Sync {
     ) -> BoxFuture<'a, CatalogResponse>;
 }
 
-/// How a writer reads topics and schemas, on any runtime. No ACL or quota limits it, and it can change nothing.
-pub trait TableNode: Send + Sync {
+/// How a client inside the node reaches topics and schemas, on any runtime. No ACL or quota limits the table writer, and
+/// it can change nothing.
+pub trait NodeAccess: Send + Sync {
     /// The node that it runs on.
     fn id(&self) -> NodeId;
 
@@ -97,7 +98,7 @@ pub(crate) struct Tables {
     /// `None` without `chronik.table.url`.
     pub(crate) engine: Option<Arc<dyn TableEngine>>,
     /// Set while [`Self::run`] runs. Weak, because it refers to this node.
-    source: OnceLock<Weak<dyn TableNode>>,
+    source: OnceLock<Weak<dyn NodeAccess>>,
 }
 
 impl Tables {
@@ -110,14 +111,14 @@ impl Tables {
     }
 
     /// Runs until it is aborted. A node without a store writes no table, but its replicas still wait for those of others.
-    pub(crate) async fn run(&self, source: Arc<dyn TableNode>) {
+    pub(crate) async fn run(&self, source: Arc<dyn NodeAccess>) {
         self.source.get_or_init(|| Arc::downgrade(&source));
         self.node.health.reached(Stage::Ready).await;
         tokio::join!(biased; self.write(Arc::clone(&source)), self.follow_positions());
     }
 
     /// Keeps the engine's assignments up to date.
-    async fn write(&self, source: Arc<dyn TableNode>) {
+    async fn write(&self, source: Arc<dyn NodeAccess>) {
         let Some(engine) = &self.engine else { return };
         let (sender, assignments) = watch::channel(Assignments::new());
         let (clock, mut images) = (&self.node.env.clock, self.node.image.clone());

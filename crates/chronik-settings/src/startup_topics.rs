@@ -20,6 +20,16 @@ pub(crate) const SETTING: Setting = flag(
     "Topics to create at every start unless they exist, separated by commas; the flag is repeatable. Topic settings may follow after further colons, as in users:3::cleanup.policy=compact.",
 );
 
+/// The binary reads and applies these files.
+pub const APPLY: Setting = flag(
+    "chronik.apply",
+    "apply",
+    "PATH",
+    "",
+    Kind::Path,
+    "A YAML file, or a directory of them, to apply at every start as `chronik apply` does. Changes that need a confirmation are refused.",
+);
+
 /// Parses and validates the list.
 pub(crate) fn parse(text: &str) -> Result<Vec<CreatableTopic>, String> {
     let mut topics: Vec<CreatableTopic> = Vec::new();

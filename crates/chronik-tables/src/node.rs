@@ -1,12 +1,11 @@
 //! What a writer needs of its node, and a Kafka client on top of that.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_client::{
-    Client, ClientError, ClientOptions, ConnectionOptions, Transport, address_of, node_at,
+    Client, ClientError, ClientOptions, ConnectionOptions, address_of, node_transport,
 };
 use chronik_io::task::BoxFuture;
 use chronik_registry_client::Registry;
@@ -23,31 +22,15 @@ pub trait Node: Send + Sync {
 
 /// Each round has a client of its own, so that no request waits behind another table's.
 pub(crate) async fn connect(node: &Arc<dyn Node>) -> Result<Client, ClientError> {
+    let sender = Arc::clone(node);
     let options = ClientOptions {
         connection: ConnectionOptions {
             client_id: "chronik-tables".to_owned(),
-            transport: Some(Arc::new(Through(Arc::clone(node)))),
+            transport: Some(node_transport(move |to, request| sender.send(to, request))),
             ..ConnectionOptions::default()
         },
         patience: Duration::from_secs(10),
         ..ClientOptions::default()
     };
     Client::connect_with(&[address_of(node.id())], options).await
-}
-
-struct Through(Arc<dyn Node>);
-
-impl fmt::Debug for Through {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Through({})", self.0.id())
-    }
-}
-
-impl Transport for Through {
-    fn call(&self, addr: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        match node_at(addr) {
-            Some(node) => self.0.send(node, request),
-            None => Box::pin(std::future::ready(Err("no such node".to_owned()))),
-        }
-    }
 }

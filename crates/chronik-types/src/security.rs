@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::{Arc, LazyLock};
 
 const TABLE_WRITER: &str = "Chronik:tables";
+const STARTUP_FILES: &str = "Chronik:apply";
 
 /// A client's identity, in Kafka's form `TYPE:NAME`, such as `User:alice`. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -32,6 +33,16 @@ impl Principal {
     /// See [`Self::table_writer`].
     pub fn is_table_writer(&self) -> bool {
         self.as_str() == TABLE_WRITER
+    }
+
+    /// The super user as which a node applies the files of `chronik.apply`. No login yields its type.
+    pub fn startup_files() -> Self {
+        Self(STARTUP_FILES.into())
+    }
+
+    /// See [`Self::startup_files`].
+    pub fn is_startup_files(&self) -> bool {
+        self.as_str() == STARTUP_FILES
     }
 
     /// Reads `TYPE:NAME`. The name may contain colons. `None` if the text has no colon.

@@ -1,5 +1,6 @@
 //! The `chronik` binary: `chronik start` runs a node, the other commands are its tools.
 
+mod apply;
 mod cli;
 mod console;
 mod logging;

@@ -10,7 +10,7 @@ use chronik_schema::wire::{self, Framed};
 use chronik_schema::{Format, Import, Schema};
 use chronik_server::acl::AclOperation;
 use chronik_server::{
-    PayloadSchema, RecordPart, RegistryAccess, RegistryEnvironment, RegistryRecord,
+    NodeAccess, PayloadSchema, RecordPart, RegistryAccess, RegistryEnvironment, RegistryRecord,
     RegistryRequest, RegistryResponse, RegistryRight, RegistrySize, RegistryState, SchemaId,
     SchemaRegistry, SchemaSource, SchemaUse, SchemaVerdict, SubjectStrategy,
 };
@@ -173,6 +173,16 @@ fn without_body(request: &RegistryRequest) -> Request {
         query: request.query.clone(),
         body: Vec::new(),
         now_ms: 0,
+    }
+}
+
+/// The registry, for a client inside the node.
+pub(crate) struct BuiltIn(pub(crate) Arc<dyn NodeAccess>);
+
+impl client::Transport for BuiltIn {
+    fn send(&self, request: client::Request) -> BoxFuture<'_, Result<client::Response, String>> {
+        let response = call(request, |request| self.0.call_registry(request));
+        Box::pin(async move { Ok(response.await) })
     }
 }
 

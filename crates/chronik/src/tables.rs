@@ -10,13 +10,15 @@ use chronik_protocol::generated::describe_tables_response::TableReport;
 use chronik_protocol::generated::{
     EraseTableRowsRequest, EraseTableRowsResponse, InspectTableResponse,
 };
-use chronik_registry_client::{Registry, Request, Response, Transport};
-use chronik_server::{CatalogResponse, TableEngine, TableNode, TableViewer};
+use chronik_registry_client::Registry;
+use chronik_server::{CatalogResponse, NodeAccess, TableEngine, TableViewer};
 use chronik_settings::{ExternalRegistry, NodeConfig};
 use chronik_tables::catalog::{self, Catalog};
 use chronik_tables::{Assignments, Writer};
 use chronik_types::NodeId;
 use tokio::sync::watch;
+
+use crate::registry::BuiltIn;
 
 /// `None` without `chronik.table.url`.
 pub(crate) fn of(env: &Env, config: &NodeConfig) -> Option<Arc<dyn TableEngine>> {
@@ -42,7 +44,7 @@ struct Engine {
 impl TableEngine for Engine {
     fn run(
         &self,
-        node: Arc<dyn TableNode>,
+        node: Arc<dyn NodeAccess>,
         assignments: watch::Receiver<Assignments>,
     ) -> BoxFuture<'static, ()> {
         let node = Arc::new(Node(node, self.external.clone()));
@@ -91,7 +93,7 @@ impl TableEngine for Engine {
     }
 }
 
-struct Node(Arc<dyn TableNode>, Option<ExternalRegistry>);
+struct Node(Arc<dyn NodeAccess>, Option<ExternalRegistry>);
 
 impl chronik_tables::Node for Node {
     fn id(&self) -> NodeId {
@@ -109,15 +111,6 @@ impl chronik_tables::Node for Node {
             None => return None,
         };
         Some(Registry::new(transport))
-    }
-}
-
-struct BuiltIn(Arc<dyn TableNode>);
-
-impl Transport for BuiltIn {
-    fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, String>> {
-        let response = crate::registry::call(request, |request| self.0.call_registry(request));
-        Box::pin(async move { Ok(response.await) })
     }
 }
 

@@ -111,6 +111,19 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "chronik-apply",
+        &[
+            "chronik-types",
+            "chronik-protocol",
+            "chronik-io",
+            "chronik-controller",
+            "chronik-settings",
+            "chronik-client",
+            "chronik-deletions",
+            "chronik-registry-client",
+        ],
+    ),
+    (
         "chronik-deletions",
         &[
             "chronik-types",
@@ -196,6 +209,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-bench",
             "chronik-import",
             "chronik-deletions",
+            "chronik-apply",
             "chronik-remote",
             "chronik-buckets",
         ],

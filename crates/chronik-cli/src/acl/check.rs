@@ -17,9 +17,9 @@ use super::selection::{self, Selected, Selection};
 use crate::args::option;
 use crate::failure;
 
-const SUPER_USERS: &str = "super.users";
+pub(crate) const SUPER_USERS: &str = "super.users";
 const FIRST_ADMIN: &str = "chronik.admin.user";
-const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+pub(crate) const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
 pub(super) fn command() -> Command {
     selection::with_options(Command::new("check"))
@@ -41,7 +41,12 @@ pub(super) fn command() -> Command {
 pub(super) async fn run(args: &ArgMatches, selection: &Selection) -> Outcome {
     let client = cluster::connect(args).await?;
     let mut acls = super::fetch(&client).await?;
-    let (config, mut notes) = authorizer_config(&client).await;
+    let (config, hidden) = authorizer_config(&client).await;
+    let mut notes = Vec::from_iter(
+        hidden
+            .iter()
+            .map(|name| format!("the broker does not reveal {name}, which may allow more")),
+    );
     let address = args.get_one::<IpAddr>("address").copied();
     if address.is_none() {
         if acls
@@ -105,13 +110,13 @@ fn decide<'a>(config: &AuthorizerConfig, acls: &'a Acls, action: Action<'_>) -> 
     }
 }
 
-/// The settings of one broker, and notes on those that it does not reveal. Kafka hides both.
-async fn authorizer_config(client: &Client) -> (AuthorizerConfig, Vec<String>) {
+/// The settings of one broker, and the names of those that it does not reveal. Kafka hides both.
+pub(crate) async fn authorizer_config(client: &Client) -> (AuthorizerConfig, Vec<&'static str>) {
     let broker = client.cluster().brokers.keys().next().copied();
     let target = broker.map_or(ConfigTarget::Cluster, ConfigTarget::Broker);
     let entries = client.describe_configs(&target).await;
-    let mut notes = Vec::new();
-    let mut setting = |name: &str| {
+    let mut hidden = Vec::new();
+    let mut setting = |name: &'static str| {
         let value = match &entries {
             Ok(entries) => entries
                 .iter()
@@ -120,9 +125,7 @@ async fn authorizer_config(client: &Client) -> (AuthorizerConfig, Vec<String>) {
             Err(_) => Some(None),
         };
         if value == Some(None) {
-            notes.push(format!(
-                "the broker does not reveal {name}, which may allow more"
-            ));
+            hidden.push(name);
         }
         value.flatten().unwrap_or_default()
     };
@@ -134,7 +137,7 @@ async fn authorizer_config(client: &Client) -> (AuthorizerConfig, Vec<String>) {
     let first_admin = first_admin.and_then(|entry| entry.value.as_deref());
     let first_admin = first_admin.filter(|name| !name.is_empty());
     config.super_users.extend(first_admin.map(Principal::user));
-    (config, notes)
+    (config, hidden)
 }
 
 fn to_text((action, ruling): &(Action<'_>, Ruling<'_>)) -> String {

@@ -252,15 +252,10 @@ fn operations_on(
     option: &str,
     args: &ArgMatches,
 ) -> Result<BTreeSet<AclOperation>, Failure> {
-    use AclOperation::{All, Create, Describe, Read, Write};
+    use AclOperation::All;
     let mut operations = BTreeSet::from_iter(many::<AclOperation>(args, "operation"));
     let (is_producer, is_consumer) = (args.get_flag("producer"), args.get_flag("consumer"));
-    let (producer, consumer): (&[_], &[_]) = match resource_type {
-        ResourceType::Topic => (&[Write, Describe, Create], &[Read, Describe]),
-        ResourceType::TransactionalId => (&[Write, Describe], &[]),
-        ResourceType::Group => (&[], &[Read]),
-        _ => (&[], &[]),
-    };
+    let (producer, consumer) = chronik_apply::client_operations(resource_type);
     operations.extend(producer.iter().filter(|_| is_producer));
     operations.extend(consumer.iter().filter(|_| is_consumer));
     if operations.is_empty() && (is_producer || is_consumer) {

@@ -124,6 +124,17 @@ impl RegistrySettings {
         }
     }
 
+    /// As [`Self::connect_beside`]; `None` if no registry is named and no broker has one.
+    pub(crate) async fn connect_if_present(
+        &self,
+        target: &Target,
+    ) -> Result<Option<Registry>, Failure> {
+        match self.connect_beside(target).await {
+            Err(failure) if failure.message.starts_with(discovery::NO_REGISTRY) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
     fn open_named(&self, shared: Option<&Security>) -> Result<Registry, Failure> {
         let urls = self.settings.get(s::REGISTRY_URL).unwrap_or_default();
         self.access(urls, shared)?.open(urls)

@@ -1,11 +1,8 @@
 //! A schema in a file, with its type and references.
 
-use std::path::Path;
-
-use chronik_io::text::decode;
-use chronik_registry_client::{Definition, Format, Reference};
+use chronik_io::text::{NotText, decode};
+use chronik_registry_client::{Definition, Format, Reference, detect_format};
 use clap::{Arg, ArgAction, ArgMatches};
-use serde_json::Value;
 
 use crate::args::option;
 use crate::{Failure, text_file, usage};
@@ -28,10 +25,13 @@ pub(super) fn options() -> [Arg; 2] {
 /// `-` is standard input.
 pub(super) fn read(args: &ArgMatches, path: &str) -> Result<Definition, Failure> {
     let (file, text) = match path {
-        "-" => ("standard input", text_file::read_standard_input(decode)),
-        path => (path, text_file::read(path, decode)),
+        "-" => (
+            "standard input",
+            text_file::read_standard_input(decode_schema),
+        ),
+        path => (path, text_file::read(path, decode_schema)),
     };
-    let text = text.map_err(usage)?.replace("\r\n", "\n");
+    let text = text.map_err(usage)?;
     if text.trim().is_empty() {
         return Err(usage(format!("{file} is empty")));
     }
@@ -43,7 +43,7 @@ pub(super) fn read(args: &ArgMatches, path: &str) -> Result<Definition, Failure>
         Some("avro") => Some(Format::Avro),
         Some("protobuf") => Some(Format::Protobuf),
         Some(_) => Some(Format::Json),
-        None => detect(path, &text),
+        None => detect_format(path, &text),
     };
     let format = format.ok_or_else(|| {
         usage(format!(
@@ -57,28 +57,9 @@ pub(super) fn read(args: &ArgMatches, path: &str) -> Result<Definition, Failure>
     })
 }
 
-/// Many Avro schemas are in `.json` files, and as a JSON Schema most of them would be invalid.
-fn detect(path: &str, text: &str) -> Option<Format> {
-    let extension = Path::new(path)
-        .extension()
-        .unwrap_or_default()
-        .to_ascii_lowercase();
-    let json: Value = serde_json::from_str(text).unwrap_or_default();
-    let kind = json["type"].as_str();
-    match extension.to_str() {
-        Some("avsc" | "avro") => Some(Format::Avro),
-        Some("proto") => Some(Format::Protobuf),
-        _ if matches!(kind, Some("record" | "enum" | "fixed" | "map"))
-            || json.is_array()
-            || json.is_string() =>
-        {
-            Some(Format::Avro)
-        }
-        Some("json") => Some(Format::Json),
-        _ if json["$schema"].is_string() || kind == Some("object") => Some(Format::Json),
-        _ if text.lines().any(|line| line.starts_with("syntax")) => Some(Format::Protobuf),
-        _ => None,
-    }
+/// A schema's text, with line feeds as line ends.
+pub(crate) fn decode_schema(bytes: &[u8]) -> Result<String, NotText> {
+    Ok(decode(bytes)?.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 fn parse_reference(text: &str) -> Result<Reference, &'static str> {
@@ -112,7 +93,7 @@ mod tests {
             ("-", "// a\nsyntax = \"proto3\";", Some(Format::Protobuf)),
             ("-", r#"{"type":"string"}"#, None),
         ] {
-            assert_eq!(detect(path, text), format, "{path} {text}");
+            assert_eq!(detect_format(path, text), format, "{path} {text}");
         }
     }
 

@@ -162,6 +162,16 @@ impl Client {
         topic: &'a str,
         count: i32,
     ) -> BoxFuture<'a, Result<(), ClientError>> {
+        self.submit_partitions(topic, count, false)
+    }
+
+    /// As [`Self::create_partitions`]; with `validate_only` it changes nothing.
+    pub fn submit_partitions<'a>(
+        &'a self,
+        topic: &'a str,
+        count: i32,
+        validate_only: bool,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
             let request = CreatePartitionsRequest {
                 topics: vec![CreatePartitionsTopic {
@@ -170,7 +180,7 @@ impl Client {
                     assignments: None,
                 }],
                 timeout_ms: self.server_timeout_ms(),
-                validate_only: false,
+                validate_only,
             };
             let done = self.try_any(&request, |response| {
                 let result = first(ApiKey::CreatePartitions, topic, response.results)?;

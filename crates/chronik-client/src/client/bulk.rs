@@ -15,6 +15,9 @@ use crate::{ClientError, Topic};
 /// A replication factor, and settings by name.
 type TopicDefaults = (i16, BTreeMap<String, String>);
 
+/// The number of replicas, by topic and partition.
+type ReplicaCounts = BTreeMap<(String, PartitionId), usize>;
+
 impl Client {
     /// The newest version of an API that this client shares with some node.
     pub fn version_of(&self, api: ApiKey) -> BoxFuture<'_, Result<i16, ClientError>> {
@@ -58,6 +61,62 @@ impl Client {
                 };
                 topics.iter().map(of_topic).collect()
             })
+            .await
+        })
+    }
+
+    /// The groups that have settings of their own, whether they exist or not.
+    pub fn configured_groups(&self) -> BoxFuture<'_, Result<Vec<String>, ClientError>> {
+        Box::pin(async move {
+            let request = m::ListConfigResourcesRequest {
+                resource_types: vec![ConfigTarget::Group(String::new()).kind()],
+            };
+            self.try_any(&request, |response| {
+                ClientError::check(ApiKey::ListConfigResources, "", response.error_code, None)?;
+                Ok(response
+                    .config_resources
+                    .iter()
+                    .map(|resource| resource.resource_name.to_string())
+                    .collect())
+            })
+            .await
+        })
+    }
+
+    /// How many replicas each partition that is being reassigned will have.
+    pub fn replicas_after_reassignments(
+        &self,
+    ) -> BoxFuture<'_, Result<ReplicaCounts, ClientError>> {
+        Box::pin(async move {
+            self.try_any(
+                &m::ListPartitionReassignmentsRequest::default(),
+                |response| {
+                    let message = response.error_message.as_deref();
+                    ClientError::check(
+                        ApiKey::ListPartitionReassignments,
+                        "",
+                        response.error_code,
+                        message,
+                    )?;
+                    let mut counts = ReplicaCounts::new();
+                    for topic in &response.topics {
+                        for partition in &topic.partitions {
+                            let count = partition
+                                .replicas
+                                .len()
+                                .saturating_sub(partition.removing_replicas.len());
+                            counts.insert(
+                                (
+                                    topic.name.to_string(),
+                                    PartitionId::new(partition.partition_index),
+                                ),
+                                count,
+                            );
+                        }
+                    }
+                    Ok(counts)
+                },
+            )
             .await
         })
     }

@@ -53,6 +53,16 @@ impl Client {
         entity: &'a QuotaEntity,
         limits: &'a [(String, Option<f64>)],
     ) -> BoxFuture<'a, Result<(), ClientError>> {
+        self.submit_quota(entity, limits, false)
+    }
+
+    /// As [`Self::alter_quota`]; with `validate_only` it changes nothing.
+    pub fn submit_quota<'a>(
+        &'a self,
+        entity: &'a QuotaEntity,
+        limits: &'a [(String, Option<f64>)],
+        validate_only: bool,
+    ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
             let api = ApiKey::AlterClientQuotas;
             let entity = entity.iter().map(|(entity_type, name)| EntityData {
@@ -69,7 +79,7 @@ impl Client {
                     entity: entity.collect(),
                     ops: ops.collect(),
                 }],
-                validate_only: false,
+                validate_only,
             };
             self.try_any(&request, |response| {
                 let result = first(api, "the quota", response.entries)?;

@@ -22,6 +22,32 @@ pub trait Transport: fmt::Debug + Send + Sync {
     fn call(&self, addr: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
 }
 
+/// A transport for a client inside a node, which reaches the others by their ids.
+pub fn node_transport(
+    send: impl Fn(NodeId, Bytes) -> Response + Send + Sync + 'static,
+) -> Arc<dyn Transport> {
+    Arc::new(ByNode(Box::new(send)))
+}
+
+type Response = BoxFuture<'static, Result<Bytes, String>>;
+
+struct ByNode(Box<dyn Fn(NodeId, Bytes) -> Response + Send + Sync>);
+
+impl fmt::Debug for ByNode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ByNode")
+    }
+}
+
+impl Transport for ByNode {
+    fn call(&self, addr: &str, request: Bytes) -> Response {
+        match node_at(addr) {
+            Some(node) => self.0(node, request),
+            None => Box::pin(std::future::ready(Err("no such node".to_owned()))),
+        }
+    }
+}
+
 /// The address under which a node lists another one for a client that has a transport.
 #[must_use]
 pub fn address_of(node: NodeId) -> String {

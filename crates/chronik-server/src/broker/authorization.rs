@@ -25,6 +25,7 @@ impl Broker {
     pub(crate) fn is_unrestricted(&self, principal: &Principal) -> bool {
         let authorizer = self.config.authorizer.as_ref();
         authorizer.is_none_or(|config| config.super_users.contains(principal))
+            || principal.is_startup_files()
     }
 
     /// Whether this node can decide the principal's requests, now or after a short wait.
@@ -127,6 +128,9 @@ impl Broker {
             resource,
         };
         let config = self.config.authorizer.as_ref()?;
+        if caller.principal.is_startup_files() {
+            return Some(Ruling::SuperUser);
+        }
         if caller.principal.is_table_writer() {
             // The table writer may read and describe every topic, and nothing else; ACLs do not apply to it.
             // Enabling a table requires Read on its topic.

@@ -37,6 +37,7 @@ use crate::coordinator::client_reason;
 use crate::net::bind::{BindError, bind_http};
 use crate::security::tls::TlsListener;
 use crate::services::Services;
+use crate::telemetry::health::FilesStatus;
 use crate::telemetry::health::{Health, Stage};
 use crate::telemetry::stalls::Stall;
 
@@ -74,6 +75,13 @@ async fn livez() -> &'static str {
 
 async fn readyz(State(pages): State<Pages>) -> (StatusCode, String) {
     let stage = pages.health.stage();
+    let files = pages.health.files_status();
+    if stage == Stage::Ready && files == FilesStatus::Pending {
+        return (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "applying the files of chronik.apply\n".to_owned(),
+        );
+    }
     let stalls = pages.node.get().map(|node| Stall::all(&node.env));
     let stalls = stalls.unwrap_or_default();
     let is_stalled = stage == Stage::Ready && stalls.iter().any(|stall| stall.is_storage());
@@ -92,6 +100,9 @@ async fn readyz(State(pages): State<Pages>) -> (StatusCode, String) {
         false => format!("{stage}{progress}"),
     }];
     parts.extend(stalls.iter().map(ToString::to_string));
+    if files == FilesStatus::NotApplied {
+        parts.push("the files of chronik.apply are not applied (see the log)".to_owned());
+    }
     (code, parts.join(", ") + "\n")
 }
 

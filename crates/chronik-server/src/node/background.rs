@@ -1,11 +1,12 @@
 //! Spawns the background tasks of a node.
 
+use chronik_types::Principal;
 use std::sync::Arc;
 
 use chronik_io::task::Owners;
 use chronik_raft::RaftNode;
 
-use crate::listener::table_source::TableSource;
+use crate::listener::internal_client::InternalClient;
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::{clock_check, lost_voters, membership};
 use crate::services::Services;
@@ -106,7 +107,10 @@ pub(super) fn spawn_local_tasks(services: &Arc<Services>, tasks: &mut Owners) {
             retention::free_evicted(Arc::clone(broker)),
         );
     }
-    let (node, source) = (Arc::clone(services), TableSource::new(services));
+    let (node, source) = (
+        Arc::clone(services),
+        InternalClient::new(services, Principal::table_writer()),
+    );
     tasks.spawn(
         "tables",
         async move { node.tables.run(Arc::new(source)).await },

@@ -62,7 +62,7 @@ use crate::tasks::lifecycle::PreviousRun;
 use crate::tasks::metadata_publisher;
 use crate::telemetry::client_metrics::ClientMetrics;
 use crate::telemetry::clients::Clients;
-use crate::telemetry::health::{Health, Stage};
+use crate::telemetry::health::{FilesStatus, Health, Stage};
 use crate::telemetry::history::History;
 use crate::telemetry::log_levels::LogLevels;
 use crate::telemetry::metrics::Metrics;
@@ -172,6 +172,12 @@ impl Setup {
     ) -> Result<Self, StartError> {
         let tls = NodeTls::load(&config).map_err(StartError::Tls)?;
         let health = Health::new();
+        if !config
+            .text(chronik_settings::startup_topics::APPLY.name)
+            .is_empty()
+        {
+            health.set_files_status(FilesStatus::Pending);
+        }
         let security = Security {
             tls,
             sasl: Sasl::new(&env, &config).map_err(StartError::Sasl)?,

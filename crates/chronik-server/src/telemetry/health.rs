@@ -39,6 +39,17 @@ impl fmt::Display for Stage {
     }
 }
 
+/// How far a node has come with the files of `chronik.apply`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FilesStatus {
+    /// The node serves, but `/readyz` waits for them.
+    Pending,
+    /// They were refused, or take too long. The node is ready without them.
+    NotApplied,
+    /// They are applied, or there are none.
+    Applied,
+}
+
 /// The current stage. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Health(watch::Sender<Progress>);
@@ -48,6 +59,7 @@ struct Progress {
     stage: Stage,
     /// A start that has to try again goes back, and is not told anew.
     furthest: Stage,
+    files: FilesStatus,
 }
 
 impl Health {
@@ -55,6 +67,7 @@ impl Health {
         Self(watch::Sender::new(Progress {
             stage: Stage::Starting,
             furthest: Stage::Starting,
+            files: FilesStatus::Applied,
         }))
     }
 
@@ -77,6 +90,14 @@ impl Health {
             true => tracing::debug!(event = "stage", "{stage}"),
             false => {}
         }
+    }
+
+    pub(crate) fn set_files_status(&self, status: FilesStatus) {
+        self.0.send_modify(|progress| progress.files = status);
+    }
+
+    pub(crate) fn files_status(&self) -> FilesStatus {
+        self.0.borrow().files
     }
 
     /// The stage now.

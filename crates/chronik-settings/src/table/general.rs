@@ -117,6 +117,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Take node.id from the number that ends the host name, as in the pod chronik-2 of a StatefulSet. A node whose ID is not in chronik.voters joins the cluster of those voters.",
     ),
     startup_topics::SETTING,
+    startup_topics::APPLY,
     flag(
         "broker.rack",
         "rack",

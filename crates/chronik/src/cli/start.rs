@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_cli::os::signals;
-use chronik_cli::{Failure, Outcome, Start, Summary};
+use chronik_cli::{Failure, Outcome, Start, StartupFiles, Summary};
 use chronik_io::{Env, ExitCode};
 use chronik_server::{Node, Plugins, StartError};
 use chronik_settings::NodeConfig;
@@ -20,6 +20,7 @@ pub(super) fn run(start: Start) -> Outcome {
         config,
         remarks,
         summary,
+        files,
         stops_with_stdin,
     } = start;
     let levels = logging::init(
@@ -49,7 +50,13 @@ pub(super) fn run(start: Start) -> Outcome {
                 format!("cannot start the worker threads: {e}"),
             )
         })?;
-    let outcome = runtime.block_on(serve(config, Arc::new(levels), &summary, stops_with_stdin));
+    let outcome = runtime.block_on(serve(
+        config,
+        Arc::new(levels),
+        files,
+        &summary,
+        stops_with_stdin,
+    ));
     chronik_io::panic::uninstall();
     // Whatever still runs holds nothing that must be written: shutdown has done that.
     runtime.shutdown_background();
@@ -70,6 +77,7 @@ fn threads_for(memory: u64) -> tokio::runtime::Builder {
 async fn serve(
     config: NodeConfig,
     levels: Arc<logging::Levels>,
+    files: Option<StartupFiles>,
     summary: &Summary,
     stops_with_stdin: bool,
 ) -> Outcome {
@@ -103,8 +111,13 @@ async fn serve(
             error.to_string().replace("aside and restart", &command),
         )
     })?;
+    let ready = tokio::sync::Notify::new();
+    let prepare = async {
+        node.until_ready().await;
+        crate::apply::run(&node, files, &ready).await
+    };
     let announce = async {
-        let mut ready = std::pin::pin!(node.until_ready());
+        let mut ready = std::pin::pin!(ready.notified());
         if (tokio::time::timeout(START_WAIT_MAX, &mut ready).await).is_err() {
             os::notify("READY=1\nSTATUS=Not ready: waiting for the cluster; see `chronik health`");
             ready.await;
@@ -118,6 +131,7 @@ async fn serve(
             .await
     };
     let outcome = tokio::select! {
+        Err(failure) = prepare => Err(failure),
         failure = announce => Err(failure),
         () = os::Watchdog::from_environment().run() => unreachable!("the watchdog runs for ever"),
         () = os::until_stdin_closes(), if stops_with_stdin => Ok(()),

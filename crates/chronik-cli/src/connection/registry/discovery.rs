@@ -11,6 +11,8 @@ use crate::connection::Target;
 use crate::{Failure, cluster, failure};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const NO_REGISTRY: &str =
+    "the cluster has no schema registry; start its nodes with --registry";
 const URLS_MAX: usize = 3;
 
 /// The registry listener of one broker.
@@ -37,8 +39,7 @@ pub(super) async fn find(target: &Target) -> Result<(Option<String>, Vec<Found>)
         has_tls: target.security.tls.is_some(),
     };
     let mut found = Vec::new();
-    let mut reason =
-        "the cluster has no schema registry; start its nodes with --registry".to_owned();
+    let mut reason = NO_REGISTRY.to_owned();
     for (id, broker) in &client.cluster().brokers {
         match client.describe_configs(&ConfigTarget::Broker(*id)).await {
             Ok(entries) => match locate(&entries, &broker.addr, path) {

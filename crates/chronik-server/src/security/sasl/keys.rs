@@ -92,7 +92,7 @@ pub(crate) fn credential(
 }
 
 /// Runs PBKDF2, which takes milliseconds: not for a connection's worker thread.
-pub(super) fn derive(
+pub(crate) fn derive(
     mechanism: ScramMechanism,
     password: &[u8],
     salt: &[u8],

@@ -1,4 +1,4 @@
-//! Serves the requests of this node's table writer, with its own principal.
+//! Serves the requests of a client inside this node, with its own principal: the table writer, or `chronik.apply`.
 //!
 //! Keeps: they run on the node's runtime. The writer's threads have a low priority, and must hold none of its locks.
 
@@ -16,19 +16,21 @@ use crate::broker::CONSOLE_LISTENER;
 use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse};
 use crate::registry::RegistryCall;
 use crate::services::Services;
-use crate::tables::TableNode;
+use crate::tables::NodeAccess;
 
 const PEER: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
 const ABORTED: &str = "the request was aborted";
 
-pub(crate) struct TableSource {
+pub(crate) struct InternalClient {
     node: Arc<Services>,
+    principal: Principal,
     runtime: Handle,
 }
 
-impl TableSource {
-    pub(crate) fn new(node: &Arc<Services>) -> Self {
+impl InternalClient {
+    pub(crate) fn new(node: &Arc<Services>, principal: Principal) -> Self {
         Self {
+            principal,
             node: Arc::clone(node),
             runtime: Handle::current(),
         }
@@ -51,7 +53,7 @@ impl TableSource {
     }
 }
 
-impl TableNode for TableSource {
+impl NodeAccess for InternalClient {
     fn id(&self) -> NodeId {
         self.node.config.node_id
     }
@@ -59,7 +61,7 @@ impl TableNode for TableSource {
     fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let node = Arc::clone(&self.node);
         let forwarded = Forwarded {
-            principal: Principal::table_writer(),
+            principal: self.principal.clone(),
             peer: PEER,
             request: ConsoleRequest::Kafka(request),
         };
@@ -74,7 +76,7 @@ impl TableNode for TableSource {
     fn call_registry(&self, request: RegistryRequest) -> BoxFuture<'static, RegistryResponse> {
         let registry = Arc::clone(&self.node.registry);
         let call = RegistryCall {
-            principal: Principal::table_writer(),
+            principal: self.principal.clone(),
             peer: PEER,
             listener: CONSOLE_LISTENER,
             request,

@@ -1,0 +1,262 @@
+//! Has the cluster validate each change without making it, and counts what the settings would delete.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_client::{ClientError, ConfigChange, ConfigTarget, Operation};
+use chronik_controller::acl::AclOperation;
+use chronik_controller::group_config::GROUP_CONFIGS;
+use chronik_controller::topic_config::TOPIC_CONFIGS;
+use chronik_deletions::{Preview, affects_topics};
+use chronik_settings::broker::MIN_ISR;
+use chronik_settings::nearest;
+use chronik_types::words::{counted, some_of};
+use chronik_types::{CollectBTree, ErrorCode};
+
+use super::execute::topic_batches;
+use super::{Cluster, Error, Purpose, REQUESTS_MAX, concurrently};
+use crate::change::{Change, setting_name};
+use crate::plan::Plan;
+use crate::spec::{Listed, Spec};
+use crate::state::State;
+
+impl Cluster<'_> {
+    pub(super) async fn check(
+        &self,
+        spec: &Spec,
+        plan: &mut Plan,
+        purpose: Purpose,
+    ) -> Result<(), Error> {
+        let (mut problems, mut passing, mut denied) = (plan.problems.clone(), None, 0);
+        for (change, error) in self.refusals(plan).await? {
+            match error.code() {
+                Some(
+                    ErrorCode::TopicAuthorizationFailed
+                    | ErrorCode::GroupAuthorizationFailed
+                    | ErrorCode::ClusterAuthorizationFailed,
+                ) if purpose == Purpose::Diff => denied += 1,
+                // Nodes are still starting, or another client is changing the topic.
+                Some(
+                    ErrorCode::InvalidReplicationFactor
+                    | ErrorCode::TopicAlreadyExists
+                    | ErrorCode::ReassignmentInProgress,
+                ) => {
+                    passing.get_or_insert_with(|| describe(spec, change, &error));
+                }
+                _ => problems.push(describe(spec, change, &error)),
+            }
+        }
+        if denied > 0 {
+            plan.notes.push(format!(
+                "not validated, because this user may not make them: {}",
+                counted(denied, "change")
+            ));
+        }
+        if purpose != Purpose::Diff {
+            problems.extend(self.check_access(plan).await?);
+        }
+        if !problems.is_empty() {
+            problems.extend(passing);
+            return Err(Error::Refused(problems));
+        }
+        passing.map_or(Ok(()), |text| Err(Error::Failed(text)))
+    }
+
+    async fn refusals<'a>(
+        &self,
+        plan: &'a Plan,
+    ) -> Result<Vec<(&'a Listed<Change>, ClientError)>, Error> {
+        let client = &self.client;
+        let batches = topic_batches(&plan.changes);
+        let of_topics = concurrently(4, &batches, async |topics| {
+            Ok(client.validate_topics(topics).await?)
+        });
+        let of_topics: BTreeMap<_, _> = of_topics.await?.into_iter().flatten().collect_btree();
+        let new_min_isr = plan
+            .settings()
+            .filter(|(_, changes)| changes.iter().any(|change| setting_name(change) == MIN_ISR));
+        let new_min_isr: BTreeSet<_> = new_min_isr
+            .map(|(target, _)| target.to_string())
+            .collect_btree();
+        let refusals = concurrently(REQUESTS_MAX, &plan.changes, async |change| {
+            let result = match &change.value {
+                Change::CreateTopic(topic) => {
+                    of_topics.get(&topic.name).cloned().map_or(Ok(()), Err)
+                }
+                Change::AlterSettings {
+                    target, changes, ..
+                } => client.validate_configs(target, changes).await,
+                Change::AddPartitions { topic, to, .. } => {
+                    client.submit_partitions(topic, *to, true).await
+                }
+                Change::AlterQuota { entity, limits, .. } => {
+                    client.submit_quota(entity, limits, true).await
+                }
+                Change::SetReplicas { topic, to, .. } => {
+                    let planned = client
+                        .operate(&Operation::SetReplicationFactor(topic.clone(), *to), true)
+                        .await?;
+                    // The controller has compared the factor with a value that this run changes first.
+                    let targets = [ConfigTarget::Topic(topic.clone()), ConfigTarget::Cluster];
+                    let is_outdated = targets
+                        .iter()
+                        .any(|target| new_min_isr.contains(&target.to_string()));
+                    planned
+                        .refusal
+                        .filter(|error| !(is_outdated && error.to_string().contains(MIN_ISR)))
+                        .map_or(Ok(()), Err)
+                }
+                // These APIs cannot only validate.
+                Change::SetCompatibility { .. }
+                | Change::RegisterSchema { .. }
+                | Change::AddAcl(_)
+                | Change::SetPassword { .. }
+                | Change::RemoveAcl(_) => Ok(()),
+            };
+            match result {
+                Ok(()) => Ok(None),
+                Err(error @ ClientError::Refused { .. }) => Ok(Some((change, error))),
+                Err(error) => Err(error.into()),
+            }
+        });
+        Ok(refusals.await?.into_iter().flatten().collect())
+    }
+
+    async fn check_access(&self, plan: &Plan) -> Result<Vec<String>, Error> {
+        let mut problems = Vec::new();
+        let is_access = |change: &&Listed<Change>| {
+            matches!(
+                change.value,
+                Change::AddAcl(_) | Change::RemoveAcl(_) | Change::SetPassword { .. }
+            )
+        };
+        if let Some(change) = plan.changes.iter().find(is_access) {
+            match self.client.cluster_rights().await {
+                Ok(rights) if rights.lacks(AclOperation::Alter.code()) => {
+                    problems.push(change.origin.message(
+                        "changing ACLs and passwords needs the right to alter the cluster",
+                    ));
+                }
+                Ok(_) | Err(ClientError::Version { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        for Listed { origin, value } in &plan.changes {
+            if let Change::SetPassword {
+                user,
+                password: None,
+                ..
+            } = value
+            {
+                problems.push(origin.message(format!("user {user} needs a password: add `password`, or pass --password-dir with a file named {user}")));
+            }
+        }
+        Ok(problems)
+    }
+
+    pub(super) async fn preview(&self, plan: &mut Plan, state: &State) -> Result<(), Error> {
+        let (mut of_topics, mut uncounted) =
+            (BTreeMap::<String, Vec<ConfigChange>>::new(), Vec::new());
+        for (target, changes) in plan
+            .settings()
+            .filter(|(target, changes)| affects_topics(target, changes))
+        {
+            if let ConfigTarget::Topic(name) = target {
+                of_topics
+                    .entry(name.clone())
+                    .or_default()
+                    .extend_from_slice(changes);
+            }
+            if !state.is_chronik && changes.iter().any(can_expose_default_retention) {
+                uncounted.push(target.to_string());
+            }
+        }
+        let affects_all = affects_topics(&ConfigTarget::Cluster, plan.cluster_settings());
+        if of_topics.is_empty() && !affects_all {
+            return Ok(());
+        }
+        let mut topics = self.client.all_topics().await?;
+        topics.retain(|name, _| affects_all || of_topics.contains_key(name));
+        let preview = Preview::of_combined_settings(
+            &self.client,
+            &topics,
+            &ConfigTarget::Cluster,
+            plan.cluster_settings(),
+            &of_topics,
+        )
+        .await?;
+        let is_harmless = plan.risks.is_empty()
+            && uncounted.is_empty()
+            && preview.at_risk.is_empty()
+            && preview.deletions.is_empty();
+        plan.risks_may_pass = is_harmless && !preview.warnings.is_empty();
+        plan.risks.extend(preview.lines());
+        if !preview.at_risk.is_empty() {
+            plan.risks.push(format!(
+                "these topics keep fewer records from now on: {}",
+                some_of(&preview.at_risk)
+            ));
+        }
+        plan.shrinking_topics = preview.at_risk;
+        if !uncounted.is_empty() {
+            plan.risks.push(format!(
+                "the brokers' log.retention.hours is not counted, and may delete records of {}",
+                some_of(uncounted)
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Kafka does not report `log.retention.hours` among the values that a topic falls back to.
+fn can_expose_default_retention(change: &ConfigChange) -> bool {
+    matches!(change, ConfigChange::Delete(name) if name == "retention.ms" || name == "log.retention.ms")
+}
+
+/// A refusal, at the line of the setting that it names, and with the setting that was probably meant.
+fn describe(spec: &Spec, change: &Listed<Change>, error: &ClientError) -> String {
+    let cause = match error {
+        ClientError::Refused {
+            code,
+            message: Some(message),
+            ..
+        } => format!("{message} ({code})"),
+        other => other.to_string(),
+    };
+    let (settings, known): (_, Vec<_>) = match &change.value {
+        Change::CreateTopic(chronik_client::NewTopic { name, .. })
+        | Change::AlterSettings {
+            target: ConfigTarget::Topic(name),
+            ..
+        } => (
+            Some(&spec.topics[name].value.settings),
+            TOPIC_CONFIGS.iter().map(|row| row.name).collect(),
+        ),
+        Change::AlterSettings {
+            target: ConfigTarget::Group(name),
+            ..
+        } => (
+            Some(&spec.groups[name].value),
+            GROUP_CONFIGS.iter().map(|row| row.name).collect(),
+        ),
+        Change::AlterSettings { .. } => (
+            spec.cluster.as_ref().map(|cluster| &cluster.value),
+            Vec::new(),
+        ),
+        _ => (None, Vec::new()),
+    };
+    let named = settings
+        .into_iter()
+        .flatten()
+        .filter(|(name, _)| cause.contains(*name))
+        .max_by_key(|(name, _)| name.len());
+    let near = named
+        .and_then(|(name, _)| nearest(&name.to_lowercase(), known).filter(|near| near != name));
+    let advice = near
+        .map(|near| format!("; did you mean {near}?"))
+        .unwrap_or_default();
+    let origin = named.map_or(&change.origin, |(_, setting)| &setting.origin);
+    origin.message(format!(
+        "{}: {cause}{advice}",
+        change.value.summary().resource()
+    ))
+}

@@ -1,0 +1,100 @@
+//! Compares passwords. A broker never returns one, so the only test is a login.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_client::{Client, ClientError, Sasl, SecurityError};
+
+use super::{CONNECTIONS_MAX, Cluster, Error, concurrently};
+use crate::spec::Spec;
+use crate::state::State;
+
+impl Cluster<'_> {
+    pub(super) async fn try_logins(
+        &self,
+        spec: &Spec,
+        state: &mut State,
+        is_selected: &dyn Fn(&str) -> bool,
+    ) -> Result<(), Error> {
+        let disabled = RefCell::default();
+        // Only Chronik checks PLAIN against SCRAM credentials. It sends the password itself, so it is used only where the
+        // caller sends its own in that way.
+        let may_use_plain = state.is_chronik
+            && matches!(
+                self.client.options().connection.security.sasl,
+                Some(Sasl::Plain { .. })
+            );
+        let users = spec.logins().filter(|(user, _)| is_selected(user));
+        let users = users.filter_map(|(user, account)| {
+            Some((
+                user,
+                account.value.password.as_ref()?,
+                state.users.get(user)?,
+            ))
+        });
+        let logins = concurrently(CONNECTIONS_MAX, users, async |(user, password, stored)| {
+            let mut results = BTreeMap::new();
+            for &mechanism in stored.keys() {
+                let fits = match self.password_check {
+                    Some(check) => Some(check(user, mechanism, password).await),
+                    None => {
+                        let login = Sasl::Scram {
+                            mechanism,
+                            user: user.to_owned(),
+                            password: password.clone(),
+                            is_delegation_token: false,
+                        };
+                        self.log_in(login, &disabled).await?
+                    }
+                };
+                results.extend(fits.map(|fits| (mechanism, fits)));
+            }
+            if results.is_empty() && may_use_plain {
+                let fits = self
+                    .log_in(
+                        Sasl::Plain {
+                            user: user.to_owned(),
+                            password: password.clone(),
+                        },
+                        &disabled,
+                    )
+                    .await?;
+                results.extend(stored.keys().next_back().copied().zip(fits));
+            }
+            Ok((user.to_owned(), results))
+        });
+        state.logins.extend(logins.await?);
+        Ok(())
+    }
+
+    /// `None` if the listener lacks the mechanism, which is then added to `disabled`.
+    async fn log_in(
+        &self,
+        login: Sasl,
+        disabled: &RefCell<BTreeSet<&'static str>>,
+    ) -> Result<Option<bool>, Error> {
+        let (mut options, mechanism) = (self.client.options().clone(), login.mechanism());
+        if options.connection.security.sasl.is_none() || disabled.borrow().contains(mechanism) {
+            return Ok(None);
+        }
+        options.connection.security.sasl = Some(login);
+        let mut retry = self.client.retry();
+        loop {
+            match Client::connect_with(&self.client.candidates(), options.clone()).await {
+                Ok(_) => return Ok(Some(true)),
+                Err(ClientError::Security {
+                    error: SecurityError::LoginRejected { .. },
+                    ..
+                }) => return Ok(Some(false)),
+                Err(ClientError::Security {
+                    error: SecurityError::MechanismNotEnabled { .. },
+                    ..
+                }) => {
+                    disabled.borrow_mut().insert(mechanism);
+                    return Ok(None);
+                }
+                Err(error) => retry.again(error).await?,
+            }
+        }
+    }
+}

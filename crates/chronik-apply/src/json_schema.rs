@@ -1,0 +1,42 @@
+//! The JSON Schema of the files, for completion and checks in an editor.
+
+use chronik_controller::acl::AclOperation;
+use chronik_controller::broker_config::{BROKER_CONFIGS, UpdateMode};
+use chronik_controller::group_config::GROUP_CONFIGS;
+use chronik_controller::topic_config::TOPIC_CONFIGS;
+use serde_json::{Value, json};
+
+use crate::read::LEVELS;
+use crate::state::is_operational;
+
+/// `json_schema.json`, with the names from the tables of settings and operations.
+pub fn json_schema() -> Value {
+    let mut schema: Value =
+        serde_json::from_str(include_str!("json_schema.json")).expect("a test reads the schema");
+    let definitions = &mut schema["definitions"];
+    let topics = TOPIC_CONFIGS
+        .iter()
+        .map(|row| ("topic_config", row.name, row.doc));
+    let groups = GROUP_CONFIGS
+        .iter()
+        .map(|row| ("group_config", row.name, row.doc));
+    let cluster = BROKER_CONFIGS
+        .iter()
+        .filter(|row| row.mode == UpdateMode::ClusterWide)
+        .map(|row| ("cluster_config", row.name, row.doc));
+    for (scope, name, doc) in topics
+        .chain(groups)
+        .chain(cluster)
+        .filter(|(_, name, _)| !is_operational(name))
+    {
+        definitions[scope]["properties"][name] =
+            json!({ "description": doc, "type": ["string", "number", "boolean", "array"] });
+    }
+    let operations = AclOperation::VALUES
+        .iter()
+        .map(|operation| operation.name())
+        .chain(["producer", "consumer"]);
+    definitions["operation"]["enum"] = operations.map(str::to_lowercase).collect();
+    definitions["compatibility"]["enum"] = json!(LEVELS);
+    schema
+}

@@ -1,0 +1,144 @@
+//! A rule in `acls`, which stands for every combination of its resources and operations.
+
+use chronik_controller::acl::{
+    Acl, AclOperation, CLUSTER_NAME, PatternType, Permission, ResourceType, WILDCARD,
+};
+
+use super::Reader;
+use crate::spec::Account;
+use crate::yaml::Node;
+
+const ACL_MIB_MAX: usize = 64;
+pub(crate) const RESOURCES: [(&str, ResourceType); 6] = [
+    ("topic", ResourceType::Topic),
+    ("group", ResourceType::Group),
+    ("cluster", ResourceType::Cluster),
+    ("transactional_id", ResourceType::TransactionalId),
+    ("delegation_token", ResourceType::DelegationToken),
+    ("user_principal", ResourceType::User),
+];
+pub(super) const PERMISSIONS: [(&str, Permission); 2] =
+    [("allow", Permission::Allow), ("deny", Permission::Deny)];
+
+/// What a producer and what a consumer need on a resource, as in `kafka-acls.sh`.
+pub const fn client_operations(
+    resource_type: ResourceType,
+) -> (&'static [AclOperation], &'static [AclOperation]) {
+    use AclOperation::{Create, Describe, Read, Write};
+    match resource_type {
+        ResourceType::Topic => (&[Write, Describe, Create], &[Read, Describe]),
+        ResourceType::TransactionalId => (&[Write, Describe], &[]),
+        ResourceType::Group => (&[], &[Read]),
+        ResourceType::Cluster | ResourceType::DelegationToken | ResourceType::User => (&[], &[]),
+    }
+}
+
+impl Reader {
+    pub(super) fn rule(
+        &mut self,
+        principal: &str,
+        rule: &Node,
+        account: &mut Account,
+    ) -> Result<(), String> {
+        let resource_keys = RESOURCES.map(|(key, _)| key);
+        let fields =
+            rule.fields(&[&resource_keys[..], &["allow", "deny", "prefixed", "host"]].concat())?;
+        let host = fields.read("host", Node::name)?.unwrap_or(WILDCARD);
+        let mut has_resource = false;
+        for (key, resource_type) in RESOURCES {
+            let Some(node) = fields.get(key) else {
+                continue;
+            };
+            let is_cluster = resource_type == ResourceType::Cluster;
+            let names = if is_cluster {
+                Vec::from_iter(node.boolean()?.then_some(CLUSTER_NAME))
+            } else {
+                node.one_or_more()
+                    .iter()
+                    .map(Node::name)
+                    .collect::<Result<_, _>>()?
+            };
+            // Beside another resource, `prefixed` is meant for that one.
+            let is_alone = resource_keys
+                .iter()
+                .filter_map(|key| fields.get(key))
+                .count()
+                == 1;
+            let is_prefixed = fields.is_true("prefixed")? && (!is_cluster || is_alone);
+            let pattern_type = if is_prefixed {
+                PatternType::Prefixed
+            } else {
+                PatternType::Literal
+            };
+            let mut rights = Vec::new();
+            for (word, permission) in PERMISSIONS {
+                let named = operations(fields.items(word), resource_type)?;
+                rights.extend(named.into_iter().map(|operation| (permission, operation)));
+            }
+            if rights.is_empty() {
+                return rule.error(format!(
+                    "the rule needs `allow` or `deny` with an operation on its {key}"
+                ));
+            }
+            has_resource |= !names.is_empty();
+            for name in names {
+                for &(permission, operation) in &rights {
+                    let (name, principal, host) =
+                        (name.to_owned(), principal.to_owned(), host.to_owned());
+                    self.acl(
+                        Acl {
+                            resource_type,
+                            pattern_type,
+                            name,
+                            principal,
+                            host,
+                            operation,
+                            permission,
+                        },
+                        rule,
+                        account,
+                    )?;
+                }
+            }
+        }
+        if !has_resource {
+            return rule.error(format!(
+                "the rule needs one of {}",
+                resource_keys.join(", ")
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn acl(
+        &mut self,
+        acl: Acl,
+        rule: &Node,
+        account: &mut Account,
+    ) -> Result<(), String> {
+        self.acl_bytes += size_of::<Acl>() + acl.text_bytes();
+        if self.acl_bytes > ACL_MIB_MAX << 20 {
+            return rule.error(format!(
+                "the ACLs of the files take more than {ACL_MIB_MAX} MiB"
+            ));
+        }
+        account.acls.insert(acl, rule.origin.clone());
+        Ok(())
+    }
+}
+
+pub(super) fn operations(
+    words: &[Node],
+    resource_type: ResourceType,
+) -> Result<Vec<AclOperation>, String> {
+    let (producer, consumer) = client_operations(resource_type);
+    let single = AclOperation::VALUES
+        .iter()
+        .map(|operation| (operation.name(), std::slice::from_ref(operation)));
+    let choices = Vec::from_iter(single.chain([("producer", producer), ("consumer", consumer)]));
+    Ok(words
+        .iter()
+        .map(|word| word.choice(&choices))
+        .collect::<Result<Vec<_>, _>>()?
+        .concat())
+}

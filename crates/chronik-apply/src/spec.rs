@@ -1,0 +1,250 @@
+//! What the files declare, with the file and line of each part.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use chronik_client::{QuotaEntity, QuotaLimits, ScramMechanism, Secret};
+use chronik_controller::acl::Acl;
+use chronik_controller::{table, tiering};
+use chronik_registry_client::{Definition, Reference, qualify};
+use chronik_settings::broker::MIN_ISR;
+use chronik_types::words::some_of;
+
+/// In place of a subject: the whole registry.
+pub(crate) const REGISTRY: &str = "";
+/// The version of a reference that names none.
+pub(crate) const LATEST: i32 = -1;
+
+/// A line of a file.
+#[derive(Clone, Debug)]
+pub(crate) struct Origin {
+    pub(crate) file: Rc<str>,
+    pub(crate) line: usize,
+}
+
+impl Origin {
+    pub(crate) fn message(&self, text: impl fmt::Display) -> String {
+        format!("{self}: {text}")
+    }
+
+    pub(crate) fn with<T>(&self, value: T) -> Listed<T> {
+        Listed {
+            origin: self.clone(),
+            value,
+        }
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.file, self.line)
+    }
+}
+
+/// A value, and the line that asks for it.
+#[derive(Debug)]
+pub(crate) struct Listed<T> {
+    pub(crate) origin: Origin,
+    pub(crate) value: T,
+}
+
+/// Values without units, by name.
+pub(crate) type Settings = BTreeMap<String, Listed<String>>;
+
+/// The content of all files of one run.
+#[derive(Debug, Default)]
+pub struct Spec {
+    pub(crate) cluster: Option<Listed<Settings>>,
+    pub(crate) topics: BTreeMap<String, Listed<Topic>>,
+    pub(crate) groups: BTreeMap<String, Listed<Settings>>,
+    /// By principal, as `TYPE:NAME`.
+    pub(crate) accounts: BTreeMap<String, Listed<Account>>,
+    pub(crate) quotas: BTreeMap<QuotaEntity, Listed<QuotaLimits>>,
+    pub(crate) subjects: BTreeMap<String, Listed<Subject>>,
+    /// The keys of `subjects`. Those of one round refer only to earlier rounds, or to subjects that are not listed.
+    pub(crate) subject_rounds: Vec<Vec<String>>,
+    /// What was left out.
+    pub(crate) notes: Vec<String>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Topic {
+    pub(crate) partitions: Option<i32>,
+    pub(crate) replicas: Option<i16>,
+    pub(crate) settings: Settings,
+}
+
+/// A user, or a principal of another type, which has only ACLs.
+#[derive(Debug, Default)]
+pub(crate) struct Account {
+    pub(crate) acls: BTreeMap<Acl, Origin>,
+    /// The credentials that must exist.
+    pub(crate) mechanisms: BTreeSet<ScramMechanism>,
+    pub(crate) source: Option<PasswordSource>,
+    pub(crate) password: Option<Secret>,
+}
+
+impl Account {
+    pub(crate) fn needs_credentials(&self) -> bool {
+        self.source.is_some() || !self.mechanisms.is_empty()
+    }
+}
+
+/// Where a user's password is.
+#[derive(Debug)]
+pub enum PasswordSource {
+    File(PathBuf),
+    Variable(String),
+}
+
+#[derive(Debug)]
+pub(crate) struct Subject {
+    pub(crate) definition: Option<Definition>,
+    pub(crate) compatibility: Option<&'static str>,
+}
+
+impl Subject {
+    /// Each reference, with the full name of its subject. `name` is this subject's.
+    pub(crate) fn references(&self, name: &str) -> impl Iterator<Item = (String, &Reference)> {
+        let references = self
+            .definition
+            .iter()
+            .flat_map(|definition| &definition.references);
+        references.map(move |reference| (qualify(&reference.subject, name), reference))
+    }
+}
+
+/// The features of a single node for development.
+#[derive(Clone, Copy, Default)]
+pub struct DevelopmentNode {
+    pub has_logins: bool,
+    pub has_authorizer: bool,
+    pub has_registry: bool,
+    pub has_backup: bool,
+    pub has_tables: bool,
+}
+
+impl Spec {
+    pub fn has_schemas(&self) -> bool {
+        !self.subjects.is_empty()
+    }
+
+    pub fn has_principals(&self) -> bool {
+        !self.accounts.is_empty()
+    }
+
+    /// The users that need SCRAM credentials, by name.
+    pub(crate) fn logins(&self) -> impl Iterator<Item = (&str, &Listed<Account>)> {
+        let accounts = self
+            .accounts
+            .iter()
+            .filter(|(_, account)| account.value.needs_credentials());
+        accounts
+            .filter_map(|(principal, account)| Some((principal.strip_prefix("User:")?, account)))
+    }
+
+    /// Gives each user with credentials the password that `load` finds for its name and source. Returns the failures.
+    pub fn load_passwords(
+        &mut self,
+        load: impl Fn(&str, Option<&PasswordSource>) -> Result<Option<Secret>, String>,
+    ) -> Vec<String> {
+        let mut failures = Vec::new();
+        for (
+            principal,
+            Listed {
+                origin,
+                value: account,
+            },
+        ) in &mut self.accounts
+        {
+            let Some(user) = principal
+                .strip_prefix("User:")
+                .filter(|_| account.needs_credentials())
+            else {
+                continue;
+            };
+            match load(user, account.source.as_ref()) {
+                Ok(password) => account.password = password,
+                Err(cause) => {
+                    failures.push(origin.message(format!("the password of {user}: {cause}")))
+                }
+            }
+        }
+        failures
+    }
+
+    /// Leaves out what the node cannot have, so that tests can use the files of production.
+    pub fn fit_to(&mut self, node: DevelopmentNode) {
+        let mut left_out = BTreeSet::new();
+        let topics = self
+            .topics
+            .values_mut()
+            .map(|topic| &mut topic.value.settings);
+        for settings in topics.chain(self.cluster.iter_mut().map(|cluster| &mut cluster.value)) {
+            let needs = [
+                (MIN_ISR, false),
+                (tiering::ENABLED, node.has_backup),
+                (table::MODE, node.has_tables),
+            ];
+            for (name, is_met) in needs {
+                if !is_met && settings.remove(name).is_some() {
+                    left_out.insert(name);
+                }
+            }
+        }
+        for topic in self.topics.values_mut() {
+            if topic.value.replicas.take() > Some(1) {
+                left_out.insert("replicas");
+            }
+        }
+        for Listed { value: account, .. } in self.accounts.values_mut() {
+            if !node.has_authorizer && !account.acls.is_empty() {
+                account.acls.clear();
+                left_out.insert("ACLs");
+            }
+            if !node.has_logins && account.needs_credentials() {
+                account.source = None;
+                account.mechanisms.clear();
+                left_out.insert("passwords");
+            }
+        }
+        if !node.has_registry && self.has_schemas() {
+            self.subjects.clear();
+            self.subject_rounds.clear();
+            left_out.insert("schemas");
+        }
+        if !left_out.is_empty() {
+            self.notes.push(format!(
+                "left out on this node for development: {}",
+                Vec::from_iter(left_out).join(", ")
+            ));
+        }
+    }
+
+    /// Fills `subject_rounds`.
+    pub(crate) fn order_subjects(&mut self) -> Result<(), String> {
+        const DEPTH_MAX: usize = 100;
+        let mut waiting = BTreeSet::from_iter(self.subjects.keys().cloned());
+        while let Some(first) = waiting.first() {
+            let is_ready = |name: &&String| {
+                let mut references = self.subjects[*name].value.references(name);
+                references.all(|(target, reference)| {
+                    !waiting.contains(&target) || (target == **name && reference.version != LATEST)
+                })
+            };
+            let round: Vec<_> = waiting.iter().filter(is_ready).cloned().collect();
+            if round.is_empty() || self.subject_rounds.len() == DEPTH_MAX {
+                let text = format!(
+                    "the references of {} form a cycle, or are over {DEPTH_MAX} deep",
+                    some_of(&waiting)
+                );
+                return Err(self.subjects[first].origin.message(text));
+            }
+            waiting.retain(|name| round.binary_search(name).is_err());
+            self.subject_rounds.push(round);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,114 @@
+//! What was read from a cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_client::{QuotaEntity, QuotaLimits, ScramCredentials, ScramMechanism};
+use chronik_controller::acl::Acl;
+use chronik_controller::{registry_topic, table, tiering, topic_import};
+use chronik_registry_client::{Definition, Version, qualify};
+use chronik_types::Principal;
+
+use crate::spec::LATEST;
+
+/// The dynamic settings of one resource. A value that the cluster hides is `None`.
+pub(crate) type Overrides = BTreeMap<String, Option<String>>;
+
+/// A part that the files or the export do not need is empty.
+#[derive(Default)]
+pub(crate) struct State {
+    pub(crate) is_chronik: bool,
+    pub(crate) cluster: Overrides,
+    pub(crate) topics: BTreeMap<String, TopicState>,
+    pub(crate) groups: BTreeMap<String, Overrides>,
+    pub(crate) lacks_authorizer: bool,
+    pub(crate) acls: BTreeSet<Acl>,
+    pub(crate) users: BTreeMap<String, ScramCredentials>,
+    /// Whether the files' password fits, for each user and each credential that could be tried.
+    pub(crate) logins: BTreeMap<String, BTreeMap<ScramMechanism, bool>>,
+    pub(crate) quotas: BTreeMap<QuotaEntity, QuotaLimits>,
+    pub(crate) subjects: BTreeMap<String, SubjectState>,
+    /// What could not be read.
+    pub(crate) notes: Vec<String>,
+}
+
+impl State {
+    /// A reference without a version means the schema of the files, even if its subject has a later one.
+    pub(crate) fn pin_references(&self, name: &str, definition: &Definition) -> Definition {
+        let mut definition = definition.clone();
+        for reference in definition
+            .references
+            .iter_mut()
+            .filter(|reference| reference.version == LATEST)
+        {
+            let target = self.subjects.get(&qualify(&reference.subject, name));
+            if let Some(SchemaState::Registered(version)) =
+                target.and_then(|target| target.schema.as_ref())
+            {
+                reference.version = *version;
+            }
+        }
+        definition
+    }
+}
+
+pub(crate) struct TopicState {
+    /// The number of replicas of each partition, once the moves in progress have ended.
+    pub(crate) replicas: Vec<usize>,
+    pub(crate) settings: Overrides,
+}
+
+#[derive(Default)]
+pub(crate) struct SubjectState {
+    /// The subject's own level.
+    pub(crate) compatibility: Option<String>,
+    pub(crate) latest: Option<Version>,
+    /// `None` if the files have no schema for it.
+    pub(crate) schema: Option<SchemaState>,
+}
+
+/// The registry's verdict on a schema of the files.
+#[derive(PartialEq, Eq)]
+pub(crate) enum SchemaState {
+    /// As this version.
+    Registered(i32),
+    Compatible,
+    Refused(String),
+    /// It refers to a version that this run has yet to register.
+    AwaitsReference,
+}
+
+/// The client that applies the files.
+#[derive(Default)]
+pub struct Caller {
+    /// `None` where only the broker knows it, as with a certificate or a token.
+    pub principal: Option<Principal>,
+    pub logs_in_with_password: bool,
+    /// False also if the cluster does not reveal it.
+    pub is_super_user: bool,
+    /// Whether `allow.everyone.if.no.acl.found` is true or hidden.
+    pub may_rely_on_open_access: bool,
+}
+
+/// Whether the cluster or a command keeps its own state in a setting. It is neither exported nor removed.
+pub(crate) fn is_operational(name: &str) -> bool {
+    name.contains(".replication.throttled.")
+        || topic_import::NAMES.contains(&name)
+        || [table::RESUME, tiering::STORE, registry_topic::OWNED].contains(&name)
+}
+
+/// Whole days and hours with their unit.
+pub(crate) fn with_unit(name: &str, value: &str) -> String {
+    let millis = value
+        .parse::<u64>()
+        .ok()
+        .filter(|millis| *millis > 0 && name.ends_with(".ms"));
+    let in_unit = |(size, unit)| {
+        millis
+            .filter(|millis| millis.is_multiple_of(size))
+            .map(|millis| format!("{}{unit}", millis / size))
+    };
+    [(86_400_000, "d"), (3_600_000, "h")]
+        .into_iter()
+        .find_map(in_unit)
+        .unwrap_or_else(|| value.to_owned())
+}

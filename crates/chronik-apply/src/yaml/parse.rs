@@ -1,0 +1,173 @@
+//! Builds the tree from the events of `saphyr-parser`, within limits that also count what aliases repeat.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
+
+use super::{Entry, Node, Value, duplicate_key};
+use crate::spec::Origin;
+
+const DEPTH_MAX: usize = 32;
+const TREE_MIB_MAX: usize = 128;
+
+/// `size` has the bytes of the trees of all files so far, with their aliases expanded.
+pub(crate) fn documents(file: &str, text: &str, size: &mut usize) -> Result<Vec<Node>, String> {
+    let mut builder = Builder {
+        parser: Parser::new_from_str(text),
+        origin: Origin {
+            file: file.into(),
+            line: 1,
+        },
+        anchors: BTreeMap::new(),
+        size,
+    };
+    builder.sequence(0)
+}
+
+struct Builder<'a> {
+    parser: Parser<'a, StrInput<'a>>,
+    /// Of the last event.
+    origin: Origin,
+    /// Each node with its size.
+    anchors: BTreeMap<usize, (Node, usize)>,
+    size: &'a mut usize,
+}
+
+impl<'a> Builder<'a> {
+    fn event(&mut self) -> Result<Event<'a>, String> {
+        match self.parser.next_event() {
+            None => Ok(Event::StreamEnd),
+            Some(Ok((event, span))) => {
+                self.origin.line = span.start.line();
+                Ok(event)
+            }
+            Some(Err(error)) => {
+                self.origin.line = error.marker().line();
+                let hint = if error.info().contains("alias") {
+                    "; write a wildcard in quotes, as \"*\""
+                } else {
+                    ""
+                };
+                Err(self
+                    .origin
+                    .message(format!("invalid YAML: {}{hint}", error.info())))
+            }
+        }
+    }
+
+    fn charge(&mut self, bytes: usize, depth: usize) -> Result<(), String> {
+        *self.size += bytes;
+        if depth > DEPTH_MAX {
+            return Err(self
+                .origin
+                .message(format!("values are nested more than {DEPTH_MAX} deep")));
+        }
+        if *self.size > TREE_MIB_MAX << 20 {
+            return Err(self.origin.message(format!(
+                "with their aliases expanded, the files take more than {TREE_MIB_MAX} MiB"
+            )));
+        }
+        Ok(())
+    }
+
+    /// The nodes up to the end of the current list, mapping or stream.
+    fn sequence(&mut self, depth: usize) -> Result<Vec<Node>, String> {
+        self.charge(size_of::<Node>(), depth)?;
+        let mut nodes = Vec::new();
+        loop {
+            let event = self.event()?;
+            let (origin, size_before) = (self.origin.clone(), *self.size);
+            let above =
+                |nodes: &[Node]| nodes.iter().map(|node| node.height).max().unwrap_or(0) + 1;
+            let (height, value, anchor, tag) = match event {
+                Event::Nothing
+                | Event::StreamStart
+                | Event::DocumentStart(_)
+                | Event::DocumentEnd => continue,
+                Event::StreamEnd | Event::SequenceEnd | Event::MappingEnd => return Ok(nodes),
+                Event::Alias(anchor) => {
+                    let found = self.anchors.get(&anchor).cloned();
+                    let (node, size) =
+                        found.ok_or_else(|| origin.message("an alias is inside its own anchor"))?;
+                    self.charge(size, depth + node.height)?;
+                    (node.height, node.value, 0, None)
+                }
+                Event::Scalar(text, style, anchor, tag) => {
+                    self.charge(size_of::<Node>() + text.len(), depth)?;
+                    (
+                        0,
+                        Value::Scalar {
+                            text: text.into(),
+                            is_quoted: style != ScalarStyle::Plain,
+                        },
+                        anchor,
+                        tag,
+                    )
+                }
+                Event::SequenceStart(anchor, tag) => {
+                    let items = self.sequence(depth + 1)?;
+                    (above(&items), Value::List(items.into()), anchor, tag)
+                }
+                Event::MappingStart(anchor, tag) => {
+                    let items = self.sequence(depth + 1)?;
+                    (
+                        above(&items),
+                        Value::Mapping(entries(&items)?.into()),
+                        anchor,
+                        tag,
+                    )
+                }
+            };
+            if tag.is_some_and(|tag| !tag.is_yaml_core_schema() || tag.suffix == "binary") {
+                return Err(origin.message(
+                    "YAML tags are not supported; put a text that starts with ! in quotes",
+                ));
+            }
+            let node = Node {
+                origin,
+                value,
+                height,
+            };
+            if anchor != 0 {
+                self.anchors
+                    .insert(anchor, (node.clone(), *self.size - size_before));
+            }
+            nodes.push(node);
+        }
+    }
+}
+
+/// Pairs keys with values. A merge key (`<<`) adds the entries whose keys the mapping lacks.
+fn entries(items: &[Node]) -> Result<Vec<Entry>, String> {
+    let (mut entries, mut lines, mut merged) = (Vec::new(), BTreeMap::new(), &[][..]);
+    for [key, value] in items.as_chunks().0 {
+        let Value::Scalar { text, is_quoted } = &key.value else {
+            return key.error(
+                "a key must be a single value; templates such as {{ name }} are not expanded",
+            );
+        };
+        if let Some(first) = lines.insert(&**text, key.origin.line) {
+            return Err(duplicate_key(text, &key.origin, first));
+        }
+        if &**text == "<<" && !is_quoted {
+            merged = value.items();
+        } else {
+            entries.push((
+                Rc::clone(text),
+                Node {
+                    origin: key.origin.clone(),
+                    ..value.clone()
+                },
+            ));
+        }
+    }
+    for mapping in merged {
+        for entry @ (key, node) in mapping.entries()? {
+            if lines.insert(key, node.origin.line).is_none() {
+                entries.push(entry.clone());
+            }
+        }
+    }
+    Ok(entries)
+}

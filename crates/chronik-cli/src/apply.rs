@@ -1,0 +1,351 @@
+//! `chronik apply`, `diff` and `export`: their options, the confirmation and the output. `chronik-apply` does the rest.
+
+mod at_start;
+mod files;
+
+use std::path::PathBuf;
+
+use chronik_apply::{Caller, Cluster, Error, Part, Plan, Purpose, Spec, Summary};
+use chronik_client::{Client, ClientOptions, ConfigTarget, Sasl};
+use chronik_types::Principal;
+use chronik_types::words::counted;
+use clap::{ArgAction, ArgMatches, Command, value_parser};
+use serde::Serialize;
+
+pub use self::at_start::{OwnNode, StartupFiles};
+use crate::acl::check::{ALLOW_EVERYONE, SUPER_USERS, authorizer_config};
+use crate::args::{flag, option};
+use crate::confirm::{confirm, yes_flag};
+use crate::connection::{registry, with_registry_options};
+use crate::output::{self, Output, note, printable};
+use crate::remote::shorter_window;
+use crate::topic::backup::{await_upload, wait_option};
+use crate::{Failure, Outcome, cluster, failure, usage};
+
+const PROBLEMS_SHOWN_MAX: usize = 50;
+
+pub(crate) fn commands() -> [Command; 3] {
+    let file = option(
+        "file",
+        "PATH",
+        "A YAML file, a directory of them, or - for standard input; repeatable",
+    )
+    .short('f')
+    .num_args(1..)
+    .action(ArgAction::Append)
+    .value_parser(value_parser!(PathBuf));
+    let password_dir = option("password-dir", "DIR", "A directory with a password file for each user name; these replace `password` in the files")
+        .value_parser(value_parser!(PathBuf));
+    let apply = Command::new("apply")
+        .about("Make topics, users, ACLs, quotas, schemas and settings match YAML files")
+        .after_help("What the files do not list stays as it is; no topic is ever deleted.\n\
+            Exit codes: 0 the cluster matches the files; 2 the files are refused, or a change needs --yes; 1 another error.\n\
+            Example: chronik apply -f cluster.yaml")
+        .args([
+            file.clone().required_unless_present("json-schema"),
+            password_dir.clone(),
+            flag("dry-run", "Check everything and show the plan, and change nothing"),
+            yes_flag().help("Confirm the plan's warnings, such as deleted records or keys that move to other partitions"),
+            flag("reset-passwords", "Also set the passwords that cannot be compared by a login"),
+            option("caller", "PRINCIPAL", "This command's own principal, if it logs in with a certificate or a token").value_parser(crate::acl::parse_principal),
+            flag("super-user", "This command runs as one of super.users, which Kafka does not reveal"),
+            wait_option(),
+            flag("json-schema", "Print the JSON Schema of the files, for an editor").conflicts_with("file"),
+        ]);
+    let diff = Command::new("diff")
+        .about("Show how a cluster differs from YAML files, and change nothing")
+        .after_help("Exit codes: 0 the cluster matches the files; 1 it differs; 2 the files cannot be applied, or another error.")
+        .args([file.required(true), password_dir]);
+    let export = Command::new("export")
+        .about("Print a cluster's topics, users, ACLs, quotas, schemas and settings as YAML, without secrets")
+        .arg(option("only", "PARTS", "Only these parts, separated by commas").action(ArgAction::Append).value_delimiter(',').value_parser(Part::NAMED.map(|(name, _)| name)));
+    [apply, diff, export]
+        .map(cluster::with_json_and_bootstrap)
+        .map(with_registry_options)
+}
+
+pub(crate) fn run(name: &str, args: &ArgMatches) -> Outcome {
+    match name {
+        "apply" if args.get_flag("json-schema") => {
+            let schema = chronik_apply::json_schema();
+            output::result(args, &schema, &format!("{schema:#}"))
+        }
+        "apply" => cluster::run(apply(args)),
+        "diff" => cluster::run(diff(args)),
+        _ => cluster::run(export(args)),
+    }
+}
+
+/// The output of `--json`.
+#[derive(Serialize)]
+struct Report<'a> {
+    changes: &'a [Summary],
+    risks: &'a [String],
+    notes: &'a [String],
+    applied: bool,
+}
+
+async fn apply(args: &ArgMatches) -> Outcome {
+    let (spec, missing_passwords) = read_files(args)?;
+    if !missing_passwords.is_empty() {
+        return Err(explain(Error::Refused(missing_passwords)));
+    }
+    let cluster = connect(args, &spec).await?;
+    let purpose = Purpose::Apply {
+        resets_passwords: args.get_flag("reset-passwords"),
+    };
+    let plan = checked_plan(&cluster, &spec, purpose)
+        .await
+        .map_err(|error| followed_by(explain(error), "nothing was changed"))?;
+    let changes = show(args, &plan);
+    let count = counted(changes.len(), "change");
+    if args.get_flag("dry-run") {
+        conclude(
+            args,
+            &plan,
+            &changes,
+            false,
+            &format!("dry run: {count}; nothing was changed"),
+        );
+        return Ok(());
+    }
+    if !plan.risks.is_empty() && !args.get_flag("yes") {
+        let answer = confirm("the warnings above need a confirmation", "apply the plan");
+        answer.map_err(|refusal| {
+            if plan.risks_may_pass {
+                failure(refusal.message)
+            } else {
+                refusal
+            }
+        })?;
+    }
+    if !plan.shrinking_topics.is_empty() {
+        await_upload(args, &cluster.client, &plan.shrinking_topics).await;
+    }
+    let applied = cluster.apply(&spec, &plan).await;
+    applied.map_err(|error| {
+        followed_by(
+            explain(error),
+            "a part of the plan may be applied; the command can be repeated",
+        )
+    })?;
+    conclude(
+        args,
+        &plan,
+        &changes,
+        true,
+        &format!("applied and read back: {count}"),
+    );
+    Ok(())
+}
+
+async fn diff(args: &ArgMatches) -> Outcome {
+    let compare = async {
+        let (spec, missing_passwords) = read_files(args)?;
+        let mut plan = checked_plan(&connect(args, &spec).await?, &spec, Purpose::Diff)
+            .await
+            .map_err(explain)?;
+        plan.notes.extend(missing_passwords);
+        Ok(plan)
+    };
+    // As with diff(1), a script can tell drift from an error.
+    let plan = compare
+        .await
+        .map_err(|failed: Failure| usage(failed.message))?;
+    let changes = show(args, &plan);
+    conclude(
+        args,
+        &plan,
+        &changes,
+        false,
+        &counted(changes.len(), "change"),
+    );
+    if changes.is_empty() {
+        Ok(())
+    } else {
+        Err(failure("the cluster differs from the files"))
+    }
+}
+
+async fn export(args: &ArgMatches) -> Outcome {
+    let is_wanted = |name: &str| {
+        args.get_many::<String>("only")
+            .is_none_or(|mut only| only.any(|part| part == name))
+    };
+    let parts = Vec::from_iter(
+        Part::NAMED
+            .into_iter()
+            .filter_map(|(name, part)| is_wanted(name).then_some(part)),
+    );
+    let with_advice = |failed| followed_by(failed, "--only limits the export to some parts");
+    let target = cluster::target(args)?;
+    let client = cluster::connect_to(&target, ClientOptions::default()).await?;
+    let mut cluster = Cluster {
+        client,
+        registry: None,
+        caller: Caller::default(),
+        password_check: None,
+    };
+    if parts.contains(&Part::Schemas) {
+        cluster.registry = target
+            .registry
+            .connect_if_present(&target)
+            .await
+            .map_err(with_advice)?;
+    }
+    let export = cluster
+        .export(&parts)
+        .await
+        .map_err(explain)
+        .map_err(with_advice)?;
+    print_notes("note", &export.notes);
+    cluster::note_hidden(&cluster.client);
+    output::result(args, &export.document, &export.to_yaml())
+}
+
+/// Also returns the passwords that could not be read.
+fn read_files(args: &ArgMatches) -> Result<(Spec, Vec<String>), Failure> {
+    let mut spec = files::read(args.get_many::<PathBuf>("file").into_iter().flatten())?;
+    let missing = files::load_passwords(&mut spec, args.get_one("password-dir"))?;
+    Ok((spec, missing))
+}
+
+async fn connect(args: &ArgMatches, spec: &Spec) -> Result<Cluster<'static>, Failure> {
+    let target = cluster::target(args)?;
+    let client = cluster::connect_to(&target, ClientOptions::default()).await?;
+    let registry = if spec.has_schemas() {
+        Some(target.registry.connect_beside(&target).await?)
+    } else {
+        None
+    };
+    let caller = if spec.has_principals() {
+        caller(args, &client).await
+    } else {
+        Caller::default()
+    };
+    Ok(Cluster {
+        client,
+        registry,
+        caller,
+        password_check: None,
+    })
+}
+
+async fn caller(args: &ArgMatches, client: &Client) -> Caller {
+    let security = &client.options().connection.security;
+    let user = match &security.sasl {
+        Some(
+            Sasl::Plain { user, .. }
+            | Sasl::Scram {
+                user,
+                is_delegation_token: false,
+                ..
+            },
+        ) => Some(Principal::user(user)),
+        _ => None,
+    };
+    let anonymous = (security.sasl.is_none() && security.tls.is_none()).then(Principal::anonymous);
+    // `diff` has neither option.
+    let principal = user
+        .clone()
+        .or(anonymous)
+        .or_else(|| args.try_get_one("caller").ok().flatten().cloned());
+    let (config, hidden) = authorizer_config(client).await;
+    let is_hidden_super_user =
+        hidden.contains(&SUPER_USERS) && matches!(args.try_get_one("super-user"), Ok(Some(true)));
+    Caller {
+        logs_in_with_password: user.is_some(),
+        is_super_user: is_hidden_super_user
+            || principal
+                .as_ref()
+                .is_some_and(|principal| config.super_users.contains(principal)),
+        may_rely_on_open_access: config.allow_everyone_if_no_acl_found
+            || hidden.contains(&ALLOW_EVERYONE),
+        principal,
+    }
+}
+
+async fn checked_plan(cluster: &Cluster<'_>, spec: &Spec, purpose: Purpose) -> Result<Plan, Error> {
+    let mut plan = cluster.plan(spec, purpose).await?;
+    let loss = Box::pin(shorter_window(
+        &cluster.client,
+        &ConfigTarget::Cluster,
+        plan.cluster_settings(),
+    ))
+    .await;
+    plan.risks.extend(loss);
+    Ok(plan)
+}
+
+fn show(args: &ArgMatches, plan: &Plan) -> Vec<Summary> {
+    let changes = plan.summaries();
+    if !args.get_flag("json") {
+        print(|out| {
+            changes
+                .iter()
+                .try_for_each(|change| out.line(&printable(&change.to_string())))
+        });
+        print_notes("note", &plan.notes);
+    }
+    print_notes("warning", &plan.risks);
+    changes
+}
+
+fn conclude(args: &ArgMatches, plan: &Plan, changes: &[Summary], applied: bool, text: &str) {
+    if args.get_flag("json") {
+        print(|out| {
+            out.json(&Report {
+                changes,
+                risks: &plan.risks,
+                notes: &plan.notes,
+                applied,
+            })
+        });
+    } else {
+        print(|out| {
+            out.line(if changes.is_empty() {
+                "no changes"
+            } else {
+                text
+            })
+        });
+    }
+}
+
+/// A closed pipe must not end the command with 0, which says that the cluster matches the files.
+fn print(write: impl FnOnce(&mut Output) -> Outcome) {
+    let mut out = Output::with_clean_up();
+    if let Err(failed) = write(&mut out).and_then(|()| out.flush()) {
+        note(&format!("chronik: warning: {}", failed.message));
+    }
+}
+
+fn print_notes(label: &str, lines: &[String]) {
+    for line in lines {
+        note(&format!("{label}: {}", printable(line)));
+    }
+}
+
+fn followed_by(failed: Failure, line: &str) -> Failure {
+    Failure::new(failed.code, format!("{}\n{line}", failed.message))
+}
+
+fn explain(error: Error) -> Failure {
+    match error {
+        Error::Refused(problems) => {
+            let mut lines = Vec::from_iter(
+                problems
+                    .iter()
+                    .take(PROBLEMS_SHOWN_MAX)
+                    .map(|problem| printable(problem)),
+            );
+            if problems.len() > lines.len() {
+                lines.push(format!("and {} more", problems.len() - lines.len()).into());
+            }
+            usage(lines.join("\n"))
+        }
+        Error::Failed(cause) => failure(cause),
+        Error::Client(error) => cluster::explain(error),
+        Error::Registry(error) => registry::explain(error),
+    }
+}

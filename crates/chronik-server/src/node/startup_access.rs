@@ -1,0 +1,58 @@
+//! What the binary needs of the node to apply the files of `chronik.apply`.
+
+use std::sync::Arc;
+
+use chronik_controller::ScramMechanism;
+use chronik_io::task::{self, BoxFuture};
+use chronik_types::Principal;
+
+use crate::broker::Broker;
+use crate::listener::internal_client::InternalClient;
+use crate::security::sasl::keys;
+use crate::services::Services;
+use crate::tables::NodeAccess;
+use crate::telemetry::health::FilesStatus;
+
+/// Access as a super user, without a listener or a login.
+pub struct StartupAccess {
+    /// Its requests pass the admission and the audit log like any others.
+    pub client: Arc<dyn NodeAccess>,
+    broker: Arc<Broker>,
+}
+
+impl StartupAccess {
+    pub(super) fn new(broker: &Arc<Broker>, services: &Arc<Services>) -> Self {
+        Self {
+            client: Arc::new(InternalClient::new(services, Principal::startup_files())),
+            broker: Arc::clone(broker),
+        }
+    }
+
+    /// Whether a user's stored credential has this password. `mechanism` is Kafka's number.
+    pub fn has_password(
+        &self,
+        user: &str,
+        mechanism: i8,
+        password: &str,
+    ) -> BoxFuture<'static, bool> {
+        let (image, user, password) = (self.broker.image(), user.to_owned(), password.to_owned());
+        Box::pin(task::blocking(move || {
+            let found = ScramMechanism::from_code(mechanism).and_then(|mechanism| {
+                Some((mechanism, image.credentials().scram(&user, mechanism)?))
+            });
+            found.is_some_and(|(mechanism, stored)| {
+                keys::derive(
+                    mechanism,
+                    password.as_bytes(),
+                    &stored.salt.0,
+                    stored.iterations,
+                ) == *stored
+            })
+        }))
+    }
+
+    /// Sets what `/readyz` says about the files.
+    pub fn report(&self, status: FilesStatus) {
+        self.broker.health.set_files_status(status);
+    }
+}
