@@ -14,12 +14,15 @@ services:
       CHRONIK_CONSOLE_MODE: read-write
       # For the schema registry, uncomment this line and its port.
       # CHRONIK_REGISTRY_LISTENER: ":8081"
+      # For the files of `chronik apply` in ./cluster, uncomment this line and its volume.
+      # CHRONIK_APPLY: /etc/chronik-apply
     ports:
       - 127.0.0.1:9092:9092
       - 127.0.0.1:9080:9080
       # - 127.0.0.1:8081:8081
     volumes:
       - data:/var/lib/chronik
+      # - ./cluster:/etc/chronik-apply:ro
     read_only: true
     cap_drop: [ALL]
     stop_grace_period: 1m

@@ -23,6 +23,8 @@ x-environment: &environment
   CHRONIK_CONSOLE_MODE: read-write
   # For the schema registry, uncomment this line and its ports.
   # CHRONIK_REGISTRY_LISTENER: ":8081"
+  # For the files of `chronik apply` in ./cluster, uncomment this line and its volumes.
+  # CHRONIK_APPLY: /etc/chronik-apply
 
 services:
   chronik-1:
@@ -37,6 +39,7 @@ services:
       # - 127.0.0.1:8081:8081
     volumes:
       - data-1:/var/lib/chronik
+      # - ./cluster:/etc/chronik-apply:ro
 
   chronik-2:
     <<: *node
@@ -50,6 +53,7 @@ services:
       # - 127.0.0.1:8082:8081
     volumes:
       - data-2:/var/lib/chronik
+      # - ./cluster:/etc/chronik-apply:ro
 
   chronik-3:
     <<: *node
@@ -63,6 +67,7 @@ services:
       # - 127.0.0.1:8083:8081
     volumes:
       - data-3:/var/lib/chronik
+      # - ./cluster:/etc/chronik-apply:ro
 
 volumes:
   data-1:

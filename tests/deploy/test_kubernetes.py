@@ -290,6 +290,20 @@ class Kubernetes(Release):
         self.wait_until_healthy(3)
         self.assertEqual(self.api.get(f"{self.core}/services/log-chronik-3-external"), {})
 
+    def test_an_acl_that_leaves_the_applied_file_is_removed(self) -> None:
+        self.api.create(f"{self.core}/secrets", "passwords", stringData={"admin": "the admin's", "shop": "the shop's"})
+        self.api.create(f"{self.core}/configmaps", "schemas", data={"no.avsc": '"string"'})
+        text = "topics: {no: {partitions: %d}}\nschemas: {no-value: {file: no.avsc}}\n"
+        text += "users:\n  shop:\n    password: {env: SHOP_PASSWORD}\n    acls: [%s]"
+        files = {"file": text % (1, "{topic: no, allow: read}"), "existingConfigMap": "schemas"}
+        features = {"auth": {"existingSecret": "passwords"}, "schemaRegistry": {"enabled": True}}
+        self.install({"replicas": 1, "voters": 1, "apply": files} | features)
+        self.assertIn("shop", self.in_pod("user", "list"))
+        self.assertRegex(self.in_pod("acl", "list"), "no +LITERAL +User:shop")
+        self.assertIn("keys of no move", self.refusal("apply.file=" + text % (2, "")))
+        self.upgrade("apply.file=" + text % (2, ""), "apply.confirmInRevision=3")
+        self.assertIn("no ACLs", self.in_pod("acl", "list"))
+
     def test_a_pod_waits_for_its_label_and_its_load_balancer_and_keeps_its_data_when_stopped(self) -> None:
         flags = [
             "--set=persistence.storageClass=fixed,rack.label=rack",

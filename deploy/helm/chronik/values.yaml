@@ -24,6 +24,15 @@ checkSettings: true
 # Topics to create at start, as NAME[:PARTITIONS[:REPLICAS]].
 topics: []
 
+# A Job runs `chronik apply` after each install and upgrade. Passwords come from auth.existingSecret.
+apply:
+  # The text of a file, as from `--set-file apply.file=cluster.yaml`.
+  file: ""
+  # A ConfigMap with YAML files, and the schemas that they name.
+  existingConfigMap: ""
+  # To confirm once a change that deletes records or moves keys, set the number of the revision.
+  confirmInRevision: 0
+
 clusterSecret:
   # A Secret with the key `secret`. Default: one is generated, and kept across upgrades. Tools that only render
   # the chart cannot read it back, and need this value.

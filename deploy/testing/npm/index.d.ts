@@ -3,6 +3,8 @@ export interface Options {
   topics?: readonly string[] | Record<string, number>;
   /** The node's settings, such as `{ "auto.create.topics.enable": false }`. */
   config?: Record<string, string | number | boolean>;
+  /** The path of a file or a directory for `chronik apply`. It is applied when the node is ready. */
+  apply?: string;
   /** How long the start may take. The default is 30,000. */
   timeoutMs?: number;
 }

@@ -9,13 +9,14 @@ const STOP_MS = 40_000;
  * @param {import("./index").Options} options
  * @returns {string[]}
  */
-function argumentsOf({ topics = [], config = {} }) {
+function argumentsOf({ topics = [], config = {}, apply }) {
   const isList = Array.isArray(topics) || typeof topics === "string";
   const names = isList ? [topics].flat() : Object.entries(topics).map(([name, count]) => `${name}:${count}`);
   return [
     ...["start", "--dev", "--json", "--stop-on-stdin-close"],
     ...["listen", "http", "registry"].map((listener) => `--${listener}=127.0.0.1:0`),
     ...names.map((name) => `--create-topic=${name}`),
+    ...(apply ? [`--apply=${apply}`] : []),
     ...Object.entries(config).map(([name, value]) => `--set=${name}=${value}`),
   ];
 }

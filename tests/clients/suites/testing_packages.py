@@ -21,6 +21,11 @@ from suites.kafkajs import MODULES
 ROOT = Path(__file__).parents[3]
 SOLE = {"alone": True, "registry": True, "seconds_max": 180}
 NODE_LOG = 'event="registered"'
+PRODUCTION = """
+topics: {orders: {replicas: 3, config: {min.insync.replicas: 2, chronik.table: append}}}
+users: {shop: {password: {env: NOT_SET}, acls: [{topic: orders, allow: producer}]}}
+schemas: {orders-value: {schema: '"string"'}}
+"""
 
 
 class Project:
@@ -31,6 +36,7 @@ class Project:
         (folder / "tmp").mkdir()
         variables = {"TMPDIR": f"{folder}/tmp", "PYTHONPATH": f"{folder}/site", "KAFKA_NUM_PARTITIONS": "ignored"}
         self.options = {"cwd": folder, "env": os.environ | variables, "text": True, "stdout": subprocess.PIPE}
+        self.save("cluster.yaml", PRODUCTION)
         if self.packages == folder:
             self.save("binary", f'#!/bin/sh\nexec "{context.chronik}" "$@"\n').chmod(0o755)
             self.run(sys.executable, ROOT / "deploy/testing/pack.py", "binary", ".")
@@ -80,6 +86,10 @@ def test_registry(chronik_session):
     registry = SchemaRegistryClient({"url": chronik_session.schema_registry_url})
     assert registry.register_schema("a", Schema('"string"')) == 1
 
+@pytest.mark.chronik(apply="cluster.yaml")
+def test_file(chronik):
+    assert SchemaRegistryClient({"url": chronik.schema_registry_url}).get_subjects() == ["orders-value"]
+
 def test_failure(chronik):
     assert False
 
@@ -88,7 +98,7 @@ def test_bad_setting(chronik):
     pass
 """)
         said = project.run(sys.executable, "-mpytest", "--strict-markers", "--tb=short", "--ignore=site", code=1)
-        for text in ["1 failed, 2 passed", "1 error", NODE_LOG, "exited with code 2", "num.partitions"]:
+        for text in ["1 failed, 3 passed", "1 error", NODE_LOG, "exited with code 2", "num.partitions"]:
             assert text in said, said
         two = "a, b = Node(), Node(); print(a.bootstrap_servers, b.bootstrap_servers); input()"
         project.kill_while_running(sys.executable, "-uc", f"from chronik_testing import Node; {two}")
@@ -109,6 +119,8 @@ def npm(context: Context) -> None:
 
         assert NODE_LOG in project.run(*script("await withNode({}, () => { throw Error() })"), code=1)
         assert "exited with code 2" in project.run(*script("await start({config: {'num.partitions': 'x'}})"), code=1)
+        subjects = "async (node) => console.log(await (await fetch(`${node.schemaRegistryUrl}/subjects`)).text())"
+        assert "orders-value" in project.run(*script(f"await withNode({{apply: 'cluster.yaml'}}, {subjects})"))
         two = "console.log(...(await Promise.all([start(), start()])).map((node) => node.bootstrapServers));"
         project.kill_while_running(*script(f"{two} process.stdin.resume()"))
         project.run(*script("await start()"))

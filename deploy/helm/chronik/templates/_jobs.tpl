@@ -27,18 +27,18 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{ dict "args" $login "mounts" $mounts "volumes" $volumes | toJson }}
 {{- end }}
 
-{{/* Part of a pod that runs `args` with the admin's files; `root` is the chart's context. */}}
+{{/* Part of a pod that runs `args` with the admin's files; `root` is the chart's context. `volumes` and `mounts` are optional. */}}
 {{- define "chronik.adminPod" -}}
 {{- $login := include "chronik.adminLogin" .root | fromJson -}}
 {{ include "chronik.pod" .root }}
 restartPolicy: Never
 automountServiceAccountToken: false
-volumes: {{ toJson $login.volumes }}
+volumes: {{ concat $login.volumes (.volumes | default list) | default list | toJson }}
 containers:
   - name: chronik
     {{- include "chronik.jobContainer" .root | nindent 4 }}
     args: {{ toJson .args }}
-    volumeMounts: {{ toJson $login.mounts }}
+    volumeMounts: {{ concat $login.mounts (.mounts | default list) | default list | toJson }}
 {{- end }}
 
 {{/* The name of the Job that grows the claims; empty if there is none. A Job cannot change, so each has its own name. */}}

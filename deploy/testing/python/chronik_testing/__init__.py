@@ -26,6 +26,7 @@ class Node:
     """A running node. It stops and deletes its data with `stop()`, after a `with` block, or when this process ends.
 
     `topics` is a list of names, or maps names to partition counts. `config` has the node's settings.
+    `apply` is a file or a directory for `chronik apply`.
     """
 
     bootstrap_servers: str
@@ -38,12 +39,13 @@ class Node:
         topics: Iterable[str] | Mapping[str, int] = (),
         config: Mapping[str, str | int | bool] | None = None,
         timeout: float = 30,
+        apply: str | Path | None = None,
     ) -> None:
         # Without a name, so a killed run leaves no file. Unlike a pipe, it never blocks the node.
         self._log_file = tempfile.TemporaryFile()
         self._final_log = ""
         self._process = subprocess.Popen(
-            [str(BINARY), *_arguments(topics, config or {})],
+            [str(BINARY), *_arguments(topics, config or {}), *([f"--apply={apply}"] if apply else [])],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self._log_file,

@@ -16,7 +16,7 @@ _LOG_LINES_MAX = 200
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "chronik(topics, config): the topics and settings of the `chronik` fixture")
+    config.addinivalue_line("markers", "chronik(topics, config, apply): the options of the `chronik` fixture")
 
 
 @pytest.fixture
