@@ -327,9 +327,13 @@ fn settings(fields: &Fields<'_>) -> Result<Settings, String> {
     let mut settings = Settings::new();
     for (name, node) in fields.entries("config")? {
         if node.is_null() {
-            return node.error(format!(
-                "{name} has no value; between braces, write a list as [compact, delete]"
-            ));
+            // Between braces, `compact,delete` ends the value at its comma, and makes `delete` a key.
+            let hint = if name.contains('.') {
+                ""
+            } else {
+                "; between braces, write a list as [compact, delete]"
+            };
+            return node.error(format!("{name} has no value{hint}"));
         }
         let items = node
             .items()

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use chronik_client::{QuotaEntity, QuotaLimits, ScramMechanism, Secret};
 use chronik_controller::acl::Acl;
-use chronik_controller::{table, tiering};
+use chronik_controller::{schema_validation, table, tiering};
 use chronik_registry_client::{Definition, Reference, qualify};
 use chronik_settings::broker::MIN_ISR;
 use chronik_types::words::some_of;
@@ -188,7 +188,10 @@ impl Spec {
                 (tiering::ENABLED, node.has_backup),
                 (table::MODE, node.has_tables),
             ];
-            for (name, is_met) in needs {
+            for (name, is_met) in needs
+                .into_iter()
+                .chain(schema_validation::NAMES.map(|name| (name, node.has_registry)))
+            {
                 if !is_met && settings.remove(name).is_some() {
                     left_out.insert(name);
                 }

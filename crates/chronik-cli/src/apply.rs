@@ -113,7 +113,7 @@ async fn apply(args: &ArgMatches) -> Outcome {
         let answer = confirm("the warnings above need a confirmation", "apply the plan");
         answer.map_err(|refusal| {
             if plan.risks_may_pass {
-                failure(refusal.message)
+                failure(refusal.message + "; or repeat the command once all nodes respond")
             } else {
                 refusal
             }

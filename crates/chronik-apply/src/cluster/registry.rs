@@ -34,6 +34,9 @@ impl Cluster<'_> {
             );
             return Ok(());
         };
+        if !state.lacks_authorizer {
+            state.notes.push("a registry with ACLs leaves out the subjects whose topics this user may neither read nor write".to_owned());
+        }
         let versions = registry
             .latest_versions("")
             .await?

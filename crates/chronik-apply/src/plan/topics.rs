@@ -3,7 +3,7 @@
 use chronik_client::{ConfigChange, ConfigTarget, NewTopic};
 use chronik_controller::broker_config::{BROKER_CONFIGS, broker_effect};
 use chronik_controller::topic_config::{list, topic_config};
-use chronik_controller::topic_import;
+use chronik_controller::{table, topic_import};
 use chronik_deletions::{affects_topics, short_retentions};
 use chronik_settings::broker::MIN_ISR;
 use chronik_settings::{Scope, Setting, nearest, without_effect};
@@ -48,6 +48,15 @@ impl Plan {
             },
         ) in &spec.topics
         {
+            let minimum = topic
+                .settings
+                .get(MIN_ISR)
+                .and_then(|setting| setting.value.parse().ok());
+            if topic.replicas.is_some() && minimum > topic.replicas {
+                self.notes.push(origin.message(format!(
+                    "topic {name} has fewer replicas than its {MIN_ISR}"
+                )));
+            }
             let Some(found) = state.topics.get(name) else {
                 created.push(origin.with(self.new_topic(name, wanted, state)));
                 continue;
@@ -59,6 +68,13 @@ impl Plan {
                 continue;
             }
             let changes = self.differences(Scope::Topic, &topic.settings, &found.settings, state);
+            let has_table = found
+                .settings
+                .get(table::MODE)
+                .is_some_and(|mode| mode.as_deref().is_some_and(table::is_on));
+            if has_table && !topic.settings.contains_key(table::MODE) {
+                self.risks.push(format!("{name} lists no {}, so its table stops and misses the records that expire meanwhile", table::MODE));
+            }
             let (later, now) = changes.into_iter().partition(awaits_default);
             let alter = |changes| {
                 alteration(

@@ -61,6 +61,29 @@ users: {a: {acls: {topic: 'secret-*', deny: all}}}";
 }
 
 #[test]
+fn a_forgotten_table_needs_a_confirmation() {
+    let cluster = state("topics: {a: {config: {chronik.table: append}}}");
+    assert!(plan("topics: {a}", &cluster).contains("risk: a lists no chronik.table"));
+    assert!(!plan("topics: {a: {config: {chronik.table: off}}}", &cluster).contains("risk"));
+}
+
+#[test]
+fn a_node_without_a_registry_leaves_out_schemas_and_their_validation() {
+    let mut spec = read("topics: {a: {config: {confluent.value.schema.validation: true}}}\nschemas: {a-value: {schema: '\"int\"'}}").unwrap();
+    spec.fit_to(crate::DevelopmentNode::default());
+    let expected = "+ topic a\nnote: left out on this node for development: confluent.value.schema.validation, schemas";
+    assert_eq!(
+        transcript(&Plan::new(
+            &spec,
+            &State::default(),
+            &Caller::default(),
+            false
+        )),
+        expected
+    );
+}
+
+#[test]
 fn only_listed_users_lose_acls_and_only_after_all_additions() {
     let cluster = state(
         "
