@@ -135,6 +135,12 @@ impl Spec {
         !self.accounts.is_empty()
     }
 
+    pub fn has_group_acls(&self) -> bool {
+        self.accounts
+            .values()
+            .any(|account| account.value.acls.keys().any(Acl::is_of_group))
+    }
+
     /// The users that need SCRAM credentials, by name.
     pub(crate) fn logins(&self) -> impl Iterator<Item = (&str, &Listed<Account>)> {
         let accounts = self

@@ -83,6 +83,7 @@ pub struct Caller {
     /// `None` where only the broker knows it, as with a certificate or a token.
     pub principal: Option<Principal>,
     pub logs_in_with_password: bool,
+    pub may_have_groups: bool,
     /// False also if the cluster does not reveal it.
     pub is_super_user: bool,
     /// Whether `allow.everyone.if.no.acl.found` is true or hidden.

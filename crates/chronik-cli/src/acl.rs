@@ -1,6 +1,7 @@
 //! `chronik acl add|remove|list`: access control lists, through Kafka's APIs.
 
 pub(crate) mod check;
+pub(crate) mod groups;
 mod selection;
 
 use chronik_client::Client;
@@ -20,7 +21,8 @@ const EXAMPLES: &str = "\
 Examples:
   chronik acl add --principal User:alice --producer --topic orders
   chronik acl add --principal User:bob --consumer --topic orders --group billing
-  chronik acl add --principal User:bob --deny --operation all --topic secret- --prefixed";
+  chronik acl add --principal User:bob --deny --operation all --topic secret- --prefixed
+  chronik acl add --principal Group:developers --role viewer";
 
 pub(crate) fn command() -> Command {
     let commands = [
@@ -70,6 +72,9 @@ pub(crate) fn parse_principal(text: &str) -> Result<Principal, String> {
         (kind, name) if kind != "User" && kind.eq_ignore_ascii_case("User") => {
             Err(format!("the type is case-sensitive: write User:{name}"))
         }
+        (kind, name) if kind != "Group" && kind.eq_ignore_ascii_case("Group") => {
+            Err(format!("the type is case-sensitive: write Group:{name}"))
+        }
         _ => Ok(principal),
     }
 }
@@ -79,6 +84,11 @@ async fn add(args: &ArgMatches, selection: &Selection) -> Outcome {
     let client = cluster::connect(args).await?;
     let bindings: Vec<_> = acls.iter().map(Acl::binding).collect();
     client.create_acls(&bindings).await.map_err(explain)?;
+    if acls.iter().any(Acl::is_of_group)
+        && let Some(warning) = groups::warning(&client).await
+    {
+        output::note(&format!("chronik: warning: {warning}"));
+    }
     print(args, Some("added"), &acls)
 }
 
@@ -98,6 +108,11 @@ async fn remove(args: &ArgMatches, selection: &Selection) -> Outcome {
     if !acls.is_empty() {
         let bindings: Vec<_> = acls.iter().map(Acl::binding).collect();
         client.delete_acls(&bindings).await.map_err(explain)?;
+    }
+    if args.contains_id("role") {
+        output::note(
+            "note: roles share ACLs; if the principal has another role, add that one again",
+        );
     }
     print(args, Some("removed"), &acls)
 }

@@ -255,6 +255,7 @@ async fn caller(args: &ArgMatches, client: &Client) -> Caller {
         hidden.contains(&SUPER_USERS) && matches!(args.try_get_one("super-user"), Ok(Some(true)));
     Caller {
         logs_in_with_password: user.is_some(),
+        may_have_groups: user.is_none() && security.sasl.is_some(),
         is_super_user: is_hidden_super_user
             || principal
                 .as_ref()
@@ -274,6 +275,10 @@ async fn checked_plan(cluster: &Cluster<'_>, spec: &Spec, purpose: Purpose) -> R
     ))
     .await;
     plan.risks.extend(loss);
+    if spec.has_group_acls() {
+        plan.notes
+            .extend(crate::acl::groups::warning(&cluster.client).await);
+    }
     Ok(plan)
 }
 

@@ -16,6 +16,7 @@ use super::cluster::{self, explain};
 use super::output::{self, node_ids, printable, table};
 use super::time::{parse_duration, rfc3339};
 use super::{Failure, Outcome};
+use crate::acl::groups;
 use crate::args::{option, value};
 use crate::failure;
 
@@ -95,31 +96,46 @@ async fn collect(client: &Client, warning: Duration) -> Result<(Vec<Report>, Fin
         }
     }
     let all_nodes: Vec<_> = nodes.into_keys().collect();
-    findings.extend(
-        acl_findings(client)
-            .await
-            .into_iter()
-            .map(|finding| (finding, all_nodes.clone())),
-    );
+    if let Err(error) = add_acl_findings(client, &all_nodes, &mut findings).await {
+        let message = format!("cannot check the ACLs: {}", cluster::words(&error));
+        findings.insert(("not_checked".to_owned(), message), all_nodes);
+    }
     Ok((reports, findings))
 }
 
-/// The code and message for each stored ACL that can match no request.
-async fn acl_findings(client: &Client) -> Vec<(String, String)> {
-    let acls = match client.acls().await {
-        Ok(acls) => acls.into_iter().filter_map(Acl::from_binding),
+/// Adds each stored ACL that can match no request.
+async fn add_acl_findings(
+    client: &Client,
+    all_nodes: &[NodeId],
+    findings: &mut Findings,
+) -> Result<(), ClientError> {
+    let acls: Vec<_> = match client.acls().await {
         // The nodes report that as `no_authorizer`.
-        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => return Vec::new(),
-        Err(error) => {
-            let message = format!("cannot list the ACLs: {}", cluster::words(&error));
-            return vec![("not_checked".to_owned(), message)];
-        }
+        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => return Ok(()),
+        acls => acls?.into_iter().filter_map(Acl::from_binding).collect(),
     };
-    let findings = acls.filter_map(|acl| {
-        let message = format!("{acl} matches no request: {}", acl.why_unmatchable()?);
-        Some(("unmatchable_acl".to_owned(), message))
-    });
-    findings.collect()
+    let without_groups = if acls.iter().any(Acl::is_of_group) {
+        groups::nodes_without(client).await?
+    } else {
+        Vec::new()
+    };
+    for acl in acls {
+        let (cause, nodes) = match acl.why_unmatchable() {
+            Some(cause) => (cause.to_owned(), all_nodes),
+            None if acl.is_of_group() && !without_groups.is_empty() => {
+                (groups::requirement(), &without_groups[..])
+            }
+            None => continue,
+        };
+        findings.insert(
+            (
+                "unmatchable_acl".to_owned(),
+                format!("{acl} matches no request: {cause}"),
+            ),
+            nodes.to_vec(),
+        );
+    }
+    Ok(())
 }
 
 fn to_text(reports: &[Report], findings: &Findings) -> String {

@@ -6,6 +6,7 @@
 
 mod filter;
 mod host;
+mod role;
 mod ruling;
 mod set;
 #[cfg(test)]
@@ -14,10 +15,11 @@ mod wire;
 
 use std::fmt;
 
-use chronik_types::{AclBinding, ErrorCode, TopicName};
+use chronik_types::{AclBinding, ErrorCode, Groups, TopicName};
 
 pub use self::filter::{AclFilter, PatternFilter};
 use self::host::Network;
+pub use self::role::Role;
 pub use self::ruling::{Action, AuthorizerConfig, Ruling, authorize, authorize_any_topic_write};
 pub use self::set::Acls;
 
@@ -268,6 +270,12 @@ impl Acl {
         is_invalid_host(&self.host)
     }
 
+    /// Whether its principal is a group, which only the claim of a token can match.
+    #[must_use]
+    pub fn is_of_group(&self) -> bool {
+        self.principal.starts_with(Groups::PREFIX)
+    }
+
     /// Why it can apply to no request; `None` if it can.
     #[must_use]
     pub fn why_unmatchable(&self) -> Option<&'static str> {
@@ -275,8 +283,10 @@ impl Acl {
         let is_topic = self.resource_type == ResourceType::Topic && !is_wildcard;
         if Network::parse(&self.host).is_none() {
             Some("its host is not an IP address, a network or *")
-        } else if !self.principal.starts_with("User:") {
-            Some("every client's principal begins with User:")
+        } else if self.principal == "Group:*" {
+            Some("groups have no wildcard; User:* is every client")
+        } else if !self.principal.starts_with("User:") && !self.is_of_group() {
+            Some("a principal begins with User: or Group:")
         } else if is_topic && self.name.contains('*') {
             Some("no topic has * in its name; use a prefix without it, or the literal name *")
         } else if is_topic && !self.name.chars().all(TopicName::is_legal_char) {

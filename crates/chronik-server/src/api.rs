@@ -58,6 +58,7 @@ mod unregister_controller;
 mod update_features;
 mod write_txn_markers;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
@@ -279,6 +280,8 @@ pub(crate) struct Context {
     pub(crate) connection: Arc<ConnectionInfo>,
     /// The connection's principal when the request was admitted.
     pub(crate) principal: Principal,
+    /// The groups whose ACLs have allowed a part of the request. Only an administrative request by a member collects them.
+    allowing_groups: Option<Arc<Mutex<BTreeSet<String>>>>,
     pub(crate) api_key: ApiKey,
     needs: Needs,
     pub(crate) version: i16,
@@ -442,7 +445,14 @@ pub(crate) async fn admit(
         }
     }
     let quota = find_quota(&node, &connection, &principal, &header, request_bytes);
+    let collects_groups = !principal.groups().principals().is_empty()
+        && (api.needs.is_administrative(api_key)
+            || matches!(
+                api_key,
+                ApiKey::EraseTableRows | ApiKey::AlterShareGroupOffsets | ApiKey::RecoverQuorum
+            ));
     let context = Context {
+        allowing_groups: collects_groups.then(Arc::default),
         quota,
         node,
         connection,

@@ -114,6 +114,17 @@ impl Registry {
         if !(access.writes && is_audited) {
             return self.send(&call, access.writes).await;
         }
+        let allowed_by = match &access.right {
+            RegistryRight::Topic(topic, operation) => {
+                self.node
+                    .allowing_group(call.caller(), *operation, Resource::topic(topic))
+            }
+            RegistryRight::Cluster(operation) => {
+                self.node
+                    .allowing_group(call.caller(), *operation, Resource::CLUSTER)
+            }
+            RegistryRight::Login | RegistryRight::ReadTopic(_) => None,
+        };
         // The change is logged even if the client disconnects.
         let this = Arc::clone(self);
         task::detached(async move {
@@ -126,7 +137,13 @@ impl Registry {
                 _ => "failed",
             };
             let (audit, change) = (&this.node.security.audit, change.trim_end_matches('?'));
-            audit.change(call.caller(), access.action, change, outcome);
+            audit.change(
+                call.caller(),
+                access.action,
+                change,
+                outcome,
+                allowed_by.as_deref(),
+            );
             response
         })
         .await

@@ -53,11 +53,13 @@ pub enum ChronikVersion {
     /// Table format 2, and the second copies of the backup's catalogs, indexes and group offsets. Nodes that support it
     /// serve InspectTable and EraseTableRows, and report their tables' positions.
     Safeguards = 17,
+    /// ACLs of `Group:` principals apply, and peer messages carry a principal's groups.
+    GroupAcls = 18,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::Safeguards;
+    pub const NEWEST: Self = Self::GroupAcls;
 }

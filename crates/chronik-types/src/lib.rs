@@ -33,7 +33,7 @@ pub use id::{
     PartitionEpoch, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition,
     Uuid,
 };
-pub use security::{AclBinding, Principal, SecurityProtocol};
+pub use security::{AclBinding, Groups, Principal, SecurityProtocol};
 pub use time::{Instant, Timestamp};
 pub use topic_name::{CONSUMER_OFFSETS, InvalidTopicName, TopicName};
 pub use transaction::{

@@ -1,22 +1,52 @@
 //! The identity of a client, and the security protocol of a listener.
 
+mod groups;
+
+use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::{Arc, LazyLock};
+
+pub use self::groups::Groups;
 
 const TABLE_WRITER: &str = "Chronik:tables";
 const STARTUP_FILES: &str = "Chronik:apply";
 
 /// A client's identity, in Kafka's form `TYPE:NAME`, such as `User:alice`. Cheap to clone.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Principal(Arc<str>);
+///
+/// It carries the groups of its login. They take no part in comparisons: a user stays the same when its groups change.
+/// Whatever caches an authorization must therefore compare [`Self::groups`] too.
+#[derive(Clone, Debug)]
+pub struct Principal {
+    text: Arc<str>,
+    groups: Groups,
+}
 
 impl Principal {
     /// The type of every principal that authentication yields.
     pub const USER_TYPE: &str = "User";
 
+    const fn new(text: Arc<str>) -> Self {
+        Self {
+            text,
+            groups: Groups::None,
+        }
+    }
+
+    /// The same principal as a member of these groups.
+    #[must_use]
+    pub fn with_groups(self, groups: Groups) -> Self {
+        Self { groups, ..self }
+    }
+
+    /// The groups whose ACLs apply to it.
+    pub const fn groups(&self) -> &Groups {
+        &self.groups
+    }
+
     /// `User:NAME`.
     pub fn user(name: &str) -> Self {
-        Self(format!("{}:{name}", Self::USER_TYPE).into())
+        Self::new(format!("{}:{name}", Self::USER_TYPE).into())
     }
 
     /// `User:ANONYMOUS`, the principal of a client that has not authenticated.
@@ -27,7 +57,7 @@ impl Principal {
 
     /// The principal with which nodes read topics and schemas for their tables. No login yields its type.
     pub fn table_writer() -> Self {
-        Self(TABLE_WRITER.into())
+        Self::new(TABLE_WRITER.into())
     }
 
     /// See [`Self::table_writer`].
@@ -37,7 +67,7 @@ impl Principal {
 
     /// The super user as which a node applies the files of `chronik.apply`. No login yields its type.
     pub fn startup_files() -> Self {
-        Self(STARTUP_FILES.into())
+        Self::new(STARTUP_FILES.into())
     }
 
     /// See [`Self::startup_files`].
@@ -47,28 +77,54 @@ impl Principal {
 
     /// Reads `TYPE:NAME`. The name may contain colons. `None` if the text has no colon.
     pub fn parse(text: &str) -> Option<Self> {
-        text.contains(':').then(|| Self(text.into()))
+        text.contains(':').then(|| Self::new(text.into()))
     }
 
     /// The part before the first colon.
     pub fn principal_type(&self) -> &str {
-        self.0.split_once(':').map_or("", |(kind, _)| kind)
+        self.text.split_once(':').map_or("", |(kind, _)| kind)
     }
 
     /// The part after the first colon.
     pub fn name(&self) -> &str {
-        self.0.split_once(':').map_or("", |(_, name)| name)
+        self.text.split_once(':').map_or("", |(_, name)| name)
     }
 
     /// `TYPE:NAME`. The name comes from a client and may contain control characters.
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text
+    }
+}
+
+impl PartialEq for Principal {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for Principal {}
+
+impl PartialOrd for Principal {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Principal {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.text.cmp(&other.text)
+    }
+}
+
+impl Hash for Principal {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.text.hash(state);
     }
 }
 
 impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.text)
     }
 }
 

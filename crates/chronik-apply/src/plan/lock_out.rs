@@ -1,7 +1,8 @@
 //! Whether a change of ACLs could lock out its caller.
 //!
 //! The caller must keep the right to alter ACLs, with which it can undo any change of them, and the rights to read what the
-//! files list. Absent: the second check for a caller whose principal is unknown, or whose rights depend on its address.
+//! files list. Absent: the second check for a caller whose principal is unknown, or whose rights depend on its address
+//! or its groups.
 
 use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
@@ -52,14 +53,15 @@ impl LockOut<'_> {
     fn loss_of_administration(&self) -> Option<&Origin> {
         let own = self.caller.principal.as_ref().map(Principal::as_str);
         let may_apply = |acl: &Acl| {
-            own.is_none_or(|own| [own, WILDCARD_PRINCIPAL].contains(&acl.principal.as_str()))
+            (acl.is_of_group() && self.caller.may_have_groups)
+                || own.is_none_or(|own| [own, WILDCARD_PRINCIPAL].contains(&acl.principal.as_str()))
         };
         let grants = self.after.iter().filter(|acl| grants_administration(acl));
         let grants: BTreeSet<_> = grants
             .map(|acl| (acl.principal.as_str(), acl.host.as_str()))
             .collect_btree();
         let is_granted = |principal: &str, host: &str| {
-            let mut principals = [own.unwrap_or(principal), WILDCARD_PRINCIPAL].into_iter();
+            let mut principals = [principal, WILDCARD_PRINCIPAL].into_iter().chain(own);
             principals.any(|principal| {
                 grants.contains(&(principal, host)) || grants.contains(&(principal, WILDCARD))
             })

@@ -1,7 +1,7 @@
 //! A rule in `acls`, which stands for every combination of its resources and operations.
 
 use chronik_controller::acl::{
-    Acl, AclOperation, CLUSTER_NAME, PatternType, Permission, ResourceType, WILDCARD,
+    Acl, AclOperation, CLUSTER_NAME, PatternType, Permission, ResourceType, Role, WILDCARD,
 };
 
 use super::Reader;
@@ -41,36 +41,52 @@ impl Reader {
         account: &mut Account,
     ) -> Result<(), String> {
         let resource_keys = RESOURCES.map(|(key, _)| key);
-        let fields =
-            rule.fields(&[&resource_keys[..], &["allow", "deny", "prefixed", "host"]].concat())?;
+        let fields = rule.fields(
+            &[
+                &resource_keys[..],
+                &["allow", "deny", "role", "prefixed", "host"],
+            ]
+            .concat(),
+        )?;
         let host = fields.read("host", Node::name)?.unwrap_or(WILDCARD);
+        let role = fields.read("role", |node| node.choice(&Role::NAMED))?;
+        let resource_count = resource_keys
+            .iter()
+            .filter_map(|key| fields.get(key))
+            .count();
+        // With any key but `host`, the resource was probably forgotten.
+        let covers_all = role.is_some()
+            && rule.entries()?.len() == 1 + usize::from(fields.get("host").is_some());
         let mut has_resource = false;
         for (key, resource_type) in RESOURCES {
-            let Some(node) = fields.get(key) else {
-                continue;
-            };
             let is_cluster = resource_type == ResourceType::Cluster;
-            let names = if is_cluster {
-                Vec::from_iter(node.boolean()?.then_some(CLUSTER_NAME))
-            } else {
-                node.one_or_more()
+            let of_role = Role::RESOURCES
+                .into_iter()
+                .find(|(known, _)| covers_all && *known == resource_type);
+            let names = match (fields.get(key), of_role) {
+                (Some(node), _) if is_cluster => {
+                    Vec::from_iter(node.boolean()?.then_some(CLUSTER_NAME))
+                }
+                (Some(node), _) => node
+                    .one_or_more()
                     .iter()
                     .map(Node::name)
-                    .collect::<Result<_, _>>()?
+                    .collect::<Result<_, _>>()?,
+                (None, Some((_, name))) => vec![name],
+                (None, None) => continue,
             };
             // Beside another resource, `prefixed` is meant for that one.
-            let is_alone = resource_keys
-                .iter()
-                .filter_map(|key| fields.get(key))
-                .count()
-                == 1;
-            let is_prefixed = fields.is_true("prefixed")? && (!is_cluster || is_alone);
+            let is_prefixed = fields.is_true("prefixed")? && (!is_cluster || resource_count == 1);
             let pattern_type = if is_prefixed {
                 PatternType::Prefixed
             } else {
                 PatternType::Literal
             };
-            let mut rights = Vec::new();
+            let preset = role
+                .into_iter()
+                .flat_map(|role| role.operations(resource_type));
+            let mut rights =
+                Vec::from_iter(preset.map(|operation| (Permission::Allow, *operation)));
             for (word, permission) in PERMISSIONS {
                 let named = operations(fields.items(word), resource_type)?;
                 rights.extend(named.into_iter().map(|operation| (permission, operation)));

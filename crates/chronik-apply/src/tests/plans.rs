@@ -186,6 +186,25 @@ fn with_open_access_the_first_acl_hides_a_topic_and_the_last_exposes_it() {
 }
 
 #[test]
+fn a_caller_with_a_token_may_depend_on_any_groups_role() {
+    let (cluster, spec) = (
+        state("principals: {Group:ops: {acls: {role: admin}}}"),
+        read("principals: {Group:ops: {acls: {role: editor}}}").unwrap(),
+    );
+    for may_have_groups in [false, true] {
+        let caller = Caller {
+            principal: Some(Principal::user("ci")),
+            may_have_groups,
+            ..Caller::default()
+        };
+        assert_eq!(
+            Plan::new(&spec, &cluster, &caller, false).problems.len(),
+            usize::from(may_have_groups)
+        );
+    }
+}
+
+#[test]
 fn a_password_is_written_only_if_its_login_has_failed() {
     let mut cluster = state(
         "users: {same: &both {mechanisms: [scram-sha-256, scram-sha-512]}, changed: *both, untried: *both}",

@@ -4,11 +4,11 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use chronik_client::{Client, ConfigTarget};
 use chronik_controller::acl::{
-    AclOperation, Acls, Action, AuthorizerConfig, Resource, ResourceType, Ruling, WILDCARD,
+    Acl, AclOperation, Acls, Action, AuthorizerConfig, Resource, ResourceType, Ruling, WILDCARD,
     authorize,
 };
 use chronik_types::Principal;
-use clap::{ArgMatches, Command, value_parser};
+use clap::{ArgAction, ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
 use super::super::output::{self, printable};
@@ -33,6 +33,7 @@ pub(super) fn command() -> Command {
                 .alias("host")
                 .value_parser(value_parser!(IpAddr)),
         )
+        .arg(option("member-of", "GROUP", "A group in the principal's token; repeatable").action(ArgAction::Append))
         .mut_arg("principal", |principal| principal.required(true))
         .mut_group("resource", |group| group.required(true))
         .mut_group("operations", |group| group.required(true))
@@ -47,6 +48,14 @@ pub(super) async fn run(args: &ArgMatches, selection: &Selection) -> Outcome {
             .iter()
             .map(|name| format!("the broker does not reveal {name}, which may allow more")),
     );
+    if acls
+        .iter()
+        .any(|acl| acl.is_of_group() && selection.is_affected_by(acl))
+    {
+        notes.extend(super::groups::warning(&client).await);
+    } else if !args.contains_id("member-of") && acls.iter().any(Acl::is_of_group) {
+        notes.push("ACLs of groups were not applied; pass --member-of".to_owned());
+    }
     let address = args.get_one::<IpAddr>("address").copied();
     if address.is_none() {
         if acls

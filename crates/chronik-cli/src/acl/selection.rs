@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use chronik_controller::acl::{
     Acl, AclFilter, AclOperation, CLUSTER_NAME, PatternFilter, PatternType, Permission,
-    ResourceType, WILDCARD, WILDCARD_PRINCIPAL,
+    ResourceType, Role, WILDCARD, WILDCARD_PRINCIPAL,
 };
-use chronik_types::Principal;
+use chronik_types::{Groups, Principal};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 
@@ -36,7 +36,7 @@ pub(super) fn with_options(command: Command) -> Command {
     let group = |name| ArgGroup::new(name).multiple(true);
     command
         .arg(
-            option("principal", "PRINCIPAL", "User:NAME or just NAME; 'User:*' is every client; repeatable")
+            option("principal", "PRINCIPAL", "User:NAME, just NAME, or Group:NAME; 'User:*' is every client; repeatable")
                 .action(ArgAction::Append)
                 .value_parser(parse_principal),
         )
@@ -48,20 +48,24 @@ pub(super) fn with_options(command: Command) -> Command {
                 .value_delimiter(',')
                 .value_parser(parse_operation)
                 .conflicts_with_all(["producer", "consumer"]),
+            option("role", "ROLE", "The rights of a viewer, an editor or an admin: on the named resources, or else on all")
+                .value_parser(Role::NAMED.map(|(name, _)| name))
+                .requires("principal")
+                .conflicts_with_all(["operation", "producer", "consumer"]),
             flag("producer", "What a producer needs: write, describe and create on --topic; write and describe on --transactional-id")
                 .requires("topic"),
             flag("consumer", "What a consumer needs: read and describe on --topic; read on --group")
                 .requires_all(["topic", "group"]),
         ])
-        .group(group("resource").args(RESOURCES.map(|(_, name, _)| name)).arg("cluster"))
-        .group(group("operations").args(["operation", "producer", "consumer"]))
+        .group(group("resource").args(RESOURCES.map(|(_, name, _)| name)).args(["cluster", "role"]))
+        .group(group("operations").args(["operation", "producer", "consumer", "role"]))
 }
 
 /// The further options that describe an ACL.
 pub(super) fn rule_options() -> [Arg; 3] {
     [
         flag("prefixed", "The resource names are prefixes"),
-        flag("deny", "ACLs that deny, which override those that allow"),
+        flag("deny", "ACLs that deny, which override those that allow").conflicts_with("role"),
         option(
             "host",
             "ADDRESS",
@@ -136,6 +140,13 @@ impl Selection {
                 });
             }
         }
+        if let Some(role) = role(args).filter(|_| resources.is_empty()) {
+            resources.extend(Role::RESOURCES.map(|(resource_type, name)| Selected {
+                resource_type,
+                name: name.to_owned(),
+                operations: role.operations(resource_type).iter().copied().collect(),
+            }));
+        }
         let is_prefixed = is_on("prefixed");
         if let Some(star) = resources.iter().find(|resource| {
             resource.name.ends_with('*') && (is_prefixed || resource.name != WILDCARD)
@@ -146,8 +157,16 @@ impl Selection {
                 star.name
             )));
         }
+        let groups = Groups::named(
+            many::<String>(args, "member-of")
+                .iter()
+                .map(|name| name.strip_prefix(Groups::PREFIX).unwrap_or(name)),
+        );
+        let principals = many::<Principal>(args, "principal")
+            .into_iter()
+            .map(|principal| principal.with_groups(groups.clone()));
         Ok(Self {
-            principals: many(args, "principal"),
+            principals: principals.collect(),
             resources,
             operations,
             hosts: many(args, "host"),
@@ -219,7 +238,11 @@ impl Selection {
 
     fn has_principal(&self, acl: &Acl) -> bool {
         let mut principals = self.principals.iter();
-        self.principals.is_empty() || principals.any(|named| named.as_str() == acl.principal)
+        self.principals.is_empty()
+            || principals.any(|named| {
+                named.as_str() == acl.principal
+                    || named.groups().principals().contains(&acl.principal)
+            })
     }
 
     fn has_resource(&self, acl: &Acl, pattern: PatternFilter) -> bool {
@@ -237,6 +260,13 @@ impl Selection {
             filter.matches(acl) && (operations.is_empty() || operations.contains(&acl.operation))
         })
     }
+}
+
+fn role(args: &ArgMatches) -> Option<Role> {
+    let wanted = args.get_one::<String>("role")?;
+    Role::NAMED
+        .into_iter()
+        .find_map(|(name, role)| (name == wanted).then_some(role))
 }
 
 /// The values of an option, which not every subcommand has.
@@ -258,7 +288,12 @@ fn operations_on(
     let (producer, consumer) = chronik_apply::client_operations(resource_type);
     operations.extend(producer.iter().filter(|_| is_producer));
     operations.extend(consumer.iter().filter(|_| is_consumer));
-    if operations.is_empty() && (is_producer || is_consumer) {
+    operations.extend(
+        role(args)
+            .into_iter()
+            .flat_map(|role| role.operations(resource_type)),
+    );
+    if operations.is_empty() && (is_producer || is_consumer || role(args).is_some()) {
         return Err(usage(format!(
             "--{option} needs --operation, in a command of its own"
         )));

@@ -92,7 +92,7 @@ pub fn authorize<'a>(config: &AuthorizerConfig, acls: &'a Acls, action: Action<'
     let (mut has_acls, mut allowing) = (false, None);
     for entries in acls.covering(action.resource) {
         has_acls = true;
-        let own = entries.of_client(action.principal.as_str(), action.address);
+        let own = entries.of_client(action.principal, action.address);
         for acl in own.filter(|acl| applies_to(acl, action.operation)) {
             match acl.permission {
                 Permission::Deny => return Ruling::Acl(acl),
@@ -126,7 +126,7 @@ pub fn authorize_any_topic_write(
     };
     // No topic name has a space, so a prefix followed by one stands for the names that no narrower
     // ACL covers.
-    let mut granted = acls.topic_writes(principal.as_str(), address);
+    let mut granted = acls.topic_writes(principal, address);
     may_write(" ")
         || granted.any(|acl| match acl.pattern_type {
             PatternType::Literal => may_write(&acl.name),

@@ -3,10 +3,13 @@
 //! A lookup is a few tree and binary searches and allocates nothing. Keeps I14: the controller
 //! limits the number of ACLs and the size of their texts.
 
+mod groups;
+
 use core::net::IpAddr;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use chronik_types::Principal;
 use imbl::OrdMap;
 
 use super::host::Network;
@@ -140,11 +143,14 @@ impl Acls {
     /// The ACLs that allow this client to write to some topic.
     pub(super) fn topic_writes<'a, 'p>(
         &'a self,
-        principal: &'p str,
+        principal: &'p Principal,
         address: IpAddr,
     ) -> impl Iterator<Item = &'a Acl> + use<'a, 'p> {
-        let own = self.topic_writers.get(principal).into_iter();
-        let entries = own.chain(self.topic_writers.get(WILDCARD_PRINCIPAL));
+        let groups = principal.groups().principals().iter().map(String::as_str);
+        let names = [principal.as_str(), WILDCARD_PRINCIPAL]
+            .into_iter()
+            .chain(groups);
+        let entries = names.filter_map(|name| self.topic_writers.get(name));
         entries.flat_map(move |entries| entries.of_client(principal, address))
     }
 }
@@ -167,12 +173,14 @@ impl Entries {
     /// The ACLs whose principal and host match a client.
     pub(super) fn of_client<'a, 'p>(
         &'a self,
-        principal: &'p str,
+        principal: &'p Principal,
         address: IpAddr,
     ) -> impl Iterator<Item = &'a Acl> + use<'a, 'p> {
         let of = |name: &str| equal_range(&self.0, |entry| entry.acl.principal.as_str(), name);
-        let entries = [of(principal), of(WILDCARD_PRINCIPAL)].into_iter();
-        entries.flat_map(move |entries| of_address(entries, address))
+        let entries = [of(principal.as_str()), of(WILDCARD_PRINCIPAL)].into_iter();
+        entries
+            .flat_map(move |entries| of_address(entries, address))
+            .chain(groups::matching(&self.0, principal.groups(), address))
     }
 
     fn position(&self, entry: &Entry) -> Result<usize, usize> {

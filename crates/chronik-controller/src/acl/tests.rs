@@ -2,7 +2,7 @@
 
 use core::net::IpAddr;
 
-use chronik_types::Principal;
+use chronik_types::{Groups, Principal};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -88,7 +88,7 @@ fn scan(acls: &[Acl], from: usize, operation: AclOperation, topic: &str, default
         .filter(|acl| acl.resource_type == ResourceType::Topic && acl.covers(topic));
     let own = covering.clone().filter(|acl| {
         let (_, addresses) = HOSTS.iter().find(|(host, _)| *host == acl.host).unwrap();
-        acl.principal != "User:b" && addresses.contains(&from)
+        ["User:a", "User:*"].contains(&acl.principal.as_str()) && addresses.contains(&from)
     });
     let has = |permission, operations: &[Op]| {
         let mut own = own.clone().filter(|acl| acl.permission == permission);
@@ -125,6 +125,30 @@ proptest! {
             let expected = scan(&acls, from, operation, &topic, allow_everyone_if_no_acl_found);
             prop_assert_eq!(authorize(&config, &set, action).is_allowed(), expected);
         }
+    }
+
+    #[test]
+    fn the_acls_of_a_clients_groups_count_as_its_own(
+        acls in vec((acl(), "(Group|Grou|User):[a-f]"), 0..80),
+        names in option::of(vec("[a-g]", 0..5)),
+        (topic, from) in (name(), 0..ADDRESSES.len()),
+    ) {
+        let groups = names.map_or(Groups::Unknown, |names| Groups::named(names.iter().map(String::as_str)));
+        let mut acls: Vec<_> = acls.into_iter().map(|(acl, principal)| Acl { principal, ..acl }).collect();
+        let (set, config): (Acls, _) = (acls.iter().cloned().collect(), AuthorizerConfig::default());
+        for acl in &mut acls {
+            let may_be_denied = groups == Groups::Unknown && acl.is_of_group() && acl.permission == Permission::Deny;
+            if may_be_denied || groups.principals().contains(&acl.principal) {
+                acl.principal = "User:a".to_owned();
+            }
+        }
+        let principal = &Principal::user("a").with_groups(groups);
+        for &operation in ResourceType::Topic.operations() {
+            let action = Action { principal, address: address(from), operation, resource: Resource::topic(&topic) };
+            prop_assert_eq!(authorize(&config, &set, action).is_allowed(), scan(&acls, from, operation, &topic, false));
+        }
+        let may_write = authorize_any_topic_write(&config, &acls.into_iter().collect(), &Principal::user("a"), address(from));
+        prop_assert_eq!(authorize_any_topic_write(&config, &set, principal, address(from)), may_write);
     }
 
     #[test]
@@ -219,6 +243,7 @@ fn a_lookup_visits_only_the_acls_that_apply() {
     let own = on_topic(Permission::Allow, AclOperation::Write, "orders");
     let acls: Acls = others.chain([own.clone()]).collect();
     let covering = acls.covering(Resource::topic("orders"));
-    let visited = covering.flat_map(|entries| entries.of_client("User:a", address(0)));
+    let principal = Principal::user("a");
+    let visited = covering.flat_map(|entries| entries.of_client(&principal, address(0)));
     assert_eq!((acls.len(), visited.collect()), (10_001, vec![&own]));
 }

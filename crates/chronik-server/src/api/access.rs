@@ -137,7 +137,20 @@ impl Context {
 
     /// Whether the client may perform an operation. For filters and alternatives: a denial is not logged.
     pub(crate) fn may(&self, operation: AclOperation, resource: Resource<'_>) -> bool {
+        self.note_allowing_group(operation, resource);
         self.node.may(self.caller(), operation, resource)
+    }
+
+    fn note_allowing_group(&self, operation: AclOperation, resource: Resource<'_>) {
+        if let Some(groups) = &self.allowing_groups
+            && !matches!(
+                operation,
+                AclOperation::Describe | AclOperation::DescribeConfigs
+            )
+        {
+            let group = self.node.allowing_group(self.caller(), operation, resource);
+            groups.lock().extend(group);
+        }
     }
 
     /// Checks an operation that the request needs. A denial goes to the audit log.
@@ -147,6 +160,7 @@ impl Context {
         resource: Resource<'_>,
     ) -> Result<(), ErrorCode> {
         let request = self.api_key.name();
+        self.note_allowing_group(operation, resource);
         (self.node).authorize(self.caller(), request, operation, resource)
     }
 
@@ -167,7 +181,9 @@ impl Context {
         if self.node.config.authorizer.is_some() {
             let (acls, used) = (image.acls(), (self.api_key, self.version, topic.id));
             let allowed = &self.connection.allowed_topics;
-            if !allowed.lock().contains(acls, &self.principal, used) {
+            if self.allowing_groups.is_some() {
+                self.authorize_topic(topic.name.as_str())?;
+            } else if !allowed.lock().contains(acls, &self.principal, used) {
                 self.authorize_topic(topic.name.as_str())?;
                 allowed.lock().insert(acls, &self.principal, used);
             }

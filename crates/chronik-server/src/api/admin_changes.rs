@@ -82,7 +82,12 @@ impl Context {
         if self.is_audited() {
             let (request, outcome) = (self.api_key.name(), outcome.err());
             let outcome = outcome.map_or("ok", ErrorCode::name);
-            (self.node.security.audit).change(self.caller(), request, change, outcome);
+            let groups = self
+                .allowing_groups
+                .as_ref()
+                .map(|groups| Vec::from_iter(groups.lock().clone()).join(","));
+            let allowed_by = groups.as_deref().filter(|groups| !groups.is_empty());
+            (self.node.security.audit).change(self.caller(), request, change, outcome, allowed_by);
         }
     }
 

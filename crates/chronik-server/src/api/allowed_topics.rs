@@ -1,7 +1,7 @@
 //! The topics that a connection was last allowed to use, so that a repeated request costs the same
 //! however many ACLs there are.
 //!
-//! The entries belong to one set of ACLs and one principal, and count for no other: nothing has to
+//! The entries belong to one set of ACLs and one principal with its groups, and count for no other: nothing has to
 //! invalidate them. Denials are not remembered, because each is audited.
 
 use std::sync::{Arc, Weak};
@@ -43,7 +43,8 @@ impl AllowedTopics {
     }
 
     fn belongs_to(&self, acls: &Arc<Acls>, principal: &Principal) -> bool {
-        self.acls.as_ptr() == Arc::as_ptr(acls) && self.principal.as_ref() == Some(principal)
+        let is_same = |own: &Principal| own == principal && own.groups() == principal.groups();
+        self.acls.as_ptr() == Arc::as_ptr(acls) && self.principal.as_ref().is_some_and(is_same)
     }
 }
 

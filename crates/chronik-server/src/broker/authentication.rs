@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use chronik_controller::{Credentials, MetadataImage, ScramMechanism};
 use chronik_settings::sasl::Mechanism;
-use chronik_types::{ChronikVersion, Principal};
+use chronik_types::{ChronikVersion, Groups, Principal};
 
 use super::Broker;
 use crate::security::audit::Caller;
@@ -223,8 +223,12 @@ impl Broker {
             .ok_or(Failure::UnsupportedMechanism)?
             .verify(token)
             .await?;
+        // Without its groups, the token would escape their DENYs.
+        if claims.groups != Groups::None && !self.image().has_level(ChronikVersion::GroupAcls) {
+            return Err(Failure::Unavailable(Unavailable::GroupsNotEnabled));
+        }
         Ok(Identity {
-            principal: Principal::user(&claims.subject),
+            principal: Principal::user(&claims.subject).with_groups(claims.groups),
             source: CredentialSource::External,
             expiry: Some(claims.expiry),
         })
@@ -282,8 +286,14 @@ impl Broker {
                     && !token.is_expired(self.env.clock.wall())
             });
             let decoy = keys::token_decoy(stored, name, mechanism);
+            // Only the provider knows the owner's groups, which may have changed since the token was made.
+            let groups = if self.config.sasl.has_groups {
+                Groups::Unknown
+            } else {
+                Groups::None
+            };
             let identity = token.map(|token| Identity {
-                principal: token.owner.clone(),
+                principal: token.owner.clone().with_groups(groups),
                 source: CredentialSource::DelegationToken(token.id.clone()),
                 expiry: Some(token.expiry),
             });

@@ -73,6 +73,21 @@ impl Broker {
         }
     }
 
+    /// The group whose ACL allows an operation, if the deciding rule is such an ACL.
+    pub(crate) fn allowing_group(
+        &self,
+        caller: Caller<'_>,
+        operation: AclOperation,
+        resource: Resource<'_>,
+    ) -> Option<String> {
+        match self.ruling(&self.image(), caller, operation, resource)? {
+            Ruling::Acl(acl) if acl.is_of_group() && acl.permission == Permission::Allow => {
+                Some(acl.principal.clone())
+            }
+            _ => None,
+        }
+    }
+
     /// Whether the caller may write to at least one topic.
     pub(crate) fn may_write_any_topic(&self, caller: Caller<'_>) -> bool {
         self.config.authorizer.as_ref().is_none_or(|config| {
@@ -86,9 +101,18 @@ impl Broker {
     pub(crate) fn may_create_some_topic(&self, caller: Caller<'_>) -> bool {
         let may_create = |name: &str| self.may(caller, AclOperation::Create, Resource::topic(name));
         let image = self.image();
+        let is_own = |principal: &String| {
+            [caller.principal.as_str(), WILDCARD_PRINCIPAL].contains(&principal.as_str())
+                || caller
+                    .principal
+                    .groups()
+                    .principals()
+                    .binary_search(principal)
+                    .is_ok()
+        };
         let mut grants = image.acls().iter().filter(|acl| {
             acl.resource_type == ResourceType::Topic
-                && [caller.principal.as_str(), WILDCARD_PRINCIPAL].contains(&acl.principal.as_str())
+                && is_own(&acl.principal)
                 && acl.permission == Permission::Allow
                 && matches!(acl.operation, AclOperation::Create | AclOperation::All)
         });

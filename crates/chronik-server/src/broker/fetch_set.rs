@@ -15,7 +15,8 @@ use chronik_log::ReadCursor;
 use chronik_protocol::Str;
 use chronik_protocol::generated::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use chronik_types::{
-    ErrorCode, Instant, IsolationLevel, LeaderEpoch, LogIndex, NodeId, Offset, Principal, Uuid,
+    ErrorCode, Groups, Instant, IsolationLevel, LeaderEpoch, LogIndex, NodeId, Offset, Principal,
+    Uuid,
 };
 
 use crate::replica::partition::{Backlog, CurrentLeader, FetchWaiter, Watch};
@@ -123,6 +124,7 @@ impl Entry {
 pub(crate) struct Basis {
     pub(crate) metadata: Option<LogIndex>,
     pub(crate) principal: Principal,
+    pub(crate) groups: Groups,
     pub(crate) address: IpAddr,
     pub(crate) version: i16,
     pub(crate) isolation: IsolationLevel,
@@ -486,6 +488,7 @@ pub(super) mod tests {
         set.replace(&topics(&[0, 1], 0));
         let visits = [(1, 1), (1, 1), (2, 1), (2, 2)].map(|(index, host)| {
             let basis = Basis {
+                groups: Groups::None,
                 metadata: Some(LogIndex::new(index)),
                 principal: Principal::anonymous(),
                 address: [127, 0, 0, host].into(),

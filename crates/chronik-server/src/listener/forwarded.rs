@@ -1,7 +1,7 @@
 //! Requests that the console makes for its user, and the table writer for itself, on this node or through the internal listener.
 //!
 //! ```text
-//! request:  version u8, principal string, address string, kind u8, then for kind 0 a Kafka request,
+//! request:  version u8, principal with groups, address string, kind u8, then for kind 0 a Kafka request,
 //!           for kind 6 a group id as a string, for kind 8 a client instance id of 16 bytes, and for
 //!           kind 9 an optional topic name
 //! response: a Kafka response, or the JSON of a report
@@ -171,7 +171,7 @@ impl Forwarded {
     fn encode(&self) -> Bytes {
         let mut w = Writer::default();
         w.u8(VERSION);
-        w.str(self.principal.as_str());
+        self.principal.write_with_groups(&mut w);
         w.str(&self.peer.to_string());
         match &self.request {
             ConsoleRequest::Kafka(bytes) => {
@@ -211,7 +211,7 @@ impl Forwarded {
                 newest: VERSION,
             });
         }
-        let principal = Principal::parse(&r.str()?).ok_or(DecodeError::Invalid { what })?;
+        let principal = Principal::read_with_groups(&mut r)?;
         let peer = r.str()?.parse().ok().ok_or(DecodeError::Invalid { what })?;
         let request = match r.u8()? {
             0 => ConsoleRequest::Kafka(bytes.slice_ref(r.rest())),

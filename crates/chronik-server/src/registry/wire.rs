@@ -1,7 +1,7 @@
 //! The peer messages of the schema registry. They need level 8 of `chronik.version`.
 //!
 //! ```text
-//! request:  version u8, kind u8, then for kind 0 (an HTTP request) the principal, the client's address,
+//! request:  version u8, kind u8, then for kind 0 (an HTTP request) the principal with groups; the client's address,
 //!           the method, the path and the query as strings, and the body; kind 1 has nothing more;
 //!           kind 2 (a lookup) has optionally the topic, the context, is-value bool, strategy u8,
 //!           wants-source bool, and the id as a record has it; kind 3, which only nodes that support level 9
@@ -48,7 +48,7 @@ pub(super) fn encode_call(call: &RegistryCall) -> Bytes {
     let mut w = Writer::default();
     w.u8(VERSION);
     w.u8(0);
-    w.str(call.principal.as_str());
+    call.principal.write_with_groups(&mut w);
     w.str(&call.peer.to_string());
     w.str(&call.request.method);
     w.str(&call.request.path);
@@ -62,7 +62,7 @@ pub(super) fn decode_call(bytes: &Bytes) -> Result<Call, DecodeError> {
     let mut r = Reader::new(bytes);
     match (r.u8()?, r.u8()?) {
         (VERSION, 0) => Ok(Call::Http(RegistryCall {
-            principal: Principal::parse(&r.str()?).ok_or(DecodeError::Invalid { what })?,
+            principal: Principal::read_with_groups(&mut r)?,
             peer: r.str()?.parse().ok().ok_or(DecodeError::Invalid { what })?,
             listener: REGISTRY_LISTENER,
             request: RegistryRequest {

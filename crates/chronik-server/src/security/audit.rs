@@ -13,7 +13,7 @@ use std::time::Duration;
 use chronik_controller::acl::{AclOperation, Resource, Ruling};
 use chronik_io::Clock;
 use chronik_io::sync::Mutex;
-use chronik_types::{Instant, Principal};
+use chronik_types::{Groups, Instant, Principal};
 use tokio::sync::Notify;
 
 use super::denials::{Denial, Denials};
@@ -86,7 +86,11 @@ impl Audit {
     /// A client has authenticated as `caller.principal`.
     pub(crate) fn login(&self, caller: Caller<'_>, mechanism: &str) {
         if self.admits(Kind::Login, caller) {
-            tracing::info!(target: AUDIT_LOGGER, event = "audit_login", principal = &*cut(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, mechanism = &*cut(mechanism), "login succeeded");
+            let groups = caller.principal.groups();
+            let groups = matches!(groups, Groups::Known(_))
+                .then(|| Vec::from_iter(groups.names()).join(","));
+            let groups = groups.as_deref().map(cut);
+            tracing::info!(target: AUDIT_LOGGER, event = "audit_login", principal = &*cut(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, mechanism = &*cut(mechanism), groups = groups.as_deref(), "login succeeded");
         }
     }
 
@@ -141,9 +145,11 @@ impl Audit {
         request: &'static str,
         change: &str,
         outcome: &'static str,
+        allowed_by: Option<&str>,
     ) {
         if self.admits(Kind::Change, caller) {
-            tracing::info!(target: AUDIT_LOGGER, event = "audit_change", principal = &*cut(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, request, change = &*cut(change), outcome, "administrative change");
+            let allowed_by = allowed_by.map(cut);
+            tracing::info!(target: AUDIT_LOGGER, event = "audit_change", principal = &*cut(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, request, change = &*cut(change), outcome, allowed_by = allowed_by.as_deref(), "administrative change");
         }
     }
 

@@ -19,6 +19,8 @@ use crate::node_config::listeners::prefixed;
 use crate::setting::{InvalidSetting, Source};
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
+/// Turns on the ACLs of groups. It has no prefix for a listener, on which a token would escape its groups' DENYs.
+pub const GROUPS_CLAIM: &str = "chronik.sasl.oauthbearer.groups.claim";
 const JAAS: &str = "sasl.jaas.config";
 pub(crate) const ADMIN_USER: &str = "chronik.admin.user";
 const KAFKA_SECURITY: &str = "org.apache.kafka.common.security.";
@@ -76,6 +78,8 @@ pub struct SaslConfig {
     pub listeners: BTreeMap<String, SaslListener>,
     /// Whether SASL is configured although no listener uses it.
     pub is_unused: bool,
+    /// Whether [`GROUPS_CLAIM`] is set.
+    pub has_groups: bool,
     pub login_timeout: Duration,
     /// The first admin, which is a super user.
     pub admin_user: Option<String>,
@@ -116,6 +120,7 @@ pub struct OAuthConfig {
     /// Empty only with `sasl.oauthbearer.allow.unverified.audience`: any audience is accepted.
     pub audiences: Vec<String>,
     pub subject_claim: String,
+    pub groups_claim: Option<String>,
     pub clock_skew_ms: i64,
     pub refresh: Duration,
     pub backoff: Duration,
@@ -220,6 +225,7 @@ impl SaslConfig {
         let is_configured = config.given(MECHANISMS).is_some() || config.given(JAAS).is_some();
         Ok(Self {
             is_unused: is_configured && listeners.is_empty(),
+            has_groups: node.groups_claim().is_some(),
             login_timeout: node.millis("chronik.sasl.login.timeout.ms"),
             admin_user: admin_user.map(str::to_owned),
             admin_password,
@@ -372,6 +378,7 @@ impl<'a> Lookup<'a> {
             issuer: expected("issuer")?,
             audiences: expected("audience").map(|_| audiences.map(Into::into).collect())?,
             subject_claim: required("sasl.oauthbearer.sub.claim.name")?,
+            groups_claim: self.groups_claim().map(str::to_owned),
             clock_skew_ms: self.number::<i64>("sasl.oauthbearer.clock.skew.seconds") * 1000,
             refresh: self.millis("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
             backoff: self.millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms"),
@@ -381,6 +388,10 @@ impl<'a> Lookup<'a> {
 
     fn text(self, name: &str) -> &'a str {
         (self.config).mechanism_text(self.listener, self.mechanism, name)
+    }
+
+    fn groups_claim(self) -> Option<&'a str> {
+        Some(self.config.text(GROUPS_CLAIM).trim()).filter(|claim| !claim.is_empty())
     }
 
     fn optional(self, name: &str) -> Option<&'a str> {

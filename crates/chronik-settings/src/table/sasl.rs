@@ -127,6 +127,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Claim of a token that holds the user name.",
     ),
     plain(
+        "chronik.sasl.oauthbearer.groups.claim",
+        "",
+        Kind::Text,
+        "Claim of a token that lists the user's groups, such as groups or realm_access.roles. With it, ACLs of Group:NAME apply.",
+    ),
+    plain(
         "sasl.oauthbearer.clock.skew.seconds",
         "30",
         Kind::Int(0, INT_MAX),

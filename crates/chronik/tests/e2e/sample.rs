@@ -41,7 +41,7 @@ fn read(node: &Node, topic: &str) -> Vec<String> {
     lines
 }
 
-fn unpack(name: &str) -> TempDir {
+pub(crate) fn unpack(name: &str) -> TempDir {
     let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples");
     let (sample, dir) = (samples.join(name), data_dir());
     let to = dir.path().to_str().unwrap();

@@ -104,6 +104,7 @@ impl<'a> Visitor<'a> {
         let basis = Basis {
             metadata: context.node.image.borrow().applied(),
             principal: context.principal.clone(),
+            groups: context.principal.groups().clone(),
             address: context.connection.peer.ip(),
             version: context.version,
             isolation: self.isolation,

@@ -181,6 +181,8 @@ impl Connection {
             return Err(End::SessionRevoked);
         }
         *self.info.principal.lock() = principal;
+        // Its entries would have to be compared with the new groups name by name.
+        *self.info.allowed_topics.lock() = Default::default();
         *self.info.has_token_login.lock() = matches!(source, CredentialSource::DelegationToken(_));
         self.send(success.response).await
     }

@@ -7,7 +7,7 @@
 //!   2 end
 //! response: version u8, kind u8 (0 no, 1 yes, 2 granted), then for 2: grant
 //!
-//! grant:    principal string, has secret bool, option of a list of trusted entries [32]
+//! grant:    principal with groups, has secret bool, option of a list of trusted entries [32]
 //! source:   0 external | 1 SCRAM: user string, mechanism u8, option of a stored key as a list of u8
 //!           | 2 delegation token: id string
 //! origin:   address string, option of a forwarded address [32]
@@ -122,7 +122,7 @@ fn read_digest(r: &mut Reader<'_>) -> Result<Digest, DecodeError> {
 }
 
 fn write_grant(w: &mut Writer, grant: &Grant) {
-    w.str(grant.principal.as_str());
+    grant.principal.write_with_groups(w);
     w.bool(grant.has_secret);
     w.option(grant.trusted.as_ref(), |w, all| {
         w.list(all.iter(), write_digest);
@@ -131,7 +131,7 @@ fn write_grant(w: &mut Writer, grant: &Grant) {
 
 fn read_grant(r: &mut Reader<'_>) -> Result<Grant, DecodeError> {
     Ok(Grant {
-        principal: Principal::parse(&r.str()?).ok_or(INVALID)?,
+        principal: Principal::read_with_groups(r)?,
         has_secret: r.bool()?,
         trusted: r.option(|r| r.list(read_digest))?,
     })

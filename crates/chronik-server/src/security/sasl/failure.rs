@@ -38,6 +38,7 @@ pub(crate) enum Unavailable {
     StaleMetadata,
     TooManyPasswordChecks,
     NoSigningKeys,
+    GroupsNotEnabled,
 }
 
 /// The error of RFC 7628 for a token that is not accepted.
@@ -120,6 +121,9 @@ impl fmt::Display for Failure {
             }
             Self::Unavailable(Unavailable::TooManyPasswordChecks) => {
                 "too many password checks are waiting"
+            }
+            Self::Unavailable(Unavailable::GroupsNotEnabled) => {
+                "groups need level 18 of chronik.version; this node is starting, or `chronik cluster upgrade` has not run"
             }
             Self::Unavailable(Unavailable::NoSigningKeys) => {
                 "the token's key is unknown and the JWKS cannot be fetched"

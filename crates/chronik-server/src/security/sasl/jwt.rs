@@ -4,6 +4,7 @@
 //! with a public key fail. Keys and key URLs in a token's header are ignored.
 //! Absent: encrypted tokens, ES512 and RSA keys below 2048 bits.
 
+mod groups;
 #[cfg(test)]
 mod tests;
 
@@ -12,7 +13,7 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use chronik_settings::sasl::OAuthConfig;
-use chronik_types::Timestamp;
+use chronik_types::{Groups, Timestamp};
 use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
 
@@ -56,6 +57,9 @@ pub(crate) enum TokenError {
     Expired,
     NotYetValid,
     Subject,
+    MalformedGroups,
+    IncompleteGroups,
+    TooManyGroups,
 }
 
 impl fmt::Display for TokenError {
@@ -67,6 +71,18 @@ impl fmt::Display for TokenError {
             Self::Signature => "its signature is wrong",
             Self::Issuer => "its issuer is not sasl.oauthbearer.expected.issuer",
             Self::Audience => "its audience is not in sasl.oauthbearer.expected.audience",
+            Self::MalformedGroups => "its groups claim is not a name or a list of names",
+            Self::IncompleteGroups => {
+                "its groups are incomplete: the provider has replaced them with a link"
+            }
+            Self::TooManyGroups => {
+                return write!(
+                    f,
+                    "it has more than {} groups, or their names exceed {} KiB",
+                    groups::COUNT_MAX,
+                    groups::KIB_MAX
+                );
+            }
             Self::Expired => "it has expired",
             Self::NotYetValid => "it is not valid yet",
             Self::Subject => "it lacks the claim of sasl.oauthbearer.sub.claim.name",
@@ -78,6 +94,7 @@ impl fmt::Display for TokenError {
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Claims {
     pub(crate) subject: String,
+    pub(crate) groups: Groups,
     /// The `exp` claim, plus the allowed clock skew if the claim itself has passed.
     pub(crate) expiry: Timestamp,
 }
@@ -227,6 +244,10 @@ fn check_claims(
     let subject = subject.filter(|name| !name.trim().is_empty());
     Ok(Claims {
         subject: subject.ok_or(TokenError::Subject)?.to_owned(),
+        groups: config
+            .groups_claim
+            .as_ref()
+            .map_or(Ok(Groups::None), |path| groups::read(claims, path))?,
         expiry: Timestamp::from_millis(if expiry > now { expiry } else { expiry + skew }),
     })
 }

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_types::{Instant, Principal, Uuid};
+use chronik_types::{Groups, Instant, Principal, Uuid};
 use serde_json::{Value, json};
 
 use super::subscriptions::Subscription;
@@ -53,7 +53,8 @@ struct Pacing {
 impl Instance {
     pub(super) fn new(client: &Client<'_>, subscription: &Subscription) -> Self {
         Self {
-            principal: client.principal.clone(),
+            // The instance outlives its connection, and the budget does not count groups.
+            principal: client.principal.clone().with_groups(Groups::None),
             client_id: cut(client.client_id),
             address: client.address,
             software: (client.software).map(|(name, version)| cut(&format!("{name} {version}"))),

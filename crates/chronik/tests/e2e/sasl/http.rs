@@ -6,14 +6,24 @@ pub(super) const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.Standa
 
 /// Adds an ACL that allows a user an operation on a resource, by Kafka's codes.
 pub(super) fn allow(admin: &mut Client, user: &str, operation: i8, resource: (i8, &str)) {
+    add_acl(admin, &format!("User:{user}"), 3, operation, resource);
+}
+
+pub(super) fn add_acl(
+    admin: &mut Client,
+    principal: &str,
+    permission_type: i8,
+    operation: i8,
+    resource: (i8, &str),
+) {
     let creations = vec![m::create_acls_request::AclCreation {
         resource_type: resource.0,
         resource_name: resource.1.into(),
         resource_pattern_type: 3,
-        principal: format!("User:{user}").into(),
+        principal: principal.into(),
         host: "*".into(),
         operation,
-        permission_type: 3,
+        permission_type,
     }];
     let response = admin.call(&m::CreateAclsRequest { creations }, 3).unwrap();
     assert_eq!(response.results[0].error_code, 0);

@@ -1,5 +1,6 @@
 //! OAUTHBEARER with a JWKS in a file, and with a local JWKS server that fails and rotates its keys.
 
+mod groups;
 mod provider;
 
 use std::io::{Read, Write};

@@ -1,0 +1,47 @@
+//! Presets of ACLs for people. A role is not stored: it stands for ordinary ACLs.
+
+use super::{AclOperation, CLUSTER_NAME, ResourceType, WILDCARD};
+
+/// A preset of `chronik acl add` and `chronik apply`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Role {
+    /// Sees everything, also records, and changes nothing.
+    Viewer,
+    /// Also writes to and manages topics, schemas and consumer groups.
+    Editor,
+    /// Also manages the cluster, its users and its ACLs.
+    Admin,
+}
+
+impl Role {
+    /// Each role with its name.
+    pub const NAMED: [(&str, Self); 3] = [
+        ("viewer", Self::Viewer),
+        ("editor", Self::Editor),
+        ("admin", Self::Admin),
+    ];
+
+    /// What a role covers if no resource is named.
+    pub const RESOURCES: [(ResourceType, &str); 4] = [
+        (ResourceType::Topic, WILDCARD),
+        (ResourceType::Group, WILDCARD),
+        (ResourceType::Cluster, CLUSTER_NAME),
+        (ResourceType::TransactionalId, WILDCARD),
+    ];
+
+    /// Its operations on a resource. A viewer lacks READ on a consumer group, with which it could move the offsets.
+    #[must_use]
+    pub const fn operations(self, resource_type: ResourceType) -> &'static [AclOperation] {
+        use AclOperation::{All, Describe, DescribeConfigs, Read};
+        use ResourceType::{Cluster, DelegationToken, Group, Topic, TransactionalId, User};
+        match (self, resource_type) {
+            (_, DelegationToken | User) => &[],
+            (Self::Admin, _) | (Self::Editor, Topic | Group | TransactionalId) => &[All],
+            (Self::Viewer, Topic) => &[Read, Describe, DescribeConfigs],
+            (Self::Viewer, Group | Cluster) | (Self::Editor, Cluster) => {
+                &[Describe, DescribeConfigs]
+            }
+            (Self::Viewer, TransactionalId) => &[Describe],
+        }
+    }
+}
