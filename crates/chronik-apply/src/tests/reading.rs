@@ -89,6 +89,12 @@ fn size_depth_and_aliases_are_bounded() {
 }
 
 #[test]
+fn a_no_break_space_is_named() {
+    let error = read("topics:\n  a:\n    partitions:\u{a0}6\n    replicas: 3").unwrap_err();
+    assert!(error.ends_with("line 3 has a no-break space"), "{error}");
+}
+
+#[test]
 fn a_merge_key_supplies_what_a_mapping_lacks() {
     let text = "x-big: &big {partitions: 12, replicas: 3}\ntopics: {a: {replicas: 2, <<: *big}}";
     assert_eq!(

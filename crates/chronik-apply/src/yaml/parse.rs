@@ -22,7 +22,13 @@ pub(crate) fn documents(file: &str, text: &str, size: &mut usize) -> Result<Vec<
         anchors: BTreeMap::new(),
         size,
     };
-    builder.sequence(0)
+    builder.sequence(0).map_err(|error| {
+        // Text that was copied from a web page has them, and YAML does not take them for spaces.
+        match text.lines().position(|line| line.contains('\u{a0}')) {
+            Some(index) => format!("{error}; line {} has a no-break space", index + 1),
+            None => error,
+        }
+    })
 }
 
 struct Builder<'a> {
