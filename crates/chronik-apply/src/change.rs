@@ -221,13 +221,8 @@ fn transition<T: fmt::Display>(name: &str, from: Option<T>, to: Option<T>) -> St
     format!("{name} {from} -> {to}")
 }
 
-pub(crate) fn setting_name(change: &ConfigChange) -> &str {
-    let (ConfigChange::Set(name, _) | ConfigChange::Delete(name)) = change;
-    name
-}
-
 fn setting_text(target: &ConfigTarget, before: &Overrides, change: &ConfigChange) -> String {
-    let name = setting_name(change);
+    let name = change.name();
     // Brokers also hide the settings that they do not know.
     let is_secret =
         *target == ConfigTarget::Cluster && broker_config(name).is_none_or(|row| row.sensitive);

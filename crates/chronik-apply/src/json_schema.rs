@@ -4,9 +4,9 @@ use chronik_controller::acl::AclOperation;
 use chronik_controller::broker_config::{BROKER_CONFIGS, UpdateMode};
 use chronik_controller::group_config::GROUP_CONFIGS;
 use chronik_controller::topic_config::TOPIC_CONFIGS;
+use chronik_registry_client::COMPATIBILITY_LEVELS;
 use serde_json::{Value, json};
 
-use crate::read::LEVELS;
 use crate::state::is_operational;
 
 /// `json_schema.json`, with the names from the tables of settings and operations.
@@ -37,6 +37,6 @@ pub fn json_schema() -> Value {
         .map(|operation| operation.name())
         .chain(["producer", "consumer"]);
     definitions["operation"]["enum"] = operations.map(str::to_lowercase).collect();
-    definitions["compatibility"]["enum"] = json!(LEVELS);
+    definitions["compatibility"]["enum"] = json!(COMPATIBILITY_LEVELS);
     schema
 }

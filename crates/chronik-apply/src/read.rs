@@ -15,7 +15,6 @@ use chronik_types::TopicName;
 
 pub(crate) use self::acls::RESOURCES;
 pub use self::acls::client_operations;
-pub(crate) use self::schemas::LEVELS;
 use crate::spec::{Account, Listed, PasswordSource, REGISTRY, Settings, Spec, Subject, Topic};
 use crate::yaml::{self, Fields, Node};
 

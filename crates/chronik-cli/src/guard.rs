@@ -68,9 +68,9 @@ pub(crate) async fn before_settings(
 ) -> Result<Vec<String>, Failure> {
     let (mut lines, at_risk) = preview_settings(client, target, changes).await;
     // Operators of 0.4.0 rely on this question also behind `2>&1 | tee`.
-    let is_window = changes.iter().any(
-        |(ConfigChange::Set(name, _) | ConfigChange::Delete(name))| name == ShorterWindow::SETTING,
-    );
+    let is_window = changes
+        .iter()
+        .any(|change| change.name() == ShorterWindow::SETTING);
     if (asks(args) || (is_window && can_answer(args))) && !lines.is_empty() {
         confirm(
             &std::mem::take(&mut lines).join("\n"),

@@ -39,9 +39,7 @@ fn change_of<'a>(
     changes: &'a [ConfigChange],
 ) -> Option<&'a ConfigChange> {
     let wanted = name_at(target, name)?;
-    changes
-        .iter()
-        .rfind(|(ConfigChange::Set(name, _) | ConfigChange::Delete(name))| name == wanted)
+    changes.iter().rfind(|change| change.name() == wanted)
 }
 
 /// Whether a changed setting can delete records or rows.

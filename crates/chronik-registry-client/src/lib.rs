@@ -25,6 +25,6 @@ pub use encoder::Encoder;
 pub use error::RegistryError;
 pub use finding::Finding;
 pub use http::{HttpTransport, Login, RenewedToken};
-pub use registry::{Config, Deleted, Registry, escape};
+pub use registry::{COMPATIBILITY_LEVELS, Config, Deleted, Registry, escape};
 pub use transport::{Request, Response, Transport};
 pub use version::{Definition, Reference, Version, context_of, detect_format, qualify};

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-use crate::{Definition, RegistryError, Request, Transport, Version};
+use crate::{Definition, RegistryError, Request, Transport, Version, qualify};
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 const PAGE_NAMES: usize = 100_000;
@@ -21,6 +21,17 @@ const PAGE_ITEMS_MIN: usize = 100;
 const LIST_ITEMS_MAX: usize = 2_000_000;
 
 type Result<T> = std::result::Result<T, RegistryError>;
+
+/// The values that [`Registry::set_level`] takes.
+pub const COMPATIBILITY_LEVELS: [&str; 7] = [
+    "BACKWARD",
+    "BACKWARD_TRANSITIVE",
+    "FORWARD",
+    "FORWARD_TRANSITIVE",
+    "FULL",
+    "FULL_TRANSITIVE",
+    "NONE",
+];
 
 /// The fields of a scope's configuration, among them `compatibilityLevel`.
 pub type Config = Map<String, Value>;
@@ -154,6 +165,23 @@ impl Registry {
         }
         let holders: Vec<Holder> = self.get(format!("/schemas/guids/{guid}/ids")).await?;
         Ok(holders.into_iter().map(|holder| holder.context).collect())
+    }
+
+    /// Gives each reference of a subject's schema a number, because not every registry takes -1 for the latest version.
+    pub async fn number_references(
+        &self,
+        subject: &str,
+        mut definition: Definition,
+    ) -> Result<Definition> {
+        for reference in definition
+            .references
+            .iter_mut()
+            .filter(|reference| reference.version == -1)
+        {
+            let target = qualify(&reference.subject, subject);
+            reference.version = self.version(&target, None, Deleted::Hidden).await?.version;
+        }
+        Ok(definition)
     }
 
     /// The version of a subject that has this schema.

@@ -14,7 +14,7 @@ use chronik_types::{CollectBTree, ErrorCode};
 
 use super::execute::topic_batches;
 use super::{Cluster, Error, Purpose, REQUESTS_MAX, concurrently};
-use crate::change::{Change, setting_name};
+use crate::change::Change;
 use crate::plan::Plan;
 use crate::spec::{Listed, Spec};
 use crate::state::State;
@@ -73,7 +73,7 @@ impl Cluster<'_> {
         let of_topics: BTreeMap<_, _> = of_topics.await?.into_iter().flatten().collect_btree();
         let new_min_isr = plan
             .settings()
-            .filter(|(_, changes)| changes.iter().any(|change| setting_name(change) == MIN_ISR));
+            .filter(|(_, changes)| changes.iter().any(|change| change.name() == MIN_ISR));
         let new_min_isr: BTreeSet<_> = new_min_isr
             .map(|(target, _)| target.to_string())
             .collect_btree();

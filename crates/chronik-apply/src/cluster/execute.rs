@@ -8,7 +8,6 @@ use chronik_client::{ClientError, NewTopic, Operation};
 use chronik_types::CollectBTree;
 use chronik_types::words::some_of;
 
-use super::registry::with_versions;
 use super::{Cluster, Error, REQUESTS_MAX, concurrently};
 use crate::change::Change;
 use crate::plan::Plan;
@@ -37,14 +36,12 @@ impl Cluster<'_> {
                 // A schema follows those that it refers to, and each placement counts the earlier ones.
                 Change::RegisterSchema { .. }
                 | Change::SetCompatibility { .. }
-                | Change::SetReplicas { .. } => self.make_each(1, stage.iter().collect()).await?,
+                | Change::SetReplicas { .. } => self.make_each(1, stage).await?,
                 Change::AlterSettings { .. }
                 | Change::AddPartitions { .. }
-                | Change::AlterQuota { .. } => {
-                    self.make_each(REQUESTS_MAX, stage.iter().collect()).await?
-                }
+                | Change::AlterQuota { .. } => self.make_each(REQUESTS_MAX, stage).await?,
                 Change::SetPassword { .. } => {
-                    self.make_each(REQUESTS_MAX, stage.iter().collect()).await?;
+                    self.make_each(REQUESTS_MAX, stage).await?;
                     self.restore_credentials(stage).await?;
                 }
             }
@@ -67,7 +64,7 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    async fn make_each(&self, limit: usize, changes: Vec<&Listed<Change>>) -> Result<(), Error> {
+    async fn make_each(&self, limit: usize, changes: &[Listed<Change>]) -> Result<(), Error> {
         let made = concurrently(
             limit,
             changes,
@@ -103,13 +100,10 @@ impl Cluster<'_> {
                 definition,
             } => {
                 let registry = self.registry()?;
-                registry
-                    .register(
-                        subject,
-                        &with_versions(registry, subject, definition).await?,
-                        false,
-                    )
+                let definition = registry
+                    .number_references(subject, definition.clone())
                     .await?;
+                registry.register(subject, &definition, false).await?;
             }
             Change::AlterSettings {
                 target, changes, ..

@@ -1,6 +1,6 @@
 //! Reads subjects, and has the registry compare the files' schemas with them.
 
-use chronik_registry_client::{Definition, Deleted, Registry, RegistryError, Version, qualify};
+use chronik_registry_client::{Definition, Deleted, Registry, RegistryError, Version};
 
 use super::{CONNECTIONS_MAX, Cluster, Error, concurrently};
 use crate::spec::{LATEST, REGISTRY, Spec, Subject};
@@ -94,7 +94,7 @@ impl Cluster<'_> {
             match compare(
                 registry,
                 name,
-                &state.pin_references(name, definition),
+                state.pin_references(name, definition),
                 latest.is_some(),
             )
             .await
@@ -116,10 +116,10 @@ impl Cluster<'_> {
 async fn compare(
     registry: &Registry,
     name: &str,
-    definition: &Definition,
+    definition: Definition,
     has_versions: bool,
 ) -> Result<SchemaState, RegistryError> {
-    let definition = with_versions(registry, name, definition).await?;
+    let definition = registry.number_references(name, definition).await?;
     // A lookup falls back to other contexts.
     if has_versions
         && let Some(found) = registry
@@ -135,26 +135,6 @@ async fn compare(
         Err(error) if error.is_not_found() && !has_versions => Ok(SchemaState::Compatible),
         Err(error) => Err(error),
     }
-}
-
-/// Gives each reference a number, because not every registry takes -1 for the latest version.
-pub(super) async fn with_versions(
-    registry: &Registry,
-    name: &str,
-    definition: &Definition,
-) -> Result<Definition, RegistryError> {
-    let mut definition = definition.clone();
-    for reference in definition
-        .references
-        .iter_mut()
-        .filter(|reference| reference.version == LATEST)
-    {
-        reference.version = registry
-            .version(&qualify(&reference.subject, name), None, Deleted::Hidden)
-            .await?
-            .version;
-    }
-    Ok(definition)
 }
 
 async fn latest(registry: &Registry, name: &str) -> Result<Option<Version>, RegistryError> {

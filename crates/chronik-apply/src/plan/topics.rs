@@ -9,7 +9,7 @@ use chronik_settings::broker::MIN_ISR;
 use chronik_settings::{Scope, Setting, nearest, without_effect};
 
 use super::Plan;
-use crate::change::{Change, setting_name};
+use crate::change::Change;
 use crate::spec::{Listed, Origin, Settings, Spec, Topic};
 use crate::state::{Overrides, State, TopicState, is_operational};
 
@@ -26,16 +26,16 @@ impl Plan {
         let of_cluster = of_cluster.unwrap_or_default();
         let changes_retention = affects_topics(&ConfigTarget::Cluster, &of_cluster);
         let awaits_default = |change: &ConfigChange| {
-            let synonym = topic_config(setting_name(change)).and_then(|row| row.broker_synonym);
+            let synonym = topic_config(change.name()).and_then(|row| row.broker_synonym);
             // With the policy `delete`, the default retention begins to apply.
             match change {
                 ConfigChange::Set(name, value) => {
                     name == POLICY && value.contains("delete") && changes_retention
                 }
                 ConfigChange::Delete(name) if name == POLICY => changes_retention,
-                ConfigChange::Delete(_) => of_cluster
-                    .iter()
-                    .any(|other| Some(setting_name(other)) == synonym),
+                ConfigChange::Delete(_) => {
+                    of_cluster.iter().any(|other| Some(other.name()) == synonym)
+                }
             }
         };
         let (mut deferred, mut created, mut partitions, mut replicas) =

@@ -2,21 +2,13 @@
 
 use std::path::Path;
 
-use chronik_registry_client::{Definition, Format, Reference, detect_format, qualify};
+use chronik_registry_client::{
+    COMPATIBILITY_LEVELS, Definition, Format, Reference, detect_format, qualify,
+};
 
 use super::{Reader, insert};
 use crate::spec::{LATEST, REGISTRY, Subject};
 use crate::yaml::{Fields, Node};
-
-pub(crate) const LEVELS: [&str; 7] = [
-    "NONE",
-    "BACKWARD",
-    "BACKWARD_TRANSITIVE",
-    "FORWARD",
-    "FORWARD_TRANSITIVE",
-    "FULL",
-    "FULL_TRANSITIVE",
-];
 
 impl Reader {
     pub(super) fn subject(
@@ -61,7 +53,7 @@ impl Reader {
 }
 
 pub(super) fn level(node: &Node) -> Result<&'static str, String> {
-    node.choice(&LEVELS.map(|level| (level, level)))
+    node.choice(&COMPATIBILITY_LEVELS.map(|level| (level, level)))
 }
 
 fn definition(path: &str, text: String, fields: &Fields<'_>) -> Result<Definition, String> {

@@ -7,7 +7,7 @@ use chronik_types::{ChronikVersion, NodeId};
 use crate::cluster;
 use crate::output::node_ids;
 
-/// Why such an ACL matches nobody.
+/// Why such an ACL matches no client.
 pub(crate) fn requirement() -> String {
     format!(
         "groups need {GROUPS_CLAIM} and level {} of {}",

@@ -1,6 +1,6 @@
 //! `chronik start --apply`: the files are read before the node starts, and applied by a client inside it.
 //!
-//! Nobody can confirm a risk here, so a plan that has one is refused as a whole.
+//! A node cannot prompt an operator, so it refuses the whole plan if any change needs a confirmation.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -189,10 +189,7 @@ async fn alter(args: &ArgMatches, changes: Vec<ConfigChange>) -> Outcome {
     if let Err(error) = client.alter_configs(&target, &changes).await {
         return Err(cluster::explain_existing(&client, &error).await);
     }
-    let changed = changes.iter().map(|change| {
-        let (ConfigChange::Set(name, _) | ConfigChange::Delete(name)) = change;
-        name
-    });
+    let changed = changes.iter().map(ConfigChange::name);
     let json = json!({ "target": target.to_string(), "changed": changed.collect::<Vec<_>>() });
     let text = format!("updated the settings of {target}");
     let mut warnings = remarks(scope(&target), &changes);

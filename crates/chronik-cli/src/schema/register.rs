@@ -53,18 +53,12 @@ struct Proposal {
 
 impl Proposal {
     async fn new(args: &ArgMatches) -> Result<Self, Failure> {
-        let mut definition = file::read(args, &value::<String>(args, "FILE"))?;
+        let definition = file::read(args, &value::<String>(args, "FILE"))?;
         let (registry, subject) = (connect(args).await?, value::<String>(args, "SUBJECT"));
-        // Not every registry takes -1 for the latest version.
-        for reference in definition
-            .references
-            .iter_mut()
-            .filter(|one| one.version == -1)
-        {
-            let target = qualify(&reference.subject, &subject);
-            let latest = registry.version(&target, None, Deleted::Hidden).await;
-            reference.version = latest.map_err(explain)?.version;
-        }
+        let definition = registry
+            .number_references(&subject, definition)
+            .await
+            .map_err(explain)?;
         Ok(Self {
             registry,
             subject,

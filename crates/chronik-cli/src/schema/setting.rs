@@ -1,6 +1,6 @@
 //! `chronik schema compatibility` and `mode`: the settings of a subject, a context or the registry.
 
-use chronik_registry_client::{Deleted, Registry, context_of};
+use chronik_registry_client::{COMPATIBILITY_LEVELS, Deleted, Registry, context_of};
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
@@ -10,19 +10,10 @@ use crate::connection::registry::explain;
 use crate::output::{self, note, printable};
 use crate::{Outcome, usage};
 
-const LEVELS: [&str; 7] = [
-    "BACKWARD",
-    "BACKWARD_TRANSITIVE",
-    "FORWARD",
-    "FORWARD_TRANSITIVE",
-    "FULL",
-    "FULL_TRANSITIVE",
-    "NONE",
-];
 const MODES: [&str; 4] = ["READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"];
 
 pub(super) fn compatibility_command() -> Command {
-    command("compatibility", "LEVEL", &LEVELS)
+    command("compatibility", "LEVEL", &COMPATIBILITY_LEVELS)
         .about("Show or set the compatibility level of a subject or of the registry")
         .after_help(
             "BACKWARD: the new schema can read data of the latest version. FORWARD: the latest version can read data \
@@ -91,7 +82,10 @@ pub(super) async fn mode(args: &ArgMatches) -> Outcome {
 /// A registry keeps settings for any name, so a mistyped one would look like a success.
 async fn connect_to_scope(args: &ArgMatches) -> Result<Registry, crate::Failure> {
     let scope = scope(args);
-    let is_value = LEVELS.iter().chain(&MODES).any(|value| *value == scope);
+    let is_value = COMPATIBILITY_LEVELS
+        .iter()
+        .chain(&MODES)
+        .any(|value| *value == scope);
     if is_value && !args.contains_id("set") && !args.get_flag("unset") {
         return Err(usage(format!("to set {scope}, pass --set {scope}")));
     }

@@ -78,6 +78,14 @@ pub enum ConfigChange {
     Delete(String),
 }
 
+impl ConfigChange {
+    /// The name of the setting.
+    pub fn name(&self) -> &str {
+        let (Self::Set(name, _) | Self::Delete(name)) = self;
+        name
+    }
+}
+
 /// A setting as it is.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigEntry {
@@ -250,10 +258,7 @@ impl Client {
                 let message = result.error_message.as_deref();
                 ClientError::check(api, &name, result.error_code, message)
             };
-            let is_address = |change: &ConfigChange| {
-                let (ConfigChange::Set(name, _) | ConfigChange::Delete(name)) = change;
-                name == "advertised.listeners"
-            };
+            let is_address = |change: &ConfigChange| change.name() == "advertised.listeners";
             // The address that is being corrected may be unreachable, so the bootstrap servers come first.
             if matches!(target, ConfigTarget::Broker(_)) && changes.iter().any(is_address) {
                 for addr in &self.0.bootstrap {

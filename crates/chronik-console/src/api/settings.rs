@@ -184,9 +184,10 @@ async fn new_window(
     target: &ConfigTarget,
     changes: &[ConfigChange],
 ) -> Result<Option<String>, ApiError> {
-    match changes.iter().find(
-        |(ConfigChange::Set(name, _) | ConfigChange::Delete(name))| name == ShorterWindow::SETTING,
-    ) {
+    match changes
+        .iter()
+        .find(|change| change.name() == ShorterWindow::SETTING)
+    {
         Some(ConfigChange::Delete(_)) => {
             let mut settings = describe(call, target).await?.into_iter();
             let window = settings.find(|setting| setting.name == ShorterWindow::SETTING);
