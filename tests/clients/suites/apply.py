@@ -224,6 +224,8 @@ def from_kafka(context: Context) -> None:
         target.start(cleanup, 3)
         target.apply(export, "--password-dir passwords")
         theirs, ours = source.described_by_kafkas_tools(), target.described_by_kafkas_tools()
+        # Kafka lists a user's mechanisms in the order of a hash map, which differs between its runs.
+        theirs = sorted(re.sub(r"(SCRAM-SHA-512=\S+), (SCRAM-SHA-256=\S+)", r"\2, \1", fact) for fact in theirs)
         assert theirs == ours, set(theirs) ^ set(ours)
         for fact in ["Count: 3", "=2592000000", "=1209600000", "earliest", "500.5", "'web'", "DENY", "SHA-256"]:
             assert fact in str(ours), (fact, ours)
