@@ -90,6 +90,7 @@ pub(crate) async fn causes(
         }
     }
     for node in unavailable.nodes() {
+        preview.silent_nodes += 1;
         preview.warnings.push(format!(
             "node {node} did not respond, so what its own defaults make it delete is not counted"
         ));

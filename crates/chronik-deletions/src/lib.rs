@@ -32,6 +32,9 @@ pub struct Preview {
     /// The largest is the first.
     pub deletions: Vec<Deletion>,
     pub warnings: Vec<String>,
+    /// How many of the warnings are about a node that did not respond.
+    #[serde(skip)]
+    pub silent_nodes: usize,
     pub unavailable: Unavailable,
     /// For a change of settings, what [`topics_at_risk`] returns.
     #[serde(skip)]

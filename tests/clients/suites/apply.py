@@ -141,6 +141,8 @@ def change_access_and_retention(team: Team) -> None:
     assert "could lock out User:shop" in team.run("apply -f - --yes", 2, "users: {shop: {}}").stderr
     team.user = "admin"
     assert sorted(json.loads(team.run("export --json").stdout)["topics"]) == ["007", "no", "orders"]
+    team.apply("topics: {007: {config: {retention.ms: 10m}}}", "--yes")
+    assert "all nodes respond" not in team.run("apply -f -", 2, "topics: {007: {config: {retention.ms: 30m}}}").stderr
 
 
 @test("apply.three_nodes", RECORDS, seconds_max=180, **OWN_NODES)

@@ -188,7 +188,9 @@ impl Cluster<'_> {
             && uncounted.is_empty()
             && preview.at_risk.is_empty()
             && preview.deletions.is_empty();
-        plan.risks_may_pass = is_harmless && !preview.warnings.is_empty();
+        plan.risks_may_pass = is_harmless
+            && preview.silent_nodes > 0
+            && preview.silent_nodes == preview.warnings.len();
         plan.risks.extend(preview.lines());
         if !preview.at_risk.is_empty() {
             plan.risks.push(format!(
