@@ -133,7 +133,10 @@ impl Plan {
                     None => not_given.push(user.to_owned()),
                 }
             }
-            let is_new = stored.is_empty() && account.mechanisms.is_empty();
+            // A run that is interrupted while it creates a user leaves only the first credential.
+            let is_half_created =
+                stored.len() == 1 && logins.get(&ScramMechanism::ALL[0]) == Some(&true);
+            let is_new = (stored.is_empty() || is_half_created) && account.mechanisms.is_empty();
             let is_due = |mechanism: &ScramMechanism| {
                 if stored.contains_key(mechanism) {
                     replaces

@@ -234,3 +234,19 @@ fn a_password_is_written_only_if_its_login_has_failed() {
         3
     );
 }
+
+#[test]
+fn a_user_whose_creation_was_interrupted_gets_its_second_credential() {
+    let mut cluster = state("users: {half: &one {mechanisms: scram-sha-256}, meant: *one}");
+    cluster
+        .logins
+        .extend(["half", "meant"].map(|user| (user.to_owned(), [(Sha256, true)].into())));
+    let mut spec = read("users: {half: {password: {env: A}}, meant: {password: {env: A}, mechanisms: scram-sha-256}}").unwrap();
+    spec.load_passwords(|_, _| Ok(Some(Secret::new("hunter2"))));
+    expect!["+ password half: SCRAM-SHA-512"].assert_eq(&transcript(&Plan::new(
+        &spec,
+        &cluster,
+        &Caller::default(),
+        false,
+    )));
+}
