@@ -66,14 +66,15 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
 /// Reads `TYPE:NAME`; a name without a colon is a user's.
 pub(crate) fn parse_principal(text: &str) -> Result<Principal, String> {
     let principal = Principal::parse(text).unwrap_or_else(|| Principal::user(text));
-    match (principal.principal_type(), principal.name()) {
-        ("", _) | (_, "") => Err("expected User:NAME".to_owned()),
+    let (kind, name) = (principal.principal_type(), principal.name());
+    match ["User", "Group", "Oidc"]
+        .into_iter()
+        .find(|known| known.eq_ignore_ascii_case(kind))
+    {
+        _ if kind.is_empty() || name.is_empty() => Err("expected User:NAME".to_owned()),
         // The ACL would be stored, and match no client.
-        (kind, name) if kind != "User" && kind.eq_ignore_ascii_case("User") => {
-            Err(format!("the type is case-sensitive: write User:{name}"))
-        }
-        (kind, name) if kind != "Group" && kind.eq_ignore_ascii_case("Group") => {
-            Err(format!("the type is case-sensitive: write Group:{name}"))
+        Some(known) if known != kind => {
+            Err(format!("the type is case-sensitive: write {known}:{name}"))
         }
         _ => Ok(principal),
     }

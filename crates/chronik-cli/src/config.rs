@@ -52,7 +52,7 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
         Some(("check", args)) => {
             let path: &String = args.get_one("FILE").expect("clap requires the file");
             let mut found = given::read(Some(path.as_str()), args)?;
-            let warnings = (server.check_tls)(&found.config);
+            let warnings = (server.check_files)(&found.config);
             let warnings = warnings.map_err(|why| Failure::new(ExitCode::Usage, why))?;
             found.remarks.extend(warnings);
             crate::StartupFiles::read(&found.config, false, false)?;

@@ -7,7 +7,7 @@
 pub(crate) mod advice;
 mod client_properties;
 mod msk;
-mod oauth;
+pub(crate) mod oauth;
 pub(crate) mod profiles;
 pub(crate) mod registry;
 pub(crate) mod sasl;
@@ -56,6 +56,15 @@ impl Target {
         let mut settings = properties.map(read).transpose()?.unwrap_or_default();
         settings.set(BOOTSTRAP, addresses);
         Self::with_settings(settings, || Err(usage("--from names no broker")))
+    }
+
+    /// The cluster of a profile, without flags and variables.
+    pub(crate) fn of_profile(profile: Settings) -> Result<Self, Failure> {
+        Self::with_settings(with_properties(profile, false)?, || {
+            Err(usage(
+                "the profile names no broker: pass --bootstrap HOST:PORT",
+            ))
+        })
     }
 
     fn with_settings(

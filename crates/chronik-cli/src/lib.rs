@@ -25,6 +25,7 @@ mod kubernetes;
 mod load_test;
 mod log;
 pub mod log_filter;
+mod login;
 mod man;
 mod migrate;
 pub mod os;
@@ -69,8 +70,8 @@ pub struct Server {
     pub version: &'static str,
     /// Runs a node until it stops.
     pub run: fn(Start) -> Outcome,
-    /// Loads the key stores and trust stores of a configuration as a start would, and returns warnings.
-    pub check_tls: fn(&NodeConfig) -> Result<Vec<String>, String>,
+    /// Loads the key stores, trust stores and the OIDC secret of a configuration as a start would, and returns warnings.
+    pub check_files: fn(&NodeConfig) -> Result<Vec<String>, String>,
 }
 
 /// The notice of a binary that was built without optimisation.
@@ -152,6 +153,7 @@ fn command(version: &'static str) -> Command {
         .subcommands(apply::commands())
         .subcommand(security::command())
         .subcommand(profile::command())
+        .subcommands(login::commands())
         .subcommand(log::command())
         .subcommand(config::command())
         .subcommand(tls::command())
@@ -213,6 +215,8 @@ fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
         Some((name @ ("apply" | "diff" | "export"), args)) => apply::run(name, args),
         Some(("security", args)) => security::run(args),
         Some(("profile", args)) => profile::run(args),
+        Some(("login", args)) => cluster::run(login::log_in(args)),
+        Some(("logout", args)) => cluster::run(login::log_out(args)),
         Some(("log", args)) => log::run(args),
         Some(("config", args)) => config::run(args, server),
         Some(("tls", args)) => tls::run(args),

@@ -1,5 +1,6 @@
 //! `chronik profile set|use|list|delete`: named connection settings.
 
+use super::connection::oauth::saved_login::TokenFile;
 use chronik_registry_client::HttpTransport;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
@@ -75,7 +76,9 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         }
         Some(("delete", args)) => {
             let name: String = value(args, "NAME");
-            file.get(&name)?;
+            if let Some(tokens) = TokenFile::of(&file.get(&name)?)? {
+                tokens.delete()?;
+            }
             file.profiles.remove(&name);
             file.default.take_if(|default| *default == name);
             format!("deleted profile {name}")

@@ -15,6 +15,7 @@ mod records;
 mod rights;
 mod security;
 mod settings;
+mod single_sign_on;
 mod subjects;
 mod topics;
 mod why;
@@ -71,6 +72,8 @@ type Outcome = Result<Value, ApiError>;
 /// What a route does.
 #[derive(Clone, Copy)]
 enum Action {
+    /// Needs no user.
+    SignOn(single_sign_on::Step),
     LogIn,
     LogOut,
     Read(Handler),
@@ -92,6 +95,21 @@ macro_rules! route {
 
 /// Method, path below the prefix, and action.
 const ROUTES: &[(&str, &str, Action)] = &[
+    (
+        "GET",
+        "/oidc",
+        Action::SignOn(single_sign_on::Step::Describe),
+    ),
+    (
+        "POST",
+        "/oidc/login",
+        Action::SignOn(single_sign_on::Step::Begin),
+    ),
+    (
+        "POST",
+        "/oidc/session",
+        Action::SignOn(single_sign_on::Step::Finish),
+    ),
     ("POST", "/session", Action::LogIn),
     ("DELETE", "/session", Action::LogOut),
     route!("GET" "/session" Read overview::session),
@@ -194,6 +212,10 @@ impl Api {
         let authorization = authorization.and_then(|value| value.to_str().ok());
         let token = authorization.and_then(|value| value.strip_prefix("Session "));
         let user = match (token, action) {
+            (_, Action::SignOn(step)) => {
+                let body = read_body(body, body_bytes_max).await?;
+                return Ok(response::json(head, &step.serve(self, head, &body).await?));
+            }
             (Some(token), Action::LogOut) => {
                 self.node.end_session(head, token).await?;
                 return Ok(response::json(head, &json!({})));
@@ -205,6 +227,7 @@ impl Api {
         let read_only_reason =
             (self.options).read_only_reason(user.is_authenticated(), client, &head.headers);
         let handler = match (action, read_only_reason) {
+            (Action::SignOn(_), _) => unreachable!("it is served before the login"),
             (Action::LogIn, _) => {
                 let token = user.begin_session().await.ok_or(LoginError::Required)?;
                 return Ok(response::json(head, &json!({ "token": token })));
@@ -242,8 +265,7 @@ impl Api {
 
 impl Call {
     fn body<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
-        serde_json::from_slice(&self.body)
-            .map_err(|error| ApiError::invalid(format!("invalid request body: {error}")))
+        parse_body(&self.body)
     }
 
     fn parameter(&self, name: &str) -> Result<Option<String>, ApiError> {
@@ -287,6 +309,11 @@ impl Call {
         let name = self.parameter("name")?;
         name.ok_or_else(|| ApiError::invalid("the query parameter `name` is missing"))
     }
+}
+
+fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    serde_json::from_slice(body)
+        .map_err(|error| ApiError::invalid(format!("invalid request body: {error}")))
 }
 
 async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {

@@ -50,6 +50,12 @@ impl From<LoginError> for ApiError {
                 let message = "the user name, password or token is wrong";
                 Self::new(status, "LOGIN_REJECTED", message)
             }
+            LoginError::SignOnRefused(why) => {
+                Self::new(status, "LOGIN_REJECTED", format!("the login failed: {why}"))
+            }
+            LoginError::SignOnUnavailable(why) => {
+                Self::unavailable(format!("single sign-on is unavailable: {why}"))
+            }
             LoginError::Unavailable(why) => {
                 Self::unavailable(format!("the node is not ready: {why}"))
             }

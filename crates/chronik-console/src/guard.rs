@@ -7,6 +7,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use chronik_http::guard::{Guard, Hosts, Refusal, is_addressed_locally};
 use chronik_settings::ExternalRegistry;
+use serde::Serialize;
 
 use crate::error::ApiError;
 
@@ -24,6 +25,17 @@ pub struct Options {
     pub has_open_listener: bool,
     /// The schema registry to use instead of the built-in one.
     pub registry: Option<ExternalRegistry>,
+    /// `None` without single sign-on.
+    pub provider: Option<IdentityProvider>,
+}
+
+/// What the login page needs for single sign-on.
+#[derive(Clone, Serialize)]
+pub struct IdentityProvider {
+    /// For the button.
+    pub name: String,
+    /// The only address to which the provider sends users back, with a final slash.
+    pub console_url: String,
 }
 
 /// Which clients may read and make changes, if the ACLs allow it.

@@ -28,6 +28,22 @@ pub trait Node: Send + Sync {
         token: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn User>, LoginError>>;
 
+    /// The URL of the provider's login page, and the secret that the browser must keep. With `prompts`, the provider
+    /// asks for credentials even if it knows the browser.
+    fn begin_sign_on<'a>(
+        &'a self,
+        request: &'a Parts,
+        prompts: bool,
+    ) -> BoxFuture<'a, Result<(String, String), LoginError>>;
+
+    /// Begins a session and returns its token. `query` is that with which the provider has sent the browser back.
+    fn finish_sign_on<'a>(
+        &'a self,
+        request: &'a Parts,
+        secret: &'a str,
+        query: &'a str,
+    ) -> BoxFuture<'a, Result<String, LoginError>>;
+
     /// Ends a session on every node.
     fn end_session<'a>(
         &'a self,
@@ -45,6 +61,10 @@ pub enum LoginError {
     Rejected,
     /// The node cannot check them now, for this reason.
     Unavailable(String),
+    /// A single sign-on is refused, for this reason.
+    SignOnRefused(String),
+    /// A single sign-on cannot be checked now, for this reason.
+    SignOnUnavailable(String),
 }
 
 /// A user of the console, with its access to the cluster.
@@ -54,6 +74,9 @@ pub trait User: Send + Sync {
 
     /// Whether the user has proved its identity.
     fn is_authenticated(&self) -> bool;
+
+    /// After a single sign-on: the person's name, and whether the session can be refreshed.
+    fn account(&self) -> Option<(&str, bool)>;
 
     /// Begins a session and returns its token. `None` for the user of a session, which cannot prolong itself.
     fn begin_session(&self) -> BoxFuture<'_, Option<String>>;

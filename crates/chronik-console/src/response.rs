@@ -52,8 +52,13 @@ const ASSETS: [(&str, &str, &[u8]); 5] = [
 /// The asset at a request's path. Assets hold no data, so they need no login.
 pub(crate) fn asset(request: &Parts) -> Option<Response> {
     let is_read = matches!(request.method, Method::GET | Method::HEAD);
+    // The page itself finishes a single sign-on.
+    let path = match request.uri.path() {
+        "/oidc-callback" => "/",
+        path => path,
+    };
     let mut assets = ASSETS.into_iter();
-    let (_, content_type, bytes) = assets.find(|asset| is_read && asset.0 == request.uri.path())?;
+    let (_, content_type, bytes) = assets.find(|asset| is_read && asset.0 == path)?;
     let mut crc = Crc::new();
     crc.update(bytes);
     let tag = format!("W/\"{:08x}\"", crc.sum());

@@ -13,6 +13,7 @@ mod set;
 pub(crate) mod tests;
 mod wire;
 
+use chronik_types::Principal;
 use std::fmt;
 
 use chronik_types::{AclBinding, ErrorCode, Groups, TopicName};
@@ -29,6 +30,17 @@ pub const CLUSTER_NAME: &str = "kafka-cluster";
 pub const WILDCARD: &str = "*";
 /// The principal of an ACL that applies to every client.
 pub const WILDCARD_PRINCIPAL: &str = "User:*";
+
+/// The wildcard whose ALLOW applies to a principal. A provider may admit anybody, so its accounts have their own.
+/// A DENY of [`WILDCARD_PRINCIPAL`] applies to them too.
+#[must_use]
+pub fn allowing_wildcard(principal: &Principal) -> &'static str {
+    if principal.is_oidc() {
+        "Oidc:*"
+    } else {
+        WILDCARD_PRINCIPAL
+    }
+}
 
 /// Defines an enum with Kafka's wire codes and names.
 macro_rules! coded {
@@ -276,6 +288,14 @@ impl Acl {
         self.principal.starts_with(Groups::PREFIX)
     }
 
+    /// Whether a login can yield a principal of its type.
+    #[must_use]
+    pub fn has_known_principal_type(&self) -> bool {
+        ["User:", Groups::PREFIX, Principal::OIDC_PREFIX]
+            .iter()
+            .any(|prefix| self.principal.starts_with(prefix))
+    }
+
     /// Why it can apply to no request; `None` if it can.
     #[must_use]
     pub fn why_unmatchable(&self) -> Option<&'static str> {
@@ -284,9 +304,9 @@ impl Acl {
         if Network::parse(&self.host).is_none() {
             Some("its host is not an IP address, a network or *")
         } else if self.principal == "Group:*" {
-            Some("groups have no wildcard; User:* is every client")
-        } else if !self.principal.starts_with("User:") && !self.is_of_group() {
-            Some("a principal begins with User: or Group:")
+            Some("groups have no wildcard; use User:* or Oidc:*")
+        } else if !self.has_known_principal_type() {
+            Some("a principal begins with User:, Group: or Oidc:")
         } else if is_topic && self.name.contains('*') {
             Some("no topic has * in its name; use a prefix without it, or the literal name *")
         } else if is_topic && !self.name.chars().all(TopicName::is_legal_char) {

@@ -90,10 +90,17 @@ impl Client {
 
     /// Sends a POST request with an encoded form. It follows no redirect, so the value of its
     /// `Authorization` header reaches no other server.
-    pub fn post_form<'a>(&'a self, url: &'a Url, authorization: &str, form: String) -> Call<'a> {
-        let head = head(Method::POST, url)
-            .header(header::AUTHORIZATION, authorization)
+    pub fn post_form<'a>(
+        &'a self,
+        url: &'a Url,
+        authorization: Option<&str>,
+        form: String,
+    ) -> Call<'a> {
+        let mut head = head(Method::POST, url)
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        if let Some(authorization) = authorization {
+            head = head.header(header::AUTHORIZATION, authorization);
+        }
         self.limited(self.send(url, head, form))
     }
 

@@ -1,4 +1,5 @@
-//! Single HTTP/1.1 requests with hyper, on the sockets of `chronik-io`; the [`guard`] of the listeners; and a single [`Page`].
+//! Single HTTP/1.1 requests with hyper, on the sockets of `chronik-io`; a client of [`oidc`] providers;
+//! the [`guard`] of the listeners; and a single [`Page`].
 //!
 //! A request has a time limit, and a response a size limit (I14). No error contains a URL's path or
 //! query, which may hold a secret.
@@ -7,6 +8,7 @@
 mod client;
 mod error;
 pub mod guard;
+pub mod oidc;
 mod page;
 mod url;
 

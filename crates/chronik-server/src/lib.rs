@@ -36,8 +36,8 @@ pub use coordinator::registry::interface::{
 pub use listener::forwarded::ConsoleRequest;
 pub use listener::http::gateway::{Console, ConsoleUser, Gateway, LoginError};
 pub use net::bind::BindError;
+pub use node::file_check::check_files;
 pub use node::inspector::{Inspector, Replica};
-pub use node::tls_check::check_tls;
 pub use node::{Node, Plugins, StartError, StartupAccess};
 pub use replica::partition::ReplicaStatus;
 pub use resources::data_dir::{DISK_FORMAT, DataDirError};

@@ -7,4 +7,4 @@ pub(crate) mod http;
 pub(crate) mod internal_client;
 pub(crate) mod kafka;
 pub(crate) mod peer;
-mod sessions;
+pub(crate) mod sessions;

@@ -11,6 +11,7 @@ mod adjustments;
 mod background;
 mod budgets;
 mod construct;
+pub(crate) mod file_check;
 pub(crate) mod inspector;
 mod listeners;
 mod sizing;
@@ -20,7 +21,6 @@ mod startup_access;
 mod storage;
 #[cfg(test)]
 mod tests;
-pub(crate) mod tls_check;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

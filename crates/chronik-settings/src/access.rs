@@ -74,7 +74,9 @@ impl NodeConfig {
         let listed = self.text("chronik.console.hosts").split(',').map(str::trim);
         let advertised = self.listeners.iter().map(|own| self.told_of(own));
         let own = advertised.chain(&self.http).chain(&self.registry);
-        let names = listed.chain(own.map(|own| own.host.as_str()));
+        let names = listed
+            .chain(self.oidc_console_host())
+            .chain(own.map(|own| own.host.as_str()));
         let names = names.map(str::to_owned).chain([chronik_io::host_name()]);
         names.filter(|name| !name.is_empty()).collect()
     }

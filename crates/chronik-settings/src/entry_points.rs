@@ -119,7 +119,13 @@ impl NodeConfig {
             login.as_str()
         };
         let mode = self.text("chronik.console.mode");
-        let console = (mode != "off").then(|| (format!("console ({mode})"), login.as_str()));
+        let console_login = match self.oidc() {
+            Some(_) if self.http_logins().is_empty() => "single sign-on".to_owned(),
+            Some(_) => format!("{login}, or single sign-on"),
+            None => login.clone(),
+        };
+        let console =
+            (mode != "off").then(|| (format!("console ({mode})"), console_login.as_str()));
         let routes = [
             ("probes", open),
             ("/metrics", metrics),

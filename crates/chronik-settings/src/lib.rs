@@ -21,6 +21,7 @@ pub mod internal_topics;
 pub mod loggers;
 mod names;
 mod node_config;
+pub mod oidc;
 pub mod quotas;
 mod reader;
 #[cfg(test)]

@@ -259,6 +259,7 @@ impl NodeConfig {
                 .and_then(Self::with_sasl)
                 .and_then(Self::with_previous_secret)
                 .and_then(|config| config.check_console_registry().map(|()| config))
+                .and_then(|config| config.check_oidc().map(|()| config))
                 .and_then(|config| config.check_enforced().map(|()| config))
                 .map_err(|problem| vec![problem])
         } else {

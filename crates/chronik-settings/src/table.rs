@@ -2,6 +2,7 @@
 
 pub(crate) mod console;
 pub(crate) mod general;
+pub(crate) mod oidc;
 mod sasl;
 
 use std::sync::LazyLock;
@@ -20,6 +21,7 @@ const PARTS: &[&[Setting]] = &[
     quotas::SETTINGS,
     tls::SETTINGS,
     sasl::SETTINGS,
+    oidc::SETTINGS,
     console::SETTINGS,
 ];
 

@@ -3,6 +3,7 @@
 //!
 //! Absent: what refuses a start (`unenforced`), and the expiry of certificates, which the node adds.
 
+use crate::table::oidc;
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -62,6 +63,11 @@ impl NodeConfig {
         }
         if self.sasl.is_http_login_required && (self.http.is_some() || self.registry.is_some()) {
             self.examine_http_logins(&mut found);
+        }
+        for name in [oidc::ISSUER, oidc::CONSOLE_URL] {
+            if is_remote_http(self.text(name).trim()) {
+                found.add("unencrypted_credentials", true, format!("{name} uses plain HTTP, so the network can read and forge logins; use an https URL"));
+            }
         }
         self.examine_unused(&mut found);
         for path in self.secret_files() {
@@ -215,6 +221,8 @@ impl NodeConfig {
             self.sasl.admin_password_file.as_deref(),
             self.file_with_secrets.as_deref(),
             self.console_registry_password_file(),
+            self.is_set(oidc::SECRET_FILE)
+                .then(|| Path::new(self.text(oidc::SECRET_FILE))),
         ];
         let mut files = BTreeSet::new();
         files.extend(keys.chain(others.into_iter().flatten()));

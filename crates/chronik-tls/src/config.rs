@@ -91,7 +91,21 @@ impl Credentials {
 
     /// The configuration of a client. Without a trust store it reads the system's roots.
     pub fn client_config(&self) -> Result<Arc<ClientConfig>, TlsError> {
-        let verifier = self.server_verifier()?;
+        self.client_config_with(self.server_verifier()?)
+    }
+
+    /// See [`TlsSettings::web_client_config`].
+    pub(crate) fn web_client_config(&self) -> Result<Arc<ClientConfig>, TlsError> {
+        self.client_config_with(match self.server_verifier() {
+            Err(_) if self.trusted.is_none() => ServerVerifier {
+                trust: Trust::of_public_roots(),
+                skip_host_name_check: self.skip_host_name_check,
+            },
+            verifier => verifier?,
+        })
+    }
+
+    fn client_config_with(&self, verifier: ServerVerifier) -> Result<Arc<ClientConfig>, TlsError> {
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(&self.versions)
             .map_err(|error| TlsError(error.to_string()))?

@@ -103,6 +103,12 @@ impl TlsSettings {
         self.load()?.client_config()
     }
 
+    /// Like [`Self::client_config`], for an identity provider. A system without root certificates, such as the
+    /// container image, gets Mozilla's.
+    pub fn web_client_config(&self) -> Result<Arc<ClientConfig>, TlsError> {
+        self.load()?.web_client_config()
+    }
+
     /// Reads the stores. Blocks on the file system.
     pub fn load(&self) -> Result<Credentials, TlsError> {
         Credentials::new(self, self.load_identity()?, self.load_trusted()?)

@@ -49,6 +49,15 @@ impl Trust {
         }
     }
 
+    /// Mozilla's roots, for servers only.
+    pub(crate) fn of_public_roots() -> Self {
+        Self {
+            certificates: Vec::new(),
+            roots: Arc::new(webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect()),
+            client_paths: None,
+        }
+    }
+
     fn parsed(&self) -> impl Iterator<Item = Certificate<'_>> {
         self.certificates.iter().filter_map(|der| parse(der).ok())
     }

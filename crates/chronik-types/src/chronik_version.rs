@@ -55,11 +55,13 @@ pub enum ChronikVersion {
     Safeguards = 17,
     /// ACLs of `Group:` principals apply, and peer messages carry a principal's groups.
     GroupAcls = 18,
+    /// `Oidc:` principals, and the peer messages about their console sessions.
+    SingleSignOn = 19,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::GroupAcls;
+    pub const NEWEST: Self = Self::SingleSignOn;
 }

@@ -23,8 +23,10 @@ pub struct Principal {
 }
 
 impl Principal {
-    /// The type of every principal that authentication yields.
+    /// The type of the principals that Kafka's kinds of authentication yield.
     pub const USER_TYPE: &str = "User";
+    /// Begins the principal of a single sign-on.
+    pub const OIDC_PREFIX: &str = "Oidc:";
 
     const fn new(text: Arc<str>) -> Self {
         Self {
@@ -47,6 +49,16 @@ impl Principal {
     /// `User:NAME`.
     pub fn user(name: &str) -> Self {
         Self::new(format!("{}:{name}", Self::USER_TYPE).into())
+    }
+
+    /// `Oidc:NAME`, a person's account at the OpenID Connect provider.
+    pub fn oidc(name: &str) -> Self {
+        Self::new(format!("{}{name}", Self::OIDC_PREFIX).into())
+    }
+
+    /// See [`Self::oidc`].
+    pub fn is_oidc(&self) -> bool {
+        self.text.starts_with(Self::OIDC_PREFIX)
     }
 
     /// `User:ANONYMOUS`, the principal of a client that has not authenticated.

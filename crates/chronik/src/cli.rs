@@ -15,7 +15,13 @@ const SERVER: Server = Server {
         ", Kafka protocol 4.4, disk format 1)"
     ),
     run: start::run,
-    check_tls: |config| chronik_server::check_tls(config, &chronik_io::Clock::real()),
+    check_files: |config| {
+        chronik_server::check_files(
+            config,
+            &chronik_io::fs::RealDisk::new(),
+            &chronik_io::Clock::real(),
+        )
+    },
 };
 
 /// Runs the command that the arguments name.

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_console::{
-    AclOperation, CatalogTopic, Guard, LoginError, Mode, NodeRequest, Options, Parts,
-    RegistryRequest, RegistryResponse, Report, Resource,
+    AclOperation, CatalogTopic, Guard, IdentityProvider, LoginError, Mode, NodeRequest, Options,
+    Parts, RegistryRequest, RegistryResponse, Report, Resource,
 };
 use chronik_io::task::BoxFuture;
 use chronik_server::{Console, ConsoleRequest, ConsoleUser, Gateway};
@@ -30,6 +30,10 @@ pub(crate) fn of(config: &NodeConfig) -> Option<Console> {
         guard: Guard::new(config.http_host_names()),
         has_open_listener,
         registry: config.console_registry(),
+        provider: config.oidc().map(|oidc| IdentityProvider {
+            name: oidc.provider_name,
+            console_url: oidc.console_url,
+        }),
     };
     Some(Box::new(move |gateway| {
         chronik_console::router(Arc::new(Node(gateway)), options)
@@ -58,6 +62,33 @@ impl chronik_console::Node for Node {
         Box::pin(async move { user(self.0.resume_session(request, token).await) })
     }
 
+    fn begin_sign_on<'a>(
+        &'a self,
+        request: &'a Parts,
+        prompts: bool,
+    ) -> BoxFuture<'a, Result<(String, String), LoginError>> {
+        Box::pin(async move {
+            self.0
+                .begin_sign_on(request, prompts)
+                .await
+                .map_err(login_error)
+        })
+    }
+
+    fn finish_sign_on<'a>(
+        &'a self,
+        request: &'a Parts,
+        secret: &'a str,
+        query: &'a str,
+    ) -> BoxFuture<'a, Result<String, LoginError>> {
+        Box::pin(async move {
+            self.0
+                .finish_sign_on(request, secret, query)
+                .await
+                .map_err(login_error)
+        })
+    }
+
     fn end_session<'a>(
         &'a self,
         request: &'a Parts,
@@ -83,6 +114,8 @@ fn login_error(error: chronik_server::LoginError) -> LoginError {
         chronik_server::LoginError::Required => LoginError::Required,
         chronik_server::LoginError::Rejected => LoginError::Rejected,
         chronik_server::LoginError::Unavailable(why) => LoginError::Unavailable(why),
+        chronik_server::LoginError::SignOnRefused(why) => LoginError::SignOnRefused(why),
+        chronik_server::LoginError::SignOnUnavailable(why) => LoginError::SignOnUnavailable(why),
     }
 }
 
@@ -95,6 +128,10 @@ impl chronik_console::User for User {
 
     fn is_authenticated(&self) -> bool {
         self.0.is_authenticated()
+    }
+
+    fn account(&self) -> Option<(&str, bool)> {
+        self.0.account()
     }
 
     fn begin_session(&self) -> BoxFuture<'_, Option<String>> {

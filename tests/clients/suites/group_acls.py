@@ -1,16 +1,16 @@
 """ACLs of the groups in OAuth tokens, on every way into a cluster."""
 
-import base64
 import json
 import re
+import subprocess
 import time
 import urllib.error
 import urllib.request
 from contextlib import ExitStack
 
-from confluent_kafka import KafkaError, Producer
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-from harness import RECORDS, Context, test
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from harness import RECORDS, Context, Started, test
+from mock_provider import SigningKey
 
 from suites.apply import Team
 from suites.migration import Nodes
@@ -30,17 +30,12 @@ users:
 """
 
 
-def encode(data: bytes) -> str:
-    return base64.urlsafe_b64encode(data).decode().rstrip("=")
-
-
 class Company(Team):
     """A team whose provider signs tokens."""
 
     def start_with_tokens(self, cleanup: ExitStack, count: int, *flags: str) -> Nodes:
-        self.key = Ed25519PrivateKey.generate()
-        public = {"kty": "OKP", "crv": "Ed25519", "x": encode(self.key.public_key().public_bytes_raw())}
-        self.save("jwks.json", json.dumps({"keys": [public]}))
+        self.key = SigningKey()
+        self.save("jwks.json", json.dumps(self.key.jwks))
         settings = {
             "sasl.enabled.mechanisms": "SCRAM-SHA-512,OAUTHBEARER",
             "sasl.oauthbearer.jwks.endpoint.url": f"file://{self.folder}/jwks.json",
@@ -55,28 +50,65 @@ class Company(Team):
 
     def token(self, user: str, *groups: str) -> str:
         claims = {"iss": "idp", "aud": "kafka", "sub": user, "exp": int(time.time()) + 3600, "groups": groups}
-        signed = ".".join(encode(json.dumps(part).encode()) for part in [{"alg": "EdDSA"}, claims])
-        return f"{signed}.{encode(self.key.sign(signed.encode()))}"
+        return self.key.sign(claims)
 
     def writes(self, user: str, *groups: str) -> list[int | None]:
         """The errors that librdkafka gets for orders and salaries."""
-        token, errors = self.token(user, *groups), {}
-        login = {"sasl.mechanism": "OAUTHBEARER", "oauth_cb": lambda _: (token, time.time() + 3600)}
-        producer = Producer({"bootstrap.servers": self.address, "security.protocol": "SASL_PLAINTEXT"} | login)
-        for topic in ["orders", "salaries"]:
-            producer.produce(topic, b"v", on_delivery=lambda error, record: errors.update({record.topic(): error}))
-        assert producer.flush(30) == 0
-        return [error and error.code() for _, error in sorted(errors.items())]
+        return librdkafka_writes(self, self.token(user, *groups), ["orders", "salaries"])
 
 
-def status(url: str, token: str, body: dict | None = None) -> int:
-    headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
-    request = urllib.request.Request(f"http://{url}", body and json.dumps(body).encode(), headers)
+def librdkafka_login(team: Team, token: str) -> dict[str, object]:
+    login = {"sasl.mechanism": "OAUTHBEARER", "oauth_cb": lambda _: (token, time.time() + 3600)}
+    return {"bootstrap.servers": team.address, "security.protocol": "SASL_PLAINTEXT"} | login
+
+
+def librdkafka_writes(team: Team, token: str, topics: list[str]) -> list[int | None]:
+    producer, errors = Producer(librdkafka_login(team, token)), {}
+    for topic in topics:
+        producer.produce(topic, b"librdkafka", on_delivery=lambda error, record: errors.update({record.topic(): error}))
+    assert producer.flush(30) == 0
+    return [errors[topic] and errors[topic].code() for topic in topics]
+
+
+def librdkafka_reads(team: Team, token: str, topic: str) -> bytes | int:
+    """The first record, or the error."""
+    with Consumer(librdkafka_login(team, token) | {"group.id": "unused", "enable.auto.commit": False}) as consumer:
+        if error := consumer.list_topics(topic, 30).topics[topic].error:
+            return error.code()
+        consumer.assign([TopicPartition(topic, 0, 0)])
+        return consumer.poll(30).value()
+
+
+def java_tool(team: Team, token: str, line: str) -> str:
+    """All that one of Kafka's tools prints. Its input is the line `java`."""
+    team.save("token", token)
+    package, url = "org.apache.kafka.common.security.oauthbearer", f"file://{team.folder}/token"
+    login = {
+        "security.protocol": "SASL_PLAINTEXT",
+        "sasl.mechanism": "OAUTHBEARER",
+        "sasl.jaas.config": f"{package}.OAuthBearerLoginModule required;",
+        "sasl.login.callback.handler.class": f"{package}.OAuthBearerLoginCallbackHandler",
+        "sasl.oauthbearer.token.endpoint.url": url,
+    }
+    java = team.context.java_machine(f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={url}")
+    target = ["--bootstrap-server", team.address, "--command-config", write_properties(team.context, login)]
+    command = [*java, *f"org.apache.kafka.tools.{line}".split(), *target]
+    done = subprocess.run(command, input="java\n", capture_output=True, text=True, timeout=90)
+    return done.stdout + done.stderr
+
+
+def http_address(node: Started) -> str:
+    return re.search(r"http=([\d.:]+)", node.complained())[1]
+
+
+def request(url: str, authorization: str, body: dict | None = None, method: str | None = None) -> tuple[int, bytes]:
+    headers = {"Content-Type": "application/json"} | ({"Authorization": authorization} if authorization else {})
+    sent = urllib.request.Request(f"http://{url}", body and json.dumps(body).encode(), headers, method=method)
     try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=30) as response:
-            return response.status
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(sent, timeout=30) as response:
+            return response.status, response.read()
     except urllib.error.HTTPError as error:
-        return error.code
+        return error.code, error.read()
 
 
 @test("group_acls.three_nodes", RECORDS, ["java"], seconds_max=180, **OWN_NODES)
@@ -97,7 +129,7 @@ def three_nodes(context: Context) -> None:
         tokens = [company.token("a", *groups) for groups in [["developers"], ["support"], ["developers", "guests"], []]]
         # Two of the nodes forward to the leader of the registry.
         for id, node in nodes.running.items():
-            http = re.search(r"http=([\d.:]+)", node.complained())[1]
+            http = http_address(node)
             subject = re.search(r"--registry=(\S+)", " ".join(nodes.commands[id]))[1] + "/subjects/salaries-value"
             for url, body, allowed in [
                 (f"{subject}/versions", {"schema": '"long"'}, 1),
@@ -105,21 +137,10 @@ def three_nodes(context: Context) -> None:
                 (f"{http}/api/v1/topics/salaries", None, 2),
                 (f"{http}/iceberg/v1/namespaces/topics/tables/salaries", None, 2),
             ]:
-                found = [status(url, token, body) for token in tokens]
+                found = [request(url, f"Bearer {token}", body)[0] for token in tokens]
                 assert set(found[:allowed]) == {200} and set(found[allowed:]) <= {403, 404}, (url, found)
 
-        company.save("token", tokens[0])
-        package, url = "org.apache.kafka.common.security.oauthbearer", f"file://{company.folder}/token"
-        login = {
-            "security.protocol": "SASL_PLAINTEXT",
-            "sasl.mechanism": "OAUTHBEARER",
-            "sasl.jaas.config": f"{package}.OAuthBearerLoginModule required;",
-            "sasl.login.callback.handler.class": f"{package}.OAuthBearerLoginCallbackHandler",
-            "sasl.oauthbearer.token.endpoint.url": url,
-        }
-        java = context.java_machine(f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={url}")
-        target = ["--bootstrap-server", company.address, "--command-config", write_properties(context, login)]
-        context.run([*java, "org.apache.kafka.tools.ConsoleProducer", *target, "--topic=orders", "--sync"], b"java\n")
+        java_tool(company, tokens[0], "ConsoleProducer --topic=orders --sync")
         assert "java" in company.run("consume orders --from-beginning -e").stdout
 
 

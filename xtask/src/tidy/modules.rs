@@ -96,7 +96,7 @@ const CRATES: &[Layers] = &[
             "table",
             "names reference",
             "node_config",
-            "access broker console internal_topics",
+            "access broker console internal_topics oidc",
             "connection_limits entry_points group_settings restrictions topic",
             "in_force unenforced",
             "weaknesses",

@@ -93,7 +93,7 @@ impl Plan {
         for (acl, origin) in added {
             if let Some(cause) = acl.why_unmatchable() {
                 // A plugin of Kafka can supply principals of other types.
-                let findings = if acl.principal.starts_with("User:") || acl.is_of_group() {
+                let findings = if acl.has_known_principal_type() {
                     &mut self.problems
                 } else {
                     &mut self.notes

@@ -9,7 +9,7 @@ use std::net::Ipv6Addr;
 
 use chronik_controller::acl::{
     Acl, AclOperation, Acls, Action, AuthorizerConfig, Permission, Resource, ResourceType,
-    WILDCARD, WILDCARD_PRINCIPAL, authorize,
+    WILDCARD, WILDCARD_PRINCIPAL, allowing_wildcard, authorize,
 };
 use chronik_types::{CollectBTree, Principal};
 
@@ -52,8 +52,14 @@ impl LockOut<'_> {
     /// Assumes the worst of whatever is unknown: the caller's address, its principal, and the authorizer's settings.
     fn loss_of_administration(&self) -> Option<&Origin> {
         let own = self.caller.principal.as_ref().map(Principal::as_str);
+        let wildcard = match &self.caller.principal {
+            Some(own) => Some(allowing_wildcard(own)),
+            // A token may be that of a single sign-on.
+            None => (!self.caller.may_have_groups).then_some(WILDCARD_PRINCIPAL),
+        };
         let may_apply = |acl: &Acl| {
             (acl.is_of_group() && self.caller.may_have_groups)
+                || wildcard == Some(&acl.principal)
                 || own.is_none_or(|own| [own, WILDCARD_PRINCIPAL].contains(&acl.principal.as_str()))
         };
         let grants = self.after.iter().filter(|acl| grants_administration(acl));
@@ -61,7 +67,7 @@ impl LockOut<'_> {
             .map(|acl| (acl.principal.as_str(), acl.host.as_str()))
             .collect_btree();
         let is_granted = |principal: &str, host: &str| {
-            let mut principals = [principal, WILDCARD_PRINCIPAL].into_iter().chain(own);
+            let mut principals = [Some(principal), wildcard, own].into_iter().flatten();
             principals.any(|principal| {
                 grants.contains(&(principal, host)) || grants.contains(&(principal, WILDCARD))
             })

@@ -1,6 +1,7 @@
 //! Whether a cluster applies the ACLs of `Group:` principals.
 
 use chronik_client::{Client, ClientError, ConfigTarget};
+use chronik_settings::oidc::ISSUER;
 use chronik_settings::sasl::GROUPS_CLAIM;
 use chronik_types::{ChronikVersion, NodeId};
 
@@ -10,7 +11,7 @@ use crate::output::node_ids;
 /// Why such an ACL matches no client.
 pub(crate) fn requirement() -> String {
     format!(
-        "groups need {GROUPS_CLAIM} and level {} of {}",
+        "groups need {GROUPS_CLAIM} and level {} of {}, or single sign-on",
         ChronikVersion::GroupAcls as i16,
         ChronikVersion::NAME
     )
@@ -18,8 +19,11 @@ pub(crate) fn requirement() -> String {
 
 /// The running nodes on which no client is in a group.
 pub(crate) async fn nodes_without(client: &Client) -> Result<Vec<NodeId>, ClientError> {
-    let has_level =
-        client.finalised_level(ChronikVersion::NAME).await? >= ChronikVersion::GroupAcls as i16;
+    let level = client.finalised_level(ChronikVersion::NAME).await?;
+    let has_level = level >= ChronikVersion::GroupAcls as i16;
+    let supplies_groups = |name: &str| {
+        name == GROUPS_CLAIM || (name == ISSUER && level >= ChronikVersion::SingleSignOn as i16)
+    };
     let mut nodes = Vec::new();
     for node in client.cluster().brokers.keys() {
         let entries = if has_level {
@@ -29,11 +33,11 @@ pub(crate) async fn nodes_without(client: &Client) -> Result<Vec<NodeId>, Client
         } else {
             Vec::new()
         };
-        let claim = entries
+        let mut values = entries
             .into_iter()
-            .find(|entry| entry.name == GROUPS_CLAIM)
-            .and_then(|entry| entry.value);
-        if claim.is_none_or(|claim| claim.trim().is_empty()) {
+            .filter(|entry| supplies_groups(&entry.name))
+            .filter_map(|entry| entry.value);
+        if values.all(|value| value.trim().is_empty()) {
             nodes.push(*node);
         }
     }

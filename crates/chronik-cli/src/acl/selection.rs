@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use chronik_controller::acl::{
     Acl, AclFilter, AclOperation, CLUSTER_NAME, PatternFilter, PatternType, Permission,
-    ResourceType, Role, WILDCARD, WILDCARD_PRINCIPAL,
+    ResourceType, Role, WILDCARD, WILDCARD_PRINCIPAL, allowing_wildcard,
 };
 use chronik_types::{Groups, Principal};
 use clap::builder::NonEmptyStringValueParser;
@@ -36,7 +36,7 @@ pub(super) fn with_options(command: Command) -> Command {
     let group = |name| ArgGroup::new(name).multiple(true);
     command
         .arg(
-            option("principal", "PRINCIPAL", "User:NAME, just NAME, or Group:NAME; 'User:*' is every client; repeatable")
+            option("principal", "PRINCIPAL", "User:NAME, just NAME, Group:NAME or Oidc:NAME; 'User:*' is every client, but allows a single sign-on nothing; repeatable")
                 .action(ArgAction::Append)
                 .value_parser(parse_principal),
         )
@@ -233,7 +233,12 @@ impl Selection {
     /// Whether this ACL applies to the principals and resources, also by a wildcard or a prefix.
     pub(super) fn is_affected_by(&self, acl: &Acl) -> bool {
         self.has_resource(acl, PatternFilter::Match)
-            && (self.has_principal(acl) || acl.principal == WILDCARD_PRINCIPAL)
+            && (self.has_principal(acl)
+                || acl.principal == WILDCARD_PRINCIPAL
+                || self
+                    .principals
+                    .iter()
+                    .any(|own| acl.principal == allowing_wildcard(own)))
     }
 
     fn has_principal(&self, acl: &Acl) -> bool {

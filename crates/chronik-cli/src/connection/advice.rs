@@ -8,7 +8,9 @@ use chronik_types::ErrorCode;
 /// The error with advice, if it concerns security.
 pub(crate) fn explain(error: &ClientError) -> Option<String> {
     match error.root() {
-        root @ ClientError::Security { error, .. } => Some(format!("{root}: {}", remedy(error))),
+        root @ ClientError::Security { error, .. } => Some(
+            remedy(error).map_or_else(|| root.to_string(), |remedy| format!("{root}: {remedy}")),
+        ),
         ClientError::Refused {
             subject,
             code,
@@ -38,8 +40,8 @@ pub(crate) fn explain_to_member(error: &ClientError, group: &str) -> Option<Stri
     advice.map(|advice| format!("{advice} ({code})"))
 }
 
-fn remedy(error: &SecurityError) -> &'static str {
-    match error {
+fn remedy(error: &SecurityError) -> Option<&'static str> {
+    Some(match error {
         SecurityError::TlsRequired => {
             "pass --tls-ca FILE (or --tls for a public CA), --profile NAME or --command-config FILE"
         }
@@ -69,13 +71,12 @@ fn remedy(error: &SecurityError) -> &'static str {
         SecurityError::LoginRejected { user: None, .. } => {
             "check the token's expiry, issuer and audience"
         }
-        SecurityError::NoToken(_) => {
-            "check the token endpoint's URL and CA, and the client's id, secret and scope"
-        }
+        // Each source of tokens has its own advice.
+        SecurityError::NoToken(_) => return None,
         SecurityError::InvalidServerSignature | SecurityError::Sasl(_) => {
             "check that the address belongs to your cluster"
         }
-    }
+    })
 }
 
 fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {

@@ -1,7 +1,9 @@
 //! Where the access tokens of an OAUTHBEARER login come from: a variable, a file that another program
-//! may renew, or a token endpoint.
+//! may renew, a token endpoint, or `chronik login`.
 
 mod client_credentials;
+pub(crate) mod endpoint;
+pub(crate) mod saved_login;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,9 +13,10 @@ use chronik_io::sync::Mutex;
 use chronik_io::task::BoxFuture;
 
 use self::client_credentials::ClientCredentials;
+use self::saved_login::SavedLogin;
 use super::super::Failure;
 use super::secret;
-use super::settings::{Settings, TOKEN, TOKEN_FILE, TOKEN_URL};
+use super::settings::{LOGIN_ISSUER, Settings, TOKEN, TOKEN_FILE, TOKEN_URL};
 use crate::usage;
 
 pub(super) fn tokens(settings: &Settings) -> Result<Arc<dyn TokenSource>, Failure> {
@@ -24,8 +27,9 @@ pub(super) fn tokens(settings: &Settings) -> Result<Arc<dyn TokenSource>, Failur
         [Some(path), ..] => token_file(path),
         [_, Some(token), _] => Ok(Arc::new(Secret::new(token.trim()))),
         [.., Some(url)] => Ok(Arc::new(ClientCredentials::new(url, settings)?)),
+        _ if settings.get(LOGIN_ISSUER).is_some() => Ok(Arc::new(SavedLogin::of(settings)?)),
         [None, None, None] => Err(usage(
-            "OAUTHBEARER needs an access token: pass --sasl-token-url URL with --sasl-client-id ID, or --sasl-token-file FILE, or set CHRONIK_SASL_TOKEN",
+            "OAUTHBEARER needs an access token: run `chronik login`, pass --sasl-token-url URL with --sasl-client-id ID, or --sasl-token-file FILE, or set CHRONIK_SASL_TOKEN",
         )),
     }
 }

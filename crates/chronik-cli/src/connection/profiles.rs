@@ -69,9 +69,12 @@ impl Profiles {
         Ok(file)
     }
 
+    pub(super) fn required_path() -> Result<PathBuf, Failure> {
+        Self::path().ok_or_else(|| usage("profiles need HOME or XDG_CONFIG_HOME to be set"))
+    }
+
     pub(crate) fn save(&self) -> Outcome {
-        let path = Self::path();
-        let path = path.ok_or_else(|| usage("profiles need HOME or XDG_CONFIG_HOME to be set"))?;
+        let path = Self::required_path()?;
         let text = toml::to_string(self).expect("tables of strings are valid TOML");
         replace(&path, &text)
             .map_err(|error| failure(format!("cannot write {}: {error}", path.display())))
@@ -90,7 +93,8 @@ impl Profiles {
     }
 }
 
-fn replace(path: &Path, text: &str) -> io::Result<()> {
+/// Writes a file that only its owner can read.
+pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
     let directory = path.parent().ok_or(ErrorKind::InvalidInput)?;
     DirBuilder::new()
         .recursive(true)

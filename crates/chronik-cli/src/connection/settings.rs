@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use chronik_registry_client::HttpTransport;
+use chronik_settings::oidc::DEFAULT_CLI_CLIENT;
 use chronik_types::{CollectBTree, SecurityProtocol};
 use clap::builder::FalseyValueParser;
 use clap::parser::ValueSource;
@@ -39,10 +40,13 @@ pub(super) const TOKEN_URL: &str = "sasl-token-url";
 pub(super) const TOKEN_CA: &str = "sasl-token-ca";
 pub(super) const TOKEN_CA_PEM: &str = "sasl-token-ca-pem";
 pub(super) const TOKEN_CA_PASSWORD: &str = "sasl-token-ca-password";
-pub(super) const CLIENT_ID: &str = "sasl-client-id";
+pub(crate) const CLIENT_ID: &str = "sasl-client-id";
 pub(super) const CLIENT_SECRET: &str = "sasl-client-secret";
 pub(super) const CLIENT_SECRET_FILE: &str = "sasl-client-secret-file";
-pub(super) const SCOPE: &str = "sasl-scope";
+pub(crate) const SCOPE: &str = "sasl-scope";
+pub(crate) const LOGIN_ISSUER: &str = "login-issuer";
+/// The name of the file with the tokens of `chronik login`.
+pub(crate) const LOGIN_TOKENS: &str = "login-tokens";
 pub(super) const URL_ENCODE: &str = "sasl-url-encode";
 pub(super) const DELEGATION: &str = "sasl-delegation-token";
 pub(super) const AWS_IAM: &str = "sasl-aws-iam";
@@ -78,7 +82,17 @@ const ALTERNATIVES: [[&str; 2]; 10] = [
 ];
 
 /// The settings that each supply an OAuth token.
-pub(super) const TOKEN_SOURCES: [&str; 3] = [TOKEN, TOKEN_FILE, TOKEN_URL];
+pub(super) const TOKEN_SOURCES: [&str; 4] = [TOKEN, TOKEN_FILE, TOKEN_URL, LOGIN_ISSUER];
+/// The settings of other kinds of login than `chronik login`.
+const OTHER_LOGINS: [&str; 7] = [
+    MECHANISM,
+    USERNAME,
+    PASSWORD_FILE,
+    TOKEN,
+    TOKEN_FILE,
+    TOKEN_URL,
+    DELEGATION,
+];
 
 enum Kind {
     /// A flag with a value, and the value's name.
@@ -133,6 +147,23 @@ const TABLE: [(&str, &str, Kind, &str); 35] = [
 /// The flags of the settings of the Kafka connection.
 pub(crate) fn options() -> impl Iterator<Item = Arg> {
     all_options().filter(|option| !is_of_registry(option.get_id().as_str()))
+}
+
+/// The flags that `chronik login` saves in its profile.
+pub(crate) fn login_options() -> impl Iterator<Item = Arg> {
+    let own = options().filter(|option| !OTHER_LOGINS.contains(&option.get_id().as_str()));
+    own.map(|option| match option.get_id().as_str() {
+        CLIENT_ID => option.help(format!(
+            "The provider's client for the device flow [default: {DEFAULT_CLI_CLIENT}]"
+        )),
+        CLIENT_SECRET_FILE => option.help("File with that client's secret, if it has one"),
+        SCOPE => option.help(
+            "Scopes to request besides openid [default: those for a name and a refresh token]",
+        ),
+        TOKEN_CA => option
+            .help("Trust these certificate authorities for the provider [default: the system's]"),
+        _ => option,
+    })
 }
 
 /// The flags of the settings of the schema registry, which only some commands have.
@@ -220,6 +251,12 @@ impl Settings {
         names.iter().any(|name| self.0.contains_key(*name))
     }
 
+    /// Whether `chronik login` would replace another kind of login.
+    pub(crate) fn has_other_login(&self) -> bool {
+        self.has_any(&[USERNAME, TOKEN, TOKEN_FILE, TOKEN_URL, COMMAND_CONFIG])
+            && !self.has_any(&[LOGIN_ISSUER])
+    }
+
     pub(crate) fn addresses(&self) -> Vec<String> {
         let addresses = self.get(BOOTSTRAP).unwrap_or_default().split(',');
         let addresses = addresses.map(without_listener_name);
@@ -278,7 +315,7 @@ impl Settings {
                 .zip(later.get(name))
                 .is_some_and(|(a, b)| a != b)
         };
-        if differs(TOKEN_URL) || differs(CLIENT_ID) {
+        if differs(TOKEN_URL) || differs(LOGIN_ISSUER) || differs(CLIENT_ID) {
             self.remove(&[CLIENT_SECRET, CLIENT_SECRET_FILE]);
         }
         if later.has_any(&TOKEN_SOURCES) {
@@ -358,7 +395,10 @@ impl Settings {
     /// The first name that is not a setting of a profile.
     pub(super) fn unknown_name(&self) -> Option<&str> {
         let mut names = self.0.keys().map(String::as_str);
-        names.find(|name| *name != BOOTSTRAP && TABLE.iter().all(|row| row.0 != *name))
+        names.find(|name| {
+            ![BOOTSTRAP, LOGIN_ISSUER, LOGIN_TOKENS].contains(name)
+                && TABLE.iter().all(|row| row.0 != *name)
+        })
     }
 
     pub(super) fn has_secret(&self) -> bool {

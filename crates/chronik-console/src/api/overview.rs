@@ -4,6 +4,7 @@ mod causes;
 
 use chronik_client::MoveProgress;
 use chronik_client::health::{Health, Overview, Status};
+use chronik_types::Groups;
 use serde_json::{Value, json};
 
 use super::{Call, Outcome, bodies, node_ids, respond};
@@ -16,8 +17,14 @@ const LISTED_MAX: usize = 500;
 
 pub(super) async fn session(call: &Call) -> Outcome {
     let operations = call.cluster.operations().await?;
+    let groups = call.user.principal().groups();
+    let groups = matches!(groups, Groups::Known(_)).then(|| Vec::from_iter(groups.names()));
+    let account = (call.user.account())
+        .map(|(name, is_renewable)| json!({ "name": name, "renewable": is_renewable }));
     Ok(json!({
         "principal": call.user.principal().as_str(),
+        "groups": groups,
+        "account": account,
         "authenticated": call.user.is_authenticated(),
         "read_only_reason": call.read_only_reason,
         "cluster_operations": operations,

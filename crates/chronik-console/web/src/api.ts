@@ -29,6 +29,7 @@ interface Target {
 interface Options<R extends RouteName> extends Target {
   body?: Body<R>;
   signal?: AbortSignal;
+  /** Replaces the session's token; empty sends no header. */
   authorization?: string;
 }
 
@@ -64,12 +65,16 @@ export async function call<R extends RouteName>(route: R, options: Options<R> = 
   if (response.ok) return JSON.parse(text);
   const isJson = response.headers.get("content-type") === "application/json";
   const failure = isJson ? JSON.parse(text) : { error: "HTTP", message: `HTTP status ${response.status}` };
-  if (response.status === 401 && !options.authorization) endSession();
+  if (response.status === 401 && options.authorization === undefined) endSession();
   throw new ApiError(response.status, failure.error, failure.message);
 }
 
 export async function logIn(authorization: string): Promise<void> {
   const { token } = await call("POST /session", { authorization });
+  keepSession(token);
+}
+
+export function keepSession(token: string): void {
   localStorage.setItem(TOKEN, token);
 }
 

@@ -18,9 +18,11 @@ import { TopicsPage } from "./pages/topics";
 import { WhyPage } from "./pages/why";
 import { href, useLocation } from "./route";
 import { SessionContext, useSession } from "./session";
+import { finishSignOn, isCallback, promptAtNextSignOn } from "./single-sign-on";
 import "./style.css";
 import "./pages/records/records.css";
 import "./pages/subject/subject.css";
+import { Account, AccountNotices } from "./ui/account";
 import { Badge, Empty, Failure, Icon, type IconName } from "./ui/basics";
 import { escapeDirectionControls } from "./ui/bidi";
 import { DONE, Options } from "./ui/dialog";
@@ -39,7 +41,7 @@ const SECTIONS: [IconName, string, string][] = [
   ["settings", "Settings", "c"],
 ];
 
-function App(): JSX.Element | null {
+function App({ signOnError }: { signOnError?: string }): JSX.Element | null {
   const session = useQuery("GET /session", 30_000);
   const isLoggedIn = session.data !== undefined;
   useEffect(() => {
@@ -49,7 +51,7 @@ function App(): JSX.Element | null {
     addEventListener(LOGGED_OUT, reload);
     return () => removeEventListener(LOGGED_OUT, reload);
   }, [isLoggedIn]);
-  if (session.error?.status === 401) return <LoginPage onLogin={session.reload} />;
+  if (session.error?.status === 401) return <LoginPage onLogin={session.reload} signOnError={signOnError} />;
   if (!session.data) {
     return session.error ? (
       <div class="alone">
@@ -61,6 +63,7 @@ function App(): JSX.Element | null {
     <SessionContext.Provider value={session.data}>
       <Sidebar />
       <main>
+        <AccountNotices />
         <WithRights>
           <Page />
         </WithRights>
@@ -98,6 +101,10 @@ function Page(): JSX.Element {
 function Sidebar(): JSX.Element {
   const session = useSession();
   const current = useLocation().path[0] || (session.cluster_operations.length > 0 ? "overview" : "topics");
+  const leave = (): void => {
+    if (session.account) promptAtNextSignOn();
+    logOut().catch(reportFailedLogout);
+  };
   const chooseTheme = (theme: string): void => {
     localStorage.setItem(THEME, theme);
     applyTheme();
@@ -128,7 +135,7 @@ function Sidebar(): JSX.Element {
             {session.read_only_reason}
           </details>
         )}
-        <strong>{session.authenticated ? session.principal.replace(/^User:/, "") : "No login"}</strong>
+        <Account />
         <span>
           Node {session.node} · {session.version} · <a href="api/v1/openapi.json">API</a>
         </span>
@@ -141,7 +148,7 @@ function Sidebar(): JSX.Element {
             <Options of={{ system: "Auto", light: "Light", dark: "Dark" }} />
           </select>
           {session.authenticated && (
-            <button type="button" onClick={() => logOut().catch(reportFailedLogout)}>
+            <button type="button" onClick={leave}>
               Log out
             </button>
           )}
@@ -197,4 +204,13 @@ escapeDirectionControls();
 applyTheme();
 prefersDark.addEventListener("change", applyTheme);
 addEventListener("keydown", handleShortcut);
-render(<App />, document.getElementById("app") ?? document.body);
+const root = document.getElementById("app") ?? document.body;
+if (isCallback()) {
+  render(<p class="alone">Logging in…</p>, root);
+  finishSignOn().then(
+    () => render(<App />, root),
+    (thrown) => render(<App signOnError={asError(thrown).message} />, root),
+  );
+} else {
+  render(<App />, root);
+}

@@ -3,6 +3,7 @@
 import { backup, deletedTopic } from "./openapi/backup";
 import { items, maybeInteger, maybeString, nodes, unavailable } from "./openapi/common";
 import { backupWarning, ofNode, setting, settingChanges, settingsPreview } from "./openapi/settings";
+import { signOnRoutes } from "./openapi/single-sign-on";
 import { tableColumns, tables } from "./openapi/tables";
 import { listedTopic, newStarts, topic, topicImport, topicTraffic, trimPreview } from "./openapi/topics";
 import {
@@ -26,6 +27,11 @@ const report = <T>(item: Schema<T>) => object({ items: array(item), left_out: in
 
 const session = object({
   principal: string,
+  groups: about("Null for a kind of login that has no groups.", nullable(array(string))),
+  account: about(
+    "Of a single sign-on; renewable if it has a refresh token.",
+    nullable(object({ name: string, renewable: boolean })),
+  ),
   authenticated: boolean,
   read_only_reason: about("Why changes are refused; null if they are allowed.", maybeString),
   cluster_operations: about("Empty without Describe on the cluster.", array(string)),
@@ -594,6 +600,7 @@ export interface Route {
 }
 
 export const routes = {
+  ...signOnRoutes,
   "POST /session": { summary: "Log in with Basic credentials or a Bearer token", response: object({ token: string }) },
   "DELETE /session": { summary: "Log out", response: nothing },
   "GET /session": { summary: "The user and its rights", response: session },

@@ -17,7 +17,7 @@ use super::{Acl, AclOperation, Acls, PatternType, Permission, Resource};
 pub struct AuthorizerConfig {
     /// `super.users`
     pub super_users: BTreeSet<Principal>,
-    /// `allow.everyone.if.no.acl.found`
+    /// `allow.everyone.if.no.acl.found`. It does not cover single sign-ons.
     pub allow_everyone_if_no_acl_found: bool,
 }
 
@@ -102,7 +102,12 @@ pub fn authorize<'a>(config: &AuthorizerConfig, acls: &'a Acls, action: Action<'
     }
     match allowing {
         Some(acl) => Ruling::Acl(acl),
-        None if !has_acls && config.allow_everyone_if_no_acl_found => Ruling::AllowEveryone,
+        None if !has_acls
+            && config.allow_everyone_if_no_acl_found
+            && !action.principal.is_oidc() =>
+        {
+            Ruling::AllowEveryone
+        }
         None => Ruling::NoMatchingAcl,
     }
 }

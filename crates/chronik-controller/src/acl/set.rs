@@ -15,7 +15,7 @@ use imbl::OrdMap;
 use super::host::Network;
 use super::{
     Acl, AclFilter, AclOperation, PatternFilter, PatternType, Permission, Resource, ResourceType,
-    WILDCARD, WILDCARD_PRINCIPAL,
+    WILDCARD, WILDCARD_PRINCIPAL, allowing_wildcard,
 };
 
 /// A set of ACLs. Cheap to clone.
@@ -147,7 +147,7 @@ impl Acls {
         address: IpAddr,
     ) -> impl Iterator<Item = &'a Acl> + use<'a, 'p> {
         let groups = principal.groups().principals().iter().map(String::as_str);
-        let names = [principal.as_str(), WILDCARD_PRINCIPAL]
+        let names = [principal.as_str(), allowing_wildcard(principal)]
             .into_iter()
             .chain(groups);
         let entries = names.filter_map(|name| self.topic_writers.get(name));
@@ -177,9 +177,17 @@ impl Entries {
         address: IpAddr,
     ) -> impl Iterator<Item = &'a Acl> + use<'a, 'p> {
         let of = |name: &str| equal_range(&self.0, |entry| entry.acl.principal.as_str(), name);
-        let entries = [of(principal.as_str()), of(WILDCARD_PRINCIPAL)].into_iter();
+        let only_denying = if principal.is_oidc() {
+            of(WILDCARD_PRINCIPAL)
+        } else {
+            &[]
+        };
+        let entries = [of(principal.as_str()), of(allowing_wildcard(principal))].into_iter();
         entries
             .flat_map(move |entries| of_address(entries, address))
+            .chain(
+                of_address(only_denying, address).filter(|acl| acl.permission == Permission::Deny),
+            )
             .chain(groups::matching(&self.0, principal.groups(), address))
     }
 

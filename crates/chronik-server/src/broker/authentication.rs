@@ -5,6 +5,8 @@
 //! right password but reports a wrong one as [`Failure::Unavailable`].
 //! Absent: framing, deadlines and the delay of failures (`listener::kafka::login`).
 
+use crate::security::oidc::account;
+use crate::security::sasl::jwt::{Claims, TokenError};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,6 +81,18 @@ pub(crate) struct Attempt<'a> {
     pub(crate) peer: SocketAddr,
     pub(crate) mechanism: &'static str,
     pub(crate) is_reauthentication: bool,
+}
+
+impl Attempt<'_> {
+    /// A login to the console through the provider, or the refresh of its session.
+    pub(crate) const fn of_single_sign_on(peer: SocketAddr, is_reauthentication: bool) -> Self {
+        Self {
+            listener: "http",
+            peer,
+            mechanism: "OIDC",
+            is_reauthentication,
+        }
+    }
 }
 
 impl Exchange {
@@ -228,10 +242,50 @@ impl Broker {
             return Err(Failure::Unavailable(Unavailable::GroupsNotEnabled));
         }
         Ok(Identity {
-            principal: Principal::user(&claims.subject).with_groups(claims.groups),
-            source: CredentialSource::External,
             expiry: Some(claims.expiry),
+            source: CredentialSource::External,
+            principal: self.principal_of(claims).await?,
         })
+    }
+
+    async fn principal_of(&self, claims: Claims) -> Result<Principal, Failure> {
+        if let Some(oidc) = &self.security.oidc
+            && account::is_of_provider(&oidc.config, &claims.all)
+        {
+            if account::is_of_person(&oidc.config, &claims.all) {
+                self.check_single_sign_on_level()?;
+                return account::principal(&oidc.config, &claims.all)
+                    .map_err(Failure::InvalidToken);
+            }
+            // People may get tokens through the provider's other clients too. A starting node may not know all users.
+            if !self.wait_for_current_acls().await {
+                return Err(Failure::Unavailable(Unavailable::StaleMetadata));
+            }
+            if self.has_password(&claims.subject) {
+                return Err(Failure::InvalidToken(TokenError::LocalUser));
+            }
+        }
+        Ok(Principal::user(&claims.subject).with_groups(claims.groups))
+    }
+
+    /// An older node would give an `Oidc:` principal the rights of `User:*`.
+    pub(crate) fn check_single_sign_on_level(&self) -> Result<(), Failure> {
+        match self.image().has_level(ChronikVersion::SingleSignOn) {
+            true => Ok(()),
+            false => Err(Failure::Unavailable(Unavailable::SingleSignOnNotEnabled)),
+        }
+    }
+
+    fn has_password(&self, user: &str) -> bool {
+        let (sasl, image) = (&self.config.sasl, self.image());
+        (self.security.sasl.admin_password.is_some() && sasl.admin_user.as_deref() == Some(user))
+            || sasl
+                .listeners
+                .values()
+                .any(|listener| listener.plain_users.contains_key(user))
+            || [ScramMechanism::Sha256, ScramMechanism::Sha512]
+                .into_iter()
+                .any(|mechanism| image.credentials().scram(user, mechanism).is_some())
     }
 
     /// Counts a login and writes it to the audit log. `user` is the name that the client claimed.
@@ -241,23 +295,38 @@ impl Broker {
         user: Option<&str>,
         outcome: Result<&Principal, Failure>,
     ) {
+        self.record_outcome(
+            attempt,
+            user,
+            outcome.map_err(|failure| (failure.label(), failure.to_string())),
+        );
+    }
+
+    /// Like [`Self::record_login`]. A failure is the metric's `result`, and the reason for the log.
+    pub(crate) fn record_outcome(
+        &self,
+        attempt: Attempt<'_>,
+        user: Option<&str>,
+        outcome: Result<&Principal, (&'static str, String)>,
+    ) {
         let anonymous = Principal::anonymous();
         let caller = Caller {
-            principal: outcome.unwrap_or(&anonymous),
+            principal: outcome.as_deref().unwrap_or(&anonymous),
             peer: attempt.peer,
             listener: attempt.listener,
         };
-        match outcome {
+        match &outcome {
             Ok(_) => self.security.audit.login(caller, attempt.mechanism),
-            Err(failure) => {
-                let reason = failure.to_string();
-                (self.security.audit).login_failed(caller, attempt.mechanism, user, &reason);
+            Err((_, reason)) => {
+                self.security
+                    .audit
+                    .login_failed(caller, attempt.mechanism, user, reason)
             }
         }
         self.security.sasl.metrics.count(Login {
             listener: attempt.listener.to_owned(),
             mechanism: attempt.mechanism,
-            result: outcome.map_or_else(Failure::label, |_| "success"),
+            result: outcome.map_or_else(|(label, _)| label, |_| "success"),
             is_reauthentication: attempt.is_reauthentication,
         });
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use chronik_controller::MetadataImage;
 use chronik_controller::acl::{
     AclOperation, Action, PatternType, Permission, Resource, ResourceType, Ruling,
-    WILDCARD_PRINCIPAL, authorize, authorize_any_topic_write,
+    allowing_wildcard, authorize, authorize_any_topic_write,
 };
 use chronik_settings::authorization::SUPER_USERS;
 use chronik_types::{ErrorCode, Principal};
@@ -30,7 +30,12 @@ impl Broker {
 
     /// Whether this node can decide the principal's requests, now or after a short wait.
     pub(crate) async fn wait_for_acls(&self, principal: &Principal) -> bool {
-        if self.is_unrestricted(principal) || self.has_current_acls(&self.image()) {
+        self.is_unrestricted(principal) || self.wait_for_current_acls().await
+    }
+
+    /// Whether the image has all that was committed before this process started, now or after a short wait.
+    pub(super) async fn wait_for_current_acls(&self) -> bool {
+        if self.has_current_acls(&self.image()) {
             return true;
         }
         let mut images = self.image.clone();
@@ -102,7 +107,11 @@ impl Broker {
         let may_create = |name: &str| self.may(caller, AclOperation::Create, Resource::topic(name));
         let image = self.image();
         let is_own = |principal: &String| {
-            [caller.principal.as_str(), WILDCARD_PRINCIPAL].contains(&principal.as_str())
+            [
+                caller.principal.as_str(),
+                allowing_wildcard(caller.principal),
+            ]
+            .contains(&principal.as_str())
                 || caller
                     .principal
                     .groups()

@@ -241,6 +241,9 @@ pub(super) async fn respond(node: &Arc<Services>, body: &Bytes) -> Result<Bytes,
     if node.config.sasl.is_http_login_required && forwarded.principal == Principal::anonymous() {
         return Err("the node requires a login".to_owned());
     }
+    if forwarded.principal.is_oidc() && node.config.authorizer.is_none() {
+        return Err("the node has no authorizer, which single sign-on requires".to_owned());
+    }
     forwarded.serve(node).await
 }
 

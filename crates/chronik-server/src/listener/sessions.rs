@@ -6,6 +6,7 @@
 //! Only nodes that have registered with support for level 6 of `chronik.version` are sent requests.
 //! Absent: any cache or stored state.
 
+pub(crate) mod refresh;
 mod token;
 mod wire;
 
@@ -26,13 +27,16 @@ use self::wire::{Request, Response};
 use crate::broker::Broker;
 use crate::broker::node_reports::level_max;
 use crate::peer::{Channel, PeerApiKey};
-use crate::security::sessions::{Digest, Grant, Origin, Session};
+use crate::security::sessions::{Digest, Grant, Origin, Session, Standing, TURN};
 
 const HOLDERS_MAX: usize = 3;
 /// How long a login or a logout waits for a holder.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longer, because a holder may wait for metadata.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a request waits for the refresh of a single sign-on, which a second holder may have to make.
+const REFRESH_WAIT_MAX: Duration = TURN.saturating_add(Duration::from_secs(3));
+const REFRESH_POLL: Duration = Duration::from_millis(100);
 /// Without a controller for this long, a node no longer expects it to fence a holder that is down.
 const CONTROLLER_SILENCE_MAX: Duration = Duration::from_secs(10);
 
@@ -43,13 +47,18 @@ pub(super) enum Refusal {
     Final,
     /// It depends on holders that did not respond and may still be running.
     Unconfirmed,
+    /// It depends on holders that wait for the identity provider.
+    Overdue,
 }
 
 /// Begins a session. Its holders are this node and those of the next two that confirm it.
-pub(super) async fn begin(node: &Arc<Broker>, session: Session) -> Token {
+pub(super) async fn begin(node: &Arc<Broker>, mut session: Session) -> Token {
     let (own, mut others) = (node.config.node_id, candidates(node));
     loop {
         let token = Token::generate([own].into_iter().chain(others.iter().copied()).collect());
+        if let Some(renewal) = &mut session.renewal {
+            renewal.holders = token.holders().to_vec();
+        }
         let (key, hold) = (token.key(), Request::Hold(Box::new(session.clone())));
         let responses = join_all(others.iter().map(|id| call(node, *id, key, hold.clone()))).await;
         let is_confirmed = |response: &Option<Response>| *response == Some(Response::Yes);
@@ -71,9 +80,16 @@ pub(super) async fn resume(
     origin: Origin,
 ) -> Result<Grant, Refusal> {
     let request = Request::Resume(origin, node.image().applied());
-    match gather(node, token, &request, majority(token.holders().len())).await? {
-        Response::Granted(grant) => Ok(grant),
-        Response::No | Response::Yes => Err(Refusal::Final),
+    let deadline = node.env.clock.now() + REFRESH_WAIT_MAX;
+    loop {
+        match gather(node, token, &request, majority(token.holders().len())).await {
+            Ok(Response::Granted(grant)) => return Ok(grant),
+            Ok(Response::No | Response::Yes | Response::Overdue) => return Err(Refusal::Final),
+            Err(Refusal::Overdue) if node.env.clock.now() < deadline => {
+                tokio::time::sleep(REFRESH_POLL).await
+            }
+            Err(refusal) => return Err(refusal),
+        }
     }
 }
 
@@ -106,9 +122,14 @@ async fn serve(node: &Arc<Broker>, key: Digest, request: Request) -> Response {
             Response::Yes
         }
         Request::Hold(_) => Response::No,
-        Request::Resume(origin, applied) => {
-            let grant = check(node, key, &origin, applied).await;
-            grant.map_or(Response::No, Response::Granted)
+        Request::Resume(origin, applied) => match check(node, key, &origin, applied).await {
+            Some((grant, Standing::Valid)) => Response::Granted(grant),
+            Some((_, Standing::Overdue)) if node.security.oidc.is_some() => Response::Overdue,
+            Some((_, Standing::Overdue | Standing::Ended)) | None => Response::No,
+        },
+        Request::Refreshed(result) => {
+            sessions.on_refreshed(&key, *result, node.env.clock.now());
+            Response::Yes
         }
         Request::End => {
             sessions.remove(&key);
@@ -124,7 +145,7 @@ async fn check(
     key: Digest,
     origin: &Origin,
     applied: Option<LogIndex>,
-) -> Option<Grant> {
+) -> Option<(Grant, Standing)> {
     let sessions = &node.security.sessions;
     let session = sessions.get(&key, node.env.clock.now());
     let session = session.filter(|session| session.origin.admits(origin))?;
@@ -143,7 +164,7 @@ async fn check(
         sessions.remove(&key);
         return None;
     }
-    Some(session.grant)
+    sessions.on_request(&key, node.config.node_id, node.env.clock.now())
 }
 
 /// Sends a request to all holders, and returns one of their responses as soon as `needed` of them agree.
@@ -158,11 +179,15 @@ async fn gather(
         let response = call(node, holder, key, request.clone());
         pending.push(async move { (holder, response.await) });
     }
-    let mut silent = 0;
-    while pending.len() + silent >= needed {
+    let (mut silent, mut overdue) = (0, 0);
+    while pending.len() + silent + overdue >= needed {
+        if overdue >= majority(token.holders().len()) || (overdue >= needed && pending.is_empty()) {
+            return Err(Refusal::Overdue);
+        }
         match pending.next().await.ok_or(Refusal::Unconfirmed)? {
             (holder, None) => silent += usize::from(may_be_running(node, holder)),
             (_, Some(Response::No)) => {}
+            (_, Some(Response::Overdue)) => overdue += 1,
             (_, Some(response)) if needed == 1 => return Ok(response),
             (_, Some(_)) => needed -= 1,
         }
@@ -188,7 +213,7 @@ fn call(
 ) -> BoxFuture<'static, Option<Response>> {
     let limit = match request {
         Request::Resume(..) => RESUME_TIMEOUT,
-        Request::Hold(_) | Request::End => CHANGE_TIMEOUT,
+        Request::Hold(_) | Request::End | Request::Refreshed(_) => CHANGE_TIMEOUT,
     };
     if to == node.config.node_id {
         let node = Arc::clone(node);

@@ -1,5 +1,6 @@
 //! Spawns the background tasks of a node.
 
+use crate::listener::sessions;
 use chronik_types::Principal;
 use std::sync::Arc;
 
@@ -88,6 +89,12 @@ pub(super) fn spawn_local_tasks(services: &Arc<Services>, tasks: &mut Owners) {
     }
     tasks.spawn("vote offer", vote_offer::run(Arc::clone(broker)));
     tasks.spawn("credentials", credentials::run(Arc::clone(broker)));
+    if broker.security.oidc.is_some() {
+        tasks.spawn(
+            "session refresh",
+            sessions::refresh::run(Arc::clone(broker)),
+        );
+    }
     for (listener, jwks) in &broker.security.sasl.jwks {
         tasks.spawn("jwks", Arc::clone(jwks).refresh(listener.clone()));
     }

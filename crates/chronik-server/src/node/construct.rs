@@ -1,5 +1,6 @@
 //! The stages of a start, each built from the earlier ones: setup, storage, cluster, broker.
 
+use crate::security::oidc::Oidc;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
@@ -181,6 +182,11 @@ impl Setup {
         let security = Security {
             tls,
             sasl: Sasl::new(&env, &config).map_err(StartError::Sasl)?,
+            oidc: config
+                .oidc()
+                .map(|oidc| Oidc::new(&env, oidc))
+                .transpose()
+                .map_err(StartError::Sasl)?,
             sessions: Sessions::default(),
             quotas: Arc::new(Quotas::new(env.clock.clone(), config.quota_windows)),
             audit: Audit::new(env.clock.clone()),

@@ -2,15 +2,23 @@
 //!
 //! Keeps I14: the table is bounded. Absent: the messages between nodes (`listener/sessions.rs`).
 
+mod confirmation;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use chronik_io::sync::Mutex;
 use chronik_settings::HTTP_LISTENER;
 use chronik_types::{Instant, LogIndex, NodeId, Principal, Timestamp};
+use ring::rand::{SystemRandom, generate};
 use sha2::{Digest as _, Sha256};
+use tokio::sync::Notify;
 
+use self::confirmation::Confirmation;
+pub(crate) use self::confirmation::{Renewal, Standing, TURN};
 use super::sasl::CredentialSource;
 use super::tls::NodeTls;
 
@@ -28,6 +36,12 @@ pub(crate) fn digest(bytes: &[u8]) -> Digest {
     Sha256::digest(bytes).into()
 }
 
+/// 256 random bits as text.
+pub(crate) fn random_secret() -> String {
+    let random = generate::<[u8; 32]>(&SystemRandom::new());
+    URL_SAFE_NO_PAD.encode(random.expect("the system has entropy").expose())
+}
+
 /// What a holder needs to check a session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Session {
@@ -40,6 +54,24 @@ pub(crate) struct Session {
     pub(crate) origin: Origin,
     /// The metadata that the node of the login had applied.
     pub(crate) applied: Option<LogIndex>,
+    /// Present exactly if the grant has an account.
+    pub(crate) renewal: Option<Renewal>,
+}
+
+/// The result of a refresh that has not ended its session.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Refreshed {
+    pub(crate) renewal: Renewal,
+    /// The principal with its current groups; `None` if the provider was unavailable.
+    pub(crate) confirmed: Option<Principal>,
+}
+
+/// What the console shows of a single sign-on.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Account {
+    pub(crate) display_name: String,
+    /// Whether the provider has issued a refresh token.
+    pub(crate) is_renewable: bool,
 }
 
 /// The authenticated principal of a session, and the kinds of credential that it presented.
@@ -50,6 +82,8 @@ pub(crate) struct Grant {
     pub(crate) has_secret: bool,
     /// After a login with a client certificate: the entries of the trust store that verified it.
     pub(crate) trusted: Option<Vec<Digest>>,
+    /// After a login through the provider's page.
+    pub(crate) account: Option<Account>,
 }
 
 impl Grant {
@@ -89,16 +123,22 @@ impl Origin {
 
 /// Sessions by the digest of their token. A restart forgets them, which can only end sessions.
 #[derive(Default)]
-pub(crate) struct Sessions(Mutex<BTreeMap<Digest, Entry>>);
+pub(crate) struct Sessions {
+    entries: Mutex<BTreeMap<Digest, Entry>>,
+    /// Notified when [`Self::next_turn`] may have changed.
+    pub(crate) has_new_turn: Notify,
+}
 
 struct Entry {
     expiry: Instant,
     session: Session,
+    /// Used only with a renewal.
+    confirmation: Confirmation,
 }
 
 impl Sessions {
     pub(crate) fn insert(&self, key: Digest, session: Session, now: Instant) {
-        let mut entries = self.0.lock();
+        let mut entries = self.entries.lock();
         entries.retain(|_, entry| now < entry.expiry);
         let is_own = |entry: &Entry| {
             let other = &entry.session;
@@ -114,18 +154,89 @@ impl Sessions {
             }
         }
         let expiry = now + LIFETIME;
-        entries.insert(key, Entry { expiry, session });
+        entries.insert(
+            key,
+            Entry {
+                expiry,
+                session,
+                confirmation: Confirmation::new(now),
+            },
+        );
         assert!(entries.len() <= SESSIONS_MAX);
     }
 
     pub(crate) fn get(&self, key: &Digest, now: Instant) -> Option<Session> {
-        let entries = self.0.lock();
+        let entries = self.entries.lock();
         let entry = entries.get(key).filter(|entry| now < entry.expiry)?;
         Some(entry.session.clone())
     }
 
+    /// The grant for a request, which may schedule a refresh on this holder, `own`.
+    pub(crate) fn on_request(
+        &self,
+        key: &Digest,
+        own: NodeId,
+        now: Instant,
+    ) -> Option<(Grant, Standing)> {
+        let mut entries = self.entries.lock();
+        let Entry {
+            session,
+            confirmation,
+            ..
+        } = entries.get_mut(key)?;
+        let before = confirmation.turn();
+        let standing = (session.renewal.as_ref()).map_or(Standing::Valid, |renewal| {
+            confirmation.on_request(renewal, own, now)
+        });
+        if confirmation.turn() != before {
+            self.has_new_turn.notify_one();
+        }
+        Some((session.grant.clone(), standing))
+    }
+
+    /// When this holder must begin its next refresh.
+    pub(crate) fn next_turn(&self) -> Option<Instant> {
+        let entries = self.entries.lock();
+        entries
+            .values()
+            .filter_map(|entry| entry.confirmation.turn())
+            .min()
+    }
+
+    /// The session that has waited longest for its refresh. The caller must report the result, or end the session.
+    pub(crate) fn begin_refresh(&self, now: Instant) -> Option<(Digest, Session)> {
+        let mut entries = self.entries.lock();
+        let due = entries
+            .iter_mut()
+            .filter(|(_, entry)| entry.confirmation.turn().is_some_and(|turn| turn <= now));
+        let (key, entry) = due.min_by_key(|(_, entry)| entry.confirmation.turn())?;
+        entry.confirmation.on_refresh_begun();
+        Some((*key, entry.session.clone()))
+    }
+
+    /// Never adds a session, so it cannot undo a logout.
+    pub(crate) fn on_refreshed(&self, key: &Digest, result: Refreshed, now: Instant) {
+        if let Some(Entry {
+            session,
+            confirmation,
+            ..
+        }) = self.entries.lock().get_mut(key)
+        {
+            confirmation.on_refreshed(result.confirmed.is_some(), now);
+            session.renewal = Some(result.renewal);
+            if let Some(principal) = result.confirmed {
+                session.grant.principal = principal;
+            }
+        }
+    }
+
+    pub(crate) fn is_overdue(&self, key: &Digest, renewal: &Renewal, now: Instant) -> bool {
+        (self.entries.lock().get(key))
+            .is_some_and(|entry| entry.confirmation.is_overdue(renewal, now))
+    }
+
     pub(crate) fn remove(&self, key: &Digest) {
-        self.0.lock().remove(key);
+        self.entries.lock().remove(key);
     }
 }
 
@@ -150,17 +261,19 @@ mod tests {
                     principal: Principal::user(name),
                     has_secret: true,
                     trusted: None,
+                    account: None,
                 },
                 source: CredentialSource::External,
                 expiry: None,
                 origin: origin("10.0.0.1", None),
                 applied: None,
+                renewal: None,
             };
             table.insert(digest(key.as_bytes()), session, now);
         };
         begin("first", "alice");
         (0..2 * SESSIONS_MAX).for_each(|index| begin(&index.to_string(), "bob"));
-        assert_eq!(table.0.lock().len(), SESSIONS_PER_USER_MAX + 1);
+        assert_eq!(table.entries.lock().len(), SESSIONS_PER_USER_MAX + 1);
         assert!(table.get(&digest(b"first"), now).is_some());
         assert_eq!(table.get(&digest(b"first"), now + LIFETIME), None);
         assert_eq!(table.get(&digest(b""), now), None);

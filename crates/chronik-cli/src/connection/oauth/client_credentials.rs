@@ -5,34 +5,29 @@
 //! Absent: client assertions, client certificates, SASL extensions and proxies.
 
 use std::fmt;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::STANDARD;
 use chronik_client::{Secret, TokenError, TokenSource};
 use chronik_http::{Client, Response, Url};
-use chronik_io::Clock;
 use chronik_io::task::BoxFuture;
-use chronik_tls::{Store, TlsSettings};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::utf8_percent_encode;
 use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use super::endpoint::{ESCAPED, client, read_token};
 use crate::connection::secret;
 use crate::connection::settings::{self as s, Settings};
-use crate::output::{note, printable};
+use crate::output::printable;
 use crate::{Failure, usage};
 
 /// Less than the time that a broker gives a new connection for its login.
 const FETCH_MAX: Duration = Duration::from_secs(8);
 /// The time after a failed fetch in which its result stands, so that connections do not flood the endpoint.
 const BACKOFF: Duration = Duration::from_secs(1);
-/// For a token that does not say when it expires.
-const LIFETIME_DEFAULT_SECONDS: u64 = 60;
-const LIFETIME_MAX_SECONDS: u64 = 86_400;
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+const ADVICE: &str = "check the token endpoint's URL and CA, and the client's id, secret and scope";
 
 /// A token endpoint, a client's credentials for it, and the current token.
 pub(super) struct ClientCredentials {
@@ -81,7 +76,7 @@ impl ClientCredentials {
         let scope = settings.get(s::SCOPE);
         let scope = scope.map_or_else(String::new, |scope| format!("&scope={}", encode(scope)));
         Ok(Self {
-            client: client(&url, settings)?,
+            client: client(&url, settings, FETCH_MAX)?,
             url,
             authorization: Secret::new(&format!("Basic {}", STANDARD.encode(pair))),
             client_secret,
@@ -93,12 +88,16 @@ impl ClientCredentials {
     /// A new token and its lifetime.
     async fn fetch(&self) -> Result<(Secret, Duration), TokenError> {
         let (url, authorization) = (&self.url, self.authorization.expose());
-        let response = self.client.post_form(url, authorization, self.form.clone());
+        let response = self
+            .client
+            .post_form(url, Some(authorization), self.form.clone());
         let (why, is_retriable) = match response.await {
-            Ok(response) if response.status == 200 => match read_token(&response.body) {
-                Some(token) => return Ok(token),
-                None => ("the response has no access_token".to_owned(), true),
-            },
+            Ok(response) if response.status == 200 => {
+                match read_token(&serde_json::from_slice(&response.body).unwrap_or_default()) {
+                    Some(token) => return Ok(token),
+                    None => ("the response has no access_token".to_owned(), true),
+                }
+            }
             Ok(response) => (
                 refusal(&response, &self.client_secret),
                 matches!(response.status, 408 | 429 | 500..),
@@ -106,7 +105,7 @@ impl ClientCredentials {
             Err(error) => (error.to_string(), true),
         };
         Err(TokenError {
-            message: format!("no OAuth token from {} ({why})", url.address()),
+            message: format!("no OAuth token from {} ({why}): {ADVICE}", url.address()),
             is_retriable,
         })
     }
@@ -162,51 +161,6 @@ impl State {
     }
 }
 
-fn client(url: &Url, settings: &Settings) -> Result<Client, Failure> {
-    let host = url.host();
-    let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    if !url.is_https() && !is_local {
-        note(
-            "chronik: warning: the token endpoint does not use HTTPS, so the client's secret is sent unencrypted",
-        );
-    }
-    let text = |name| settings.get(name).map(str::to_owned);
-    let file = text(s::TOKEN_CA).map(|path| Store::File(path.into()));
-    let tls = TlsSettings {
-        truststore: file.or_else(|| text(s::TOKEN_CA_PEM).map(Store::Pem)),
-        truststore_password: text(s::TOKEN_CA_PASSWORD),
-        ..TlsSettings::default()
-    };
-    let tls = url.is_https().then(|| tls.client_config()).transpose();
-    Ok(Client {
-        tls: tls.map_err(|error| usage(format!("for the token endpoint, {error}")))?,
-        timeout: FETCH_MAX,
-    })
-}
-
-/// The lifetime is the shorter of `expires_in` and of what a JWT's `exp` leaves.
-fn read_token(body: &[u8]) -> Option<(Secret, Duration)> {
-    let response: Value = serde_json::from_slice(body).ok()?;
-    let token = response["access_token"].as_str();
-    let token =
-        token.filter(|token| !token.is_empty() && token.bytes().all(|b| b.is_ascii_graphic()))?;
-    // Some providers send the number as a string.
-    let stated = &response["expires_in"];
-    let stated = stated.as_u64().or_else(|| stated.as_str()?.parse().ok());
-    let seconds = stated.into_iter().chain(seconds_left(token)).min();
-    let seconds = seconds.unwrap_or(LIFETIME_DEFAULT_SECONDS);
-    let lifetime = Duration::from_secs(seconds.min(LIFETIME_MAX_SECONDS));
-    Some((Secret::new(token), lifetime))
-}
-
-/// `None` for an opaque token, and for one that this machine's clock takes for expired.
-fn seconds_left(jwt: &str) -> Option<u64> {
-    let claims = URL_SAFE_NO_PAD.decode(jwt.split('.').nth(1)?).ok()?;
-    let expiry = serde_json::from_slice::<Value>(&claims).ok()?["exp"].as_i64()?;
-    let now = Clock::real().wall().as_millis() / 1000;
-    u64::try_from(expiry.checked_sub(now)?).ok()
-}
-
 /// The status and the provider's explanation, unless that repeats the secret.
 fn refusal(response: &Response, secret: &Secret) -> String {
     let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
@@ -248,25 +202,5 @@ mod tests {
         assert_eq!(state.next_fetch, Some(at(49)));
         assert_eq!(state.current(at(61)).unwrap().expose(), "t");
         assert!(state.current(at(62)).unwrap_err().is_retriable);
-    }
-
-    #[test]
-    fn a_response_needs_a_token_and_may_state_its_lifetime() {
-        for (body, seconds) in [
-            (r#"{"access_token":"t","expires_in":300}"#, Some(300)),
-            (r#"{"access_token":"t","expires_in":"300"}"#, Some(300)),
-            (r#"{"access_token":"t"}"#, Some(60)),
-            // The claims are {"exp":9999999999}.
-            (
-                r#"{"access_token":"h.eyJleHAiOjk5OTk5OTk5OTl9.s"}"#,
-                Some(86_400),
-            ),
-            (r#"{"access_token":"t\u0001"}"#, None),
-            (r#"{"access_token":""}"#, None),
-            ("<html>", None),
-        ] {
-            let lifetime = read_token(body.as_bytes()).map(|(_, lifetime)| lifetime.as_secs());
-            assert_eq!(lifetime, seconds, "{body}");
-        }
     }
 }

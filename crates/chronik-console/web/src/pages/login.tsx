@@ -1,14 +1,16 @@
-// The login, with the credentials of a Kafka client.
+// The login, through the identity provider or with the credentials of a Kafka client.
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { asError, logIn } from "../api";
+import { asError, logIn, useQuery } from "../api";
+import { beginSignOn } from "../single-sign-on";
 import { Message, Notice } from "../ui/basics";
 import { Field, Fields } from "../ui/dialog";
 
-export function LoginPage({ onLogin }: { onLogin: () => void }): JSX.Element {
+export function LoginPage({ onLogin, signOnError }: { onLogin: () => void; signOnError?: string }): JSX.Element {
+  const provider = useQuery("GET /oidc", 60_000).data?.provider;
   const [usesToken, setUsesToken] = useState(false);
-  const [error, setError] = useState<string>();
+  const [error, setError] = useState(signOnError);
   const submit = async (fields: Fields): Promise<void> => {
     const bytes = new TextEncoder().encode(`${fields.text("user")}:${fields.text("password")}`);
     try {
@@ -30,7 +32,8 @@ export function LoginPage({ onLogin }: { onLogin: () => void }): JSX.Element {
         <h1 class="brand">
           <img src="console/icon.svg" alt="" /> Chronik
         </h1>
-        <p>Log in with your Kafka credentials. The cluster's ACLs apply here too.</p>
+        {provider && <SignOnButton name={provider.name} url={provider.console_url} onError={setError} />}
+        <p>{provider ? "Or use" : "Log in with"} your Kafka credentials. The cluster's ACLs apply here too.</p>
         {usesToken ? (
           <Field label="OAuth access token">
             <textarea name="token" rows={4} required />
@@ -55,7 +58,7 @@ export function LoginPage({ onLogin }: { onLogin: () => void }): JSX.Element {
             <Message text={error} />
           </Notice>
         )}
-        <button type="submit" class="primary">
+        <button type="submit" class={provider ? undefined : "primary"}>
           Log in
         </button>
         <button type="button" class="link" onClick={() => setUsesToken(!usesToken)}>
@@ -63,5 +66,35 @@ export function LoginPage({ onLogin }: { onLogin: () => void }): JSX.Element {
         </button>
       </form>
     </div>
+  );
+}
+
+function SignOnButton({
+  name,
+  url,
+  onError,
+}: {
+  name: string;
+  url: string;
+  onError: (message?: string) => void;
+}): JSX.Element {
+  const [isBusy, setIsBusy] = useState(false);
+  if (!location.href.startsWith(url)) {
+    return (
+      <Notice tone="plain">
+        To log in with {name}, open <a href={`${url}${location.hash}`}>{url}</a>.
+      </Notice>
+    );
+  }
+  const begin = async (): Promise<void> => {
+    onError(undefined);
+    setIsBusy(true);
+    await beginSignOn().catch((thrown) => onError(asError(thrown).message));
+    setIsBusy(false);
+  };
+  return (
+    <button type="button" class="primary" disabled={isBusy} onClick={begin}>
+      Log in with {name}
+    </button>
   );
 }

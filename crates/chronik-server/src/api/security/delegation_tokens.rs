@@ -268,7 +268,11 @@ fn described(
 }
 
 fn check_login(context: &Context) -> Result<(), ErrorCode> {
-    if context.principal == Principal::anonymous() || *context.connection.has_token_login.lock() {
+    // The token of a single sign-on would outlive its account.
+    if context.principal == Principal::anonymous()
+        || context.principal.is_oidc()
+        || *context.connection.has_token_login.lock()
+    {
         return Err(ErrorCode::DelegationTokenRequestNotAllowed);
     }
     Ok(())

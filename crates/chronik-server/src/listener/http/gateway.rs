@@ -3,6 +3,8 @@
 //! A [`ConsoleUser`] comes only from a login or its session, and every request carries its principal and address.
 //! Absent: the console itself, which the binary supplies; the simulation runs without it.
 
+mod single_sign_on;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -26,7 +28,7 @@ use crate::registry::RegistryCall;
 use crate::security::audit::Caller;
 use crate::security::sasl::failure::Failure;
 use crate::security::sasl::{CredentialSource, Identity};
-use crate::security::sessions::{Grant, Origin, Session, digest, trusted_for_http};
+use crate::security::sessions::{Account, Grant, Origin, Session, digest, trusted_for_http};
 use crate::services::Services;
 
 /// Builds the routes that serve every path that the node has no route for.
@@ -45,6 +47,10 @@ pub enum LoginError {
     Rejected,
     /// The node cannot check them now, for this reason.
     Unavailable(String),
+    /// A single sign-on is refused, for this reason.
+    SignOnRefused(String),
+    /// A single sign-on cannot be checked now, for this reason.
+    SignOnUnavailable(String),
 }
 
 /// The user behind an HTTP request.
@@ -54,6 +60,7 @@ pub struct ConsoleUser {
     identity: Identity,
     peer: SocketAddr,
     is_authenticated: bool,
+    account: Option<Account>,
     /// The session that the login may begin. A user of a session has none, so it cannot prolong itself.
     session: Option<Session>,
 }
@@ -88,6 +95,10 @@ impl Gateway {
             let grant = match sessions::resume(node, &token, origin(client, request)).await {
                 Ok(grant) if client.may_resume(node, &grant) => grant,
                 Ok(_) | Err(Refusal::Final) => return Err(LoginError::Required),
+                Err(Refusal::Overdue) => {
+                    let why = "the provider has not confirmed the session yet";
+                    return Err(LoginError::SignOnUnavailable(why.to_owned()));
+                }
                 Err(Refusal::Unconfirmed) => {
                     let why = "the nodes that hold the session do not respond";
                     return Err(LoginError::Unavailable(why.to_owned()));
@@ -98,6 +109,7 @@ impl Gateway {
                 peer: client.peer,
                 is_authenticated: grant.has_secret || grant.trusted.is_some(),
                 identity: external(grant.principal),
+                account: grant.account,
                 session: None,
             })
         })
@@ -155,17 +167,20 @@ impl Gateway {
                 has_secret: header.is_some(),
                 trusted: (client.certified.as_ref())
                     .and_then(|_| trusted_for_http(&node.security.tls)),
+                account: None,
             },
             source: identity.source.clone(),
             expiry: expiries.into_iter().flatten().min(),
             origin: origin(client, request),
             applied: node.image().applied(),
+            renewal: None,
         };
         Ok(ConsoleUser {
             node: Arc::clone(node),
             identity,
             peer: client.peer,
             is_authenticated: is_required || client.certified.is_some(),
+            account: None,
             session: Some(session),
         })
     }
@@ -182,6 +197,12 @@ impl ConsoleUser {
     #[must_use]
     pub const fn is_authenticated(&self) -> bool {
         self.is_authenticated
+    }
+
+    /// After a single sign-on: the person's name, and whether the session can be refreshed.
+    #[must_use]
+    pub fn account(&self) -> Option<(&str, bool)> {
+        (self.account.as_ref()).map(|account| (account.display_name.as_str(), account.is_renewable))
     }
 
     /// Begins a session and returns its token; `None` for the user of a session.

@@ -111,11 +111,13 @@ impl Client {
             has_certificate: grant.trusted.is_some(),
         });
         let is_accepted = match grant.has_secret {
+            _ if grant.account.is_some() => node.security.oidc.is_some(),
             true => !logins.listeners.is_empty(),
             false => logins.accepts_certificate,
         };
         (is_accepted || !node.config.sasl.is_http_login_required)
             && grant.is_trusted(&node.security.tls)
+            && (!grant.principal.is_oidc() || node.config.authorizer.is_some())
     }
 
     fn logins<'a>(&self, node: &'a Broker) -> HttpLogin<'a> {

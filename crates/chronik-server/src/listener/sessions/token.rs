@@ -4,13 +4,10 @@
 
 use std::fmt;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use chronik_types::NodeId;
-use ring::rand::{SystemRandom, generate};
 
 use super::HOLDERS_MAX;
-use crate::security::sessions::{Digest, digest};
+use crate::security::sessions::{Digest, digest, random_secret};
 
 /// It has no `Debug`, because it is a secret.
 pub(in crate::listener) struct Token {
@@ -21,10 +18,9 @@ pub(in crate::listener) struct Token {
 impl Token {
     pub(super) fn generate(holders: Vec<NodeId>) -> Self {
         assert!((1..=HOLDERS_MAX).contains(&holders.len()));
-        let random = generate::<[u8; 32]>(&SystemRandom::new());
         Self {
             holders,
-            secret: URL_SAFE_NO_PAD.encode(random.expect("the system has entropy").expose()),
+            secret: random_secret(),
         }
     }
 

@@ -5,13 +5,21 @@
 //!   0 hold    node i32, grant, source, option of an expiry i64, origin, option of a metadata index u64
 //!   1 resume  origin, option of a metadata index u64
 //!   2 end
-//! response: version u8, kind u8 (0 no, 1 yes, 2 granted), then for 2: grant
+//!   3 hold a single sign-on: as 0, then account, renewal
+//!   4 refreshed  renewal, option of a principal with groups
+//! response: version u8, kind u8, then
+//!   0 no | 1 yes | 2 granted: grant | 3 granted to a single sign-on: grant, account | 4 overdue
 //!
 //! grant:    principal with groups, has secret bool, option of a list of trusted entries [32]
 //! source:   0 external | 1 SCRAM: user string, mechanism u8, option of a stored key as a list of u8
 //!           | 2 delegation token: id string
 //! origin:   address string, option of a forwarded address [32]
+//! account:  display name string, is renewable bool
+//! renewal:  subject string, option of a refresh token as a list of u8, interval in ms u32, list of holders i32
 //! ```
+//! The kinds 3 and 4 need level 19 of `chronik.version`.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::{ScramMechanism, SecretBytes};
@@ -20,7 +28,7 @@ use chronik_types::{LogIndex, Principal, Timestamp};
 
 use crate::broker::message_format::MessageFormat;
 use crate::security::sasl::CredentialSource;
-use crate::security::sessions::{Digest, Grant, Origin, Session};
+use crate::security::sessions::{Account, Digest, Grant, Origin, Refreshed, Renewal, Session};
 
 const FORMAT: MessageFormat = MessageFormat {
     what: "a session message",
@@ -37,6 +45,8 @@ pub(super) enum Request {
     Resume(Origin, Option<LogIndex>),
     /// Forget the session.
     End,
+    /// Take over the result of a holder's refresh.
+    Refreshed(Box<Refreshed>),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,6 +54,8 @@ pub(super) enum Response {
     No,
     Yes,
     Granted(Grant),
+    /// The provider must confirm the session first; ask again.
+    Overdue,
 }
 
 impl Request {
@@ -52,13 +64,18 @@ impl Request {
             write_digest(w, key);
             match self {
                 Self::Hold(session) => {
-                    w.u8(0);
+                    let sign_on = session.grant.account.as_ref().zip(session.renewal.as_ref());
+                    w.u8(if sign_on.is_some() { 3 } else { 0 });
                     w.node(session.node);
                     write_grant(w, &session.grant);
                     write_source(w, &session.source);
                     w.option(session.expiry.map(Timestamp::as_millis), Writer::i64);
                     write_origin(w, &session.origin);
                     w.option(session.applied.map(LogIndex::get), Writer::u64);
+                    if let Some((account, renewal)) = sign_on {
+                        write_account(w, account);
+                        write_renewal(w, renewal);
+                    }
                 }
                 Self::Resume(origin, applied) => {
                     w.u8(1);
@@ -66,6 +83,13 @@ impl Request {
                     w.option(applied.map(LogIndex::get), Writer::u64);
                 }
                 Self::End => w.u8(2),
+                Self::Refreshed(result) => {
+                    w.u8(4);
+                    write_renewal(w, &result.renewal);
+                    w.option(result.confirmed.as_ref(), |w, principal| {
+                        principal.write_with_groups(w)
+                    });
+                }
             }
         })
     }
@@ -74,16 +98,19 @@ impl Request {
         FORMAT.decode(bytes, |r| {
             let key = read_digest(r)?;
             let request = match r.u8()? {
-                0 => Self::Hold(Box::new(Session {
-                    node: r.node()?,
-                    grant: read_grant(r)?,
-                    source: read_source(r)?,
-                    expiry: r.option(Reader::i64)?.map(Timestamp::from_millis),
-                    origin: read_origin(r)?,
-                    applied: r.option(Reader::u64)?.map(LogIndex::new),
-                })),
+                0 => Self::Hold(Box::new(read_session(r)?)),
                 1 => Self::Resume(read_origin(r)?, r.option(Reader::u64)?.map(LogIndex::new)),
                 2 => Self::End,
+                3 => {
+                    let mut session = read_session(r)?;
+                    session.grant.account = Some(read_account(r)?);
+                    session.renewal = Some(read_renewal(r)?);
+                    Self::Hold(Box::new(session))
+                }
+                4 => Self::Refreshed(Box::new(Refreshed {
+                    renewal: read_renewal(r)?,
+                    confirmed: r.option(Principal::read_with_groups)?,
+                })),
                 _ => return Err(INVALID),
             };
             Ok((key, request))
@@ -97,9 +124,13 @@ impl Response {
             Self::No => w.u8(0),
             Self::Yes => w.u8(1),
             Self::Granted(grant) => {
-                w.u8(2);
+                w.u8(if grant.account.is_some() { 3 } else { 2 });
                 write_grant(w, grant);
+                if let Some(account) = &grant.account {
+                    write_account(w, account);
+                }
             }
+            Self::Overdue => w.u8(4),
         })
     }
 
@@ -108,9 +139,63 @@ impl Response {
             0 => Ok(Self::No),
             1 => Ok(Self::Yes),
             2 => Ok(Self::Granted(read_grant(r)?)),
+            3 => {
+                let mut grant = read_grant(r)?;
+                grant.account = Some(read_account(r)?);
+                Ok(Self::Granted(grant))
+            }
+            4 => Ok(Self::Overdue),
             _ => Err(INVALID),
         })
     }
+}
+
+fn read_session(r: &mut Reader<'_>) -> Result<Session, DecodeError> {
+    Ok(Session {
+        node: r.node()?,
+        grant: read_grant(r)?,
+        source: read_source(r)?,
+        expiry: r.option(Reader::i64)?.map(Timestamp::from_millis),
+        origin: read_origin(r)?,
+        applied: r.option(Reader::u64)?.map(LogIndex::new),
+        renewal: None,
+    })
+}
+
+fn write_account(w: &mut Writer, account: &Account) {
+    w.str(&account.display_name);
+    w.bool(account.is_renewable);
+}
+
+fn read_account(r: &mut Reader<'_>) -> Result<Account, DecodeError> {
+    Ok(Account {
+        display_name: r.str()?,
+        is_renewable: r.bool()?,
+    })
+}
+
+fn write_renewal(w: &mut Writer, renewal: &Renewal) {
+    w.str(&renewal.subject);
+    w.option(renewal.refresh_token.as_ref(), write_secret);
+    w.u32(u32::try_from(renewal.interval.as_millis()).expect("the setting allows three minutes"));
+    w.list(renewal.holders.iter().copied(), Writer::node);
+}
+
+fn read_renewal(r: &mut Reader<'_>) -> Result<Renewal, DecodeError> {
+    Ok(Renewal {
+        subject: r.str()?,
+        refresh_token: r.option(read_secret)?,
+        interval: Duration::from_millis(r.u32()?.into()),
+        holders: r.list(Reader::node)?,
+    })
+}
+
+fn write_secret(w: &mut Writer, secret: &SecretBytes) {
+    w.list(secret.0.iter().copied(), Writer::u8);
+}
+
+fn read_secret(r: &mut Reader<'_>) -> Result<SecretBytes, DecodeError> {
+    r.list(Reader::u8).map(SecretBytes)
 }
 
 fn write_digest(w: &mut Writer, digest: &Digest) {
@@ -134,6 +219,7 @@ fn read_grant(r: &mut Reader<'_>) -> Result<Grant, DecodeError> {
         principal: Principal::read_with_groups(r)?,
         has_secret: r.bool()?,
         trusted: r.option(|r| r.list(read_digest))?,
+        account: None,
     })
 }
 
@@ -144,9 +230,7 @@ fn write_source(w: &mut Writer, source: &CredentialSource) {
             w.u8(1);
             w.str(user);
             w.u8(*mechanism as u8);
-            w.option(key.as_ref(), |w, key| {
-                w.list(key.0.iter(), |w, byte| w.u8(*byte));
-            });
+            w.option(key.as_ref(), write_secret);
         }
         CredentialSource::DelegationToken(id) => {
             w.u8(2);
@@ -161,7 +245,7 @@ fn read_source(r: &mut Reader<'_>) -> Result<CredentialSource, DecodeError> {
         1 => Ok(CredentialSource::Scram(
             r.str()?,
             ScramMechanism::from_code(r.u8()?.cast_signed()).ok_or(INVALID)?,
-            r.option(|r| r.list(Reader::u8))?.map(SecretBytes),
+            r.option(read_secret)?,
         )),
         2 => Ok(CredentialSource::DelegationToken(r.str()?)),
         _ => Err(INVALID),
@@ -194,6 +278,7 @@ mod tests {
             principal: Principal::user("a"),
             has_secret: true,
             trusted: Some(vec![OTHER]),
+            account: None,
         };
         let stored = [&b"\0\0\0\x06User:a\x01\x01\0\0\0\x01"[..], &OTHER].concat();
         (stored, grant)
@@ -215,6 +300,7 @@ mod tests {
                 expiry: Some(Timestamp::from_millis(5)),
                 origin: origin.clone(),
                 applied,
+                renewal: None,
             };
             let body = [&b"\0\0\0\0\x03"[..], &grant().0, stored, five, &tail].concat();
             (body, Request::Hold(Box::new(session)))
@@ -236,6 +322,67 @@ mod tests {
             assert_eq!(request.encode(&KEY), stored);
             assert_eq!(Request::decode(&stored).unwrap(), (KEY, request));
             assert!(Request::decode(&stored[..stored.len() - 1]).is_err());
+        }
+    }
+
+    #[test]
+    fn stored_messages_of_a_single_sign_on_are_read() {
+        let (stored_grant, mut grant) = grant();
+        let stored_account = &b"\0\0\0\x01A\x01"[..];
+        grant.account = Some(Account {
+            display_name: "A".into(),
+            is_renewable: true,
+        });
+        let stored_renewal = &b"\0\0\0\x01s\x01\0\0\0\x01t\0\0\x01\0\0\0\0\x01\0\0\0\x03"[..];
+        let renewal = Renewal {
+            subject: "s".into(),
+            refresh_token: Some(SecretBytes(b"t".into())),
+            interval: Duration::from_millis(256),
+            holders: vec![NodeId::new(3)],
+        };
+        let session = Session {
+            node: NodeId::new(3),
+            grant: grant.clone(),
+            source: CredentialSource::External,
+            expiry: None,
+            origin: Origin {
+                address: [10, 0, 0, 1].into(),
+                forwarded_for: None,
+            },
+            applied: None,
+            renewal: Some(renewal.clone()),
+        };
+        let hold = [
+            &b"\x03\0\0\0\x03"[..],
+            &stored_grant,
+            b"\0\0\0\0\0\x0810.0.0.1\0\0",
+            stored_account,
+            stored_renewal,
+        ];
+        let refreshed = Refreshed {
+            renewal,
+            confirmed: Some(Principal::oidc("a")),
+        };
+        for (body, request) in [
+            (hold.concat(), Request::Hold(Box::new(session))),
+            (
+                [&[4], stored_renewal, b"\x01\0\0\0\x06Oidc:a"].concat(),
+                Request::Refreshed(Box::new(refreshed)),
+            ),
+        ] {
+            let stored = [&[0][..], &KEY, &body].concat();
+            assert_eq!(request.encode(&KEY), stored);
+            assert_eq!(Request::decode(&stored).unwrap(), (KEY, request));
+        }
+        for (stored, response) in [
+            (
+                [&[0, 3][..], &stored_grant, stored_account].concat(),
+                Response::Granted(grant),
+            ),
+            (vec![0, 4], Response::Overdue),
+        ] {
+            assert_eq!(response.encode(), stored);
+            assert_eq!(Response::decode(&stored).unwrap(), response);
         }
     }
 

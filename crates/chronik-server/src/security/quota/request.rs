@@ -49,7 +49,13 @@ impl RequestQuota {
         client_id: &str,
         request_bytes: usize,
     ) -> Option<Self> {
-        let (user, client_id) = (truncated(principal.name()), truncated(client_id));
+        // An account at the provider must not share the quota of a local user with its name.
+        let user = if principal.is_oidc() {
+            principal.as_str()
+        } else {
+            principal.name()
+        };
+        let (user, client_id) = (truncated(user), truncated(client_id));
         let limits = configured.resolve(&user, &client_id);
         limits.iter().any(Option::is_some).then(|| Self {
             quotas: Arc::clone(quotas),

@@ -15,20 +15,20 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 const READ_MAX: Duration = Duration::from_secs(5);
 
 /// Where a document is.
-pub(super) enum Location {
+pub(crate) enum Location {
     File(PathBuf),
     Http(Client, Url),
 }
 
 impl Location {
     /// Blocks on the file system for the trust store.
-    pub(super) fn new(url: &str, tls: &TlsSettings) -> Result<Self, String> {
+    pub(crate) fn new(url: &str, tls: &TlsSettings) -> Result<Self, String> {
         if let Some(path) = url.strip_prefix("file:") {
             return Ok(Self::File(path.strip_prefix("//").unwrap_or(path).into()));
         }
         let invalid = "the URL must begin with https://, http:// or file:, and name no user";
         let url = Url::parse(url).ok_or(invalid)?;
-        let tls = match tls.client_config() {
+        let tls = match tls.web_client_config() {
             Err(error) if url.is_https() => return Err(error.to_string()),
             // An `http` URL needs it only after a redirect.
             config => config.ok(),
@@ -40,7 +40,7 @@ impl Location {
         Ok(Self::Http(client, url))
     }
 
-    pub(super) async fn read(&self, disk: &Arc<dyn Disk>) -> Result<Vec<u8>, String> {
+    pub(crate) async fn read(&self, disk: &Arc<dyn Disk>) -> Result<Vec<u8>, String> {
         match self {
             Self::File(path) => {
                 let (disk, path) = (Arc::clone(disk), path.clone());
@@ -61,7 +61,7 @@ impl Location {
     }
 }
 
-pub(super) fn read_file(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>, String> {
+pub(crate) fn read_file(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>, String> {
     let read = disk.open(path, OpenMode::Read);
     let read = read.and_then(|file| read_up_to(&*file, 0, FILE_BYTES_MAX + 1));
     match read.map_err(|error| error.to_string())? {

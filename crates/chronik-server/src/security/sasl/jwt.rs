@@ -4,7 +4,7 @@
 //! with a public key fail. Keys and key URLs in a token's header are ignored.
 //! Absent: encrypted tokens, ES512 and RSA keys below 2048 bits.
 
-mod groups;
+pub(crate) mod groups;
 #[cfg(test)]
 mod tests;
 
@@ -57,6 +57,9 @@ pub(crate) enum TokenError {
     Expired,
     NotYetValid,
     Subject,
+    AccountName,
+    UnverifiedEmail,
+    LocalUser,
     MalformedGroups,
     IncompleteGroups,
     TooManyGroups,
@@ -83,6 +86,13 @@ impl fmt::Display for TokenError {
                     groups::KIB_MAX
                 );
             }
+            Self::AccountName => "the claim of chronik.oidc.name.claim is missing or too long",
+            Self::UnverifiedEmail => {
+                "chronik.oidc.name.claim is email, and the provider has not verified the address"
+            }
+            Self::LocalUser => {
+                "it comes from chronik.oidc.issuer, and has the name of a user with a password"
+            }
             Self::Expired => "it has expired",
             Self::NotYetValid => "it is not valid yet",
             Self::Subject => "it lacks the claim of sasl.oauthbearer.sub.claim.name",
@@ -97,6 +107,8 @@ pub(crate) struct Claims {
     pub(crate) groups: Groups,
     /// The `exp` claim, plus the allowed clock skew if the claim itself has passed.
     pub(crate) expiry: Timestamp,
+    /// Every claim, for the checks of a single sign-on.
+    pub(crate) all: Value,
 }
 
 /// The usable signing keys of a JWKS.
@@ -117,7 +129,11 @@ enum Material {
 impl KeySet {
     /// Skips keys for encryption and keys of other types. `None` if the text is not a JWKS.
     pub(crate) fn parse(json: &[u8]) -> Option<Self> {
-        let set: Value = serde_json::from_slice(json).ok()?;
+        Self::of(&serde_json::from_slice(json).ok()?)
+    }
+
+    /// Like [`Self::parse`].
+    pub(crate) fn of(set: &Value) -> Option<Self> {
         let keys = set["keys"].as_array()?.iter();
         Some(Self(keys.filter_map(Key::parse).collect()))
     }
@@ -153,7 +169,7 @@ impl KeySet {
         let mut error = TokenError::UnknownKey;
         for key in candidates.take(CANDIDATES_MAX) {
             match key.verify(algorithm, signed.as_bytes(), &signature) {
-                Ok(()) => return check_claims(&json_of(payload)?, config, now),
+                Ok(()) => return check_claims(json_of(payload)?, config, now),
                 // Without an id, a wrong signature cannot be told from a key that is new.
                 Err(_) if id.is_none() => {}
                 Err(failed) => error = failed,
@@ -208,21 +224,21 @@ impl Key {
     }
 }
 
-fn check_claims(
-    claims: &Value,
-    config: &OAuthConfig,
-    now: Timestamp,
-) -> Result<Claims, TokenError> {
-    if !config.issuer.is_empty() && claims["iss"].as_str() != Some(&config.issuer) {
-        return Err(TokenError::Issuer);
-    }
-    let audiences = match &claims["aud"] {
+/// The `aud` claim, which is one name or a list.
+pub(crate) fn audiences(claims: &Value) -> impl Iterator<Item = &str> {
+    let listed = match &claims["aud"] {
         Value::Array(several) => several.as_slice(),
         one => std::slice::from_ref(one),
     };
-    let mut audiences = audiences.iter().filter_map(Value::as_str);
+    listed.iter().filter_map(Value::as_str)
+}
+
+fn check_claims(claims: Value, config: &OAuthConfig, now: Timestamp) -> Result<Claims, TokenError> {
+    if !config.issuer.is_empty() && claims["iss"].as_str() != Some(&config.issuer) {
+        return Err(TokenError::Issuer);
+    }
     let is_expected = |audience: &str| config.audiences.iter().any(|ours| ours == audience);
-    if !config.audiences.is_empty() && !audiences.any(is_expected) {
+    if !config.audiences.is_empty() && !audiences(&claims).any(is_expected) {
         return Err(TokenError::Audience);
     }
     let millis = |seconds: &Value| {
@@ -247,8 +263,9 @@ fn check_claims(
         groups: config
             .groups_claim
             .as_ref()
-            .map_or(Ok(Groups::None), |path| groups::read(claims, path))?,
+            .map_or(Ok(Groups::None), |path| groups::read(&claims, path))?,
         expiry: Timestamp::from_millis(if expiry > now { expiry } else { expiry + skew }),
+        all: claims,
     })
 }
 

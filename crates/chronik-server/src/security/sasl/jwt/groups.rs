@@ -10,7 +10,7 @@ pub(super) const COUNT_MAX: usize = 500;
 pub(super) const KIB_MAX: usize = 16;
 
 /// Without the claim a user has no groups, because providers leave out an empty list.
-pub(super) fn read(claims: &Value, path: &str) -> Result<Groups, TokenError> {
+pub(crate) fn read(claims: &Value, path: &str) -> Result<Groups, TokenError> {
     // OpenID Connect's distributed claims, which Entra ID uses above 200 groups, and Entra's flag for the same.
     let is_linked = splits(path).any(|(name, _)| claims["_claim_names"].get(name).is_some());
     if is_linked || (path == "groups" && claims.get("hasgroups").is_some_and(|flag| flag != false))

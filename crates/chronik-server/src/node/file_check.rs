@@ -1,8 +1,10 @@
-//! The check of a configuration's TLS files without a running node, for `chronik config check`.
+//! The check of a configuration's files for TLS and single sign-on without a running node, for `chronik config check`.
 //!
 //! Absent: the trust stores of clients and of other nodes. This node's own stands in for the latter.
 
+use crate::security::oidc;
 use chronik_io::Clock;
+use chronik_io::fs::Disk;
 use chronik_settings::{INTERNAL_LISTENER, NodeConfig};
 
 use super::listeners::advertised_internal;
@@ -10,7 +12,14 @@ use crate::security::tls::{NodeTls, TlsListener, unix_seconds};
 
 /// Loads all stores as a start would, and returns a warning for each certificate that is likely to be
 /// refused. Blocks on the file system.
-pub fn check_tls(config: &NodeConfig, clock: &Clock) -> Result<Vec<String>, String> {
+pub fn check_files(
+    config: &NodeConfig,
+    disk: &dyn Disk,
+    clock: &Clock,
+) -> Result<Vec<String>, String> {
+    if let Some(oidc) = config.oidc() {
+        oidc::check_files(disk, &oidc)?;
+    }
     let (tls, now) = (NodeTls::load(config)?, unix_seconds(clock));
     let warning = |listener: &TlsListener| {
         let why = check_certificate(config, listener, now).err()?;

@@ -1,0 +1,302 @@
+//! The tokens of `chronik login`: their file beside the profiles, and their refresh.
+//!
+//! A provider may accept a refresh token only once, so commands refresh under a file lock.
+
+use std::fmt;
+use std::fs::{self, File, TryLockError};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use chronik_client::{Secret, TokenError, TokenSource};
+use chronik_http::oidc::{Provider, ProviderError, Registration};
+use chronik_http::{Client, Url};
+use chronik_io::Clock;
+use chronik_io::task::BoxFuture;
+use chronik_settings::oidc::DEFAULT_CLI_CLIENT;
+use percent_encoding::utf8_percent_encode;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use super::endpoint::{ESCAPED, client, read_token};
+use crate::connection::profiles::{Profiles, replace};
+use crate::connection::secret;
+use crate::connection::settings::{self as s, Settings};
+use crate::output::{note, printable};
+use crate::{Failure, Outcome, failure, usage};
+
+const VERSION: u8 = 1;
+/// A refresh has two requests, and a broker waits ten seconds for a login.
+const REQUEST_MAX: Duration = Duration::from_secs(4);
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(8);
+const LOCK_POLL: Duration = Duration::from_millis(20);
+/// How long a failed refresh stands, so that a command's connections do not each wait for the provider.
+const BACKOFF: Duration = Duration::from_secs(10);
+
+/// The content of a file. It has no `Debug`, because it is secret.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Tokens {
+    version: u8,
+    issuer: String,
+    pub(crate) access_token: String,
+    pub(crate) refresh_token: Option<String>,
+    /// In milliseconds since 1970.
+    issued_ms: i64,
+    expiry_ms: i64,
+}
+
+impl Tokens {
+    /// After half of its lifetime, which is before a connection re-authenticates.
+    fn is_due(&self) -> bool {
+        !(self.issued_ms..self.issued_ms.midpoint(self.expiry_ms)).contains(&now_ms())
+    }
+}
+
+/// The file of one profile.
+pub(crate) struct TokenFile {
+    profile: String,
+    path: PathBuf,
+}
+
+impl TokenFile {
+    /// `None` if `chronik login` has never used the profile.
+    pub(crate) fn of(settings: &Settings) -> Result<Option<Self>, Failure> {
+        let Some(profile) = settings.get(s::LOGIN_TOKENS) else {
+            return Ok(None);
+        };
+        let name = format!("logins/{}.json", utf8_percent_encode(profile, ESCAPED));
+        Ok(Some(Self {
+            profile: profile.to_owned(),
+            path: Profiles::required_path()?.with_file_name(name),
+        }))
+    }
+
+    pub(crate) fn write(&self, tokens: &Tokens) -> Outcome {
+        let text = serde_json::to_string(tokens).expect("strings and numbers are valid JSON");
+        replace(&self.path, &text)
+            .map_err(|error| failure(format!("cannot write {}: {error}", self.path.display())))
+    }
+
+    /// Returns whether it existed.
+    pub(crate) fn delete(&self) -> Result<bool, Failure> {
+        match fs::remove_file(&self.path) {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            Err(error) => Err(failure(format!(
+                "cannot delete {}: {error}",
+                self.path.display()
+            ))),
+        }
+    }
+
+    /// Locks the directory, because a write replaces the file. `None` where there is nothing to lock, or no locks.
+    pub(crate) async fn lock(&self) -> Result<Option<File>, String> {
+        let Some(directory) = self.path.parent().and_then(|path| File::open(path).ok()) else {
+            return Ok(None);
+        };
+        let deadline = Instant::now() + LOCK_WAIT_MAX;
+        loop {
+            match directory.try_lock() {
+                Ok(()) => return Ok(Some(directory)),
+                Err(TryLockError::Error(_)) => return Ok(None),
+                Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
+                    tokio::time::sleep(LOCK_POLL).await
+                }
+                Err(TryLockError::WouldBlock) => {
+                    return Err("another chronik command is still refreshing its login".to_owned());
+                }
+            }
+        }
+    }
+
+    fn needs_login(&self, why: impl fmt::Display) -> TokenError {
+        let message = format!("{why}: run `chronik login --profile {}`", self.profile);
+        TokenError {
+            message: printable(&message).into_owned(),
+            is_retriable: false,
+        }
+    }
+}
+
+/// A profile's provider, client and tokens.
+pub(crate) struct SavedLogin {
+    pub(crate) file: TokenFile,
+    issuer: String,
+    client: Client,
+    client_id: String,
+    client_secret: Option<Secret>,
+    /// Locked during a refresh, so that concurrent connections share it.
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Newer than the file, which could not be written.
+    unsaved: Option<Tokens>,
+    failure: Option<(TokenError, Instant)>,
+    has_served: bool,
+}
+
+impl SavedLogin {
+    pub(crate) fn of(settings: &Settings) -> Result<Self, Failure> {
+        let known = settings.get(s::LOGIN_ISSUER).zip(TokenFile::of(settings)?);
+        let (issuer, file) = known.ok_or_else(|| {
+            usage("the profile has no provider: run `chronik login --issuer URL`")
+        })?;
+        let url = Url::parse(issuer).ok_or_else(|| {
+            usage("the issuer must begin with https:// or http://, and name no user")
+        })?;
+        Ok(Self {
+            file,
+            issuer: issuer.to_owned(),
+            client: client(&url, settings, REQUEST_MAX)?,
+            client_id: settings
+                .get(s::CLIENT_ID)
+                .unwrap_or(DEFAULT_CLI_CLIENT)
+                .to_owned(),
+            client_secret: secret::from_settings(
+                settings,
+                s::CLIENT_SECRET,
+                s::CLIENT_SECRET_FILE,
+            )?,
+            state: Mutex::default(),
+        })
+    }
+
+    pub(crate) async fn provider(&self) -> Result<Provider, ProviderError> {
+        Provider::discover(self.client.clone(), &self.issuer).await
+    }
+
+    pub(crate) fn registration(&self) -> Registration<'_> {
+        Registration {
+            id: &self.client_id,
+            secret: self.client_secret.as_ref().map(Secret::expose),
+        }
+    }
+
+    /// Reads a response of the token endpoint.
+    pub(crate) fn tokens_in(&self, response: &Value) -> Result<Tokens, ProviderError> {
+        let (token, lifetime) =
+            read_token(response).ok_or_else(|| "the provider sent no access token".to_owned())?;
+        let issued_ms = now_ms();
+        Ok(Tokens {
+            version: VERSION,
+            issuer: self.issuer.clone(),
+            access_token: token.expose().to_owned(),
+            refresh_token: response["refresh_token"].as_str().map(str::to_owned),
+            issued_ms,
+            expiry_ms: issued_ms
+                + i64::try_from(lifetime.as_millis()).expect("it is at most a day"),
+        })
+    }
+
+    /// The file's tokens, unless they are of another issuer.
+    pub(crate) fn read(&self) -> Result<Tokens, TokenError> {
+        let path = self.file.path.display();
+        let why = match fs::read(&self.file.path)
+            .map(|bytes| serde_json::from_slice::<Tokens>(&bytes))
+        {
+            Ok(Ok(tokens)) if tokens.version == VERSION && tokens.issuer == self.issuer => {
+                return Ok(tokens);
+            }
+            Ok(_) => format!("{path} has no login of {}", self.issuer),
+            Err(error) if error.kind() == ErrorKind::NotFound => "you are not logged in".to_owned(),
+            Err(error) => format!("cannot read {path}: {error}"),
+        };
+        Err(self.file.needs_login(why))
+    }
+
+    fn newest(&self, state: &State) -> Result<Tokens, TokenError> {
+        let saved = self.read()?;
+        Ok(state
+            .unsaved
+            .clone()
+            .filter(|unsaved| unsaved.issued_ms > saved.issued_ms)
+            .unwrap_or(saved))
+    }
+
+    async fn refresh(&self, state: &mut State) -> Result<Tokens, TokenError> {
+        // A command that has never had a token ends at once.
+        let is_retriable = state.has_served;
+        let explain = |error: ProviderError| match error.is_final() {
+            true => self
+                .file
+                .needs_login(format!("the login has ended ({error})")),
+            false => TokenError {
+                message: printable(&format!("cannot refresh the login: {error}")).into_owned(),
+                is_retriable,
+            },
+        };
+        let provider = self.provider().await.map_err(explain)?;
+        let _lock = self.file.lock().await.map_err(|why| explain(why.into()))?;
+        let before = self.newest(state)?;
+        if !before.is_due() {
+            return Ok(before);
+        }
+        let refresh_token = before
+            .refresh_token
+            .ok_or_else(|| self.file.needs_login("the login has expired"))?;
+        let response = provider.refresh(self.registration(), &refresh_token).await;
+        let mut tokens = response
+            .and_then(|response| self.tokens_in(&response))
+            .map_err(explain)?;
+        tokens.refresh_token.get_or_insert(refresh_token);
+        if let Err(error) = self.file.write(&tokens) {
+            note(&format!(
+                "chronik: warning: {}; the next command may need a new login",
+                error.message
+            ));
+            state.unsaved = Some(tokens.clone());
+        }
+        Ok(tokens)
+    }
+}
+
+impl TokenSource for SavedLogin {
+    fn token(&self) -> BoxFuture<'_, Result<Secret, TokenError>> {
+        Box::pin(async move {
+            let mut state = self.state.lock().await;
+            let mut tokens = self.newest(&state)?;
+            state.failure.take_if(|(_, at)| at.elapsed() >= BACKOFF);
+            if tokens.is_due() && state.failure.is_none() {
+                match self.refresh(&mut state).await {
+                    Ok(refreshed) => tokens = refreshed,
+                    Err(error) => state.failure = Some((error, Instant::now())),
+                }
+            }
+            if let Some((error, _)) = &state.failure
+                && tokens.expiry_ms <= now_ms()
+            {
+                return Err(error.clone());
+            }
+            state.has_served = true;
+            Ok(Secret::new(&tokens.access_token))
+        })
+    }
+}
+
+/// Shows no secret.
+impl fmt::Debug for SavedLogin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "SavedLogin of {}", self.file.profile)
+    }
+}
+
+fn now_ms() -> i64 {
+    Clock::real().wall().as_millis()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_file_of_version_1_is_read() {
+        let stored = r#"{"version":1,"issuer":"https://a","access_token":"t","refresh_token":"r","issued_ms":1,"expiry_ms":2}"#;
+        let tokens: Tokens = serde_json::from_str(stored).unwrap();
+        assert!(tokens.version == VERSION && tokens.is_due());
+        assert_eq!(serde_json::to_string(&tokens).unwrap(), stored);
+    }
+}

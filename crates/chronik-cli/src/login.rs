@@ -1,0 +1,235 @@
+//! `chronik login` and `chronik logout`: a person's OAuth tokens, kept with a profile.
+
+mod device_flow;
+
+use std::fmt::Display;
+
+use chronik_client::{ClientOptions, TokenSource};
+use chronik_http::oidc::ProviderError;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Command};
+use serde_json::json;
+
+use crate::args::{flag, option};
+use crate::connection::Target;
+use crate::connection::oauth::endpoint::unverified_claims;
+use crate::connection::oauth::saved_login::SavedLogin;
+use crate::connection::profiles::Profiles;
+use crate::connection::settings::{self, LOGIN_ISSUER, LOGIN_TOKENS, SCOPE, Settings};
+use crate::output::{self, json_flag, note, printable};
+use crate::{Failure, Outcome, cluster, failure, usage};
+
+const NOTES: &str = "\
+The cluster needs a listener with OAUTHBEARER. The profile saves the options, so a later login needs none.
+The first profile becomes the default one. Commands refresh the tokens, which only you can read.
+Example: chronik login --issuer https://id.example/realms/acme --bootstrap kafka.example:9092 --tls";
+
+pub(crate) fn commands() -> [Command; 2] {
+    let profile = option(
+        "profile",
+        "NAME",
+        "Profile of the login [default: the default profile, or else `default`]",
+    )
+    .env("CHRONIK_PROFILE");
+    let bootstrap = cluster::bootstrap().default_value(None::<&str>);
+    let saved = std::iter::once(bootstrap).chain(settings::login_options());
+    [
+        Command::new("login")
+            .about("Log in at an OpenID Connect provider, and keep the tokens with a profile")
+            .after_help(NOTES)
+            .args([
+                option("issuer", "URL", "Issuer URL of the provider"),
+                profile.clone(),
+                flag(
+                    "print-token",
+                    "Only print a current access token of the saved login, for another client",
+                )
+                .conflicts_with("issuer"),
+                json_flag(),
+            ])
+            .args(saved.map(|option| option.env(None::<&str>).conflicts_with("print-token"))),
+        Command::new("logout")
+            .about("Delete and revoke the tokens of `chronik login`")
+            .args([profile, json_flag()]),
+    ]
+}
+
+pub(crate) async fn log_in(args: &ArgMatches) -> Outcome {
+    let (name, profile) = chosen_profile(args)?;
+    if args.get_flag("print-token") {
+        let token = SavedLogin::of(&profile)?
+            .token()
+            .await
+            .map_err(|error| failure(error.message))?;
+        return output::result(
+            args,
+            &json!({ "access_token": token.expose() }),
+            token.expose(),
+        );
+    }
+    let profile = with_options(&name, profile, args)?;
+    // Wrong settings are refused before the user goes to the browser.
+    let (login, target) = (
+        SavedLogin::of(&profile)?,
+        Target::of_profile(profile.clone())?,
+    );
+    if target.security.sasl.is_none() {
+        return Err(usage(
+            "a login needs --security-protocol SASL_SSL or SASL_PLAINTEXT",
+        ));
+    }
+    let provider = login.provider().await.map_err(explain)?;
+    let response = device_flow::run(
+        &provider,
+        login.registration(),
+        &provider.scope(profile.get(SCOPE)),
+    )
+    .await
+    .map_err(explain)?;
+    let tokens = login.tokens_in(&response).map_err(explain)?;
+    let lock = login.file.lock().await.map_err(failure)?;
+    login.file.write(&tokens)?;
+    let is_default = save_profile(&name, profile)?;
+    drop(lock);
+    if tokens.refresh_token.is_none() {
+        note(
+            "chronik: warning: the provider issued no refresh token, so this login ends with its access token; try --sasl-scope offline_access",
+        );
+    }
+    let claims = unverified_claims(&tokens.access_token).unwrap_or_default();
+    if let Err(error) = cluster::connect_to(&target, ClientOptions::default()).await {
+        let token = match claims.is_object() {
+            true => format!(
+                "the token has the issuer {} and the audience {}",
+                claims["iss"], claims["aud"]
+            ),
+            false => "the token is not a JWT".to_owned(),
+        };
+        return Err(explain(format!(
+            "the login is saved, but connecting with it failed: {} ({token})",
+            error.message
+        )));
+    }
+    let user = ["preferred_username", "email", "sub"]
+        .into_iter()
+        .find_map(|claim| claims[claim].as_str());
+    let usage = match is_default {
+        true => format!("commands use it through the default profile, {name}"),
+        false => format!("use it with --profile {name}"),
+    };
+    let text = format!(
+        "logged in{}; {usage}",
+        user.map(|user| format!(" as {user}")).unwrap_or_default()
+    );
+    output::result(
+        args,
+        &json!({ "profile": name, "user": user }),
+        &printable(&text),
+    )
+}
+
+pub(crate) async fn log_out(args: &ArgMatches) -> Outcome {
+    let (name, profile) = chosen_profile(args)?;
+    if profile.get(LOGIN_ISSUER).is_none() {
+        return Err(usage(format!(
+            "profile {name} has no login of `chronik login`"
+        )));
+    }
+    let login = SavedLogin::of(&profile)?;
+    let lock = login.file.lock().await.map_err(failure)?;
+    let refresh_token = login.read().ok().and_then(|tokens| tokens.refresh_token);
+    let existed = login.file.delete()?;
+    drop(lock);
+    let mut is_revoked = false;
+    if let Some(token) = refresh_token {
+        match revoke(&login, &token).await {
+            Ok(()) => is_revoked = true,
+            Err(error) => note(&format!(
+                "chronik: warning: the refresh token is deleted, but not revoked: {}",
+                printable(&error.to_string())
+            )),
+        }
+    }
+    let text = match existed {
+        true => format!("logged out of profile {name}"),
+        false => format!("profile {name} was not logged in"),
+    };
+    output::result(
+        args,
+        &json!({ "profile": name, "deleted": existed, "revoked": is_revoked }),
+        &text,
+    )
+}
+
+/// RFC 7009
+async fn revoke(login: &SavedLogin, token: &str) -> Result<(), ProviderError> {
+    let (provider, fields) = (
+        login.provider().await?,
+        [("token", token), ("token_type_hint", "refresh_token")],
+    );
+    provider
+        .post("revocation_endpoint", login.registration(), &fields)
+        .await
+        .map(drop)
+}
+
+/// Its name, and its settings if it exists.
+fn chosen_profile(args: &ArgMatches) -> Result<(String, Settings), Failure> {
+    let mut file = Profiles::load()?;
+    let named = args
+        .get_one::<String>("profile")
+        .filter(|name| !name.is_empty())
+        .cloned();
+    let name = named
+        .or(file.default)
+        .unwrap_or_else(|| "default".to_owned());
+    let profile = file.profiles.remove(&name).unwrap_or_default();
+    Ok((name, profile))
+}
+
+fn with_options(name: &str, mut profile: Settings, args: &ArgMatches) -> Result<Settings, Failure> {
+    let mut given = Settings::given(args, ValueSource::CommandLine)?;
+    let (named, own) = (given.addresses(), profile.addresses());
+    let is_other_cluster =
+        !named.is_empty() && !own.is_empty() && !named.iter().any(|address| own.contains(address));
+    if profile.has_other_login() {
+        return Err(usage(format!(
+            "profile {name} has another kind of login; name a new profile with --profile NAME"
+        )));
+    }
+    if is_other_cluster && args.value_source("profile") != Some(ValueSource::CommandLine) {
+        return Err(usage(format!(
+            "profile {name} has other brokers; name a new profile with --profile NAME, or pass --profile {name} to replace them"
+        )));
+    }
+    let issuer = args
+        .get_one::<String>("issuer")
+        .map(|url| url.trim())
+        .or_else(|| profile.get(LOGIN_ISSUER));
+    let issuer = issuer.ok_or_else(|| {
+        usage(format!(
+            "the first login of profile {name} needs --issuer URL"
+        ))
+    })?;
+    given.set(LOGIN_ISSUER, issuer);
+    given.set(LOGIN_TOKENS, name);
+    given.make_paths_absolute();
+    profile.overlay(given);
+    Ok(profile)
+}
+
+/// Returns whether it is the default profile. The file is read again, because a login takes minutes.
+fn save_profile(name: &str, profile: Settings) -> Result<bool, Failure> {
+    let mut file = Profiles::load()?;
+    if file.profiles.is_empty() {
+        file.default = Some(name.to_owned());
+    }
+    file.profiles.insert(name.to_owned(), profile);
+    file.save()?;
+    Ok(file.default.as_deref() == Some(name))
+}
+
+/// The text may come from the provider.
+fn explain(error: impl Display) -> Failure {
+    failure(printable(&error.to_string()))
+}

@@ -1,0 +1,98 @@
+//! The two steps of a login through the identity provider. Each may reach any node.
+
+use axum::http::request::Parts;
+use chronik_io::task::BoxFuture;
+
+use super::{Gateway, LoginError, origin};
+use crate::broker::Broker;
+use crate::broker::authentication::Attempt;
+use crate::listener::http::login::Client;
+use crate::listener::sessions;
+use crate::security::oidc::{Oidc, OidcError};
+use crate::security::sasl::CredentialSource;
+use crate::security::sessions::{Grant, Renewal, Session};
+
+impl Gateway {
+    /// The URL of the provider's login page, and the secret that the browser must keep. With `prompts`, the provider
+    /// asks for credentials even if it knows the browser.
+    #[must_use]
+    pub fn begin_sign_on<'a>(
+        &'a self,
+        request: &'a Parts,
+        prompts: bool,
+    ) -> BoxFuture<'a, Result<(String, String), LoginError>> {
+        Box::pin(async move {
+            let (node, client) = self.started(request)?;
+            let begun = provider(node, client)?.begin(prompts).await;
+            begun.map_err(|error| report(node, client, error))
+        })
+    }
+
+    /// Begins a session and returns its token. `query` is that with which the provider has sent the browser back.
+    #[must_use]
+    pub fn finish_sign_on<'a>(
+        &'a self,
+        request: &'a Parts,
+        secret: &'a str,
+        query: &'a str,
+    ) -> BoxFuture<'a, Result<String, LoginError>> {
+        Box::pin(async move {
+            let (node, client) = self.started(request)?;
+            let oidc = provider(node, client)?;
+            let login = oidc
+                .finish(secret, query)
+                .await
+                .map_err(|error| report(node, client, error))?;
+            node.record_outcome(
+                Attempt::of_single_sign_on(client.peer, false),
+                None,
+                Ok(&login.principal),
+            );
+            let session = Session {
+                node: node.config.node_id,
+                grant: Grant {
+                    principal: login.principal,
+                    has_secret: true,
+                    trusted: None,
+                    account: Some(login.account),
+                },
+                source: CredentialSource::External,
+                expiry: None,
+                origin: origin(client, request),
+                applied: node.image().applied(),
+                renewal: Some(Renewal {
+                    subject: login.subject,
+                    refresh_token: login.refresh_token,
+                    interval: oidc.config.refresh_interval,
+                    holders: Vec::new(),
+                }),
+            };
+            Ok(sessions::begin(node, session).await.to_string())
+        })
+    }
+}
+
+fn provider<'a>(node: &'a Broker, client: &Client) -> Result<&'a Oidc, LoginError> {
+    let why = match (&node.security.oidc, node.check_single_sign_on_level()) {
+        (Some(oidc), Ok(())) => return Ok(oidc),
+        (Some(_), Err(failure)) => failure.to_string(),
+        (None, _) => format!(
+            "chronik.oidc.issuer is not set on node {}",
+            node.config.node_id
+        ),
+    };
+    Err(report(node, client, OidcError::Unavailable(why)))
+}
+
+/// Counts and logs a failure.
+fn report(node: &Broker, client: &Client, error: OidcError) -> LoginError {
+    node.record_outcome(
+        Attempt::of_single_sign_on(client.peer, false),
+        None,
+        Err(error.for_audit()),
+    );
+    match error {
+        OidcError::Refused(why) => LoginError::SignOnRefused(why),
+        OidcError::Unavailable(why) => LoginError::SignOnUnavailable(why),
+    }
+}

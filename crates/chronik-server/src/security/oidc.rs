@@ -1,0 +1,384 @@
+//! The console's client of an OpenID Connect provider: logins, and the refreshes that confirm a session.
+//!
+//! Only those two contact the provider, so nothing else waits for it. Keeps I14: their number and time are limited.
+//! Absent: a list of redeemed codes, because the provider must refuse the second use of one.
+
+pub(crate) mod account;
+mod attempt;
+
+use chronik_io::fs::Disk;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::SecretBytes;
+use chronik_http::Client;
+use chronik_http::oidc::{Provider, ProviderError, Registration};
+use chronik_io::{Env, task};
+use chronik_settings::oidc::{ClientSecret, OidcConfig};
+use chronik_settings::sasl::OAuthConfig;
+use chronik_types::{Instant, Principal};
+use serde_json::Value;
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+
+use self::attempt::Attempt;
+use super::sasl::download::{Location, read_file};
+use super::sasl::jwt::{KeySet, TokenError};
+use super::sessions::{Account, random_secret};
+
+const REQUEST_MAX: Duration = Duration::from_secs(5);
+/// How long the discovery document and the keys are used, and how long a failure to fetch them stands.
+const DISCOVERY_AGE_MAX: Duration = Duration::from_secs(60);
+const DISCOVERY_BACKOFF: Duration = Duration::from_secs(1);
+/// A provider that hangs must leave most of the HTTP listener's connections to other clients.
+const CONCURRENT_LOGINS_MAX: usize = 32;
+/// A session's holders keep its subject and its refresh token in memory.
+const KEPT_KIB_MAX: usize = 16;
+
+pub(crate) struct Oidc {
+    pub(crate) config: OidcConfig,
+    env: Env,
+    /// Locked during a fetch, so that concurrent logins share it.
+    latest: Mutex<Option<Fetch>>,
+    logins: Semaphore,
+}
+
+struct Fetch {
+    ended: Instant,
+    result: Result<Arc<Discovery>, ProviderError>,
+}
+
+struct Discovery {
+    provider: Provider,
+    keys: KeySet,
+}
+
+/// Why a login or a refresh has failed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum OidcError {
+    Refused(String),
+    /// Another try may succeed.
+    Unavailable(String),
+}
+
+/// A finished login.
+pub(crate) struct SignOn {
+    pub(crate) principal: Principal,
+    pub(crate) account: Account,
+    pub(crate) subject: String,
+    pub(crate) refresh_token: Option<SecretBytes>,
+}
+
+impl OidcError {
+    /// The metric's `result`, and the reason.
+    pub(crate) fn for_audit(&self) -> (&'static str, String) {
+        match self {
+            Self::Refused(why) => ("invalid_credentials", why.clone()),
+            Self::Unavailable(why) => ("unavailable", why.clone()),
+        }
+    }
+}
+
+impl From<ProviderError> for OidcError {
+    fn from(error: ProviderError) -> Self {
+        match error.code.as_deref() {
+            _ if error.is_final() => Self::Refused(error.to_string()),
+            Some("invalid_client" | "unauthorized_client") => Self::Unavailable(format!(
+                "{error}; check chronik.oidc.client.id and its secret"
+            )),
+            _ => Self::Unavailable(error.to_string()),
+        }
+    }
+}
+
+impl From<TokenError> for OidcError {
+    fn from(error: TokenError) -> Self {
+        let why = match error {
+            TokenError::Issuer => "its issuer is not chronik.oidc.issuer",
+            TokenError::Audience => "its audience is not chronik.oidc.client.id",
+            TokenError::Subject => "it has no sub claim",
+            other => &other.to_string(),
+        };
+        Self::Refused(format!("invalid ID token: {why}"))
+    }
+}
+
+impl Oidc {
+    /// Fails if the secret's file or the trust store cannot be used.
+    pub(crate) fn new(env: &Env, config: OidcConfig) -> Result<Self, String> {
+        check_files(&*env.disk, &config)?;
+        Ok(Self {
+            config,
+            env: env.clone(),
+            latest: Mutex::default(),
+            logins: Semaphore::new(CONCURRENT_LOGINS_MAX),
+        })
+    }
+
+    /// The provider's login page, and the secret that finishes the login. With `prompts`, the provider asks for
+    /// credentials even if it knows the browser.
+    pub(crate) async fn begin(&self, prompts: bool) -> Result<(String, String), OidcError> {
+        let _permit = self.admit()?;
+        let provider = &self.discovery(None).await?.provider;
+        let secret = random_secret();
+        let attempt = Attempt::of(&secret);
+        let parameters = [
+            ("response_type", "code"),
+            ("client_id", &self.config.client_id),
+            ("redirect_uri", &self.redirect_uri()),
+            ("scope", &provider.scope(self.config.scope.as_deref())),
+            ("state", &attempt.state),
+            ("nonce", &attempt.nonce),
+            ("code_challenge", &attempt.challenge()),
+            ("code_challenge_method", "S256"),
+        ];
+        let parameters = Vec::from_iter(
+            parameters
+                .into_iter()
+                .chain(prompts.then_some(("prompt", "login"))),
+        );
+        Ok((provider.authorization_url(&parameters)?, secret))
+    }
+
+    /// Redeems the code in the callback's query.
+    pub(crate) async fn finish(&self, secret: &str, query: &str) -> Result<SignOn, OidcError> {
+        let attempt = Attempt::of(secret);
+        let code = attempt
+            .code(query, &self.config.issuer)
+            .map_err(OidcError::Refused)?;
+        let _permit = self.admit()?;
+        let (discovery, client_secret) = (self.discovery(None).await?, self.client_secret().await?);
+        let fields = [
+            ("grant_type", "authorization_code"),
+            ("code", &code),
+            ("redirect_uri", &self.redirect_uri()),
+            ("code_verifier", &attempt.verifier),
+        ];
+        let tokens = discovery
+            .provider
+            .post("token_endpoint", self.registration(&client_secret), &fields)
+            .await?;
+        let id_token = tokens["id_token"]
+            .as_str()
+            .ok_or_else(|| refused("the provider sent no ID token"))?;
+        let claims = self.verify(&discovery, id_token).await?;
+        if claims["nonce"] != attempt.nonce {
+            return Err(refused(
+                "invalid ID token: its nonce is not that of this login",
+            ));
+        }
+        let claims = self
+            .with_user_info(&discovery.provider, claims, &tokens)
+            .await?;
+        let refresh_token = kept(&tokens, "refresh_token")?.map(|token| SecretBytes(token.into()));
+        Ok(SignOn {
+            principal: account::principal(&self.config, &claims)?,
+            account: Account {
+                display_name: account::display_name(&claims),
+                is_renewable: refresh_token.is_some(),
+            },
+            subject: kept(&claims, "sub")?.ok_or(TokenError::Subject)?.to_owned(),
+            refresh_token,
+        })
+    }
+
+    /// Has the provider confirm an account, and returns its current principal. A rotated `refresh_token` is replaced
+    /// even if a later step fails.
+    pub(crate) async fn refresh(
+        &self,
+        principal: &Principal,
+        subject: &str,
+        refresh_token: &mut SecretBytes,
+    ) -> Result<Principal, OidcError> {
+        let (discovery, client_secret) = (self.discovery(None).await?, self.client_secret().await?);
+        let tokens = discovery
+            .provider
+            .refresh(
+                self.registration(&client_secret),
+                &String::from_utf8_lossy(&refresh_token.0),
+            )
+            .await?;
+        if let Some(rotated) = kept(&tokens, "refresh_token")? {
+            *refresh_token = SecretBytes(rotated.into());
+        }
+        let claims = match tokens["id_token"].as_str() {
+            Some(id_token) => {
+                let claims = self.verify(&discovery, id_token).await?;
+                self.with_user_info(&discovery.provider, claims, &tokens)
+                    .await?
+            }
+            None => discovery.provider.user_info(access_token(&tokens)?).await?,
+        };
+        if claims["sub"] != subject {
+            return Err(refused("the provider has described another account"));
+        }
+        let current = account::principal(&self.config, &claims)?;
+        account::check_successor(principal, &current).map_err(OidcError::Refused)?;
+        Ok(current)
+    }
+
+    /// The claims of a valid ID token.
+    async fn verify(&self, discovery: &Discovery, id_token: &str) -> Result<Value, OidcError> {
+        let expected = OAuthConfig {
+            issuer: discovery.provider.issuer().to_owned(),
+            audiences: vec![self.config.client_id.clone()],
+            subject_claim: "sub".to_owned(),
+            clock_skew_ms: self.config.clock_skew_ms,
+            ..OAuthConfig::default()
+        };
+        let verify = |keys: &KeySet| keys.verify(id_token, &expected, self.env.clock.wall());
+        let claims = match verify(&discovery.keys) {
+            Err(TokenError::UnknownKey) => {
+                verify(&self.discovery(Some(self.env.clock.now())).await?.keys)?
+            }
+            decided => decided?,
+        };
+        match claims.all.get("azp") {
+            Some(client) if *client != self.config.client_id => Err(TokenError::Audience.into()),
+            _ => Ok(claims.all),
+        }
+    }
+
+    /// Some providers tell the name or the groups only through UserInfo. If that fails, a DENY could be missed.
+    async fn with_user_info(
+        &self,
+        provider: &Provider,
+        mut claims: Value,
+        tokens: &Value,
+    ) -> Result<Value, OidcError> {
+        let is_incomplete = match account::principal(&self.config, &claims) {
+            Ok(principal) => principal.groups().principals().is_empty(),
+            Err(error) => matches!(error, TokenError::AccountName | TokenError::UnverifiedEmail),
+        };
+        if is_incomplete && provider.has("userinfo_endpoint") {
+            let info = provider.user_info(access_token(tokens)?).await?;
+            if info["sub"] != claims["sub"] {
+                return Err(refused(
+                    "the provider's UserInfo is not JSON about the same account",
+                ));
+            }
+            for (name, value) in info.as_object().into_iter().flatten() {
+                claims[name] = value.clone();
+            }
+        }
+        Ok(claims)
+    }
+
+    /// A recent discovery, which has also ended after `newer_than`.
+    async fn discovery(
+        &self,
+        newer_than: Option<Instant>,
+    ) -> Result<Arc<Discovery>, ProviderError> {
+        let mut latest = self.latest.lock().await;
+        if let Some(Fetch { ended, result }) = &*latest {
+            let age_max = if result.is_ok() {
+                DISCOVERY_AGE_MAX
+            } else {
+                DISCOVERY_BACKOFF
+            };
+            if self.env.clock.now() < *ended + age_max && Some(*ended) > newer_than {
+                return result.clone();
+            }
+        }
+        let result = Box::pin(self.discover()).await.map(Arc::new);
+        latest
+            .insert(Fetch {
+                ended: self.env.clock.now(),
+                result,
+            })
+            .result
+            .clone()
+    }
+
+    async fn discover(&self) -> Result<Discovery, ProviderError> {
+        // The trust store is read again, so that a new certificate authority needs no restart.
+        let config = self.config.clone();
+        let client =
+            tokio::time::timeout(REQUEST_MAX, task::blocking(move || http_client(&config))).await;
+        let client = client.map_err(|_| "reading the trust store timed out".to_owned())??;
+        let provider = Provider::discover(client, &self.config.issuer).await?;
+        let keys = KeySet::of(&provider.keys().await?);
+        let keys =
+            keys.ok_or_else(|| "the provider's jwks_uri has no JSON Web Key Set".to_owned())?;
+        Ok(Discovery { provider, keys })
+    }
+
+    async fn client_secret(&self) -> Result<String, OidcError> {
+        match &self.config.client_secret {
+            ClientSecret::Value(secret) => Ok(String::from_utf8_lossy(&secret.0).trim().to_owned()),
+            ClientSecret::File(path) => {
+                decode_secret(Location::File(path.clone()).read(&self.env.disk).await)
+                    .map_err(OidcError::Unavailable)
+            }
+        }
+    }
+
+    fn registration<'a>(&'a self, secret: &'a str) -> Registration<'a> {
+        Registration {
+            id: &self.config.client_id,
+            secret: Some(secret),
+        }
+    }
+
+    fn redirect_uri(&self) -> String {
+        format!("{}oidc-callback", self.config.console_url)
+    }
+
+    fn admit(&self) -> Result<SemaphorePermit<'_>, OidcError> {
+        self.logins.try_acquire().map_err(|_| {
+            OidcError::Unavailable("too many logins are waiting for the provider".to_owned())
+        })
+    }
+}
+
+/// Reads the secret's file and the trust store. Blocks on the file system.
+pub(crate) fn check_files(disk: &dyn Disk, config: &OidcConfig) -> Result<(), String> {
+    if let ClientSecret::File(path) = &config.client_secret {
+        decode_secret(read_file(disk, path))
+            .map_err(|problem| format!("{problem} ({})", path.display()))?;
+    }
+    http_client(config).map(drop)
+}
+
+fn refused(why: &str) -> OidcError {
+    OidcError::Refused(why.to_owned())
+}
+
+fn access_token(tokens: &Value) -> Result<&str, OidcError> {
+    (tokens["access_token"].as_str())
+        .ok_or_else(|| OidcError::Unavailable("the provider sent no access token".to_owned()))
+}
+
+/// A field that the session will hold.
+fn kept<'a>(object: &'a Value, name: &str) -> Result<Option<&'a str>, OidcError> {
+    match object[name].as_str() {
+        Some(text) if text.len() > KEPT_KIB_MAX << 10 => Err(refused(&format!(
+            "the provider's {name} is longer than {KEPT_KIB_MAX} KiB"
+        ))),
+        text => Ok(text.filter(|text| !text.is_empty())),
+    }
+}
+
+/// Blocks on the file system.
+fn http_client(config: &OidcConfig) -> Result<Client, String> {
+    let tls = match config.tls.web_client_config() {
+        Err(error) if config.issuer.starts_with("https:") => {
+            return Err(format!("chronik.oidc.truststore.location: {error}"));
+        }
+        tls => tls.ok(),
+    };
+    Ok(Client {
+        tls,
+        timeout: REQUEST_MAX,
+    })
+}
+
+fn decode_secret(file: Result<Vec<u8>, String>) -> Result<String, String> {
+    let text = file.and_then(|bytes| {
+        chronik_io::text::decode_secret(&bytes).map_err(|error| error.to_string())
+    });
+    let secret = text.and_then(|text| match text.trim() {
+        "" => Err("the file is empty".to_owned()),
+        secret => Ok(secret.to_owned()),
+    });
+    secret.map_err(|problem| format!("chronik.oidc.client.secret.file: {problem}"))
+}

@@ -1,0 +1,64 @@
+//! Reads a person's account from verified claims, without I/O.
+
+use chronik_http::oidc::{excerpt, is_same_issuer};
+use chronik_settings::oidc::OidcConfig;
+use chronik_types::Principal;
+use serde_json::Value;
+
+use crate::security::sasl::jwt::{TokenError, audiences, groups};
+
+const NAME_BYTES_MAX: usize = 512;
+/// The claims that name a token's client: of OpenID Connect, RFC 9068, Okta and Entra ID.
+const CLIENT_CLAIMS: [&str; 4] = ["azp", "client_id", "cid", "appid"];
+
+pub(crate) fn is_of_provider(config: &OidcConfig, claims: &Value) -> bool {
+    (claims["iss"].as_str()).is_some_and(|issuer| is_same_issuer(issuer, &config.issuer))
+}
+
+/// Whether a token was issued to the console or to `chronik login`.
+pub(crate) fn is_of_person(config: &OidcConfig, claims: &Value) -> bool {
+    let is_own = |client: &str| client == config.client_id || client == config.cli_client_id;
+    match CLIENT_CLAIMS
+        .into_iter()
+        .find_map(|name| claims[name].as_str())
+    {
+        Some(client) => is_own(client),
+        None => audiences(claims).any(is_own),
+    }
+}
+
+/// `Oidc:NAME` with its groups.
+pub(crate) fn principal(config: &OidcConfig, claims: &Value) -> Result<Principal, TokenError> {
+    let name = claims[&config.name_claim].as_str();
+    let name = name.filter(|name| !name.trim().is_empty() && name.len() <= NAME_BYTES_MAX);
+    let name = name.ok_or(TokenError::AccountName)?;
+    let verified = &claims["email_verified"];
+    if config.name_claim == "email" && verified != true && verified != "true" {
+        return Err(TokenError::UnverifiedEmail);
+    }
+    Ok(Principal::oidc(name).with_groups(groups::read(claims, &config.groups_claim)?))
+}
+
+/// For the console's pages only: users may be able to choose it.
+pub(super) fn display_name(claims: &Value) -> String {
+    let mut names = ["name", "preferred_username", "email", "sub"]
+        .into_iter()
+        .filter_map(|claim| claims[claim].as_str());
+    excerpt(
+        names
+            .find(|name| !name.trim().is_empty())
+            .unwrap_or_default(),
+    )
+}
+
+/// A session keeps its name, and may gain groups. The error says what it would lose.
+pub(super) fn check_successor(before: &Principal, after: &Principal) -> Result<(), String> {
+    if before != after {
+        return Err(format!("the account is now {after}"));
+    }
+    let kept = after.groups().principals();
+    match (before.groups().principals().iter()).find(|group| kept.binary_search(group).is_err()) {
+        Some(lost) => Err(format!("the account is no longer in {lost}")),
+        None => Ok(()),
+    }
+}

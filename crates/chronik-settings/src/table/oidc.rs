@@ -1,0 +1,95 @@
+//! The rows of single sign-on.
+
+use crate::setting::{Kind, Setting, plain};
+
+/// The setting that turns single sign-on on.
+pub const ISSUER: &str = "chronik.oidc.issuer";
+pub(crate) const CLIENT_ID: &str = "chronik.oidc.client.id";
+pub(crate) const SECRET: &str = "chronik.oidc.client.secret";
+pub(crate) const SECRET_FILE: &str = "chronik.oidc.client.secret.file";
+pub(crate) const CONSOLE_URL: &str = "chronik.oidc.console.url";
+pub(crate) const PROVIDER_NAME: &str = "chronik.oidc.provider.name";
+pub(crate) const SCOPE: &str = "chronik.oidc.scope";
+pub(crate) const NAME_CLAIM: &str = "chronik.oidc.name.claim";
+pub(crate) const GROUPS_CLAIM: &str = "chronik.oidc.groups.claim";
+pub(crate) const CLI_CLIENT_ID: &str = "chronik.oidc.cli.client.id";
+pub(crate) const TRUSTSTORE: &str = "chronik.oidc.truststore.location";
+pub(crate) const REFRESH_INTERVAL: &str = "chronik.oidc.refresh.interval.ms";
+
+/// The client as which `chronik login` requests tokens, unless it is given another.
+pub const DEFAULT_CLI_CLIENT: &str = "chronik-cli";
+
+pub(crate) const SETTINGS: &[Setting] = &[
+    plain(
+        ISSUER,
+        "",
+        Kind::Text,
+        "Issuer URL of an OpenID Connect provider. It turns on single sign-on, whose users are the principals Oidc:NAME.",
+    ),
+    plain(
+        CLIENT_ID,
+        "",
+        Kind::Text,
+        "Id of the console's client at the provider. Applications must use other clients.",
+    ),
+    plain(
+        SECRET,
+        "",
+        Kind::Password,
+        "Secret of chronik.oidc.client.id.",
+    ),
+    plain(
+        SECRET_FILE,
+        "",
+        Kind::Path,
+        "File that contains chronik.oidc.client.secret; a change applies without a restart.",
+    ),
+    plain(
+        CONSOLE_URL,
+        "",
+        Kind::Text,
+        "URL at which users open the console. The provider must allow the redirect URI URL/oidc-callback.",
+    ),
+    plain(
+        PROVIDER_NAME,
+        "",
+        Kind::Text,
+        "Name of the provider on the console's login button. Default: the issuer's host.",
+    ),
+    plain(
+        SCOPE,
+        "",
+        Kind::Text,
+        "Scopes that the console requests besides openid, separated by spaces or commas. Default: profile, email and offline_access if the provider lists them; Keycloak needs no offline_access.",
+    ),
+    plain(
+        NAME_CLAIM,
+        "sub",
+        Kind::Text,
+        "Claim that holds the NAME of Oidc:NAME. It must be unique, and users must not be able to change it.",
+    ),
+    plain(
+        GROUPS_CLAIM,
+        "",
+        Kind::Text,
+        "Claim that lists the groups of a single sign-on. Default: chronik.sasl.oauthbearer.groups.claim, or else groups.",
+    ),
+    plain(
+        CLI_CLIENT_ID,
+        DEFAULT_CLI_CLIENT,
+        Kind::Text,
+        "Id of the provider's client for `chronik login`. On a listener with OAUTHBEARER, its tokens are single sign-ons too.",
+    ),
+    plain(
+        TRUSTSTORE,
+        "",
+        Kind::Path,
+        "PEM file with the CA certificates that verify the provider. Default: the system's.",
+    ),
+    plain(
+        REFRESH_INTERVAL,
+        "180000",
+        Kind::Int(500, 180_000),
+        "Interval at which the provider must confirm a console session that is in use, in milliseconds. A confirmation holds for three intervals.",
+    ),
+];
