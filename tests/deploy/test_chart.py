@@ -38,6 +38,26 @@ class Values(Case):
         settings = self.settings(*flags, values="config: {num.partitions: 3}")
         self.assertEqual({pair: settings[pair.partition("=")[0]] for pair in expected}, expected)
 
+    def test_single_sign_on_gets_its_settings_and_its_secret(self) -> None:
+        values = """
+            auth: {existingSecret: users}
+            oidc: {issuer: "https://id.example", clientId: 123, existingSecret: sso, consoleUrl: "https://k.example"}
+        """
+        secret = self.dir / "client-secret"
+        elsewhere = f"--set=config.chronik.oidc.client.secret.file={secret}"
+        with self.assertRaisesRegex(AssertionError, "No such file"):
+            self.settings(elsewhere, values=values)
+        secret.write_text("secret")
+        settings = self.settings(elsewhere, "--set=oidc.nameClaim=email", values=values)
+        self.assertEqual([settings[f"chronik.oidc.{name}"] for name in ["client.id", "name.claim"]], ["123", "email"])
+        items = {item["kind"]: item for item in self.helm.render(values=values)}
+        pod = items["StatefulSet"]["spec"]["template"]["spec"]
+        (mount,) = (mount for mount in pod["containers"][0]["volumeMounts"] if mount["name"] == "oidc")
+        self.assertIn(f'"{mount["mountPath"]}/client-secret"', items["ConfigMap"]["data"]["chronik.toml"])
+        self.assertIn({"name": "oidc", "secret": {"secretName": "sso", "defaultMode": 0o440}}, pod["volumes"])
+        with self.assertRaisesRegex(AssertionError, "oidc.issuer needs"):
+            self.helm.render("--set=auth.existingSecret=", values=values)
+
     def test_a_backup_gets_its_url_its_secret_and_its_identity(self) -> None:
         values = """
             backup:

@@ -52,6 +52,20 @@ auth:
   #       - [--consumer, --topic, orders, --group, billing]
   users: []
 
+# Single sign-on for the console, with OpenID Connect. It needs auth.existingSecret. Further chronik.oidc.* settings
+# go into `config`.
+oidc:
+  # The provider's issuer URL turns it on.
+  issuer: ""
+  clientId: ""
+  # A Secret with the key `client-secret`. Its keys become files in /etc/chronik-oidc, and a change needs no restart.
+  existingSecret: ""
+  # Where users open the console. The provider must allow the redirect URI URL/oidc-callback.
+  consoleUrl: ""
+  # The claims with a user's name and groups. Defaults: sub and groups.
+  nameClaim: ""
+  groupsClaim: ""
+
 # The schema registry, on port 8081 of the Service. It has the TLS and the logins of the values above.
 schemaRegistry:
   enabled: false

@@ -59,6 +59,19 @@
   "chronik.admin.password.file" "/etc/chronik-users/admin"
   "authorizer.class.name" "org.apache.kafka.metadata.authorizer.StandardAuthorizer") }}
 {{- end }}
+{{- if (.Values.oidc).issuer }}
+{{- $oidc := .Values.oidc }}
+{{- if not (and $oidc.clientId $oidc.existingSecret $oidc.consoleUrl .Values.auth.existingSecret) }}
+{{- fail "oidc.issuer needs oidc.clientId, oidc.existingSecret, oidc.consoleUrl and auth.existingSecret" }}
+{{- end }}
+{{- if and (kindIs "float64" $oidc.clientId) (gt (len (include "chronik.text" $oidc.clientId)) 15) }}
+{{- fail "oidc.clientId is too large a number for Helm to read exactly; put it in quotes" }}
+{{- end }}
+{{- range $name, $value := dict "issuer" $oidc.issuer "client.id" $oidc.clientId "console.url" $oidc.consoleUrl
+  "name.claim" $oidc.nameClaim "groups.claim" $oidc.groupsClaim "client.secret.file" "/etc/chronik-oidc/client-secret" }}
+{{- with include "chronik.text" $value }}{{ $_ := set $settings (print "chronik.oidc." $name) . }}{{ end }}
+{{- end }}
+{{- end }}
 {{- include "chronik.settings" (dict "config" .Values.config "to" $settings) }}
 {{- if include "chronik.external" . | fromJson }}
 {{- $_ := set $settings "listeners" (print (join "," $settings.listeners) ",EXTERNAL://:9094") }}

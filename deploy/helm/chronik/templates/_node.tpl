@@ -26,7 +26,7 @@
 {{- $envFrom := list }}
 {{- $mounts := list }}
 {{- $volumes := list }}
-{{- range $name, $values := dict "tls" .Values.tls "users" .Values.auth "backup" (.Values.backup | default dict) }}
+{{- range $name, $values := dict "tls" .Values.tls "users" .Values.auth "backup" (.Values.backup | default dict) "oidc" (.Values.oidc | default dict) }}
 {{- with include "chronik.text" ($values.existingSecret | default "") }}
 {{- $source := dict "secretName" . "defaultMode" 288 }}
 {{- if eq $name "users" }}
@@ -39,7 +39,7 @@
 {{- end }}
 {{- end }}
 {{- range .Values.extraVolumes }}
-{{- if has .name (list "data" "journal" "config" "pod-config" "token" "tls" "users" "backup") }}
+{{- if or (has .name (list "data" "journal" "config" "pod-config" "token" "tls" "users" "backup")) (and (eq (toString .name) "oidc") ($.Values.oidc).existingSecret) }}
 {{- fail (printf "extraVolumes: the chart has a volume %s itself; choose another name" .name) }}
 {{- end }}
 {{- end }}
