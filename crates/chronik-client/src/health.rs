@@ -165,6 +165,7 @@ impl Health {
         health.warnings.extend(single_point_of_failure(overview));
         health.warnings.extend(racks::warnings(overview));
         health.warnings.extend(suspended_deletions(overview));
+        health.warnings.extend(unapplied_files(overview));
         budgets::add_to(&mut health, overview);
         dead_letters::add_to(&mut health, overview);
         let levels = overview.operations.as_ref().map(Levels::of);
@@ -487,6 +488,15 @@ fn suspended_deletions(overview: &Overview) -> Vec<String> {
         ))
     };
     overview.nodes.keys().filter_map(warning).collect()
+}
+
+fn unapplied_files(overview: &Overview) -> impl Iterator<Item = String> {
+    let nodes = overview.nodes.keys().filter(|id| {
+        overview
+            .image_of(**id)
+            .is_some_and(|image| image.has_unapplied_files)
+    });
+    nodes.map(|id| format!("node {id} has not applied the files of chronik.apply since its start: its log and `chronik diff` say why"))
 }
 
 fn unreachable_from_here(overview: &Overview) -> Vec<String> {

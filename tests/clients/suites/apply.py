@@ -172,6 +172,7 @@ def restart(context: Context) -> None:
             nodes.kill(1)
             nodes.start(1)
             eventually(event, lambda event=event: event in nodes.running[1].complained())
+        eventually("the status warns", lambda: "has not applied the files" in team.run("cluster status").stdout)
         team.run("diff -f -", 0, EVERYTHING)
 
 

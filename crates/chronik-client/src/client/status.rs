@@ -86,6 +86,8 @@ pub struct NodeImage {
     pub budgets: Vec<NodeBudget>,
     /// The stage of its start or stop that `/readyz` names; `None` once it is ready.
     pub pending_stage: Option<String>,
+    /// Whether it serves without having applied the files of `chronik.apply`.
+    pub has_unapplied_files: bool,
     /// How far its clock is ahead of the voters' median, in milliseconds, if it has suspended deletion by
     /// time for that reason.
     pub excessive_skew_ms: Option<i64>,
@@ -244,6 +246,7 @@ impl Client {
                 budgets: image.budgets.iter().map(budget).collect(),
                 pending_stage: Some(image.pending_stage.to_string())
                     .filter(|stage| !stage.is_empty()),
+                has_unapplied_files: image.files_not_applied,
                 excessive_skew_ms: Some(image.clock_skew_ms).filter(|skew| *skew != 0),
             }))
         })

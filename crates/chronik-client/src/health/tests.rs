@@ -47,6 +47,7 @@ fn healthy() -> Overview {
         replica: Some(replica(id)),
         image: Some(Ok(NodeImage {
             stalls: Vec::new(),
+            has_unapplied_files: false,
             intended_voters: Vec::new(),
             budgets: Vec::new(),
             pending_stage: None,

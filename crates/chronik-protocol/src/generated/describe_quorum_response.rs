@@ -248,6 +248,8 @@ pub struct NodeImage {
     pub pending_stage: Str,
     /// v2+, tag 12
     pub clock_skew_ms: i64,
+    /// v2+, tag 13
+    pub files_not_applied: bool,
 }
 
 impl Default for NodeImage {
@@ -263,6 +265,7 @@ impl Default for NodeImage {
             budgets: Vec::new(),
             pending_stage: Str::default(),
             clock_skew_ms: 0,
+            files_not_applied: false,
         }
     }
 }
@@ -294,6 +297,7 @@ impl Wire for NodeImage {
             10 => d.tagged(&mut m.budgets),
             11 => d.tagged(&mut m.pending_stage),
             12 => d.tagged(&mut m.clock_skew_ms),
+            13 => d.tagged(&mut m.files_not_applied),
             _ => Ok(false),
         })?;
         Ok(m)
@@ -321,6 +325,9 @@ impl Wire for NodeImage {
         }
         if self.clock_skew_ms != 0 {
             e.tagged(tags, 12, &self.clock_skew_ms)?;
+        }
+        if self.files_not_applied {
+            e.tagged(tags, 13, &self.files_not_applied)?;
         }
         Ok(())
     }

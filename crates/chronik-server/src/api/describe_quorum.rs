@@ -23,7 +23,7 @@ use super::{Access, Context, Handled, Handler, message};
 use crate::broker::Broker;
 use crate::broker::budget_usage::BudgetUsage;
 use crate::metadata::quorum::{Quorum, QuorumReplica};
-use crate::telemetry::health::Stage;
+use crate::telemetry::health::{FilesStatus, Stage};
 use crate::telemetry::stalls::Stall;
 
 /// Kafka's name of the metadata log; its only partition is 0.
@@ -211,6 +211,7 @@ fn image_of(node: &Broker) -> NodeImage {
             stage => stage.to_string().into(),
         },
         clock_skew_ms: node.env.clock.excessive_skew_ms().unwrap_or(0),
+        files_not_applied: node.health.files_status() == FilesStatus::NotApplied,
         ..NodeImage::default()
     }
 }
