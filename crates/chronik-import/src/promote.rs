@@ -151,7 +151,7 @@ impl Migration<'_> {
         let blockers = self.warn_of(&findings);
         if !written.is_empty() {
             return Err(Error::Failed(format!(
-                "the topics are promoted, but the source was written to meanwhile: {}. Stop the source's producers. The target lacks those records, unless a running copy still brought the first of them: compare both sides from those offsets on",
+                "the topics are promoted, but the source was written to meanwhile: {}. Stop the source's producers. The target lacks those records, unless `chronik migrate back` wrote them, or a running copy still brought the first of them: compare both sides from those offsets on",
                 some_of(written)
             )));
         }

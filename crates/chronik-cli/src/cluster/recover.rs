@@ -110,7 +110,7 @@ fn to_text(plan: &RecoverQuorumResponse) -> String {
     };
     let mut lines = vec![
         format!(
-            "metadata log of node {}: {} entries, {} known to be committed",
+            "metadata log of node {}: end offset {}, known to be committed up to {}",
             plan.node_id, plan.end_offset, plan.committed_offset
         ),
         format!("last contact with a controller: {contact}"),

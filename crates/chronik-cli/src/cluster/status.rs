@@ -264,7 +264,7 @@ impl Seen {
         let mut text = format!("cluster {}: {verdict}\n", overview.cluster_id);
         if let Ok(quorum) = &overview.quorum {
             text += &format!(
-                "metadata: node {} is the controller in epoch {}, {} entries committed\n",
+                "metadata: node {} is the controller in epoch {}, committed up to offset {}\n",
                 quorum.leader, quorum.epoch, quorum.high_watermark
             );
         }

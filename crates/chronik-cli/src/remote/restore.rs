@@ -248,7 +248,10 @@ fn report(
         summary += &format!("\nthe backup has the records up to {}", with_age(oldest));
     }
     if !damaged.is_empty() {
-        summary += &format!("\n\n{}", damage::text(damaged));
+        summary += &format!(
+            "\nOFFSETS and SIZE can include what is lost\n\n{}",
+            damage::text(damaged)
+        );
     }
     output::result(
         args,
