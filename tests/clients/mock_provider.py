@@ -50,7 +50,7 @@ class MockProvider(ThreadingHTTPServer):
         # What replaces the claims of ID tokens, and the fields that responses lack.
         self.id_claims: dict[str, object] = {}
         self.withheld: list[str] = []
-        self.token_seconds = 300
+        self.token_seconds, self.failures = 300, 0
         # By code, device code, access token or refresh token.
         self.grants: dict[str, dict[str, str]] = {}
         self.requests: Counter[str] = Counter()
@@ -74,7 +74,12 @@ class MockProvider(ThreadingHTTPServer):
 
     def claims(self, user: str, client: str) -> dict:
         about = {"sub": user, "name": user.title(), "groups": self.accounts[user]}
-        return about | {"iss": self.issuer, "aud": "kafka", "azp": client, "exp": int(time.time()) + self.token_seconds}
+        return about | {
+            "iss": f"{self.issuer}/api",
+            "aud": "kafka",
+            "azp": client,
+            "exp": int(time.time()) + self.token_seconds,
+        }
 
     def respond(self, path: str, form: dict[str, str], authorization: str) -> tuple[int, dict]:
         self.requests[form.get("grant_type", path)] += 1
@@ -102,6 +107,9 @@ class MockProvider(ThreadingHTTPServer):
             return 200, {"device_code": code, "user_code": code, "verification_uri": self.issuer, "interval": 1}
         if path == "/revocation":
             return 200, self.grants.pop(form["token"])
+        if self.failures:
+            self.failures -= 1
+            return 429, {}
         return self.redeem(form)
 
     def redeem(self, form: dict[str, str]) -> tuple[int, dict]:
@@ -116,7 +124,8 @@ class MockProvider(ThreadingHTTPServer):
             if (challenge, form["redirect_uri"]) != (grant["code_challenge"], grant["redirect_uri"]):
                 return INVALID_GRANT
         claims = self.claims(grant["user"], grant["client_id"])
-        identity = claims | {"aud": grant["client_id"], "nonce": grant.get("nonce")} | self.id_claims
+        identity = claims | {"iss": self.issuer, "aud": grant["client_id"], "nonce": grant.get("nonce")}
+        identity |= self.id_claims
         tokens = {"access_token": self.key.sign(claims), "id_token": self.key.sign(identity)}
         self.grants[tokens["access_token"]] = grant
         if "offline_access" in grant["scope"]:

@@ -200,7 +200,7 @@ impl Reader {
     }
 
     fn user(&mut self, name: &str, node: &Node, directory: &Path) -> Result<(), String> {
-        if name.starts_with("Group:") {
+        if name.starts_with("Group:") || name.starts_with("Oidc:") {
             return node.error(format!("list {name} under `principals`"));
         }
         let principal = format!("User:{}", user_name(name, node)?);

@@ -5,7 +5,7 @@ mod device_flow;
 use std::fmt::Display;
 
 use chronik_client::{ClientOptions, TokenSource};
-use chronik_http::oidc::ProviderError;
+use chronik_http::oidc::{ProviderError, excerpt};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use serde_json::json;
@@ -15,7 +15,9 @@ use crate::connection::Target;
 use crate::connection::oauth::endpoint::unverified_claims;
 use crate::connection::oauth::saved_login::SavedLogin;
 use crate::connection::profiles::Profiles;
-use crate::connection::settings::{self, LOGIN_ISSUER, LOGIN_TOKENS, SCOPE, Settings};
+use crate::connection::settings::{
+    self, LOGIN_AUDIENCE, LOGIN_ISSUER, LOGIN_TOKENS, SCOPE, Settings,
+};
 use crate::output::{self, json_flag, note, printable};
 use crate::{Failure, Outcome, cluster, failure, usage};
 
@@ -39,12 +41,17 @@ pub(crate) fn commands() -> [Command; 2] {
             .after_help(NOTES)
             .args([
                 option("issuer", "URL", "Issuer URL of the provider"),
+                option(
+                    "audience",
+                    "NAME",
+                    "Audience to request, for a provider that takes this parameter",
+                ),
                 profile.clone(),
                 flag(
                     "print-token",
                     "Only print a current access token of the saved login, for another client",
                 )
-                .conflicts_with("issuer"),
+                .conflicts_with_all(["issuer", "audience"]),
                 json_flag(),
             ])
             .args(saved.map(|option| option.env(None::<&str>).conflicts_with("print-token"))),
@@ -79,13 +86,16 @@ pub(crate) async fn log_in(args: &ArgMatches) -> Outcome {
         ));
     }
     let provider = login.provider().await.map_err(explain)?;
-    let response = device_flow::run(
-        &provider,
-        login.registration(),
-        &provider.scope(profile.get(SCOPE)),
-    )
-    .await
-    .map_err(explain)?;
+    let scope = provider.scope(profile.get(SCOPE));
+    let mut wanted = vec![("scope", scope.as_str())];
+    wanted.extend(
+        profile
+            .get(LOGIN_AUDIENCE)
+            .map(|audience| ("audience", audience)),
+    );
+    let response = device_flow::run(&provider, login.registration(), &wanted)
+        .await
+        .map_err(explain)?;
     let tokens = login.tokens_in(&response).map_err(explain)?;
     let lock = login.file.lock().await.map_err(failure)?;
     login.file.write(&tokens)?;
@@ -113,6 +123,10 @@ pub(crate) async fn log_in(args: &ArgMatches) -> Outcome {
     let user = ["preferred_username", "email", "sub"]
         .into_iter()
         .find_map(|claim| claims[claim].as_str());
+    note(&match claims.get("groups") {
+        Some(groups) => format!("groups in the token: {}", printable(&excerpt(&groups.to_string()))),
+        None => "note: the token has no claim `groups`; unless the nodes read another claim, it gets the DENY of every group and the ALLOW of none".to_owned(),
+    });
     let usage = match is_default {
         true => format!("commands use it through the default profile, {name}"),
         false => format!("use it with --profile {name}"),
@@ -213,6 +227,9 @@ fn with_options(name: &str, mut profile: Settings, args: &ArgMatches) -> Result<
     })?;
     given.set(LOGIN_ISSUER, issuer);
     given.set(LOGIN_TOKENS, name);
+    if let Some(audience) = args.get_one::<String>("audience") {
+        given.set(LOGIN_AUDIENCE, audience);
+    }
     given.make_paths_absolute();
     profile.overlay(given);
     Ok(profile)

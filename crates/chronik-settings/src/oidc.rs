@@ -27,6 +27,8 @@ pub struct OidcConfig {
     pub name_claim: String,
     pub groups_claim: String,
     pub cli_client_id: String,
+    pub application_users: Vec<String>,
+    pub login_parameters: String,
     pub tls: TlsSettings,
     pub refresh_interval: Duration,
     /// `sasl.oauthbearer.clock.skew.seconds`
@@ -63,6 +65,13 @@ impl NodeConfig {
                 .unwrap_or("groups")
                 .to_owned(),
             cli_client_id: get(row::CLI_CLIENT_ID)?.to_owned(),
+            application_users: (self
+                .text(row::APPLICATION_USERS)
+                .split([',', ';'])
+                .map(str::trim))
+            .map(|name| name.strip_prefix("User:").unwrap_or(name).to_owned())
+            .collect(),
+            login_parameters: get(row::LOGIN_PARAMETERS).unwrap_or_default().to_owned(),
             tls: TlsSettings {
                 truststore: get(row::TRUSTSTORE).map(|path| Store::File(path.into())),
                 ..TlsSettings::default()

@@ -4,6 +4,7 @@ import base64
 import itertools
 import json
 import re
+import signal
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -50,13 +51,14 @@ class Office(Team):
         settings = settings | {f"chronik.oidc.{name}": value for name, value in own.items()}
         flags = [f"--set={name}={value}".replace("ISSUER", self.provider.issuer) for name, value in settings.items()]
         self.nodes, self.turns = self.start(cleanup, count, *flags), itertools.count()
+        self.paused = None
         self.apply(RIGHTS)
         eventually(
             "all nodes have the ACLs", lambda: all(len(self.api("acls", ADMIN)[1]["items"]) == 8 for _ in range(count))
         )
 
     def api(self, route: str, authorization: str = "", body: dict | None = None, method: str | None = None) -> tuple:
-        running = [node for node in self.nodes.running.values() if node.program.poll() is None]
+        running = [node for node in self.nodes.running.values() if node.program.poll() is None and node != self.paused]
         node = running[next(self.turns) % len(running)]
         status, text = request(f"{http_address(node)}/api/v1/{route}", authorization, body, method)
         return status, json.loads(text)
@@ -121,7 +123,15 @@ class Laptop:
 @test("single_sign_on.logins", RECORDS, seconds_max=180, **OWN_NODES)
 def logins(context: Context) -> None:
     with ExitStack() as cleanup:
-        office = Office(context, cleanup, 3, {"allow.everyone.if.no.acl.found": "true"})
+        office = Office(
+            context,
+            cleanup,
+            3,
+            {"allow.everyone.if.no.acl.found": "true", "chronik.oidc.login.parameters": "hd=acme&state=fixed"},
+        )
+        assert office.api("oidc/login", body={"return_to": URL})[1]["url"].endswith("=S256&hd=acme")
+        assert "User:*" not in office.run("acl list --principal Oidc:ann --topic public").stdout
+        office.assert_refused("users: {'Oidc:ann': {}}", "principals")
         provider = office.provider
         shown = office.api("session", office.log_in("ann"))[1]
         assert (shown["principal"], shown["groups"], shown["account"]["name"]) == ("Oidc:ann", ["developers"], "Ann")
@@ -175,6 +185,7 @@ def sessions(context: Context) -> None:
         provider.token_seconds, provider.withheld = 1, ["refresh_token"]
         unrenewable, provider.withheld = office.log_in("ann"), []
         ann, bob, idle, idle_bob = map(office.log_in, ["ann", "bob", "ann", "bob"])
+        unlucky, stalled = office.log_in("ann"), office.log_in("ann")
         office.use_until_refreshed(ann, 4)
         provider.withheld = ["id_token"]
         office.use_until_refreshed(bob, 2)
@@ -184,9 +195,20 @@ def sessions(context: Context) -> None:
         eventually("the new group applies", lambda: office.topics(bob) == ["lobby"])
         provider.accounts["bob"] = ["developers"]
         office.wait_for_end(bob)
-        assert "no longer in Group:guests" in office.logs()
+        eventually("the log has the cause", lambda: "no longer in Group:guests" in office.logs())
         del provider.accounts["bob"]
         assert office.api("session", idle_bob)[0] == 401, "an idle session is confirmed before its next request"
+
+        provider.failures = 1
+        office.use_until_refreshed(unlucky, 2)
+        # A holder that wakes up must not redeem the token that it has.
+        office.paused = office.nodes.running[int(re.search(r"\d", stalled)[0])]
+        office.paused.program.send_signal(signal.SIGSTOP)
+        eventually("another holder refreshes", lambda: office.api("rights", stalled)[0] == 200, 60)
+        office.paused.program.send_signal(signal.SIGCONT)
+        office.paused = None
+        eventually("all nodes serve", lambda: all(office.api("topics", stalled)[0] == 200 for _ in range(3)), 60)
+        office.use_until_refreshed(stalled, 2)
 
         office.nodes.kill(int(re.search(r"\d", idle)[0]))
         eventually("another holder refreshes", lambda: office.api("topics", idle)[0] == 200, 60)
@@ -238,13 +260,23 @@ def https(context: Context) -> None:
 
 @test("single_sign_on.commands", RECORDS, seconds_max=180, **OWN_NODES)
 def commands(context: Context) -> None:
-    listener = {"jwks.endpoint.url": "ISSUER/keys", "expected.issuer": "ISSUER", "expected.audience": "kafka"}
+    listener = {"jwks.endpoint.url": "ISSUER/keys", "expected.audience": "kafka"}
     settings = {f"sasl.oauthbearer.{name}": value for name, value in listener.items()}
     settings |= {"sasl.enabled.mechanisms": "SCRAM-SHA-512,OAUTHBEARER", "delegation.token.secret.key": "key"}
+    # The access tokens have an issuer of their own.
+    settings |= {"sasl.oauthbearer.expected.issuer": "ISSUER/api", "super.users": "User:ops;User:robot"}
+    settings["chronik.oidc.application.users"] = "robot"
     with ExitStack() as cleanup:
         office, laptop = Office(context, cleanup, 1, settings), Laptop(context)
         provider = office.provider
+        provider.accounts |= {"ops": [], "robot": []}
+        assert "groups.claim" in office.run("acl add --principal Group:support --role viewer").stderr
+        for groups, topics in [([], ["lobby", "orders"]), (None, ["lobby"])]:
+            token = provider.key.sign(provider.claims("direct", COMMANDS) | {"groups": groups})
+            assert office.topics(f"Bearer {token}") == topics
         for user, client, principal in [
+            ("ops", "application", None),
+            ("robot", "application", "User:robot"),
             ("admin", COMMANDS, "Oidc:admin"),
             ("ann", "application", "User:ann"),
             ("admin", "application", None),
@@ -268,7 +300,8 @@ def commands(context: Context) -> None:
         options += " --security-protocol SASL_PLAINTEXT"
         assert "needs a client other" in laptop.run(f"login {options} --sasl-client-id other", 1)
         assert "was refused" in log_in("unknown", options) and not laptop.home.exists()
-        assert "logged in as ann" in log_in("ann", options)
+        assert "logged in as ann" in log_in("ann", f"{options} --audience kafka")
+        assert any(grant.get("audience") == "kafka" for grant in provider.grants.values())
         file = laptop.home / "chronik/logins/default.json"
         assert [path.stat().st_mode & 0o777 for path in [file, file.parent]] == [0o600, 0o700]
         laptop.run("produce orders", stdin="v\n")

@@ -11,19 +11,16 @@ use crate::output::node_ids;
 /// Why such an ACL matches no client.
 pub(crate) fn requirement() -> String {
     format!(
-        "groups need {GROUPS_CLAIM} and level {} of {}, or single sign-on",
+        "groups need {GROUPS_CLAIM} and level {} of {}; only a single sign-on has groups without that setting",
         ChronikVersion::GroupAcls as i16,
         ChronikVersion::NAME
     )
 }
 
-/// The running nodes on which no client is in a group.
+/// The running nodes on which no client is in a group, or a listener ignores the groups of its tokens.
 pub(crate) async fn nodes_without(client: &Client) -> Result<Vec<NodeId>, ClientError> {
     let level = client.finalised_level(ChronikVersion::NAME).await?;
     let has_level = level >= ChronikVersion::GroupAcls as i16;
-    let supplies_groups = |name: &str| {
-        name == GROUPS_CLAIM || (name == ISSUER && level >= ChronikVersion::SingleSignOn as i16)
-    };
     let mut nodes = Vec::new();
     for node in client.cluster().brokers.keys() {
         let entries = if has_level {
@@ -33,11 +30,20 @@ pub(crate) async fn nodes_without(client: &Client) -> Result<Vec<NodeId>, Client
         } else {
             Vec::new()
         };
-        let mut values = entries
-            .into_iter()
-            .filter(|entry| supplies_groups(&entry.name))
-            .filter_map(|entry| entry.value);
-        if values.all(|value| value.trim().is_empty()) {
+        // The name may have a listener's prefix.
+        let is_set = |name: &str| {
+            entries.iter().any(|entry| {
+                entry.name.ends_with(name)
+                    && entry
+                        .value
+                        .as_ref()
+                        .is_some_and(|value| !value.trim().is_empty())
+            })
+        };
+        let has_only_sign_ons = level >= ChronikVersion::SingleSignOn as i16
+            && is_set(ISSUER)
+            && !is_set("sasl.oauthbearer.jwks.endpoint.url");
+        if !is_set(GROUPS_CLAIM) && !has_only_sign_ons {
             nodes.push(*node);
         }
     }

@@ -234,7 +234,7 @@ impl Selection {
     pub(super) fn is_affected_by(&self, acl: &Acl) -> bool {
         self.has_resource(acl, PatternFilter::Match)
             && (self.has_principal(acl)
-                || acl.principal == WILDCARD_PRINCIPAL
+                || (acl.principal == WILDCARD_PRINCIPAL && acl.permission == Permission::Deny)
                 || self
                     .principals
                     .iter()

@@ -45,6 +45,7 @@ pub(super) const CLIENT_SECRET: &str = "sasl-client-secret";
 pub(super) const CLIENT_SECRET_FILE: &str = "sasl-client-secret-file";
 pub(crate) const SCOPE: &str = "sasl-scope";
 pub(crate) const LOGIN_ISSUER: &str = "login-issuer";
+pub(crate) const LOGIN_AUDIENCE: &str = "login-audience";
 /// The name of the file with the tokens of `chronik login`.
 pub(crate) const LOGIN_TOKENS: &str = "login-tokens";
 pub(super) const URL_ENCODE: &str = "sasl-url-encode";
@@ -396,7 +397,7 @@ impl Settings {
     pub(super) fn unknown_name(&self) -> Option<&str> {
         let mut names = self.0.keys().map(String::as_str);
         names.find(|name| {
-            ![BOOTSTRAP, LOGIN_ISSUER, LOGIN_TOKENS].contains(name)
+            ![BOOTSTRAP, LOGIN_ISSUER, LOGIN_AUDIENCE, LOGIN_TOKENS].contains(name)
                 && TABLE.iter().all(|row| row.0 != *name)
         })
     }

@@ -17,12 +17,12 @@ const WAIT_MAX: Duration = Duration::from_secs(1800);
 pub(super) async fn run(
     provider: &Provider,
     client: Registration<'_>,
-    scope: &str,
+    wanted: &[(&str, &str)],
 ) -> Result<Value, String> {
     if !provider.has(ENDPOINT) {
         return Err("the provider does not offer the device flow".to_owned());
     }
-    let grant = provider.post(ENDPOINT, client, &[("scope", scope)]).await.map_err(|error| match error.code {
+    let grant = provider.post(ENDPOINT, client, wanted).await.map_err(|error| match error.code {
         Some(_) => format!("{error}; the provider needs a client {} that may use the device flow, or pass --sasl-client-id ID", client.id),
         None => error.to_string(),
     })?;

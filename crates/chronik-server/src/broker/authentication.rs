@@ -249,23 +249,29 @@ impl Broker {
     }
 
     async fn principal_of(&self, claims: Claims) -> Result<Principal, Failure> {
-        if let Some(oidc) = &self.security.oidc
-            && account::is_of_provider(&oidc.config, &claims.all)
-        {
-            if account::is_of_person(&oidc.config, &claims.all) {
-                self.check_single_sign_on_level()?;
-                return account::principal(&oidc.config, &claims.all)
-                    .map_err(Failure::InvalidToken);
-            }
-            // People may get tokens through the provider's other clients too. A starting node may not know all users.
-            if !self.wait_for_current_acls().await {
+        let user = Principal::user(&claims.subject).with_groups(claims.groups);
+        let Some(config) = self.security.oidc.as_ref().map(|oidc| &oidc.config) else {
+            return Ok(user);
+        };
+        if account::is_of_person(config, &claims.all) {
+            self.check_single_sign_on_level()?;
+            return account::principal_of_access_token(config, &claims.all)
+                .map_err(Failure::InvalidToken);
+        }
+        // People may get tokens through the provider's other clients too.
+        if !config.application_users.contains(&claims.subject) {
+            // A starting node does not know all users yet.
+            if !self.wait_for_acls(&user).await {
                 return Err(Failure::Unavailable(Unavailable::StaleMetadata));
             }
-            if self.has_password(&claims.subject) {
+            if self.is_unrestricted(&user)
+                || user == Principal::anonymous()
+                || self.has_password(&claims.subject)
+            {
                 return Err(Failure::InvalidToken(TokenError::LocalUser));
             }
         }
-        Ok(Principal::user(&claims.subject).with_groups(claims.groups))
+        Ok(user)
     }
 
     /// An older node would give an `Oidc:` principal the rights of `User:*`.
@@ -278,11 +284,9 @@ impl Broker {
 
     fn has_password(&self, user: &str) -> bool {
         let (sasl, image) = (&self.config.sasl, self.image());
-        (self.security.sasl.admin_password.is_some() && sasl.admin_user.as_deref() == Some(user))
-            || sasl
-                .listeners
-                .values()
-                .any(|listener| listener.plain_users.contains_key(user))
+        sasl.listeners
+            .values()
+            .any(|listener| listener.plain_users.contains_key(user))
             || [ScramMechanism::Sha256, ScramMechanism::Sha512]
                 .into_iter()
                 .any(|mechanism| image.credentials().scram(user, mechanism).is_some())

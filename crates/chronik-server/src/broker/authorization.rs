@@ -30,12 +30,7 @@ impl Broker {
 
     /// Whether this node can decide the principal's requests, now or after a short wait.
     pub(crate) async fn wait_for_acls(&self, principal: &Principal) -> bool {
-        self.is_unrestricted(principal) || self.wait_for_current_acls().await
-    }
-
-    /// Whether the image has all that was committed before this process started, now or after a short wait.
-    pub(super) async fn wait_for_current_acls(&self) -> bool {
-        if self.has_current_acls(&self.image()) {
+        if self.is_unrestricted(principal) || self.has_current_acls(&self.image()) {
             return true;
         }
         let mut images = self.image.clone();

@@ -27,15 +27,15 @@ use self::wire::{Request, Response};
 use crate::broker::Broker;
 use crate::broker::node_reports::level_max;
 use crate::peer::{Channel, PeerApiKey};
-use crate::security::sessions::{Digest, Grant, Origin, Session, Standing, TURN};
+use crate::security::sessions::{Digest, Grant, Origin, Session, Standing};
 
 const HOLDERS_MAX: usize = 3;
 /// How long a login or a logout waits for a holder.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longer, because a holder may wait for metadata.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a request waits for the refresh of a single sign-on, which a second holder may have to make.
-const REFRESH_WAIT_MAX: Duration = TURN.saturating_add(Duration::from_secs(3));
+/// How long a request waits for the refresh of a single sign-on, which may be tried twice.
+const REFRESH_WAIT_MAX: Duration = Duration::from_secs(13);
 const REFRESH_POLL: Duration = Duration::from_millis(100);
 /// Without a controller for this long, a node no longer expects it to fence a holder that is down.
 const CONTROLLER_SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -82,7 +82,15 @@ pub(super) async fn resume(
     let request = Request::Resume(origin, node.image().applied());
     let deadline = node.env.clock.now() + REFRESH_WAIT_MAX;
     loop {
-        match gather(node, token, &request, majority(token.holders().len())).await {
+        match gather(
+            node,
+            token.key(),
+            token.holders(),
+            &request,
+            majority(token.holders().len()),
+        )
+        .await
+        {
             Ok(Response::Granted(grant)) => return Ok(grant),
             Ok(Response::No | Response::Yes | Response::Overdue) => return Err(Refusal::Final),
             Err(Refusal::Overdue) if node.env.clock.now() < deadline => {
@@ -96,7 +104,9 @@ pub(super) async fn resume(
 /// Ends a session. Returns false if too few of its holders respond for that to be certain.
 pub(super) async fn end(node: &Arc<Broker>, token: &Token) -> bool {
     let needed = enough_to_end(token.holders().len());
-    gather(node, token, &Request::End, needed).await.is_ok()
+    gather(node, token.key(), token.holders(), &Request::End, needed)
+        .await
+        .is_ok()
 }
 
 /// Serves the request of another node.
@@ -126,6 +136,10 @@ async fn serve(node: &Arc<Broker>, key: Digest, request: Request) -> Response {
             Some((grant, Standing::Valid)) => Response::Granted(grant),
             Some((_, Standing::Overdue)) if node.security.oidc.is_some() => Response::Overdue,
             Some((_, Standing::Overdue | Standing::Ended)) | None => Response::No,
+        },
+        Request::Claim(claim) => match sessions.on_claim(&key, claim, node.env.clock.now()) {
+            true => Response::Yes,
+            false => Response::No,
         },
         Request::Refreshed(result) => {
             sessions.on_refreshed(&key, *result, node.env.clock.now());
@@ -170,18 +184,19 @@ async fn check(
 /// Sends a request to all holders, and returns one of their responses as soon as `needed` of them agree.
 async fn gather(
     node: &Arc<Broker>,
-    token: &Token,
+    key: Digest,
+    holders: &[NodeId],
     request: &Request,
     mut needed: usize,
 ) -> Result<Response, Refusal> {
-    let (key, mut pending) = (token.key(), FuturesUnordered::new());
-    for &holder in token.holders() {
+    let mut pending = FuturesUnordered::new();
+    for &holder in holders {
         let response = call(node, holder, key, request.clone());
         pending.push(async move { (holder, response.await) });
     }
     let (mut silent, mut overdue) = (0, 0);
     while pending.len() + silent + overdue >= needed {
-        if overdue >= majority(token.holders().len()) || (overdue >= needed && pending.is_empty()) {
+        if overdue >= majority(holders.len()) || (overdue >= needed && pending.is_empty()) {
             return Err(Refusal::Overdue);
         }
         match pending.next().await.ok_or(Refusal::Unconfirmed)? {
@@ -213,7 +228,9 @@ fn call(
 ) -> BoxFuture<'static, Option<Response>> {
     let limit = match request {
         Request::Resume(..) => RESUME_TIMEOUT,
-        Request::Hold(_) | Request::End | Request::Refreshed(_) => CHANGE_TIMEOUT,
+        Request::Hold(_) | Request::End | Request::Claim(_) | Request::Refreshed(_) => {
+            CHANGE_TIMEOUT
+        }
     };
     if to == node.config.node_id {
         let node = Arc::clone(node);

@@ -131,11 +131,19 @@ impl Oidc {
             ("code_challenge", &attempt.challenge()),
             ("code_challenge_method", "S256"),
         ];
-        let parameters = Vec::from_iter(
-            parameters
-                .into_iter()
-                .chain(prompts.then_some(("prompt", "login"))),
-        );
+        let mut parameters = Vec::from(parameters);
+        let further = Vec::from_iter(form_urlencoded::parse(
+            self.config.login_parameters.as_bytes(),
+        ));
+        for (name, value) in further
+            .iter()
+            .map(|(name, value)| (&**name, &**value))
+            .chain(prompts.then_some(("prompt", "login")))
+        {
+            if parameters.iter().all(|(own, _)| *own != name) {
+                parameters.push((name, value));
+            }
+        }
         Ok((provider.authorization_url(&parameters)?, secret))
     }
 

@@ -18,7 +18,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 
 use self::confirmation::Confirmation;
-pub(crate) use self::confirmation::{Renewal, Standing, TURN};
+pub(crate) use self::confirmation::{Claim, Renewal, Standing};
 use super::sasl::CredentialSource;
 use super::tls::NodeTls;
 
@@ -203,36 +203,77 @@ impl Sessions {
             .min()
     }
 
-    /// The session that has waited longest for its refresh. The caller must report the result, or end the session.
-    pub(crate) fn begin_refresh(&self, now: Instant) -> Option<(Digest, Session)> {
+    /// Claims the refresh of the session that has waited longest for this holder, `own`.
+    pub(crate) fn begin_refresh(
+        &self,
+        own: NodeId,
+        now: Instant,
+    ) -> Option<(Digest, Session, Claim)> {
         let mut entries = self.entries.lock();
         let due = entries
             .iter_mut()
             .filter(|(_, entry)| entry.confirmation.turn().is_some_and(|turn| turn <= now));
         let (key, entry) = due.min_by_key(|(_, entry)| entry.confirmation.turn())?;
-        entry.confirmation.on_refresh_begun();
-        Some((*key, entry.session.clone()))
+        let renewal = entry
+            .session
+            .renewal
+            .as_ref()
+            .expect("only a renewal has turns");
+        let claim = Claim {
+            holder: own,
+            generation: renewal.generation,
+        };
+        assert!(
+            entry.confirmation.on_claim(renewal, claim, now),
+            "a holder with a turn has agreed to no claim"
+        );
+        Some((*key, entry.session.clone(), claim))
+    }
+
+    /// Returns whether this holder agrees.
+    pub(crate) fn on_claim(&self, key: &Digest, claim: Claim, now: Instant) -> bool {
+        self.with_sign_on(key, |state, renewal, _| state.on_claim(renewal, claim, now))
+    }
+
+    pub(crate) fn on_claim_lost(&self, key: &Digest, claim: Claim, now: Instant) {
+        self.with_sign_on(key, |state, _, _| state.on_claim_lost(claim, now));
     }
 
     /// Never adds a session, so it cannot undo a logout.
     pub(crate) fn on_refreshed(&self, key: &Digest, result: Refreshed, now: Instant) {
-        if let Some(Entry {
-            session,
-            confirmation,
-            ..
-        }) = self.entries.lock().get_mut(key)
-        {
-            confirmation.on_refreshed(result.confirmed.is_some(), now);
-            session.renewal = Some(result.renewal);
-            if let Some(principal) = result.confirmed {
-                session.grant.principal = principal;
+        self.with_sign_on(key, |state, renewal, grant| {
+            if state.on_refreshed(renewal, result.renewal, result.confirmed.is_some(), now)
+                && let Some(principal) = result.confirmed
+            {
+                grant.principal = principal;
             }
-        }
+        });
     }
 
-    pub(crate) fn is_overdue(&self, key: &Digest, renewal: &Renewal, now: Instant) -> bool {
-        (self.entries.lock().get(key))
-            .is_some_and(|entry| entry.confirmation.is_overdue(renewal, now))
+    /// Whether one more failure of the provider ends the session.
+    pub(crate) fn is_last_try(&self, key: &Digest, now: Instant) -> bool {
+        self.with_sign_on(key, |state, renewal, _| state.is_last_try(renewal, now))
+    }
+
+    /// The default if this node holds no such single sign-on.
+    fn with_sign_on<T: Default>(
+        &self,
+        key: &Digest,
+        apply: impl FnOnce(&mut Confirmation, &mut Renewal, &mut Grant) -> T,
+    ) -> T {
+        match self.entries.lock().get_mut(key) {
+            Some(Entry {
+                confirmation,
+                session:
+                    Session {
+                        renewal: Some(renewal),
+                        grant,
+                        ..
+                    },
+                ..
+            }) => apply(confirmation, renewal, grant),
+            _ => T::default(),
+        }
     }
 
     pub(crate) fn remove(&self, key: &Digest) {

@@ -13,6 +13,8 @@ pub(crate) const SCOPE: &str = "chronik.oidc.scope";
 pub(crate) const NAME_CLAIM: &str = "chronik.oidc.name.claim";
 pub(crate) const GROUPS_CLAIM: &str = "chronik.oidc.groups.claim";
 pub(crate) const CLI_CLIENT_ID: &str = "chronik.oidc.cli.client.id";
+pub(crate) const LOGIN_PARAMETERS: &str = "chronik.oidc.login.parameters";
+pub(crate) const APPLICATION_USERS: &str = "chronik.oidc.application.users";
 pub(crate) const TRUSTSTORE: &str = "chronik.oidc.truststore.location";
 pub(crate) const REFRESH_INTERVAL: &str = "chronik.oidc.refresh.interval.ms";
 
@@ -79,6 +81,18 @@ pub(crate) const SETTINGS: &[Setting] = &[
         DEFAULT_CLI_CLIENT,
         Kind::Text,
         "Id of the provider's client for `chronik login`. On a listener with OAUTHBEARER, its tokens are single sign-ons too.",
+    ),
+    plain(
+        APPLICATION_USERS,
+        "",
+        Kind::Text,
+        "Comma-separated names that OAuth tokens may have although they are those of super users or of users with a password. With single sign-on, other such tokens are refused.",
+    ),
+    plain(
+        LOGIN_PARAMETERS,
+        "",
+        Kind::Text,
+        "Further parameters for the provider's login page, as a query, such as access_type=offline&prompt=consent.",
     ),
     plain(
         TRUSTSTORE,

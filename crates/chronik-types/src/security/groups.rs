@@ -22,7 +22,8 @@ pub enum Groups {
     None,
     /// Sorted, and each as `Group:NAME`.
     Known(Arc<[String]>),
-    /// Of a delegation token. The DENY of every group applies, and the ALLOW of none.
+    /// Of a delegation token, and of a person's access token without the claim.
+    /// The DENY of every group applies, and the ALLOW of none.
     Unknown,
 }
 

@@ -40,7 +40,7 @@ export function AccountNotices(): JSX.Element {
       {account?.renewable === false && (
         <Notice tone="warn">
           This login ends within ten minutes, because the provider issued no refresh token. Allow refresh tokens for the
-          console's client, and add offline_access to chronik.oidc.scope.
+          console's client. The provider may also need chronik.oidc.scope or chronik.oidc.login.parameters.
         </Notice>
       )}
     </>

@@ -9,12 +9,12 @@ use futures_util::StreamExt as _;
 use futures_util::future::{OptionFuture, join_all};
 use futures_util::stream::FuturesUnordered;
 
-use super::call;
 use super::wire::Request;
+use super::{call, gather, majority};
 use crate::broker::Broker;
 use crate::broker::authentication::Attempt;
 use crate::security::oidc::OidcError;
-use crate::security::sessions::{Digest, Refreshed, Session};
+use crate::security::sessions::{Claim, Digest, Refreshed, Session};
 
 const CONCURRENT_MAX: usize = 64;
 
@@ -24,9 +24,10 @@ pub(crate) async fn run(node: Arc<Broker>) {
     let mut running = FuturesUnordered::new();
     loop {
         while running.len() < CONCURRENT_MAX
-            && let Some((key, session)) = sessions.begin_refresh(clock.now())
+            && let Some((key, session, claim)) =
+                sessions.begin_refresh(node.config.node_id, clock.now())
         {
-            running.push(refresh(&node, key, session));
+            running.push(refresh(&node, key, session, claim));
         }
         let turn = sessions
             .next_turn()
@@ -40,10 +41,18 @@ pub(crate) async fn run(node: Arc<Broker>) {
     }
 }
 
-async fn refresh(node: &Arc<Broker>, key: Digest, session: Session) {
+async fn refresh(node: &Arc<Broker>, key: Digest, session: Session, claim: Claim) {
     let (Some(oidc), Some(mut renewal)) = (&node.security.oidc, session.renewal) else {
         unreachable!("the task runs only with a provider, and only a renewal has turns");
     };
+    let (sessions, clock) = (&node.security.sessions, &node.env.clock);
+    let needed = majority(renewal.holders.len());
+    if gather(node, key, &renewal.holders, &Request::Claim(claim), needed)
+        .await
+        .is_err()
+    {
+        return sessions.on_claim_lost(&key, claim, clock.now());
+    }
     let (principal, token) = (
         &session.grant.principal,
         renewal.refresh_token.get_or_insert_default(),
@@ -59,13 +68,9 @@ async fn refresh(node: &Arc<Broker>, key: Digest, session: Session) {
         Ok(_) => false,
         Err(OidcError::Refused(_)) => true,
         // The user then gets the login page, where a password still works.
-        Err(OidcError::Unavailable(_)) => {
-            node.security
-                .sessions
-                .is_overdue(&key, &renewal, node.env.clock.now())
-        }
+        Err(OidcError::Unavailable(_)) => sessions.is_last_try(&key, clock.now()),
     };
-    renewal.reorder(node.config.node_id, outcome.is_ok());
+    renewal.advance(node.config.node_id, outcome.is_ok());
     let holders = renewal.holders.clone();
     let report = match has_ended {
         true => Request::End,

@@ -7,6 +7,7 @@
 //!   2 end
 //!   3 hold a single sign-on: as 0, then account, renewal
 //!   4 refreshed  renewal, option of a principal with groups
+//!   5 claim   holder i32, generation u32
 //! response: version u8, kind u8, then
 //!   0 no | 1 yes | 2 granted: grant | 3 granted to a single sign-on: grant, account | 4 overdue
 //!
@@ -15,9 +16,10 @@
 //!           | 2 delegation token: id string
 //! origin:   address string, option of a forwarded address [32]
 //! account:  display name string, is renewable bool
-//! renewal:  subject string, option of a refresh token as a list of u8, interval in ms u32, list of holders i32
+//! renewal:  subject string, option of a refresh token as a list of u8, generation u32, interval in ms u32,
+//!           list of holders i32
 //! ```
-//! The kinds 3 and 4 need level 19 of `chronik.version`.
+//! The kinds from 3 on need level 19 of `chronik.version`.
 
 use std::time::Duration;
 
@@ -28,7 +30,9 @@ use chronik_types::{LogIndex, Principal, Timestamp};
 
 use crate::broker::message_format::MessageFormat;
 use crate::security::sasl::CredentialSource;
-use crate::security::sessions::{Account, Digest, Grant, Origin, Refreshed, Renewal, Session};
+use crate::security::sessions::{
+    Account, Claim, Digest, Grant, Origin, Refreshed, Renewal, Session,
+};
 
 const FORMAT: MessageFormat = MessageFormat {
     what: "a session message",
@@ -47,6 +51,8 @@ pub(super) enum Request {
     End,
     /// Take over the result of a holder's refresh.
     Refreshed(Box<Refreshed>),
+    /// Leave the next refresh to this holder.
+    Claim(Claim),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -83,6 +89,11 @@ impl Request {
                     w.option(applied.map(LogIndex::get), Writer::u64);
                 }
                 Self::End => w.u8(2),
+                Self::Claim(claim) => {
+                    w.u8(5);
+                    w.node(claim.holder);
+                    w.u32(claim.generation);
+                }
                 Self::Refreshed(result) => {
                     w.u8(4);
                     write_renewal(w, &result.renewal);
@@ -111,6 +122,10 @@ impl Request {
                     renewal: read_renewal(r)?,
                     confirmed: r.option(Principal::read_with_groups)?,
                 })),
+                5 => Self::Claim(Claim {
+                    holder: r.node()?,
+                    generation: r.u32()?,
+                }),
                 _ => return Err(INVALID),
             };
             Ok((key, request))
@@ -177,6 +192,7 @@ fn read_account(r: &mut Reader<'_>) -> Result<Account, DecodeError> {
 fn write_renewal(w: &mut Writer, renewal: &Renewal) {
     w.str(&renewal.subject);
     w.option(renewal.refresh_token.as_ref(), write_secret);
+    w.u32(renewal.generation);
     w.u32(u32::try_from(renewal.interval.as_millis()).expect("the setting allows three minutes"));
     w.list(renewal.holders.iter().copied(), Writer::node);
 }
@@ -185,6 +201,7 @@ fn read_renewal(r: &mut Reader<'_>) -> Result<Renewal, DecodeError> {
     Ok(Renewal {
         subject: r.str()?,
         refresh_token: r.option(read_secret)?,
+        generation: r.u32()?,
         interval: Duration::from_millis(r.u32()?.into()),
         holders: r.list(Reader::node)?,
     })
@@ -333,10 +350,12 @@ mod tests {
             display_name: "A".into(),
             is_renewable: true,
         });
-        let stored_renewal = &b"\0\0\0\x01s\x01\0\0\0\x01t\0\0\x01\0\0\0\0\x01\0\0\0\x03"[..];
+        let stored_renewal =
+            &b"\0\0\0\x01s\x01\0\0\0\x01t\0\0\0\x07\0\0\x01\0\0\0\0\x01\0\0\0\x03"[..];
         let renewal = Renewal {
             subject: "s".into(),
             refresh_token: Some(SecretBytes(b"t".into())),
+            generation: 7,
             interval: Duration::from_millis(256),
             holders: vec![NodeId::new(3)],
         };
@@ -364,6 +383,13 @@ mod tests {
             confirmed: Some(Principal::oidc("a")),
         };
         for (body, request) in [
+            (
+                b"\x05\0\0\0\x03\0\0\0\x07".to_vec(),
+                Request::Claim(Claim {
+                    holder: NodeId::new(3),
+                    generation: 7,
+                }),
+            ),
             (hold.concat(), Request::Hold(Box::new(session))),
             (
                 [&[4], stored_renewal, b"\x01\0\0\0\x06Oidc:a"].concat(),

@@ -2,7 +2,7 @@
 
 use chronik_http::oidc::{excerpt, is_same_issuer};
 use chronik_settings::oidc::OidcConfig;
-use chronik_types::Principal;
+use chronik_types::{Groups, Principal};
 use serde_json::Value;
 
 use crate::security::sasl::jwt::{TokenError, audiences, groups};
@@ -11,13 +11,14 @@ const NAME_BYTES_MAX: usize = 512;
 /// The claims that name a token's client: of OpenID Connect, RFC 9068, Okta and Entra ID.
 const CLIENT_CLAIMS: [&str; 4] = ["azp", "client_id", "cid", "appid"];
 
-pub(crate) fn is_of_provider(config: &OidcConfig, claims: &Value) -> bool {
-    (claims["iss"].as_str()).is_some_and(|issuer| is_same_issuer(issuer, &config.issuer))
-}
-
-/// Whether a token was issued to the console or to `chronik login`.
+/// Whether a token that a listener has accepted was issued to `chronik login` or to the console.
 pub(crate) fn is_of_person(config: &OidcConfig, claims: &Value) -> bool {
-    let is_own = |client: &str| client == config.client_id || client == config.cli_client_id;
+    let has_own_issuer =
+        (claims["iss"].as_str()).is_some_and(|issuer| is_same_issuer(issuer, &config.issuer));
+    // Some providers issue access tokens under a second issuer.
+    let is_own = |client: &str| {
+        client == config.cli_client_id || (has_own_issuer && client == config.client_id)
+    };
     match CLIENT_CLAIMS
         .into_iter()
         .find_map(|name| claims[name].as_str())
@@ -27,8 +28,20 @@ pub(crate) fn is_of_person(config: &OidcConfig, claims: &Value) -> bool {
     }
 }
 
+/// A person chooses the scope of an access token, and must not escape a DENY by leaving out the groups.
+pub(crate) fn principal_of_access_token(
+    config: &OidcConfig,
+    claims: &Value,
+) -> Result<Principal, TokenError> {
+    let principal = principal(config, claims)?;
+    Ok(match groups::has_claim(claims, &config.groups_claim) {
+        true => principal,
+        false => principal.with_groups(Groups::Unknown),
+    })
+}
+
 /// `Oidc:NAME` with its groups.
-pub(crate) fn principal(config: &OidcConfig, claims: &Value) -> Result<Principal, TokenError> {
+pub(super) fn principal(config: &OidcConfig, claims: &Value) -> Result<Principal, TokenError> {
     let name = claims[&config.name_claim].as_str();
     let name = name.filter(|name| !name.trim().is_empty() && name.len() <= NAME_BYTES_MAX);
     let name = name.ok_or(TokenError::AccountName)?;

@@ -91,7 +91,7 @@ impl fmt::Display for TokenError {
                 "chronik.oidc.name.claim is email, and the provider has not verified the address"
             }
             Self::LocalUser => {
-                "it comes from chronik.oidc.issuer, and has the name of a user with a password"
+                "it has the name of a super user or of a user with a password; if it is an application's, add the name to chronik.oidc.application.users"
             }
             Self::Expired => "it has expired",
             Self::NotYetValid => "it is not valid yet",

@@ -4,8 +4,12 @@
 //! age of the confirmation   below 1 interval   below 3 intervals           from then on
 //! a request                 is served          is served, and refreshes    waits for a refresh
 //! ```
-//! A provider may accept a refresh token only once. So the holders take turns, and each reports its result before the
-//! next one's turn. If a report is lost or late, such a provider ends the session, and the user logs in again.
+//! A provider may accept a refresh token only once. So a holder first claims the refresh from a majority, which refuses
+//! an outdated token and a second claimant. If the claimant fails between the provider's response and its report, the
+//! new token is lost, and such a provider ends the session.
+
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
@@ -13,9 +17,11 @@ use chronik_controller::SecretBytes;
 use chronik_types::{Instant, NodeId};
 
 const VALID_INTERVALS: u32 = 3;
-/// The time between the turns of two holders.
-pub(crate) const TURN: Duration = Duration::from_secs(10);
 const RETRIES_PER_INTERVAL: u32 = 12;
+/// The holders claim this far apart, so that their claims rarely compete.
+const TURN: Duration = Duration::from_secs(1);
+/// How long a holder waits for the report of a claimant.
+const LEASE: Duration = Duration::from_secs(30);
 
 /// What the holders of a single sign-on need to refresh it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -23,18 +29,28 @@ pub(crate) struct Renewal {
     /// The `sub` claim.
     pub(crate) subject: String,
     pub(crate) refresh_token: Option<SecretBytes>,
+    /// The number of refreshes that were tried.
+    pub(crate) generation: u32,
     pub(crate) interval: Duration,
     /// In the order of their turns.
     pub(crate) holders: Vec<NodeId>,
 }
 
 impl Renewal {
-    /// A holder that has reached the provider has the first turn next time, and one that has not has the last.
-    pub(crate) fn reorder(&mut self, holder: NodeId, has_succeeded: bool) {
+    /// After a refresh. A holder that has reached the provider has the first turn next time, and one that has not has the last.
+    pub(crate) fn advance(&mut self, holder: NodeId, has_succeeded: bool) {
+        self.generation = self.generation.saturating_add(1);
         self.holders.retain(|other| *other != holder);
         let place = if has_succeeded { 0 } else { self.holders.len() };
         self.holders.insert(place, holder);
     }
+}
+
+/// A holder's request to be the one that redeems the refresh token of a generation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Claim {
+    pub(crate) holder: NodeId,
+    pub(crate) generation: u32,
 }
 
 /// Whether a session may serve a request.
@@ -50,8 +66,8 @@ pub(crate) enum Standing {
 #[derive(Debug)]
 pub(super) struct Confirmation {
     confirmed: Instant,
-    /// When the latest refresh has ended, on any holder.
-    tried: Instant,
+    /// When the latest refresh has failed, on any holder; `None` if it has succeeded.
+    failed: Option<Instant>,
     step: Step,
 }
 
@@ -59,20 +75,22 @@ pub(super) struct Confirmation {
 enum Step {
     Idle,
     Scheduled(Instant),
-    Refreshing,
+    /// By this holder or another, until the lease ends.
+    Claimed(Claim, Instant),
 }
 
 impl Confirmation {
     pub(super) const fn new(now: Instant) -> Self {
         Self {
             confirmed: now,
-            tried: now,
+            failed: None,
             step: Step::Idle,
         }
     }
 
-    pub(super) fn is_overdue(&self, renewal: &Renewal, now: Instant) -> bool {
-        self.confirmed + renewal.interval * VALID_INTERVALS <= now
+    /// Whether one more failure of the provider ends the session.
+    pub(super) fn is_last_try(&self, renewal: &Renewal, now: Instant) -> bool {
+        self.failed.is_some_and(|failed| now < failed + LEASE) && self.is_overdue(renewal, now)
     }
 
     /// A request has arrived. An unused session is never refreshed, so the provider's idle timeout applies to it.
@@ -85,9 +103,12 @@ impl Confirmation {
                 Standing::Valid
             };
         }
-        let due = (self.confirmed + renewal.interval)
-            .max(self.tried + renewal.interval / RETRIES_PER_INTERVAL);
-        if self.step == Step::Idle && (is_overdue || due <= now) {
+        let due = match self.failed {
+            None => self.confirmed + renewal.interval,
+            Some(failed) if is_overdue => failed + TURN,
+            Some(failed) => failed + renewal.interval / RETRIES_PER_INTERVAL,
+        };
+        if due <= now && self.turn().is_none() && self.claim(now).is_none() {
             let earlier = renewal.holders.iter().take_while(|holder| **holder != own);
             self.step = Step::Scheduled(now + earlier.map(|_| TURN).sum::<Duration>());
         }
@@ -98,74 +119,66 @@ impl Confirmation {
         }
     }
 
-    /// When this holder must begin a refresh.
+    /// When this holder must claim a refresh.
     pub(super) const fn turn(&self) -> Option<Instant> {
         match self.step {
             Step::Scheduled(at) => Some(at),
-            Step::Idle | Step::Refreshing => None,
+            Step::Idle | Step::Claimed(..) => None,
         }
     }
 
-    pub(super) const fn on_refresh_begun(&mut self) {
-        self.step = Step::Refreshing;
+    /// Returns whether this holder agrees.
+    pub(super) fn on_claim(&mut self, renewal: &Renewal, claim: Claim, now: Instant) -> bool {
+        let agrees = claim.generation >= renewal.generation
+            && self
+                .claim(now)
+                .is_none_or(|held| held == claim || held.generation < claim.generation);
+        if agrees {
+            self.step = Step::Claimed(claim, now + LEASE);
+        }
+        agrees
     }
 
-    /// A refresh has ended, on this holder or another.
-    pub(super) const fn on_refreshed(&mut self, has_succeeded: bool, now: Instant) {
-        (self.tried, self.step) = (now, Step::Idle);
+    /// This holder's own claim has found no majority.
+    pub(super) fn on_claim_lost(&mut self, claim: Claim, now: Instant) {
+        if self.claim(now) == Some(claim) {
+            self.step = Step::Idle;
+        }
+    }
+
+    /// A refresh has ended, on this holder or another. Returns false for an outdated report.
+    pub(super) fn on_refreshed(
+        &mut self,
+        renewal: &mut Renewal,
+        reported: Renewal,
+        has_succeeded: bool,
+        now: Instant,
+    ) -> bool {
+        if reported.generation <= renewal.generation {
+            return false;
+        }
+        // The next claim can overtake a report.
+        if self
+            .claim(now)
+            .is_none_or(|held| held.generation < reported.generation)
+        {
+            self.step = Step::Idle;
+        }
+        (*renewal, self.failed) = (reported, (!has_succeeded).then_some(now));
         if has_succeeded {
             self.confirmed = now;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const OWN: NodeId = NodeId::new(2);
-
-    fn at(seconds: u64) -> Instant {
-        Instant::default() + Duration::from_secs(seconds)
+        true
     }
 
-    fn renewal() -> Renewal {
-        Renewal {
-            subject: "a".to_owned(),
-            refresh_token: Some(SecretBytes(vec![1])),
-            interval: Duration::from_secs(180),
-            holders: [1, 2, 3].map(NodeId::new).to_vec(),
+    fn is_overdue(&self, renewal: &Renewal, now: Instant) -> bool {
+        self.confirmed + renewal.interval * VALID_INTERVALS <= now
+    }
+
+    fn claim(&self, now: Instant) -> Option<Claim> {
+        match self.step {
+            Step::Claimed(claim, until) if now < until => Some(claim),
+            Step::Idle | Step::Scheduled(_) | Step::Claimed(..) => None,
         }
-    }
-
-    #[test]
-    fn a_holder_refreshes_only_if_the_one_before_it_has_not_reported() {
-        let (mut renewal, mut state) = (renewal(), Confirmation::new(at(0)));
-        for (now, turn) in [(179, None), (180, Some(190)), (185, Some(190))] {
-            assert_eq!(state.on_request(&renewal, OWN, at(now)), Standing::Valid);
-            assert_eq!(state.turn(), turn.map(at));
-        }
-        renewal.reorder(NodeId::new(1), false);
-        state.on_refreshed(false, at(186));
-        for (now, turn) in [(200, None), (201, Some(201))] {
-            state.on_request(&renewal, OWN, at(now));
-            assert_eq!(state.turn(), turn.map(at));
-        }
-        state.on_refresh_begun();
-        state.on_request(&renewal, OWN, at(202));
-        assert_eq!(state.turn(), None);
-    }
-
-    #[test]
-    fn no_request_is_served_nine_minutes_after_the_latest_confirmation() {
-        let (mut renewal, mut state) = (renewal(), Confirmation::new(at(0)));
-        state.on_refreshed(false, at(538));
-        assert_eq!(state.on_request(&renewal, OWN, at(539)), Standing::Valid);
-        assert_eq!(state.on_request(&renewal, OWN, at(540)), Standing::Overdue);
-        assert_eq!(state.turn(), Some(at(550)));
-        state.on_refreshed(true, at(541));
-        renewal.refresh_token = None;
-        assert_eq!(state.on_request(&renewal, OWN, at(1080)), Standing::Valid);
-        assert_eq!(state.on_request(&renewal, OWN, at(1081)), Standing::Ended);
     }
 }

@@ -63,6 +63,7 @@ impl Gateway {
                 renewal: Some(Renewal {
                     subject: login.subject,
                     refresh_token: login.refresh_token,
+                    generation: 0,
                     interval: oidc.config.refresh_interval,
                     holders: Vec::new(),
                 }),

@@ -34,6 +34,10 @@ pub(crate) fn read(claims: &Value, path: &str) -> Result<Groups, TokenError> {
     Ok(Groups::named(names))
 }
 
+pub(crate) fn has_claim(claims: &Value, path: &str) -> bool {
+    matches!(find(claims, path), Ok(Some(value)) if !value.is_null())
+}
+
 /// A claim's own name can have dots, as a URL has, so the longest name that exists counts.
 fn find<'a>(object: &'a Value, path: &str) -> Result<Option<&'a Value>, TokenError> {
     match splits(path).find_map(|(name, rest)| Some((object.get(name)?, rest))) {
