@@ -4,11 +4,12 @@ mod device_flow;
 
 use std::fmt::Display;
 
-use chronik_client::{ClientOptions, TokenSource};
+use chronik_client::{ClientError, ClientOptions, SecurityError, TokenSource};
 use chronik_http::oidc::{ProviderError, excerpt};
+use chronik_settings::oidc::DEFAULT_CLI_CLIENT;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::args::{flag, option};
 use crate::connection::Target;
@@ -107,18 +108,18 @@ pub(crate) async fn log_in(args: &ArgMatches) -> Outcome {
         );
     }
     let claims = unverified_claims(&tokens.access_token).unwrap_or_default();
-    if let Err(error) = cluster::connect_to(&target, ClientOptions::default()).await {
-        let token = match claims.is_object() {
-            true => format!(
-                "the token has the issuer {} and the audience {}",
-                claims["iss"], claims["aud"]
-            ),
-            false => "the token is not a JWT".to_owned(),
-        };
+    if let Err(error) = target.connect(ClientOptions::default()).await {
         return Err(explain(format!(
-            "the login is saved, but connecting with it failed: {} ({token})",
-            error.message
+            "the login is saved, but connecting with it failed: {}",
+            connection_problem(&error, &claims)
         )));
+    }
+    let client = login.registration().id;
+    if client != DEFAULT_CLI_CLIENT {
+        note(&format!(
+            "note: this is a single sign-on, as Oidc:NAME, only on nodes with chronik.oidc.cli.client.id={}",
+            printable(client)
+        ));
     }
     let user = ["preferred_username", "email", "sub"]
         .into_iter()
@@ -173,6 +174,27 @@ pub(crate) async fn log_out(args: &ArgMatches) -> Outcome {
         &json!({ "profile": name, "deleted": existed, "revoked": is_revoked }),
         &text,
     )
+}
+
+fn connection_problem(error: &ClientError, claims: &Value) -> String {
+    match error.root() {
+        ClientError::Security {
+            error: SecurityError::MechanismNotEnabled { .. },
+            ..
+        } => "the listener lacks OAUTHBEARER in sasl.enabled.mechanisms".to_owned(),
+        ClientError::Security {
+            error: SecurityError::LoginRejected { .. },
+            ..
+        } if claims.is_object() => format!(
+            "the broker refuses the token, which has the issuer {} and the audience {}; its log says why",
+            claims["iss"], claims["aud"]
+        ),
+        ClientError::Security {
+            error: SecurityError::LoginRejected { .. },
+            ..
+        } => "the token is not a JWT; the provider may need --audience or --sasl-scope".to_owned(),
+        _ => cluster::words(error),
+    }
 }
 
 /// RFC 7009

@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use crate::error::ApiError;
 
+pub(crate) const ORIGIN_NOT_ALLOWED: &str = "ORIGIN_NOT_ALLOWED";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
@@ -65,7 +66,7 @@ impl Options {
         let code = match refusal {
             Refusal::NoHost => return Err(ApiError::invalid(refusal.to_string())),
             Refusal::Host(_) => "HOST_NOT_ALLOWED",
-            Refusal::Origin => "ORIGIN_NOT_ALLOWED",
+            Refusal::Origin => ORIGIN_NOT_ALLOWED,
         };
         Err(ApiError::new(refusal.status(), code, refusal.to_string()))
     }

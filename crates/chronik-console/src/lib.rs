@@ -46,6 +46,8 @@ async fn serve(State(api): State<Arc<Api>>, request: Request) -> Response {
     let is_api = head.uri.path().starts_with("/api/");
     let mut response = match (api.options.check(&head), response::asset(&head)) {
         (Err(error), _) if is_api => response::error(&head, &error),
+        // Behind a proxy that replaces the Host header, the page can then show that refusal.
+        (Err(error), Some(asset)) if error.code == guard::ORIGIN_NOT_ALLOWED => asset,
         (Err(error), _) => response::text(error.status, &error.message),
         (Ok(()), Some(asset)) => asset,
         (Ok(()), None) if is_api => match Box::pin(api.serve(&head, body)).await {

@@ -90,7 +90,7 @@ impl Provider {
             client.get_following_redirects(&url).await,
             &[],
         )
-        .map_err(|error| error.message)?;
+        .map_err(|error| format!("{error} (issuer {issuer})"))?;
         let provider = Self { client, document };
         match provider.issuer() {
             own if is_same_issuer(own, issuer) => Ok(provider),

@@ -167,7 +167,7 @@ def keycloak_by_the_guide(context: Context) -> None:
         guide = GUIDE.read_text().replace("https://id.example", keycloak.url).replace("https://kafka.example", url)
         guide = guide.replace("/etc/chronik", str(keycloak.folder))
         keycloak.shell("".join(block for block in re.findall(r"```sh\n(.*?)```", guide, re.DOTALL) if "kcadm" in block))
-        settings = "".join(re.findall(r"```properties\n(.*?)```", guide, re.DOTALL)).split()
+        settings = map("=".join, re.findall(r'^(\S+) = "(.*)"$', guide, re.MULTILINE))
         nodes = team.start(
             cleanup, 3, *(f"--set={line}" for line in [*settings, "chronik.oidc.refresh.interval.ms=5000"])
         )
@@ -177,13 +177,16 @@ def keycloak_by_the_guide(context: Context) -> None:
             team.run(line)
         team.run("produce orders", stdin="the first order\n")
 
+        assert "oidc_unavailable" not in team.run("security check", 1).stdout
         browser = launch_chromium(cleanup)
         pages = {user: browser.new_page() for user in GROUPS}
         options = re.search(r"^chronik login (.*)", guide, re.MULTILINE)[1].replace("kafka.example:9092", team.address)
         for user, page in pages.items():
             use_console(page, url, user)
         for user in GROUPS:
-            use_clients(team, browser.new_page(), options.replace("--tls", "--security-protocol SASL_PLAINTEXT"), user)
+            use_clients(
+                team, browser.new_page(), options.replace("--tls-ca ca.pem", "--security-protocol SASL_PLAINTEXT"), user
+            )
         records = team.run("consume orders --from-beginning -e").stdout.splitlines()
         assert records == ["the first order", "from the console", "v", "librdkafka", "java"], records
 
@@ -196,6 +199,9 @@ def keycloak_by_the_guide(context: Context) -> None:
             page.get_by_role("button", name="Log in with").wait_for(timeout=60_000)
         page.get_by_role("button", name="Log in with").click()
         page.locator("#password").wait_for()
+        pages["viewer"].get_by_text("your account has changed").wait_for()
+        (keycloak.folder / "oidc-secret").write_text("wrong")
+        assert "and its secret" in team.run("security check", 1).stdout
 
         keycloak.server.program.kill()
         page.goto(f"{url}/oidc-callback?code=stolen&state=other")

@@ -127,9 +127,13 @@ def logins(context: Context) -> None:
             context,
             cleanup,
             3,
-            {"allow.everyone.if.no.acl.found": "true", "chronik.oidc.login.parameters": "hd=acme&state=fixed"},
+            {
+                "allow.everyone.if.no.acl.found": "true",
+                "chronik.oidc.login.parameters": "hd=acme&state=fixed&prompt=consent",
+            },
         )
-        assert office.api("oidc/login", body={"return_to": URL})[1]["url"].endswith("=S256&hd=acme")
+        url = office.api("oidc/login", body={"return_to": URL, "prompt": True})[1]["url"]
+        assert url.endswith("=S256&prompt=consent+login&hd=acme")
         assert "User:*" not in office.run("acl list --principal Oidc:ann --topic public").stdout
         office.assert_refused("users: {'Oidc:ann': {}}", "principals")
         provider = office.provider
@@ -139,7 +143,8 @@ def logins(context: Context) -> None:
             session = office.log_in(user)
             assert [office.topics(session) for _ in range(3)] == [["lobby", *topics]] * 3, user
             assert office.api("acls", session)[0] == 403
-        assert "unmatchable_acl" not in office.run("security check", 1).stdout
+        assert not re.search("unmatchable_acl|oidc_unavailable", office.run("security check", 1).stdout)
+        eventually("the log lists the claims", lambda: re.search("oidc_claim_missing.*azp", office.logs()))
 
         used, other = office.callback("ann"), office.callback("bob")
         assert office.api("oidc/session", body=used)[0] == 200
@@ -170,6 +175,7 @@ def logins(context: Context) -> None:
         office.assert_login_fails(office.callback("ann"), "not in the JWKS")
         provider.key, provider.secret = SigningKey(), "rotated hunter2"
         office.assert_login_fails(office.callback("ann"), "and its secret", 503)
+        assert "oidc_unavailable" in office.run("security check", 1).stdout
         office.save("secret", provider.secret)
         session = office.log_in("ann")
         assert office.api("session", session, method="DELETE")[0] == 200

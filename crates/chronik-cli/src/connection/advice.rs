@@ -145,7 +145,7 @@ fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
 /// A shell refuses the placeholder, so a pasted command cannot grant the right to a user of that name.
 fn missing(operation: &str, resource: &str, flag: &str) -> String {
     format!(
-        "not authorized for {operation} on {resource}: an administrator can allow it with `chronik acl add --principal User:<USER> --operation {operation} {flag}`"
+        "not authorized for {operation} on {resource}: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation {operation} {flag}`"
     )
 }
 
@@ -158,7 +158,7 @@ fn disabled(code: ErrorCode) -> Option<&'static str> {
             "delegation tokens are disabled: set the same delegation.token.secret.key on every node",
         ),
         ErrorCode::DelegationTokenRequestNotAllowed => Some(
-            "managing delegation tokens needs a login with a password, an OAuth token or a client certificate",
+            "managing delegation tokens needs a login with a password, an application's OAuth token or a client certificate",
         ),
         _ => None,
     }

@@ -5,6 +5,7 @@ import type { Body, Response, RouteName } from "./openapi";
 
 // Unlike a cookie, this storage is not shared with other ports of the host.
 const TOKEN = "chronik.session";
+const ENDED = "chronik.session-ended";
 const RETRY_MS = 3000;
 export const LOGGED_OUT = "chronik.logged-out";
 
@@ -65,7 +66,10 @@ export async function call<R extends RouteName>(route: R, options: Options<R> = 
   if (response.ok) return JSON.parse(text);
   const isJson = response.headers.get("content-type") === "application/json";
   const failure = isJson ? JSON.parse(text) : { error: "HTTP", message: `HTTP status ${response.status}` };
-  if (response.status === 401 && options.authorization === undefined) endSession();
+  if (response.status === 401 && options.authorization === undefined) {
+    if (localStorage.getItem(TOKEN)) sessionStorage.setItem(ENDED, "true");
+    endSession();
+  }
   throw new ApiError(response.status, failure.error, failure.message);
 }
 
@@ -76,7 +80,11 @@ export async function logIn(authorization: string): Promise<void> {
 
 export function keepSession(token: string): void {
   localStorage.setItem(TOKEN, token);
+  sessionStorage.removeItem(ENDED);
 }
+
+/** Whether the latest session has ended without a logout. */
+export const hasSessionEnded = (): boolean => sessionStorage.getItem(ENDED) !== null;
 
 /** After a failure the token stays, because other nodes may still accept it and the logout must be repeated. */
 export async function logOut(): Promise<void> {

@@ -1,6 +1,6 @@
 //! The console's client of an OpenID Connect provider: logins, and the refreshes that confirm a session.
 //!
-//! Only those two contact the provider, so nothing else waits for it. Keeps I14: their number and time are limited.
+//! No other login waits for the provider. Keeps I14: the number and the time of requests are limited.
 //! Absent: a list of redeemed codes, because the provider must refuse the second use of one.
 
 pub(crate) mod account;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use chronik_controller::SecretBytes;
 use chronik_http::Client;
-use chronik_http::oidc::{Provider, ProviderError, Registration};
+use chronik_http::oidc::{Provider, ProviderError, Registration, excerpt};
 use chronik_io::{Env, task};
 use chronik_settings::oidc::{ClientSecret, OidcConfig};
 use chronik_settings::sasl::OAuthConfig;
@@ -131,15 +131,17 @@ impl Oidc {
             ("code_challenge", &attempt.challenge()),
             ("code_challenge_method", "S256"),
         ];
-        let mut parameters = Vec::from(parameters);
         let further = Vec::from_iter(form_urlencoded::parse(
             self.config.login_parameters.as_bytes(),
         ));
-        for (name, value) in further
-            .iter()
-            .map(|(name, value)| (&**name, &**value))
-            .chain(prompts.then_some(("prompt", "login")))
-        {
+        let further = further.iter().map(|(name, value)| (&**name, &**value));
+        let prompt = further
+            .clone()
+            .filter_map(|(name, value)| (name == "prompt").then_some(value));
+        let prompt = Vec::from_iter(prompt.chain(prompts.then_some("login"))).join(" ");
+        let mut parameters = Vec::from(parameters);
+        parameters.extend((!prompt.is_empty()).then_some(("prompt", prompt.as_str())));
+        for (name, value) in further {
             if parameters.iter().all(|(own, _)| *own != name) {
                 parameters.push((name, value));
             }
@@ -154,17 +156,8 @@ impl Oidc {
             .code(query, &self.config.issuer)
             .map_err(OidcError::Refused)?;
         let _permit = self.admit()?;
-        let (discovery, client_secret) = (self.discovery(None).await?, self.client_secret().await?);
-        let fields = [
-            ("grant_type", "authorization_code"),
-            ("code", &code),
-            ("redirect_uri", &self.redirect_uri()),
-            ("code_verifier", &attempt.verifier),
-        ];
-        let tokens = discovery
-            .provider
-            .post("token_endpoint", self.registration(&client_secret), &fields)
-            .await?;
+        let discovery = self.discovery(None).await?;
+        let tokens = self.redeem(&discovery.provider, &code, &attempt).await?;
         let id_token = tokens["id_token"]
             .as_str()
             .ok_or_else(|| refused("the provider sent no ID token"))?;
@@ -178,8 +171,31 @@ impl Oidc {
             .with_user_info(&discovery.provider, claims, &tokens)
             .await?;
         let refresh_token = kept(&tokens, "refresh_token")?.map(|token| SecretBytes(token.into()));
+        let principal = account::principal(&self.config, &claims);
+        let missing = match &principal {
+            Ok(principal) => principal
+                .groups()
+                .principals()
+                .is_empty()
+                .then_some(&self.config.groups_claim),
+            Err(error) => (*error == TokenError::AccountName).then_some(&self.config.name_claim),
+        };
+        if let Some(claim) = missing {
+            let names = claims
+                .as_object()
+                .into_iter()
+                .flatten()
+                .map(|(name, _)| name.as_str());
+            let arrived = excerpt(&Vec::from_iter(names).join(","));
+            tracing::info!(
+                event = "oidc_claim_missing",
+                claim,
+                arrived,
+                "a single sign-on lacks its name or its groups"
+            );
+        }
         Ok(SignOn {
-            principal: account::principal(&self.config, &claims)?,
+            principal: principal?,
             account: Account {
                 display_name: account::display_name(&claims),
                 is_renewable: refresh_token.is_some(),
@@ -222,6 +238,44 @@ impl Oidc {
         let current = account::principal(&self.config, &claims)?;
         account::check_successor(principal, &current).map_err(OidcError::Refused)?;
         Ok(current)
+    }
+
+    /// Checks the issuer, the keys and the client's secret, by redeeming a code that does not exist.
+    pub(crate) async fn probe(&self) -> Result<(), String> {
+        let probe = async {
+            let secret = random_secret();
+            self.redeem(
+                &self.discover().await?.provider,
+                &secret,
+                &Attempt::of(&secret),
+            )
+            .await
+        };
+        match tokio::time::timeout(REQUEST_MAX, probe).await {
+            Ok(Ok(_) | Err(OidcError::Refused(_))) => Ok(()),
+            Ok(Err(OidcError::Unavailable(why))) => Err(why),
+            Err(_) => Err(format!(
+                "the provider has not responded within {REQUEST_MAX:?}"
+            )),
+        }
+    }
+
+    async fn redeem(
+        &self,
+        provider: &Provider,
+        code: &str,
+        attempt: &Attempt,
+    ) -> Result<Value, OidcError> {
+        let fields = [
+            ("grant_type", "authorization_code"),
+            ("code", code),
+            ("redirect_uri", &self.redirect_uri()),
+            ("code_verifier", &attempt.verifier),
+        ];
+        let secret = self.client_secret().await?;
+        Ok(provider
+            .post("token_endpoint", self.registration(&secret), &fields)
+            .await?)
     }
 
     /// The claims of a valid ID token.

@@ -104,6 +104,11 @@ fn without_a_login_the_console_is_guarded_and_writable_only_on_loopback() {
             .contains("content-security-policy: default-src 'none'; script-src 'self';")
     );
     assert_eq!(local.send("GET", "/nothing", "").status(), Some(404));
+    let proxied = Browser::new(&node, &[("Origin", "https://kafka.example")]);
+    assert_eq!(
+        proxied.send("GET", "/console/app.js", "").status(),
+        Some(200)
+    );
 
     let topic = json!({ "name": "orders", "partitions": 2 });
     let create = |headers| Browser::new(&node, headers).error("POST /topics", topic.clone());

@@ -2,13 +2,14 @@
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { asError, logIn, useQuery } from "../api";
+import { asError, hasSessionEnded, logIn, useQuery } from "../api";
 import { beginSignOn } from "../single-sign-on";
 import { Message, Notice } from "../ui/basics";
 import { Field, Fields } from "../ui/dialog";
 
-export function LoginPage({ onLogin, signOnError }: { onLogin: () => void; signOnError?: string }): JSX.Element {
-  const provider = useQuery("GET /oidc", 60_000).data?.provider;
+export function LoginPage({ onLogin, signOnError }: { onLogin: () => void; signOnError?: string }): JSX.Element | null {
+  const signOn = useQuery("GET /oidc", 60_000);
+  const provider = signOn.data?.provider;
   const [usesToken, setUsesToken] = useState(false);
   const [error, setError] = useState(signOnError);
   const submit = async (fields: Fields): Promise<void> => {
@@ -20,6 +21,7 @@ export function LoginPage({ onLogin, signOnError }: { onLogin: () => void; signO
       setError(asError(thrown).message);
     }
   };
+  if (!signOn.data && !signOn.error) return null;
   return (
     <div class="alone">
       <form
@@ -32,6 +34,15 @@ export function LoginPage({ onLogin, signOnError }: { onLogin: () => void; signO
         <h1 class="brand">
           <img src="console/icon.svg" alt="" /> Chronik
         </h1>
+        {error ? (
+          <Notice tone="bad">
+            <Message text={error} />
+          </Notice>
+        ) : (
+          hasSessionEnded() && (
+            <Notice tone="plain">Your session has expired, or your account has changed. Log in again.</Notice>
+          )
+        )}
         {provider && <SignOnButton name={provider.name} url={provider.console_url} onError={setError} />}
         <p>{provider ? "Or use" : "Log in with"} your Kafka credentials. The cluster's ACLs apply here too.</p>
         {usesToken ? (
@@ -41,7 +52,7 @@ export function LoginPage({ onLogin, signOnError }: { onLogin: () => void; signO
         ) : (
           <>
             <Field label="User">
-              <input name="user" autocomplete="username" required autofocus />
+              <input name="user" autocomplete="username" required autofocus={!provider} />
             </Field>
             <Field label="Password">
               <input name="password" type="password" autocomplete="current-password" required />
@@ -53,11 +64,7 @@ export function LoginPage({ onLogin, signOnError }: { onLogin: () => void; signO
             This connection is not encrypted. Set chronik.http.tls to protect your credentials.
           </Notice>
         )}
-        {error && (
-          <Notice tone="bad">
-            <Message text={error} />
-          </Notice>
-        )}
+
         <button type="submit" class={provider ? undefined : "primary"}>
           Log in
         </button>

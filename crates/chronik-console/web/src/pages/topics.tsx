@@ -5,6 +5,7 @@ import { call, useQuery } from "../api";
 import { compact, counted, perSecond, size, sum } from "../format";
 import type { Item } from "../openapi";
 import { topicHref, useParameter } from "../route";
+import { useSession } from "../session";
 import { Badge, Empty, Filter, Header, Loaded } from "../ui/basics";
 import { Action, Field, type Fields } from "../ui/dialog";
 import { type Column, Table } from "../ui/table";
@@ -111,12 +112,7 @@ export function TopicsPage(): JSX.Element {
             rows={topics ?? []}
             columns={[...COLUMNS, SIZE, ...RATES]}
             text={(topic) => topic.name}
-            empty={
-              <Empty title="No topics yet">
-                Create one here, or with <code>chronik topic create orders</code>. Topics that you may not describe are
-                hidden.
-              </Empty>
-            }
+            empty={<NoTopics />}
           />
         )}
       </Loaded>
@@ -154,5 +150,19 @@ function CreateTopic(): JSX.Element {
         <textarea name="configs" rows={3} placeholder="retention.ms=7d" />
       </Field>
     </Action>
+  );
+}
+
+function NoTopics(): JSX.Element {
+  const { principal, groups, cluster_operations } = useSession();
+  return cluster_operations.length > 0 ? (
+    <Empty title="No topics yet">
+      Create one here, or with <code>chronik topic create orders</code>. Topics that you may not describe are hidden.
+    </Empty>
+  ) : (
+    <Empty title="No topics that you may see">
+      An administrator can give rights to <code>{principal}</code>
+      {!!groups?.length && ", or to one of your groups"}.
+    </Empty>
   );
 }

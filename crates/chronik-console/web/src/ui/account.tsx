@@ -39,8 +39,8 @@ export function AccountNotices(): JSX.Element {
       )}
       {account?.renewable === false && (
         <Notice tone="warn">
-          This login ends within ten minutes, because the provider issued no refresh token. Allow refresh tokens for the
-          console's client. The provider may also need chronik.oidc.scope or chronik.oidc.login.parameters.
+          This login ends within nine minutes, because the provider issued no refresh token. Allow refresh tokens for
+          the console's client. Some providers also need chronik.oidc.login.parameters=prompt=consent.
         </Notice>
       )}
     </>

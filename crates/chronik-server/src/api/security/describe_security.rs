@@ -35,6 +35,7 @@ impl Handler for DescribeSecurity {
 
     async fn handle(context: Context, request: Request) -> Handled<Response> {
         let node = &context.node;
+        let of_provider = Box::pin(single_sign_on(node)).await;
         let (config, has_internal) = (Arc::clone(&node.config), node.addresses.internal.is_some());
         let weaknesses = task::blocking(move || config.weaknesses(has_internal)).await;
         let weaknesses = weaknesses.into_iter().map(|weakness| DescribedFinding {
@@ -45,7 +46,7 @@ impl Handler for DescribeSecurity {
         let expiring = certificates
             .iter()
             .filter_map(|one| expiry(one, now, request.expiry_warning_ms));
-        let findings = weaknesses.chain(expiring).collect();
+        let findings = weaknesses.chain(expiring).chain(of_provider).collect();
         let entry_points = node.config.entry_points(has_internal).into_iter();
         Response {
             node_id: node.config.node_id.get(),
@@ -56,6 +57,18 @@ impl Handler for DescribeSecurity {
         }
         .into()
     }
+}
+
+async fn single_sign_on(node: &Broker) -> Option<DescribedFinding> {
+    let oidc = node.security.oidc.as_ref()?;
+    let cause = match node.check_single_sign_on_level() {
+        Ok(()) => oidc.probe().await.err()?,
+        Err(failure) => failure.to_string(),
+    };
+    Some(DescribedFinding {
+        code: "oidc_unavailable".into(),
+        message: format!("no single sign-on can succeed: {cause}").into(),
+    })
 }
 
 fn describe(entry: EntryPoint) -> DescribedEntryPoint {

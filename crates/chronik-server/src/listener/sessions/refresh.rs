@@ -18,9 +18,18 @@ use crate::security::sessions::{Claim, Digest, Refreshed, Session};
 
 const CONCURRENT_MAX: usize = 64;
 
-/// Runs until the task is aborted.
+/// Checks the provider once, and then runs until the task is aborted.
 pub(crate) async fn run(node: Arc<Broker>) {
     let (sessions, clock) = (&node.security.sessions, &node.env.clock);
+    if let Some(oidc) = &node.security.oidc
+        && let Err(error) = oidc.probe().await
+    {
+        tracing::warn!(
+            event = "oidc_unavailable",
+            error,
+            "single sign-on does not work now; other logins do"
+        );
+    }
     let mut running = FuturesUnordered::new();
     loop {
         while running.len() < CONCURRENT_MAX
