@@ -8,10 +8,12 @@ use std::sync::{Arc, Weak};
 
 use chronik_controller::acl::Acls;
 use chronik_protocol::ApiKey;
-use chronik_types::{Principal, TopicId};
+use chronik_types::{Groups, Principal, TopicId};
 
 /// With more topics than this in turn, some are checked against the ACLs every time.
 const TOPICS_MAX: usize = 64;
+/// A check costs a search for each group. These entries take at most 80 KiB.
+const TOPICS_WITH_GROUPS_MAX: usize = 4096;
 
 /// An API, its version and a topic. The rights of AddPartitionsToTxn depend on the version. A topic's
 /// id always stands for the same name.
@@ -23,12 +25,13 @@ pub(crate) struct AllowedTopics {
     /// Weak, so that an idle connection keeps no old ACLs alive.
     acls: Weak<Acls>,
     principal: Option<Principal>,
+    /// Sorted.
     uses: Vec<Use>,
 }
 
 impl AllowedTopics {
     pub(super) fn contains(&self, acls: &Arc<Acls>, principal: &Principal, wanted: Use) -> bool {
-        self.belongs_to(acls, principal) && self.uses.contains(&wanted)
+        self.belongs_to(acls, principal) && self.uses.binary_search(&wanted).is_ok()
     }
 
     pub(super) fn insert(&mut self, acls: &Arc<Acls>, principal: &Principal, allowed: Use) {
@@ -37,9 +40,15 @@ impl AllowedTopics {
             self.principal = Some(principal.clone());
             self.uses.clear();
         }
-        // Replacing only the last entry keeps the others useful when many topics come in turn.
-        self.uses.truncate(TOPICS_MAX - 1);
-        self.uses.push(allowed);
+        let limit = match principal.groups() {
+            Groups::None => TOPICS_MAX,
+            Groups::Known(_) | Groups::Unknown => TOPICS_WITH_GROUPS_MAX,
+        };
+        if let Err(at) = self.uses.binary_search(&allowed) {
+            // Dropping only the last entry keeps the others useful when many topics come in turn.
+            self.uses.truncate(limit - 1);
+            self.uses.insert(at.min(limit - 1), allowed);
+        }
     }
 
     fn belongs_to(&self, acls: &Arc<Acls>, principal: &Principal) -> bool {
@@ -85,5 +94,22 @@ mod tests {
         let mut allowed = AllowedTopics::default();
         (0..=255).for_each(|topic| allowed.insert(&acls, &alice, produce(topic)));
         assert_eq!(allowed.uses.len(), TOPICS_MAX);
+    }
+
+    #[test]
+    fn a_member_of_groups_is_checked_once_for_each_of_many_topics() {
+        let (acls, member) = (
+            Arc::default(),
+            Principal::user("a").with_groups(Groups::named(["g"])),
+        );
+        let mut allowed = AllowedTopics::default();
+        (0..=255)
+            .rev()
+            .for_each(|topic| allowed.insert(&acls, &member, produce(topic)));
+        assert!((0..=255).all(|topic| allowed.contains(&acls, &member, produce(topic))));
+        (0..10_000).for_each(|version| {
+            allowed.insert(&acls, &member, (ApiKey::Fetch, version, produce(0).2))
+        });
+        assert!(allowed.uses.is_sorted() && allowed.uses.capacity() * size_of::<Use>() <= 80 << 10);
     }
 }
