@@ -245,6 +245,8 @@ test("a cluster-wide setting names the topics that would lose records, and a sho
 
 test("without a controller the Backup page still loads, and does not say that all is uploaded", async () => {
   await page.goto("about:blank");
+  // A KafkaJS consumer that loses its brokers restarts without end, which keeps this process running.
+  await shop.close();
   await Promise.all([cluster.kill(2), cluster.kill(3)]);
   // The session has ended with its other holders.
   await tab.go("backup");
