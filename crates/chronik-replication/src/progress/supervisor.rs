@@ -24,6 +24,11 @@ const FLAPPING_SPAN: Duration = Duration::from_secs(180);
 /// A first probation is shorter than the pauses of many intermittent faults, so leaderships stay away for longer.
 const ASIDE_SPAN: Duration = Duration::from_secs(30);
 
+/// A link is narrow while its size delays a probe by this much, as it does below 3 Mbit/s.
+const NARROW_MS: u16 = 25;
+/// A narrow link may suffice once the traffic has changed, so leaderships stay away for no longer.
+const NARROW_SPAN: Duration = Duration::from_secs(3600);
+
 /// The history of all brokers.
 #[derive(Debug, Default)]
 pub struct Supervisor {
@@ -37,6 +42,8 @@ struct History {
     state: BrokerState,
     inactive_at: Option<Instant>,
     stepped_aside_at: Option<Instant>,
+    /// When it stepped aside for slow replication, if one of its links has been narrow since its return.
+    narrow_since: Option<Instant>,
     /// When it last registered, was fenced or unfenced, or was dead. The nodes notice that at different times.
     changed_at: Instant,
     /// When it was last a culprit, or otherwise could not show that it works.
@@ -68,8 +75,10 @@ impl History {
         match (before.aside, state.aside) {
             (None, Some(cause)) => {
                 self.probation.begin(now);
-                // A narrow link shows only under a leader's traffic, so waiting would tell nothing.
-                self.stepped_aside_at = (cause != AsideCause::SlowReplication).then_some(now);
+                let is_slow = cause == AsideCause::SlowReplication;
+                self.narrow_since = is_slow.then_some(now);
+                // A link that the probes pass shows its limit only under a leader's traffic, so waiting would tell nothing.
+                self.stepped_aside_at = (!is_slow).then_some(now);
                 self.suspected_at = now;
             }
             (Some(_), None) => self.probation.end(now),
@@ -114,6 +123,10 @@ impl Supervisor {
         }
         let running = cluster.without_dead_brokers();
         for (node, history) in &mut self.brokers {
+            let is_aside = history.state.aside.is_some();
+            history.narrow_since.take_if(|since| {
+                !is_aside && (now.since(*since) >= NARROW_SPAN || !has_narrow_link(&running, *node))
+            });
             if !running.brokers.contains_key(node) {
                 history.changed_at = now;
             }
@@ -167,16 +180,27 @@ impl Supervisor {
         aside
     }
 
-    /// The brokers that have dropped out within `span`, and not for the first time, or have just stepped aside.
-    /// Leaderships that returned to them would probably move again.
+    /// The brokers that have dropped out within `span`, and not for the first time, have just stepped aside, or still
+    /// have the narrow link for which they did. Leaderships that returned to them would probably move again.
     pub fn relapsing(&self, now: Instant, span: Duration) -> Vec<NodeId> {
         let found = self.brokers.iter().filter(|(_, history)| {
             let was_aside = history
                 .stepped_aside_at
                 .is_some_and(|at| now.since(at) < ASIDE_SPAN);
-            history.has_dropped_out(1, now, span)
-                && (was_aside || history.has_dropped_out(2, now, span * 2))
+            history.narrow_since.is_some()
+                || (history.has_dropped_out(1, now, span)
+                    && (was_aside || history.has_dropped_out(2, now, span * 2)))
         });
         found.map(|(node, _)| *node).collect()
     }
+}
+
+fn has_narrow_link(cluster: &ClusterWaits, node: NodeId) -> bool {
+    cluster.reports.iter().any(|(from, report)| {
+        report.peers.iter().any(|(to, waits)| {
+            [*from, *to].contains(&node)
+                && cluster.brokers.contains_key(to)
+                && waits.link.recent.mean_ms >= NARROW_MS
+        })
+    })
 }

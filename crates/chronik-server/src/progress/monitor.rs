@@ -28,6 +28,8 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
 /// The round trips that a follower's lag spans on a healthy link, and the longest one that counts as distance.
 const ROUND_TRIPS: u32 = 4;
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
+/// The most that a slow probe counts. It is no stall, but shows which end of a stall has the narrow links.
+const PROBE_DELAY_MAX: Duration = Duration::from_millis(400);
 /// The waits that a catch-up explains: for the node that catches up, and for the others, which serve it.
 const CATCH_UP_ALLOWANCE: Duration = Duration::from_secs(5);
 const SERVING_ALLOWANCE: Duration = Duration::from_secs(1);
@@ -72,8 +74,11 @@ pub(super) struct Peer {
     pub(super) link: WaitHistory,
     pub(super) commits: WaitHistory,
     failure: Option<Failure>,
-    /// The shortest so far.
+    /// The shortest so far. Small messages count too, or a narrow link would pass for a long one.
     round_trip: Option<Duration>,
+    /// How much longer the last probe took, and the last two on new connections, which are larger.
+    probe_delay: Duration,
+    large_probe_delays: [Duration; 2],
     report: Option<(Report, Instant)>,
 }
 
@@ -93,15 +98,26 @@ impl Peer {
             commits: WaitHistory::default(),
             failure: None,
             round_trip: None,
+            probe_delay: Duration::ZERO,
+            large_probe_delays: [Duration::ZERO; 2],
             report: None,
         }
     }
 
-    pub(super) fn on_probe(&mut self, began: Instant, result: Result<Duration, LinkFailure>) {
+    pub(super) fn on_probe(
+        &mut self,
+        began: Instant,
+        is_large: bool,
+        result: Result<Duration, LinkFailure>,
+    ) {
         match result {
             Ok(round_trip) => {
                 self.failure = None;
-                self.round_trip = Some(round_trip.min(self.round_trip.unwrap_or(ROUND_TRIP_MAX)));
+                self.probe_delay =
+                    (round_trip - self.shortest_with(round_trip)).min(PROBE_DELAY_MAX);
+                if is_large {
+                    self.large_probe_delays = [self.probe_delay, self.large_probe_delays[0]];
+                }
             }
             Err(reason) => {
                 self.failure
@@ -115,7 +131,16 @@ impl Peer {
         }
     }
 
+    fn shortest_with(&mut self, round_trip: Duration) -> Duration {
+        *self
+            .round_trip
+            .insert(round_trip.min(self.round_trip.unwrap_or(ROUND_TRIP_MAX)))
+    }
+
     pub(super) fn on_small_message(&mut self, result: Result<Duration, LinkFailure>) {
+        if let Ok(round_trip) = result {
+            self.shortest_with(round_trip);
+        }
         if let Some(failure) = &mut self.failure {
             let is_prompt = result.is_ok_and(|round_trip| round_trip < ROUND_TRIP_MAX);
             failure.small_messages = if is_prompt {
@@ -270,9 +295,12 @@ impl Monitor {
             peers: BTreeMap::new(),
         };
         for (id, peer) in &mut self.peers {
+            let delay = peer.large_probe_delays[0]
+                .min(peer.large_probe_delays[1])
+                .max(peer.probe_delay);
             let failing = peer
                 .failing_since()
-                .map_or(Duration::ZERO, |since| now.since(since))
+                .map_or(delay, |since| now.since(since))
                 .min(awake);
             peer.link.record(now, failing);
             let explained = allowance(is_catching_up || peer.is_catching_up(now))

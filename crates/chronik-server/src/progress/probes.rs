@@ -116,7 +116,7 @@ impl Prober {
                 bytes = 0;
             }
             let result = self.exchange(&mut connection, Channel::Probe, bytes).await;
-            self.with_peer(|peer| peer.on_probe(began, result));
+            self.with_peer(|peer| peer.on_probe(began, bytes > PROBE_BYTES, result));
         }
     }
 
