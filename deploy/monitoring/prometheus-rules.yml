@@ -58,11 +58,10 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk space left."
           description: "Shorten the retention, run `chronik topic trim`, or grow the volume."
       - alert: ChronikDiskFillingUp
-        expr: predict_linear(chronik_disk_available_bytes[1h], 4 * 3600) < 0
-        for: 30m
+        expr: chronik_finding{code="disk_filling", severity!="note"}
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} will be full within four hours."
+          summary: "The disk of {{ $labels.subject }} will be full within 36 hours."
           description: "A node with a full disk rejects writes."
       - alert: ChronikBudgetNearlyUsedUp
         expr: chronik_budget_used / chronik_budget_limit >= 0.9
@@ -206,12 +205,16 @@ groups:
           summary: "The schema registry on {{ $labels.instance }} refuses changes."
           description: "The log event registry_read_only has the unreadable offset of _schemas."
       - alert: ChronikConsumerLagGrowing
-        expr: |
-          sum by (job, group) (chronik_group_lag) > 1000
-            and sum by (job, group) (deriv(chronik_group_lag[10m])) > 0
-            and sum by (job, group) (chronik_group_members) > 0
-        for: 30m
+        expr: label_replace(chronik_finding{code="group_falling_behind", severity!="note"}, "group", "$1", "subject", "group (.*)")
         labels: {severity: warning}
         annotations:
-          summary: "Group {{ $labels.group }} is {{ $value }} records behind, and falling further back."
+          summary: "Group {{ $labels.group }} falls ever further behind."
           description: "`chronik group describe` shows the lag of each partition."
+      # The findings that no rule above stands for.
+      - alert: ChronikFinding
+        expr: |
+          max by (job, code, subject) (chronik_finding{severity!="note", code=~"(records|timestamps|offsets|topic|transaction|transactional)_.*|group_(stuck|blocked|stopped)|rebalance_loop|logins_failing|requests_denied|.*address.*|alerts_failing|files_not_applied"})
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.code }}: {{ $labels.subject }}"
+          description: "`chronik alerts list` shows the cause and the remedy."

@@ -58,6 +58,14 @@ class Values(Case):
         with self.assertRaisesRegex(AssertionError, "oidc.issuer needs"):
             self.helm.render("--set=auth.existingSecret=", values=values)
 
+    def test_the_urls_of_alerts_come_from_a_secret(self):
+        values = "alerts: {existingSecret: hooks, format: ntfy}"
+        items = {item["kind"]: item for item in self.helm.render(values=values)}
+        variables = items["StatefulSet"]["spec"]["template"]["spec"]["containers"][0]["env"]
+        source = {"secretKeyRef": {"name": "hooks", "key": "url"}}
+        self.assertIn({"name": "CHRONIK_ALERTS_URL", "valueFrom": source}, variables)
+        self.assertEqual(self.settings(values=values)["chronik.alerts.format"], "ntfy")
+
     def test_a_backup_gets_its_url_its_secret_and_its_identity(self) -> None:
         values = """
             backup:

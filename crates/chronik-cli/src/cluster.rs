@@ -6,6 +6,7 @@
 mod address;
 mod can_restart;
 mod elect_leaders;
+mod events;
 mod moves;
 mod nodes;
 pub(crate) mod operate;
@@ -18,6 +19,7 @@ mod upgrade;
 use std::future::Future;
 use std::time::Duration;
 
+use chronik_client::each_node::Unavailable;
 use chronik_client::{Client, ClientError, ClientOptions};
 use chronik_io::ExitCode;
 use chronik_settings::nearest;
@@ -35,6 +37,7 @@ pub(crate) fn command() -> Command {
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(status::command())
+        .subcommand(events::command())
         .subcommands(nodes::commands())
         .subcommands(moves::commands())
         .subcommand(can_restart::command())
@@ -49,6 +52,7 @@ pub(crate) fn run_command(args: &ArgMatches) -> Outcome {
     let target = Target::resolve(args, || address::find(args))?;
     match name {
         "status" => run(status::run(args, &target)),
+        "events" => run(events::run(args, &target)),
         "elect-leaders" => run(elect_leaders::run(args, &target)),
         "recover" => run(recover::run(args, &target)),
         "recreate-partitions" => run(recreate_partitions::run(args, &target)),
@@ -163,6 +167,24 @@ pub(crate) async fn explain_existing(client: &Client, error: &ClientError) -> Fa
         None => words(error),
     };
     Failure::new(ExitCode::Failure, text)
+}
+
+/// Names the nodes that a result lacks. It is a failure if none has responded.
+pub(crate) fn note_unavailable(unavailable: &Unavailable, has_response: bool) -> Outcome {
+    let reasons: Vec<_> = unavailable
+        .reasons()
+        .map(|(node, reason)| format!("node {node}: {reason}"))
+        .collect();
+    if !has_response {
+        return Err(crate::failure(format!(
+            "no node has served the request: {}",
+            reasons.join("; ")
+        )));
+    }
+    for reason in reasons {
+        super::output::note(&format!("chronik: warning: left out {reason}"));
+    }
+    Ok(())
 }
 
 /// For an empty list: a broker silently leaves out what the principal may not describe.

@@ -205,6 +205,7 @@ mod tests {
                 status,
                 body: body.into(),
                 location: None,
+                retry_after: None,
             });
             assert_eq!(summary, (is_healthy, detail.to_owned()));
         }

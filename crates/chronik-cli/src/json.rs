@@ -104,6 +104,8 @@ pub(crate) struct Group<'a> {
     #[serde(flatten)]
     pub(crate) sharing: Option<Sharing>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) findings: Option<&'a [chronik_findings::Finding]>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) members: Option<Vec<Member<'a>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) partitions: Option<Vec<GroupPartition<'a>>>,
@@ -142,6 +144,8 @@ pub(crate) struct GroupPartition<'a> {
     pub(crate) offset: Option<i64>,
     pub(crate) end: Option<i64>,
     pub(crate) lag: Option<i64>,
+    pub(crate) lag_ms: Option<i64>,
+    pub(crate) lost: i64,
     pub(crate) member: Option<&'a String>,
     pub(crate) members: Vec<&'a str>,
 }

@@ -3,9 +3,11 @@
 //! Absent: the node. The binary passes it in as a [`Server`], so an edit to it does not compile this crate.
 
 mod acl;
+mod alerts;
 mod apply;
 mod args;
 mod bench;
+mod client;
 mod cluster;
 mod completions;
 mod config;
@@ -144,7 +146,9 @@ fn command(version: &'static str) -> Command {
         .subcommand(schema::command())
         .subcommand(group::command())
         .subcommand(txn::command())
+        .subcommand(client::command())
         .subcommand(cluster::command())
+        .subcommand(alerts::command())
         .subcommand(migrate::command())
         .subcommand(remote::command())
         .subcommand(table::command())
@@ -205,6 +209,8 @@ fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
         Some(("consume", args)) => consume::run(args),
         Some(("schema", args)) => schema::run(args),
         Some(("group", args)) => group::run(args),
+        Some(("client", args)) => client::run(args),
+        Some(("alerts", args)) => alerts::run(args),
         Some(("txn", args)) => txn::run(args),
         Some(("cluster", args)) => cluster::run_command(args),
         Some(("migrate", args)) => migrate::run(args),

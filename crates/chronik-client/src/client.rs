@@ -98,6 +98,8 @@ pub struct ClientOptions {
     pub backoff_max: Duration,
     /// Called with each error after which a call is tried again.
     pub on_retry: fn(&ClientError),
+    /// A client inside a node has the clock of that node.
+    pub clock: Clock,
 }
 
 impl Default for ClientOptions {
@@ -106,6 +108,7 @@ impl Default for ClientOptions {
         Self {
             connection: ConnectionOptions::default(),
             patience: Duration::from_secs(30),
+            clock: Clock::real(),
             unknown_topic_patience: Duration::from_secs(1),
             backoff_min: Duration::from_millis(50),
             backoff_max: Duration::from_secs(1),
@@ -174,9 +177,9 @@ impl Client {
         Box::pin(async move {
             let client = Self(Arc::new(Inner {
                 pool: Pool::new(options.connection.clone()),
+                clock: options.clock.clone(),
                 options,
                 bootstrap: bootstrap.to_vec(),
-                clock: Clock::real(),
                 cluster: Mutex::new(Arc::default()),
                 doubts: AtomicUsize::new(0),
             }));

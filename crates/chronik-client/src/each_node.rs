@@ -38,7 +38,7 @@ pub enum Position {
 }
 
 /// The nodes that did not contribute to a list, each with the reason.
-#[derive(Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct Unavailable(BTreeMap<NodeId, String>);
 
 /// The bytes of a replica.
@@ -202,6 +202,10 @@ impl Unavailable {
 
     pub fn contains(&self, node: NodeId) -> bool {
         self.0.contains_key(&node)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     pub fn nodes(&self) -> Vec<NodeId> {

@@ -1,18 +1,14 @@
 //! What is wrong with a cluster, and why, computed from an [`Overview`]. The command line and the
 //! console share it.
 //!
-//! A problem makes a cluster unhealthy: no leader of the metadata log, a node that is fenced, silent,
-//! behind, stalled, aside, full or in another cluster, a faulty link, a partition that commits no writes or has fewer replicas in
-//! sync than it has, a hanging transaction, a share group that drops dead letters, a backup that fails or is
-//! behind, a table that fails. A remark does not: a long transaction, topics that were made with one replica, clocks that differ,
-//! advertised addresses of which this machine reaches none, a node that follows the metadata and is no broker, an unfinished
-//! upgrade. Nor does a warning: too few voters, a budget near its end, a clock so far off that its node deletes
-//! nothing by time, a node that has no store for the backup yet, a table that is behind or has a recent gap.
+//! Its own rules read the responses that any Kafka cluster gives. It adds what the nodes have found over time.
+//! `chronik_findings::code` has the severity of each.
 
 mod backup;
 mod backup_status;
 mod budgets;
 mod dead_letters;
+mod findings;
 mod levels;
 mod links;
 mod overview;
@@ -25,6 +21,8 @@ mod voters;
 use std::fmt;
 use std::time::Duration;
 
+use chronik_findings::code;
+use chronik_findings::{Finding, Severity, Subject};
 use chronik_types::words::{shell_word, some_of, span};
 use chronik_types::{NodeId, PartitionId};
 
@@ -49,6 +47,8 @@ const CLOCK_MS: i64 = 500;
 /// The problems and warnings of a cluster.
 #[derive(Debug, Default)]
 pub struct Health {
+    pub findings: Vec<Finding>,
+    /// The same as lines of text, by severity.
     pub problems: Vec<String>,
     pub warnings: Vec<String>,
     pub remarks: Vec<String>,
@@ -126,66 +126,122 @@ impl Ailing {
 impl Health {
     pub fn of(overview: &Overview) -> Self {
         let mut health = Self::default();
+        health.add_nodes(overview);
+        links::add_to(&mut health, overview);
+        health.add_partitions(overview);
+        health.add_all(code::TRANSACTION_HANGING, transactions::hanging(overview));
+        health.add_all(
+            code::BACKUP_FAILING,
+            overview.operations.iter().flat_map(backup_problems),
+        );
+        health.add_all_as(
+            Severity::Warning,
+            code::BACKUP_FAILING,
+            overview.operations.iter().flat_map(backup_warnings),
+        );
+        overview.tables.add_to(&mut health);
+        health.add_all(
+            code::SINGLE_POINT_OF_FAILURE,
+            single_point_of_failure(overview),
+        );
+        health.add_all(code::SINGLE_POINT_OF_FAILURE, racks::warnings(overview));
+        health.add_all(code::CLOCK_SKEW, suspended_deletions(overview));
+        health.add_all(code::FILES_NOT_APPLIED, unapplied_files(overview));
+        budgets::add_to(&mut health, overview);
+        dead_letters::add_to(&mut health, overview);
+        let levels = overview.operations.as_ref().map(Levels::of);
+        health.add_all(
+            code::UPGRADE_PENDING,
+            levels.and_then(|levels| levels.pending()),
+        );
+        health.add_all(code::NEXT_STEP, next_step(overview));
+        health.add_all(code::DRAIN_STALLED, stalled_drains(overview));
+        let blocks_group = overview
+            .reported
+            .findings
+            .iter()
+            .any(|it| it.is(code::GROUP_BLOCKED));
+        let severity = if blocks_group {
+            Severity::Warning
+        } else {
+            Severity::Note
+        };
+        health.add_all_as(
+            severity,
+            code::TRANSACTION_OPEN,
+            transactions::long_running(overview),
+        );
+        health.add_all(code::NODE_UNREGISTERED, followers(overview));
+        health.add_all(code::TOPICS_UNREPLICATED, unreplicated_topics(overview));
+        health.add_all_as(Severity::Note, code::CLOCK_SKEW, clocks(overview));
+        health.add_all(code::NOT_CHECKED, unreachable_from_here(overview));
+        health.add_reported(&overview.reported);
+        health
+    }
+
+    fn add_nodes(&mut self, overview: &Overview) {
         if let Err(why) = &overview.quorum {
             let problem = format!(
                 "no active controller: the metadata quorum has no reachable leader ({why})"
             );
-            health.problems.push(problem);
-            health.problems.extend(emptied(overview));
-            health.remarks.push(last_contact(overview));
+            let mut finding = Finding::new(code::NO_CONTROLLER, Subject::Cluster, problem);
+            let silent = some_of(
+                overview
+                    .nodes
+                    .iter()
+                    .filter(|(_, node)| node.is_silent())
+                    .map(|(id, _)| format!("node {id}")),
+            );
+            if !silent.is_empty() {
+                finding.remedy = format!("start {silent}, or repair the network between the nodes");
+            }
+            self.add(finding);
+            self.add_all(code::NO_CONTROLLER, emptied(overview));
+            self.add_all(code::NOT_CHECKED, [last_contact(overview)]);
         }
-        for (addr, id) in &overview.strangers {
-            let problem = format!("{addr} is in another cluster ({id})");
-            health.problems.push(problem);
-        }
+        self.add_all(
+            code::OTHER_CLUSTER,
+            overview
+                .strangers
+                .iter()
+                .map(|(addr, id)| format!("{addr} is in another cluster ({id})")),
+        );
         for (id, node) in &overview.nodes {
             let problems = problems(*id, node, overview);
-            if !problems.is_empty() {
-                let problem = format!("node {id} {}", problems.join(" and "));
-                health.problems.push(problem);
-            }
+            let code = match &node.registered {
+                _ if problems.is_empty() => continue,
+                _ if node.elsewhere.is_some() => code::OTHER_CLUSTER,
+                Some(registered) if registered.fenced => code::NODE_DOWN,
+                _ => code::NODE_UNHEALTHY,
+            };
+            self.add(Finding::new(
+                code,
+                Subject::node(*id),
+                format!("node {id} {}", problems.join(" and ")),
+            ));
         }
-        links::add_to(&mut health, overview);
-        health.partitions = ailing(overview);
-        for state in [
-            State::Offline,
-            State::ReadOnly,
-            State::UnderMinIsr,
-            State::Stalled,
-            State::UnderReplicated,
+    }
+
+    fn add_partitions(&mut self, overview: &Overview) {
+        self.partitions = ailing(overview);
+        for (state, code) in [
+            (State::Offline, code::PARTITIONS_OFFLINE),
+            (State::ReadOnly, code::PARTITIONS_READ_ONLY),
+            (State::UnderMinIsr, code::PARTITIONS_UNDER_MIN_ISR),
+            (State::Stalled, code::PARTITIONS_STALLED),
+            (State::UnderReplicated, code::PARTITIONS_UNDER_REPLICATED),
         ] {
-            let partitions = health.partitions.iter();
-            match partitions.filter(|ailing| ailing.state == state).count() {
+            match self
+                .partitions
+                .iter()
+                .filter(|ailing| ailing.state == state)
+                .count()
+            {
                 0 => {}
-                1 => health.problems.push(format!("1 partition is {state}")),
-                count => {
-                    let problem = format!("{count} partitions are {state}");
-                    health.problems.push(problem);
-                }
+                1 => self.add_all(code, [format!("1 partition is {state}")]),
+                count => self.add_all(code, [format!("{count} partitions are {state}")]),
             }
         }
-        health.problems.extend(transactions::hanging(overview));
-        (health.problems).extend(overview.operations.iter().flat_map(backup_problems));
-        (health.warnings).extend(overview.operations.iter().flat_map(backup_warnings));
-        overview.tables.add_to(&mut health);
-        health.warnings.extend(single_point_of_failure(overview));
-        health.warnings.extend(racks::warnings(overview));
-        health.warnings.extend(suspended_deletions(overview));
-        health.warnings.extend(unapplied_files(overview));
-        budgets::add_to(&mut health, overview);
-        dead_letters::add_to(&mut health, overview);
-        let levels = overview.operations.as_ref().map(Levels::of);
-        health
-            .remarks
-            .extend(levels.and_then(|levels| levels.pending()));
-        health.remarks.extend(next_step(overview));
-        health.remarks.extend(stalled_drains(overview));
-        health.remarks.extend(transactions::long_running(overview));
-        health.remarks.extend(followers(overview));
-        health.remarks.extend(unreplicated_topics(overview));
-        health.remarks.extend(clocks(overview));
-        health.remarks.extend(unreachable_from_here(overview));
-        health
     }
 
     /// Fewer nodes than somebody waits for are a problem.
@@ -194,7 +250,7 @@ impl Health {
         let registered = all.filter(|node| node.registered.is_some()).count();
         if registered < nodes {
             let problem = format!("{registered} of {nodes} nodes have registered");
-            self.problems.push(problem);
+            self.add_all(code::NODES_MISSING, [problem]);
         }
     }
 

@@ -66,6 +66,7 @@ pub struct Status<'a> {
     pub(crate) problems: &'a [String],
     pub(crate) warnings: &'a [String],
     pub(crate) notes: &'a [String],
+    pub(crate) findings: &'a [chronik_findings::Finding],
     pub(crate) metadata: Option<Quorum>,
     pub(crate) feature_level: Option<i16>,
     pub(crate) upgrade_pending: Option<bool>,

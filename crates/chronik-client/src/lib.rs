@@ -10,6 +10,7 @@
 mod backoff;
 mod client;
 mod connection;
+pub mod diagnostics;
 pub mod each_node;
 mod error;
 #[cfg(test)]

@@ -161,6 +161,8 @@ const ROUTES: &[(&str, &str, Action)] = &[
     route!("GET" "/transactions" Read why::transactions),
     route!("GET" "/denials" Read why::denials),
     route!("GET" "/clients" Read why::clients),
+    route!("GET" "/client-usage" Read why::client_usage),
+    route!("GET" "/events" Read why::events),
     route!("GET" "/client-metrics" Read client_metrics::list),
     route!("GET" "/client-metrics/instance" Read client_metrics::describe),
     route!("GET" "/users" Read security::users),

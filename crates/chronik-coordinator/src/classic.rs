@@ -296,7 +296,7 @@ impl ClassicGroup {
     }
 
     fn event(&mut self, sh: &mut Shared, now: Now, what: String) {
-        self.events.push(sh, now, self.generation, what);
+        self.events.push(sh, now, (&self.id, self.generation), what);
     }
 
     /// Whether a member of this id, and of this instance if it is static, is in the group.
@@ -439,6 +439,10 @@ impl ClassicGroup {
             }
         }
         Some(topics)
+    }
+
+    pub(crate) fn subscribed_topics(&self) -> impl Iterator<Item = &Str> {
+        self.subscribed.iter().flatten()
     }
 
     /// Whether consumers of the group are subscribed to the topic.

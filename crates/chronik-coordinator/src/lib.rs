@@ -45,7 +45,7 @@ pub use consumer::{ConsumerHeartbeat, PatternMatch};
 pub use coordinator_shard::CoordinatorShard;
 pub use decision::{After, Answer, AppendFailed, BatchKind, Decision, Ticket};
 pub use encoding::{Record, ReplayError};
-pub use group::events::GroupEvent;
+pub use group::events::{GroupEvent, Notice};
 pub use group::offsets::Committed;
 pub use group::refusal::Refusal;
 pub use group::reply::{InternalTopic, Reply};
@@ -58,7 +58,7 @@ pub use group::settings::Settings;
 pub use group::share_state::{
     ShareOffset, ShareOperation, ShareOwner, ShareResult, ShareSnapshot, StoredRange, StoredState,
 };
-pub use group::view::{GroupState, GroupView, MemberView};
+pub use group::view::{GroupReading, GroupState, GroupView, MemberView};
 pub use memory::CoordinatorMemory;
 pub use placement::partition_of;
 pub use shard::{Facts, FollowUp, GroupShard, Request};

@@ -237,7 +237,8 @@ impl<T: GroupType> Membership<T> {
         }
         self.is_rebalancing = outcome.is_rebalancing.unwrap_or(self.is_rebalancing);
         for event in &outcome.events {
-            self.events.push(sh, now, self.state.epoch(), event.clone());
+            self.events
+                .push(sh, now, (&self.id, self.state.epoch()), event.clone());
         }
         member
     }

@@ -30,12 +30,14 @@ use crate::deadlines::{Kind, Timer};
 use crate::decision::{After, Answer, AppendFailed, BatchKind, Decision, Ticket};
 use crate::encoding::{Record, ReplayError};
 use crate::group::events::GroupEvent;
+use crate::group::events::Notice;
 use crate::group::names::{Names, Seeded};
 use crate::group::offsets::Committed;
 use crate::group::pending_offsets::OffsetKey;
 use crate::group::reply::Reply;
 use crate::group::settings::Settings;
 use crate::group::shared::Shared;
+use crate::group::view::GroupReading;
 use crate::group::view::{GroupState, GroupView};
 
 mod admin;
@@ -464,6 +466,16 @@ impl GroupShard {
     pub fn group(&self, id: &str, offsets_max: usize) -> Option<GroupView> {
         let group = self.groups.get(id)?;
         Some(group.view(&self.shared, offsets_max))
+    }
+
+    /// As [`Self::group`], with its subscriptions and its expiry.
+    pub fn reading(&self, id: &str, offsets_max: usize) -> Option<GroupReading> {
+        Some(self.groups.get(id)?.reading(&self.shared, offsets_max))
+    }
+
+    /// What there is to log since the last call.
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.shared.notices)
     }
 
     /// A committed offset.

@@ -253,11 +253,15 @@ impl ShareGroup {
         })
     }
 
+    pub(crate) fn last_use(&self) -> Option<Timestamp> {
+        let written = self.states.values().map(|stored| stored.written_at);
+        written.chain(self.members.empty_since()).max()
+    }
+
     /// The tombstones of the states of deleted topics, or of all states once the group has been empty
     /// and unchanged for `offsets.retention.minutes`.
     pub(crate) fn expired(&self, sh: &Shared, now: Now) -> Vec<Result<Record, EncodeError>> {
-        let written = self.states.values().map(|stored| stored.written_at);
-        let last_use = written.chain(self.members.empty_since()).max();
+        let last_use = self.last_use();
         let is_old = |at: Timestamp| {
             let age = now.wall.as_millis().saturating_sub(at.as_millis());
             u128::try_from(age).is_ok_and(|age| age >= sh.settings.offsets_retention.as_millis())

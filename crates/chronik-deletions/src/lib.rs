@@ -10,6 +10,7 @@ mod count;
 mod effects;
 mod retention;
 mod text;
+mod users;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -114,6 +115,13 @@ impl Preview {
                 .flat_map(|table| [text::lagging(table), text::unswept(table)])
                 .flatten(),
         );
+        if !topics.is_empty() {
+            let names = Vec::from_iter(topics.keys().cloned());
+            preview.warnings.extend(users::describe(
+                &names,
+                &Box::pin(client.client_list(Some(&names))).await,
+            ));
+        }
         preview
     }
 

@@ -27,7 +27,7 @@ pub struct Client {
     pub tls: Option<Arc<ClientConfig>>,
     /// The limit for one call, from the name lookup to the last byte.
     pub timeout: Duration,
-    /// Only the requests to an identity provider use them.
+    /// Only the requests to an identity provider and alerts use them.
     pub proxies: Proxies,
 }
 
@@ -51,6 +51,8 @@ pub struct Response {
     pub body: Vec<u8>,
     /// The `Location` header.
     pub location: Option<String>,
+    /// The `Retry-After` header, if it is in seconds.
+    pub retry_after: Option<Duration>,
 }
 
 type Call<'a> = BoxFuture<'a, Result<Response, HttpError>>;
@@ -101,6 +103,16 @@ impl Client {
     pub fn get_authorized<'a>(&'a self, url: &'a Url, authorization: &str) -> Call<'a> {
         let head = head(Method::GET, url).header(header::AUTHORIZATION, authorization);
         self.limited(self.send(url, head, String::new()))
+    }
+
+    /// Sends a POST request, and follows no redirect.
+    pub fn post<'a>(&'a self, url: &'a Url, headers: &[(&str, &str)], body: String) -> Call<'a> {
+        let head = headers
+            .iter()
+            .fold(head(Method::POST, url), |head, (name, value)| {
+                head.header(*name, *value)
+            });
+        self.limited(self.send(url, head, body))
     }
 
     /// Sends a JSON merge patch with an `Authorization` header, and follows no redirect.
@@ -220,6 +232,9 @@ async fn read(response: hyper::Response<Incoming>, mib_max: usize) -> Result<Res
     }
     Ok(Response {
         status: head.status.as_u16(),
+        retry_after: (head.headers.get(header::RETRY_AFTER))
+            .and_then(|value| value.to_str().ok()?.trim().parse().ok())
+            .map(Duration::from_secs),
         location: (head.headers.get(header::LOCATION))
             .and_then(|value| Some(value.to_str().ok()?.to_owned())),
         body,

@@ -344,6 +344,7 @@ mod tests {
                 "token_endpoint",
                 &url,
                 Ok(Response {
+                    retry_after: None,
                     status,
                     body,
                     location: None,

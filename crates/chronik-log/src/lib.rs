@@ -31,9 +31,9 @@ pub use error::{AppendError, FileError, LogError, OpenError, ReadError};
 pub use journal::scan::JournalHole;
 pub use log::{
     AppendAsLeader, AppendImported, Appended, CleanupOffsets, Compaction, CompactionProgress,
-    CompactionRun, CorruptRange, Damage, FileRegion, Finding, LocalRetention, LogOffsets, LogRead,
-    Loss, NextDeletion, PartitionKey, PartitionLog, ReadCursor, ReplicaStanding, Retained,
-    SegmentInfo, SegmentScrub, StableView,
+    CompactionRun, CorruptRange, Damage, DeletedSegment, FileRegion, Finding, LocalRetention,
+    LogOffsets, LogRead, Loss, NextDeletion, PartitionKey, PartitionLog, ReadCursor,
+    ReplicaStanding, Retained, SegmentInfo, SegmentScrub, StableView,
 };
 pub use manager::{
     DiskActivity, DurableListener, IntegrityStats, LogManager, Progress, RecoveryReport,

@@ -69,7 +69,7 @@ pub use read::cursor::ReadCursor;
 pub use read::{LogRead, region::FileRegion};
 pub use recover::Loss;
 pub(crate) use recover::{Failed, Found, dir_name_of, is_partition_dir};
-pub use retention::{NextDeletion, Retained};
+pub use retention::{DeletedSegment, NextDeletion, Retained};
 pub use scrub::SegmentScrub;
 use segment::Segment;
 pub use segment::SegmentInfo;

@@ -9,6 +9,8 @@ pub mod add_partitions_to_txn_request;
 pub mod add_partitions_to_txn_response;
 pub mod add_raft_voter_request;
 pub mod add_raft_voter_response;
+pub mod alter_alerts_request;
+pub mod alter_alerts_response;
 pub mod alter_client_quotas_request;
 pub mod alter_client_quotas_response;
 pub mod alter_configs_request;
@@ -73,6 +75,8 @@ pub mod describe_configs_request;
 pub mod describe_configs_response;
 pub mod describe_delegation_token_request;
 pub mod describe_delegation_token_response;
+pub mod describe_diagnostics_request;
+pub mod describe_diagnostics_response;
 pub mod describe_groups_request;
 pub mod describe_groups_response;
 pub mod describe_log_dirs_request;
@@ -237,6 +241,8 @@ pub use add_partitions_to_txn_request::AddPartitionsToTxnRequest;
 pub use add_partitions_to_txn_response::AddPartitionsToTxnResponse;
 pub use add_raft_voter_request::AddRaftVoterRequest;
 pub use add_raft_voter_response::AddRaftVoterResponse;
+pub use alter_alerts_request::AlterAlertsRequest;
+pub use alter_alerts_response::AlterAlertsResponse;
 pub use alter_client_quotas_request::AlterClientQuotasRequest;
 pub use alter_client_quotas_response::AlterClientQuotasResponse;
 pub use alter_configs_request::AlterConfigsRequest;
@@ -301,6 +307,8 @@ pub use describe_configs_request::DescribeConfigsRequest;
 pub use describe_configs_response::DescribeConfigsResponse;
 pub use describe_delegation_token_request::DescribeDelegationTokenRequest;
 pub use describe_delegation_token_response::DescribeDelegationTokenResponse;
+pub use describe_diagnostics_request::DescribeDiagnosticsRequest;
+pub use describe_diagnostics_response::DescribeDiagnosticsResponse;
 pub use describe_groups_request::DescribeGroupsRequest;
 pub use describe_groups_response::DescribeGroupsResponse;
 pub use describe_log_dirs_request::DescribeLogDirsRequest;
@@ -471,6 +479,8 @@ macro_rules! for_each_message {
                     AddPartitionsToTxnResponse
                     AddRaftVoterRequest
                     AddRaftVoterResponse
+                    AlterAlertsRequest
+                    AlterAlertsResponse
                     AlterClientQuotasRequest
                     AlterClientQuotasResponse
                     AlterConfigsRequest
@@ -535,6 +545,8 @@ macro_rules! for_each_message {
                     DescribeConfigsResponse
                     DescribeDelegationTokenRequest
                     DescribeDelegationTokenResponse
+                    DescribeDiagnosticsRequest
+                    DescribeDiagnosticsResponse
                     DescribeGroupsRequest
                     DescribeGroupsResponse
                     DescribeLogDirsRequest

@@ -14,6 +14,7 @@ mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
 mod api_versions;
+mod client_conduct;
 mod client_metrics;
 mod config_changes;
 mod config_resource;
@@ -29,6 +30,7 @@ mod describe_producers;
 mod describe_quorum;
 mod describe_tables;
 mod describe_topic_partitions;
+mod diagnostics;
 mod elect_leaders;
 mod erase_table_rows;
 mod fetch;
@@ -181,6 +183,8 @@ pub(crate) const TABLE: &[Api] = &[
     Api::of::<erase_table_rows::EraseTableRows>(),
     Api::of::<salvage_logs::SalvageLogs>(),
     Api::of::<record_applied_files::RecordAppliedFiles>(),
+    Api::of::<diagnostics::DescribeDiagnostics>(),
+    Api::of::<diagnostics::AlterAlerts>(),
 ];
 
 /// One API: its versions and its handler.
@@ -572,6 +576,7 @@ fn ready(answer: Result<Answer, Refused>) -> PendingAnswer {
 /// What is kept of a request until its response is complete.
 struct Responder {
     node: Arc<Services>,
+    connection: Arc<ConnectionInfo>,
     _memory: Arc<RequestMemory>,
     correlation_id: i32,
     version: i16,
@@ -599,6 +604,7 @@ impl Responder {
             quota: context.quota.clone(),
             throttle: Duration::ZERO,
             node: Arc::clone(&context.node),
+            connection: Arc::clone(&context.connection),
             _memory: Arc::clone(&context.memory),
             correlation_id: context.correlation_id,
             version: context.version,
@@ -614,6 +620,11 @@ impl Responder {
     ) -> Result<Answer, Refused> {
         completed.response.set_throttle_time(self.throttle);
         let has_error = self.node.metrics.errors(&completed.response);
+        if has_error && let Some(activity) = &self.connection.activity {
+            activity.count_errors(R::KEY, &|visit| {
+                completed.response.visit_errors(&mut |code| visit(code))
+            });
+        }
         let answer = if completed.is_sent {
             RequestQuota::timed(self.quota.as_deref(), || {
                 encode(self.correlation_id, self.version, completed)

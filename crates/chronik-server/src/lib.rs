@@ -7,6 +7,7 @@ mod api;
 mod append;
 mod broker;
 mod coordinator;
+mod diagnostics;
 mod disk_health;
 mod listener;
 mod metadata;
@@ -35,6 +36,7 @@ pub use coordinator::registry::interface::{
     RegistryRequest, RegistryResponse, RegistryRight, RegistrySize, RegistryState, SchemaId,
     SchemaRegistry, SchemaSource, SchemaUse, SchemaVerdict,
 };
+pub use diagnostics::EventLog;
 pub use listener::forwarded::ConsoleRequest;
 pub use listener::http::gateway::{Console, ConsoleUser, Gateway, LoginError};
 pub use net::bind::BindError;

@@ -72,7 +72,9 @@ pub struct Plugins {
     pub store: Option<Store>,
     /// The writer and the catalog of `chronik.table.url`.
     pub tables: Option<Arc<dyn TableEngine>>,
-    /// For the requests to identity providers.
+    /// Gets the lines of the process's log.
+    pub events: Arc<crate::diagnostics::EventLog>,
+    /// For the requests to identity providers, and for alerts.
     pub proxies: chronik_http::Proxies,
 }
 
@@ -173,6 +175,9 @@ impl Node {
         // In a cluster the next leader uploads the records that arrive meanwhile.
         Box::pin(self.services.remote.flush_before_stop()).await;
         lifecycle::leave(&self.broker, &self.raft).await;
+        // A disk that hangs costs only the last events.
+        let _ =
+            tokio::time::timeout(Duration::from_secs(1), self.services.diagnostics.save()).await;
         self.tasks.shutdown().await;
         self.broker.security.audit.flush();
         let replicas = &self.broker.replicas;

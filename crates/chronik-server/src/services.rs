@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::broker::Broker;
+use crate::diagnostics::Diagnostics;
 use crate::disk_health::DiskHealth;
 use crate::progress::Progress;
 use crate::registry::Registry;
@@ -13,6 +14,7 @@ use crate::tables::Tables;
 
 pub(crate) struct Services {
     pub(crate) broker: Arc<Broker>,
+    pub(crate) diagnostics: Arc<Diagnostics>,
     pub(crate) disk_health: DiskHealth,
     pub(crate) progress: Arc<Progress>,
     pub(crate) registry: Arc<Registry>,

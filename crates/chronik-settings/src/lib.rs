@@ -55,6 +55,7 @@ pub use restrictions::{check_dynamic_restriction, check_unknown_restriction};
 pub use session_timing::SessionTiming;
 pub use setting::{InvalidSetting, Kind, Setting, Source};
 pub use spelling::{plain_value, quota_value, without_unit};
+pub use table::alerts;
 pub use table::{SETTINGS, broker_setting_effect, is_kept_by_cluster};
 pub use tls::{HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, REGISTRY_LISTENER};
 pub use transactions::TransactionConfig;

@@ -1,5 +1,6 @@
 //! The table of all settings of a node.
 
+pub mod alerts;
 pub(crate) mod console;
 pub(crate) mod general;
 pub(crate) mod oidc;
@@ -22,6 +23,7 @@ const PARTS: &[&[Setting]] = &[
     tls::SETTINGS,
     sasl::SETTINGS,
     oidc::SETTINGS,
+    alerts::SETTINGS,
     console::SETTINGS,
 ];
 

@@ -65,11 +65,13 @@ pub enum ChronikVersion {
     /// The cluster remembers what the files of `chronik.apply` have declared. Nodes that support it serve RecordAppliedFiles.
     /// A console session remembers what UserInfo had at its login.
     AppliedFiles = 22,
+    /// Nodes that support it serve DescribeDiagnostics and AlterAlerts, and keep `diagnostics.json`.
+    Findings = 23,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::AppliedFiles;
+    pub const NEWEST: Self = Self::Findings;
 }

@@ -2,22 +2,25 @@
 //!
 //! Levels can be changed while the process runs; what was set at start stays below the changes.
 
+mod events;
 mod rate_limit;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
+use std::sync::Arc;
 
 use chronik_cli::log_filter::{OPENRAFT, directives};
 use chronik_cli::rfc3339;
 use chronik_io::sync::Mutex;
-use chronik_server::{LogLevel, LogLevels};
+use chronik_server::{EventLog, LogLevel, LogLevels};
 use chronik_settings::loggers::{LOGGERS, ROOT_LOGGER, with_logger_aliases};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::FilterExt as _;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, Layer as _, reload};
 
 use self::rate_limit::RateLimit;
 
@@ -30,35 +33,29 @@ fn without_store_client(filter: EnvFilter) -> EnvFilter {
 pub(crate) fn init(level: &str, format: &str) -> Result<Levels, String> {
     let directives = directives(level)?;
     let filter = EnvFilter::new(with_logger_aliases(&directives));
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(without_store_client(filter))
+    let lines = tracing_subscriber::fmt::layer()
         .with_timer(UtcMillis)
         // Reporting a failed write to standard error would itself panic, and stop the node.
         .log_internal_errors(false)
         .with_writer(io::stderr);
-    let reload: Reload = if format == "json" {
-        let builder = builder.json().flatten_event(true).with_filter_reloading();
-        let handle = builder.reload_handle();
-        builder.finish().with(RateLimit::default()).init();
-        Box::new(move |filter| {
-            handle
-                .reload(without_store_client(filter))
-                .map_err(|error| error.to_string())
-        })
+    let lines = if format == "json" {
+        lines.json().flatten_event(true).boxed()
     } else {
-        let builder = builder
-            .with_target(false)
-            .with_ansi(false)
-            .with_filter_reloading();
-        let handle = builder.reload_handle();
-        builder.finish().with(RateLimit::default()).init();
-        Box::new(move |filter| {
-            handle
-                .reload(without_store_client(filter))
-                .map_err(|error| error.to_string())
-        })
+        lines.with_target(false).with_ansi(false).boxed()
     };
+    let (filter, handle) = reload::Layer::new(without_store_client(filter));
+    let reload: Reload = Box::new(move |filter| {
+        handle
+            .reload(without_store_client(filter))
+            .map_err(|error| error.to_string())
+    });
+    let events = Arc::default();
+    tracing_subscriber::registry()
+        .with(lines.with_filter(filter.and(RateLimit::default())))
+        .with(events::layer(Arc::clone(&events)))
+        .init();
     Ok(Levels {
+        events,
         directives,
         names_openraft: level.contains(OPENRAFT),
         changed: Mutex::default(),
@@ -70,6 +67,8 @@ type Reload = Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
 
 /// The levels of this process's log.
 pub(crate) struct Levels {
+    /// The lines that the node keeps, whatever the levels.
+    pub(crate) events: Arc<EventLog>,
     /// What counted at start.
     directives: String,
     /// Whether the operator chose openraft's level at start.
@@ -209,6 +208,7 @@ mod tests {
         let filter_at_shutdown = |names_openraft| {
             let (sender, filters) = std::sync::mpsc::channel();
             let levels = Levels {
+                events: Arc::default(),
                 directives: directives("info").unwrap(),
                 names_openraft,
                 changed: Mutex::default(),

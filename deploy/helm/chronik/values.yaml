@@ -66,6 +66,15 @@ oidc:
   nameClaim: ""
   groupsClaim: ""
 
+# Alerts about the cluster, its groups and its clients.
+alerts:
+  # A Secret with the key `url`, a webhook, and optionally `heartbeat-url`. Restart the pods after a change.
+  existingSecret: ""
+  # auto, json, slack or ntfy.
+  format: auto
+  # Names the cluster in alerts. Default: NAMESPACE/RELEASE.
+  clusterName: ""
+
 # The schema registry, on port 8081 of the Service. It has the TLS and the logins of the values above.
 schemaRegistry:
   enabled: false

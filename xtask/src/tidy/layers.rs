@@ -48,6 +48,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("chronik-iceberg", &[]),
+    ("chronik-findings", &["chronik-types"]),
     // No path to the server: it reads topics as a client.
     (
         "chronik-tables",
@@ -84,6 +85,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-client",
         &[
+            "chronik-findings",
             "chronik-types",
             "chronik-protocol",
             "chronik-io",
@@ -93,6 +95,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-server",
         &[
+            "chronik-findings",
             "chronik-remote",
             "chronik-types",
             "chronik-regex",
@@ -126,6 +129,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-deletions",
         &[
+            "chronik-findings",
             "chronik-types",
             "chronik-protocol",
             "chronik-controller",
@@ -138,6 +142,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-console",
         &[
+            "chronik-findings",
             "chronik-deletions",
             "chronik-remote",
             "chronik-types",
@@ -193,6 +198,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik-cli",
         &[
+            "chronik-findings",
             "chronik-types",
             "chronik-protocol",
             "chronik-io",
@@ -217,6 +223,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "chronik",
         &[
+            "chronik-findings",
             "chronik-types",
             "chronik-io",
             "chronik-settings",

@@ -22,7 +22,7 @@ const CRATES: &[Layers] = &[
             "coordinator",
             "broker",
             "disk_health progress registry remote tables",
-            "append",
+            "append diagnostics",
             "share",
             "services",
             "api tasks",

@@ -15,6 +15,7 @@ const SIMULATED: &[&str] = &[
     "chronik-io",
     "chronik-controller",
     "chronik-replication",
+    "chronik-findings",
     "chronik-coordinator",
     "chronik-log",
     "chronik-raft",

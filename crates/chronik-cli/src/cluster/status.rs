@@ -2,13 +2,14 @@
 //! should be.
 //!
 //! Ends with a failure when the cluster is not healthy, so that scripts can wait for it. Absent: what
-//! is within topics (`chronik topic describe`) and groups.
+//! is within topics (`chronik topic describe`).
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use chronik_client::health::{CONTROLLER, Health, Overview, Status, Voters, drain};
 use chronik_client::{Client, ClientError, ClientOptions, ConnectionOptions, NodeState};
+use chronik_findings::Severity;
 use chronik_io::{Clock, ExitCode};
 use chronik_types::words::span;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
@@ -65,7 +66,7 @@ Example: chronik cluster status --bootstrap HOST:9092 --wait-healthy 30s";
 
 pub(super) fn command() -> Command {
     Command::new("status")
-        .about("Show cluster health: brokers, the controller quorum, and offline or under-replicated partitions")
+        .about("Show cluster health: brokers, the controller quorum, partitions, and findings about groups and clients")
         .after_help(HELP)
         .arg(
             Arg::new("json")
@@ -258,9 +259,20 @@ impl Seen {
 
     fn text(&self) -> String {
         let overview = &self.0.overview;
-        let verdict = match self.0.health.is_good() {
-            true => "healthy",
-            false => "NOT healthy",
+        let warnings = self
+            .0
+            .health
+            .findings
+            .iter()
+            .filter(|it| it.severity == Severity::Warning)
+            .count();
+        let verdict = match (self.0.health.is_good(), warnings) {
+            (true, 0) => "healthy".to_owned(),
+            (true, _) => format!(
+                "healthy, with {}",
+                chronik_types::words::counted(warnings, "warning")
+            ),
+            (false, _) => "NOT healthy".to_owned(),
         };
         let mut text = format!("cluster {}: {verdict}\n", overview.cluster_id);
         if let Ok(quorum) = &overview.quorum {

@@ -199,7 +199,7 @@ async fn alter(args: &ArgMatches, changes: Vec<ConfigChange>) -> Outcome {
         warnings.extend(
             delivery
                 .and_then(|it| it.finding())
-                .map(|it| format!("warning: {it}")),
+                .map(|it| format!("warning: {}", it.cause)),
         );
     }
     output::result_with_warnings(args, json, &text, &warnings)

@@ -5,8 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use chronik_client::diagnostics::GroupInsight;
 use chronik_client::lag::{self, Positions, Progress};
 use chronik_client::{Client, DescribedGroup, GroupEvent, GroupMember, ShareDelivery};
+use chronik_findings::text::span;
+use chronik_findings::{Finding, code};
 use chronik_io::ExitCode;
 use chronik_types::words::shell_word;
 use chronik_types::{CollectBTree, Offset};
@@ -46,6 +49,7 @@ struct Shown<'a> {
     events: Option<&'a [GroupEvent]>,
     /// Only of a share group.
     delivery: Option<ShareDelivery>,
+    insight: GroupInsight,
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
@@ -54,12 +58,18 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let described = client.describe_group(&group).await.map_err(explain)?;
     let positions = client.group_positions(&described).await.map_err(explain)?;
     if described.state == "Dead" && positions.offsets.is_empty() {
-        return Err(Failure::new(ExitCode::Failure, missing(&group)));
+        let findings = Box::pin(client.findings(Some(&group))).await.findings;
+        let expired = findings.iter().find(|it| it.is(code::OFFSETS_EXPIRED));
+        return Err(Failure::new(
+            ExitCode::Failure,
+            expired.map_or_else(|| missing(&group), Finding::line),
+        ));
     }
     let [state, with_members, with_events] =
         ["state", "members", "events"].map(|part| args.get_flag(part));
     let is_whole = !(state || with_members || with_events);
-    let shown = Shown {
+    let mut shown = Shown {
+        insight: GroupInsight::default(),
         members: (is_whole || with_members || with_events).then_some(&described.members[..]),
         rows: match is_whole {
             true => Some(rows(&client, &described, &positions).await),
@@ -74,6 +84,13 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
             false => None,
         },
     };
+    if let Some(rows) = &shown.rows {
+        shown.insight = Box::pin(client.group_insight(&described, rows)).await;
+    }
+    shown
+        .insight
+        .findings
+        .extend(shown.delivery.as_ref().and_then(ShareDelivery::finding));
     let mut out = Output::new();
     if args.get_flag("json") {
         out.json(&as_json(&described, &shown))?;
@@ -115,6 +132,7 @@ fn as_json<'a>(described: &'a DescribedGroup, shown: &'a Shown<'_>) -> json::Gro
             Vec::from_iter(
                 delivery
                     .finding()
+                    .map(|finding| finding.cause)
                     .filter(|_| delivery.is_dropping == is_problem),
             )
         };
@@ -141,6 +159,8 @@ fn as_json<'a>(described: &'a DescribedGroup, shown: &'a Shown<'_>) -> json::Gro
         offset: row.committed.map(Offset::get),
         end: row.end().map(Offset::get),
         lag: row.lag(),
+        lag_ms: shown.insight.lag_ms(row),
+        lost: shown.insight.lost(row),
         member: row.members.first().map(|member| &member.id),
         members: member_ids(row),
     };
@@ -156,6 +176,7 @@ fn as_json<'a>(described: &'a DescribedGroup, shown: &'a Shown<'_>) -> json::Gro
         group_type: &described.group_type,
         protocol: &described.protocol,
         coordinator: &described.coordinator,
+        findings: shown.rows.is_some().then_some(&shown.insight.findings),
         sharing,
         members: shown
             .members
@@ -194,17 +215,29 @@ fn print(out: &mut Output, described: &DescribedGroup, shown: &Shown<'_>) -> Out
         printable(&described.group),
         described.coordinator
     ))?;
-    if let Some((delivery, finding)) = shown
-        .delivery
-        .as_ref()
-        .and_then(|it| Some((it, it.finding()?)))
+    // The other lines say the same as these.
+    let is_shown_below = |it: &Finding| {
+        [
+            code::NO_MEMBERS,
+            code::NO_COMMIT,
+            code::BEYOND_END,
+            code::RECORDS_DELETED,
+        ]
+        .iter()
+        .any(|code| it.is(code))
+    };
+    for finding in shown
+        .insight
+        .findings
+        .iter()
+        .filter(|it| !is_shown_below(it))
     {
-        let kind = if delivery.is_dropping {
-            "problem"
+        let text = if finding.node.is_some() {
+            finding.line()
         } else {
-            "warning"
+            finding.summary()
         };
-        out.line(&format!("{kind}: {finding}"))?;
+        out.line(&format!("{}: {text}", finding.severity.name()))?;
     }
     match shown.members {
         None => {}
@@ -216,7 +249,24 @@ fn print(out: &mut Output, described: &DescribedGroup, shown: &Shown<'_>) -> Out
     }
     if let Some(rows) = shown.rows.as_ref().filter(|rows| !rows.is_empty()) {
         out.line("")?;
-        out.line(&table_of_partitions(rows, described.is_share_group()))?;
+        out.line(&table_of_partitions(
+            rows,
+            &shown.insight,
+            described.is_share_group(),
+        ))?;
+        let ages = rows
+            .iter()
+            .filter(|row| row.unread() > Some(0))
+            .filter_map(|row| Some((shown.insight.lag_ms(row)?, &row.partition_key)));
+        if let Some((age, (topic, partition))) = ages.max() {
+            out.line(&format!(
+                "lag in time: {}, the age of the oldest unread record, in {topic}-{partition}",
+                span(age)
+            ))?;
+        }
+        if rows.iter().any(|row| shown.insight.lost(row) > 0) {
+            out.line("LOST is the most records that were deleted before the group had read them")?;
+        }
         if rows
             .iter()
             .any(|row| row.committed.is_none() && row.lag() > Some(0))
@@ -264,24 +314,30 @@ fn member_ids<'a>(row: &Progress<'a>) -> Vec<&'a str> {
     row.members.iter().map(|member| &*member.id).collect()
 }
 
-fn table_of_partitions(rows: &[Progress<'_>], is_shared: bool) -> String {
+fn table_of_partitions(rows: &[Progress<'_>], insight: &GroupInsight, is_shared: bool) -> String {
+    let has_losses = rows.iter().any(|row| insight.lost(row) > 0);
     let rows = rows.iter().map(|row| {
         let number = |offset: Option<Offset>| offset.map(|offset| offset.to_string());
-        vec![
+        let mut cells = vec![
             row.partition_key.0.clone(),
             row.partition_key.1.to_string(),
             or_dash(number(row.committed)),
             or_dash(number(row.end())),
             or_dash(row.lag().map(|lag| lag.to_string())),
             or_dash((!row.members.is_empty()).then(|| member_ids(row).join(","))),
-        ]
+        ];
+        cells.splice(5..5, has_losses.then(|| insight.lost(row).to_string()));
+        cells
     });
     let (offset, members) = match is_shared {
         true => ("START OFFSET", "MEMBERS"),
         false => ("CURRENT OFFSET", "MEMBER"),
     };
-    let header = ["TOPIC", "PARTITION", offset, "END OFFSET", "LAG", members];
-    table(&header, &[1, 2, 3, 4], rows)
+    let mut header = vec!["TOPIC", "PARTITION", offset, "END OFFSET", "LAG"];
+    header.extend(has_losses.then_some("LOST"));
+    let numbers = Vec::from_iter(1..header.len());
+    header.push(members);
+    table(&header, &numbers, rows)
 }
 
 /// What becomes of partitions of which the group has committed more than there is, and the command that makes

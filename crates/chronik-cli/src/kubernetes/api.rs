@@ -108,6 +108,7 @@ mod tests {
                 status,
                 body: body.into(),
                 location: None,
+                retry_after: None,
             }))
         };
         assert_eq!(read(200, r#"{"kind": "Node"}"#).unwrap()["kind"], "Node");

@@ -88,6 +88,7 @@ impl Demo {
         };
         demo.write(FIRST_ORDERS).await?;
         demo.commit().await?;
+        Box::pin(send_wrong_timestamp(kafka)).await?;
         Ok(demo)
     }
 
@@ -149,6 +150,29 @@ impl Demo {
     }
 }
 
+/// Another client sends a timestamp in microseconds, so that there is a finding to look at.
+async fn send_wrong_timestamp(kafka: &[String]) -> Result<(), String> {
+    let mut options = chronik_client::ClientOptions::default();
+    options.connection.client_id = "old-importer".to_owned();
+    let client = Client::connect_with(kafka, options).await.map_err(text)?;
+    let timestamp = chronik_types::Timestamp::from_millis(client.clock().wall().as_millis() * 1000);
+    let producer = Producer::new(client, ProducerOptions::default())
+        .await
+        .map_err(text)?;
+    let record = ProducerRecord {
+        timestamp,
+        key: None,
+        value: None,
+        headers: Vec::new(),
+    };
+    let _refused = producer
+        .send(TOPIC, None, record)
+        .await
+        .map_err(text)?
+        .await;
+    Ok(())
+}
+
 /// Commands find a registry only on a fixed port. But another program on that port must not stop a first run.
 pub(super) fn registry_address() -> &'static str {
     if std::net::TcpListener::bind(USUAL_REGISTRY).is_ok() {
@@ -158,7 +182,7 @@ pub(super) fn registry_address() -> &'static str {
     }
 }
 
-/// Three things to try, as commands that can be pasted.
+/// Things to try, as commands that can be pasted.
 pub(super) fn suggestions(bootstrap: &str, http: Option<&str>, registry: Option<&str>) -> String {
     let registry = registry
         .filter(|url| !url.ends_with(USUAL_REGISTRY))
@@ -168,7 +192,7 @@ pub(super) fn suggestions(bootstrap: &str, http: Option<&str>, registry: Option<
     let program = shell_word(program.to_string_lossy());
     // Even the default, because a profile may name another cluster.
     let address = format!(" -b {}", shell_word(bootstrap));
-    let third = match http {
+    let last = match http {
         Some(url) => {
             format!("Open the console, and look at the topic and its table\n       {url}/")
         }
@@ -178,7 +202,8 @@ pub(super) fn suggestions(bootstrap: &str, http: Option<&str>, registry: Option<
         "\nThe topic {TOPIC} gets two records a second. Try these in another terminal:\n  \
          1. Follow the large orders\n       {program} consume {TOPIC} --decode --filter 'cents > 5000' --last 5 --follow{address}{registry}\n  \
          2. See how far a consumer group lags\n       {program} group describe {GROUP}{address}\n  \
-         3. {third}"
+         3. Find out which client has a bug\n       {program} cluster status{address}\n  \
+         4. {last}"
     )
 }
 

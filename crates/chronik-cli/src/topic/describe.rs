@@ -44,13 +44,26 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         let ours = all.into_iter().filter(|(_, topic)| !topic.internal);
         names = ours.map(|(name, _)| name).collect();
     }
+    let clients = Box::pin(client.client_list(Some(&names))).await;
+    let clients_of = |topic: &Described| {
+        clients
+            .watched_ms
+            .map(|_| crate::client::of_topic(&clients, &topic.name))
+    };
     let mut described = Vec::new();
     for name in names {
         described.push(describe(&client, name).await?);
     }
     let mut out = Output::new();
     if args.get_flag("json") {
-        let topics: Vec<_> = described.iter().map(Described::json).collect();
+        let topics: Vec<_> = described
+            .iter()
+            .map(|topic| {
+                let mut json = topic.json();
+                json["clients"] = json!(clients_of(topic));
+                json
+            })
+            .collect();
         out.json(&topics)?;
     } else {
         for (place, topic) in described.iter().enumerate() {
@@ -58,6 +71,9 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
                 out.line("")?;
             }
             out.line(&topic.text())?;
+            if let Some(users) = clients_of(topic) {
+                out.line(&format!("\n{}", crate::client::text(&clients, &users)))?;
+            }
         }
     }
     out.flush()

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use chronik_findings::{Finding, Subject, code};
 use chronik_io::task::BoxFuture;
 use chronik_protocol::ApiKey;
 use chronik_protocol::generated::DescribeShareDeliveryRequest as Request;
@@ -48,17 +49,19 @@ impl ShareDelivery {
     }
 
     /// The fault as a sentence. It is a problem if the group [`Self::is_dropping`], and otherwise a warning.
-    pub fn finding(&self) -> Option<String> {
+    pub fn finding(&self) -> Option<Finding> {
         // Any user chooses these names, and the sentence stands beside commands in backticks.
         let plain = |text: &str| text.escape_debug().to_string().replace('`', "\\u{60}");
         let (group, fault) = (plain(&self.group), plain(self.fault.as_ref()?));
-        let verb = if self.is_dropping {
-            "drops"
+        let (code, verb) = if self.is_dropping {
+            (code::DEAD_LETTERS_DROPPED, "drops")
         } else {
-            "will drop"
+            (code::DEAD_LETTERS_AT_RISK, "will drop")
         };
-        Some(format!(
-            "share group {group} {verb} its dead letters: {fault}"
+        Some(Finding::new(
+            code,
+            Subject::Group(self.group.clone()),
+            format!("share group {group} {verb} its dead letters: {fault}"),
         ))
     }
 }

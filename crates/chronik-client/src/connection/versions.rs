@@ -31,6 +31,7 @@ impl Ranges {
                 ApiKey::DescribeShareDelivery => ChronikVersion::ShareState,
                 ApiKey::ImportBatches => ChronikVersion::Import,
                 ApiKey::FlushBackup | ApiKey::ImportTransactions => ChronikVersion::CutOver,
+                ApiKey::DescribeDiagnostics | ApiKey::AlterAlerts => ChronikVersion::Findings,
                 ApiKey::RecordAppliedFiles => ChronikVersion::AppliedFiles,
                 ApiKey::SalvageLogs => ChronikVersion::Histories,
                 ApiKey::DescribeTables => ChronikVersion::Tables,

@@ -1,5 +1,7 @@
 //! The budgets of nodes that are nearly or wholly used up, as warnings and problems.
 
+use chronik_findings::{Finding, Severity, Subject, code};
+
 use super::{Health, Overview};
 
 /// From this percentage on a budget gets a warning. The alert rule has the same threshold.
@@ -13,21 +15,32 @@ pub(super) fn add_to(health: &mut Health, overview: &Overview) {
         for budget in budgets.flat_map(|image| &image.budgets) {
             let percent = budget.used.saturating_mul(100).checked_div(budget.limit);
             let (name, remedy) = (&budget.name, &budget.remedy);
+            let mut add = |severity, cause| {
+                health.add(
+                    Finding::new(code::BUDGET_USED, Subject::node(*id), cause)
+                        .with_severity(severity),
+                )
+            };
             match percent.unwrap_or(0) {
                 // A full disk is a problem of its own.
                 _ if name == "disk_space" && node.is_full() => {}
                 _ if name == "rebuild_space" => {
                     let (needed, room) = (budget.used.div_ceil(1 << 20), budget.limit >> 20);
-                    health.problems.push(format!("node {id} cannot rebuild a replica beside its old log: it needs {needed} MiB more and can use {room} MiB; {remedy}"));
+                    add(
+                        Severity::Problem,
+                        format!(
+                            "node {id} cannot rebuild a replica beside its old log: it needs {needed} MiB more and can use {room} MiB; {remedy}"
+                        ),
+                    );
                 }
                 EXHAUSTED_PERCENT.. if budget.is_critical => {
                     let problem = format!("node {id} has used up its {name} budget: {remedy}");
-                    health.problems.push(problem);
+                    add(Severity::Problem, problem);
                 }
                 percent @ WARNING_PERCENT.. => {
                     let warning =
                         format!("node {id} uses {percent}% of its {name} budget: {remedy}");
-                    health.warnings.push(warning);
+                    add(Severity::Warning, warning);
                 }
                 _ => {}
             }

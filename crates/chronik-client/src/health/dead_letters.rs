@@ -17,10 +17,8 @@ pub(super) fn add_to(health: &mut Health, overview: &Overview) {
             .and_modify(|sum| sum.add(report));
         sum.or_insert_with(|| report.clone());
     }
-    for group in groups.values() {
-        match group.is_dropping {
-            true => health.problems.extend(group.finding()),
-            false => health.warnings.extend(group.finding()),
-        }
-    }
+    groups
+        .values()
+        .filter_map(ShareDelivery::finding)
+        .for_each(|finding| health.add(finding));
 }

@@ -1,5 +1,6 @@
 //! The links between nodes that have a fault, and the nodes that have stepped aside or are cut off.
 
+use chronik_findings::{Severity, code};
 use chronik_types::{AsideCause, NodeId};
 
 use super::{Health, Node, Overview};
@@ -41,16 +42,20 @@ impl Overview {
 }
 
 pub(super) fn add_to(health: &mut Health, overview: &Overview) {
-    for (is_problem, findings) in [(true, &mut health.problems), (false, &mut health.warnings)] {
+    for (is_problem, severity) in [(true, Severity::Problem), (false, Severity::Warning)] {
         let mut links = overview
             .faulty_links()
             .filter(|(_, link)| link.is_problem == is_problem);
-        findings.extend(links.by_ref().take(LINKS_NAMED).map(|(from, link)| {
+        health.add_all_as(severity, code::LINK_FAULT, links.by_ref().take(LINKS_NAMED).map(|(from, link)| {
             let FaultyLink { peer, address, reason, detail, .. } = link;
             format!("the link from node {from} to node {peer} at {address} has a fault ({reason}): {detail}")
         }));
         let more = links.count();
-        findings.extend((more > 0).then(|| format!("further links with a fault: {more}")));
+        health.add_all_as(
+            severity,
+            code::LINK_FAULT,
+            (more > 0).then(|| format!("further links with a fault: {more}")),
+        );
     }
 }
 

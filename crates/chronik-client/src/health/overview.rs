@@ -11,6 +11,7 @@ use chronik_types::{ErrorCode, NodeId, PartitionId, TRANSACTION_STATE, Timestamp
 use tokio::task::JoinSet;
 
 use super::TablesStatus;
+use crate::diagnostics::Reported;
 use crate::{
     Client, ClientError, NodeDisk, NodeImage, NodeState, OpenTransaction, Operations, Quorum,
     QuorumReplica, RegisteredNode, ReplicatedTopic, ShareDelivery,
@@ -36,6 +37,8 @@ pub struct Overview {
     /// The open transactions of the partitions that could be checked.
     pub transactions: Vec<OpenTransaction>,
     pub tables: TablesStatus,
+    /// What the nodes have found themselves.
+    pub reported: Reported,
     /// This machine's time.
     pub taken_at: Timestamp,
 }
@@ -110,6 +113,12 @@ impl Overview {
             addresses.extend(named.iter().filter(|addr| !strangers.contains_key(*addr)));
         }
         let operations = operations(client, &addresses).await;
+        let responding = nodes.iter().filter(|(_, node)| {
+            matches!(node.image, Some(Ok(_)))
+                && node.registered.as_ref().is_some_and(|it| !it.fenced)
+        });
+        let responding = responding.map(|(id, _)| *id).collect();
+        let reported = Box::pin(client.findings_of(responding, None)).await;
         for replica in quorum.iter().flat_map(|quorum| &quorum.replicas) {
             let node = nodes.entry(replica.node).or_default();
             // With a new directory a node is there twice; the one that is heard counts.
@@ -126,6 +135,7 @@ impl Overview {
             strangers,
             operations,
             transactions,
+            reported,
             tables,
             taken_at: client.clock().wall(),
         })

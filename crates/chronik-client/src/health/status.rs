@@ -85,6 +85,7 @@ impl Status {
             problems: &self.health.problems,
             warnings: &self.health.warnings,
             notes: &self.health.remarks,
+            findings: &self.health.findings,
             metadata,
             feature_level: levels.as_ref().map(|levels| levels.finalised),
             upgrade_pending: levels.as_ref().map(|levels| levels.pending().is_some()),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_findings::{Severity, code};
 use chronik_protocol::generated::DescribeTablesResponse as Response;
 use chronik_protocol::generated::describe_tables_response::{DescribedTable, TableReport};
 use chronik_types::words::some_of;
@@ -242,9 +243,13 @@ impl TablesStatus {
             .problems
             .iter()
             .filter(|it| Some(*it) != self.unchecked.as_ref());
-        health.problems.extend(known.cloned());
-        health.warnings.extend(self.warnings.clone());
-        health.remarks.extend(self.unchecked.clone());
+        health.add_all(code::TABLE_FAILING, known.cloned());
+        health.add_all_as(
+            Severity::Warning,
+            code::TABLE_FAILING,
+            self.warnings.clone(),
+        );
+        health.add_all(code::NOT_CHECKED, self.unchecked.clone());
     }
 }
 

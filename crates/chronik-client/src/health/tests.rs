@@ -87,6 +87,7 @@ fn healthy() -> Overview {
     };
     Overview {
         tables: TablesStatus::default(),
+        reported: Default::default(),
         cluster_id: "c".to_owned(),
         quorum: Ok(Quorum {
             leader: id(1),

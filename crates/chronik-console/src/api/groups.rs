@@ -43,6 +43,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
     let names = topic_names(rows.iter().flat_map(|(_, read)| read.iter().flatten()));
     let topics = call.cluster.topics(&names).await?;
     let bounds = log_bounds(call, &topics, &mut unavailable).await;
+    let reported = Box::pin(call.cluster.client.findings(None)).await;
     let items = rows.into_iter().map(|(group, mut partitions)| {
         if let Some(partitions) = &mut partitions {
             keep_existing(partitions, &bounds);
@@ -54,8 +55,13 @@ pub(super) async fn list(call: &Call) -> Outcome {
             let reason = event.what.strip_prefix(REBALANCE_STARTED)?;
             Some(json!({ "at_ms": event.at.as_millis(), "what": reason }))
         });
+        let findings = reported
+            .findings
+            .iter()
+            .filter(|it| it.subject.parts() == ("group", &group.group));
         json!({
             "name": group.group,
+            "findings": findings.collect::<Vec<_>>(),
             "state": group.state,
             "protocol_type": group.protocol_type,
             "coordinator": group.coordinator.get(),

@@ -1,4 +1,4 @@
-//! Causes that only the nodes know: lagging followers, open transactions, denials and clients.
+//! Causes that only the nodes know: lagging followers, open transactions, denials, clients and events.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +22,29 @@ pub(super) async fn denials(call: &Call) -> Outcome {
 
 pub(super) async fn clients(call: &Call) -> Outcome {
     gather(call, Report::Clients).await
+}
+
+pub(super) async fn client_usage(call: &Call) -> Outcome {
+    let topic = call.parameter("topic")?;
+    super::respond(
+        call.cluster
+            .client
+            .client_list(topic.as_ref().map(std::slice::from_ref))
+            .await,
+    )
+}
+
+pub(super) async fn events(call: &Call) -> Outcome {
+    if call.cluster.operations().await?.is_empty() {
+        return Err(crate::error::ApiError::cluster_denied());
+    }
+    let hours = call.number::<u32>("hours")?.unwrap_or(12);
+    super::respond(
+        call.cluster
+            .client
+            .event_list(call.clock.wall().as_millis() - i64::from(hours) * 3_600_000)
+            .await,
+    )
 }
 
 pub(super) async fn transactions(call: &Call) -> Outcome {

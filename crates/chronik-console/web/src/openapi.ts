@@ -2,6 +2,7 @@
 
 import { backup, deletedTopic } from "./openapi/backup";
 import { items, maybeInteger, maybeString, nodes, unavailable } from "./openapi/common";
+import { clientUsage, events, finding, groupFinding } from "./openapi/diagnostics";
 import { backupWarning, ofNode, setting, settingChanges, settingsPreview } from "./openapi/settings";
 import { signOnRoutes } from "./openapi/single-sign-on";
 import { tableColumns, tables } from "./openapi/tables";
@@ -168,6 +169,7 @@ const cluster = about(
     problems: array(string),
     warnings: array(string),
     notes: array(string),
+    findings: about("The same with codes and remedies.", array(finding)),
     metadata: nullable(
       object({ controller: integer, epoch: integer, voters: maybeInteger, failures_tolerated: maybeInteger }),
     ),
@@ -442,6 +444,7 @@ const listedGroup = object({
   lag: maybeInteger,
   known_lag: about("The lag in the partitions that are available; `lag` is null if one is not.", integer),
   recent_rebalances: about(RECENT_REBALANCES, maybeInteger),
+  findings: array(finding),
   last_rebalance: nullable(object({ at_ms: integer, what: string })),
 });
 
@@ -461,6 +464,7 @@ const group = object({
       log_start_offset: maybeInteger,
       high_watermark: maybeInteger,
       lag: maybeInteger,
+      lost: about("The most records that were deleted before the group had read them.", integer),
       lag_ms: about(
         "The age of the first unread record, for the 64 partitions with the most lag. Needs Read.",
         maybeInteger,
@@ -471,10 +475,7 @@ const group = object({
   ),
   events: about("The latest first.", array(object({ at_ms: integer, generation: integer, what: string }))),
   recent_rebalances: about(RECENT_REBALANCES, integer),
-  findings: about(
-    "Causes of lag and of lost dead letters.",
-    array(object({ cause: string, text: string, topic: maybeString })),
-  ),
+  findings: about("Causes of lag and of lost dead letters.", array(groupFinding)),
   delivery: about(
     "For a share group: numbers of records, since the start of each node.",
     nullable(
@@ -831,6 +832,16 @@ export const routes = {
     response: report(denial),
   },
   "GET /clients": { summary: "Connected clients and their requests", response: report(client) },
+  "GET /client-usage": {
+    summary: "Who writes and reads, also clients that have left",
+    query: "topic",
+    response: clientUsage,
+  },
+  "GET /events": {
+    summary: "The events that the nodes keep, the oldest first",
+    options: { hours: "How far back; 12 by default." },
+    response: events,
+  },
   "GET /client-metrics": {
     summary: "Client instances that have a metrics subscription",
     response: object({

@@ -21,6 +21,7 @@ const SETTINGS = [
   "offsets.topic.num.partitions=3",
   "transaction.state.log.num.partitions=3",
   "group.initial.rebalance.delay.ms=0",
+  "chronik.findings.interval.ms=1500",
 ];
 
 async function freePorts(count: number): Promise<number[]> {

@@ -178,7 +178,7 @@ test("a consumer that is stuck in one partition leads to the record at which it 
   // This partition has a finding of its own, which must not hide the other.
   await send(1, "uncommitted");
   await tab.go("groups/refunds");
-  await tab.sees(/refunds-0: nothing was committed for/);
+  await tab.sees(/stuck at offset 1 of refunds-0/);
   await tab.shoot("group-stuck");
   await page.getByRole("link", { name: "the next record" }).click();
   await tab.sees("poison");

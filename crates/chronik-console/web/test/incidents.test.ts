@@ -23,6 +23,8 @@ const PAGES = [
   "groups/settlement",
   "why/replicas",
   "why/rebalances",
+  "why/events",
+  "why/usage",
   "why/transactions",
   "why/denials",
   "why/clients",
@@ -147,11 +149,17 @@ test("a user without the right sees every action disabled, with the reason", asy
 test("a group that rebalances again and again is listed first, with a warning", async () => {
   for (let restart = 0; restart < 3; restart++) await (await shop.consume("tracking", "t", "shipments")).disconnect();
   await tab.go("groups");
-  await tab.sees("6 rebalances in 15 min");
+  await tab.sees("rebalance loop");
   assert.match(await page.locator("tbody tr").first().innerText(), /^tracking/);
   await page.getByRole("link", { name: "tracking" }).click();
-  await tab.sees(/The group keeps rebalancing: 6 times.*Consumers keep leaving/);
+  await tab.sees(/Group tracking keeps rebalancing: members joined and left 3 times/);
   await tab.shoot("group-rebalancing");
+  await tab.go("why/events?q=tracking");
+  await tab.sees("a group started to rebalance");
+  await tab.shoot("events");
+  await tab.go("topics/shipments/clients");
+  await tab.sees(/left .*(ago|now)/);
+  await tab.shoot("topic-clients");
 });
 
 test("a page that was just opened has the history of its charts", async () => {

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use chronik_protocol::Str;
 use chronik_types::{REBALANCE_STARTED, Timestamp};
 
 use crate::clock::Now;
@@ -24,6 +25,27 @@ pub struct GroupEvent {
     pub what: String,
 }
 
+/// What the node's log should say.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Notice {
+    /// A rebalance has started.
+    Rebalance {
+        /// Its group.
+        group: Str,
+        /// The generation or group epoch.
+        generation: i32,
+        /// Why.
+        reason: String,
+    },
+    /// Offsets have outlived `offsets.retention.minutes`.
+    OffsetsExpired {
+        /// Their group.
+        group: Str,
+        /// How many.
+        count: usize,
+    },
+}
+
 impl GroupEvent {
     fn weight(&self) -> usize {
         size_of::<Self>() + self.what.len()
@@ -43,7 +65,20 @@ pub(crate) fn rebalance(is_under_way: bool, reason: &str) -> String {
 pub(crate) struct Events(VecDeque<GroupEvent>);
 
 impl Events {
-    pub(crate) fn push(&mut self, sh: &mut Shared, now: Now, generation: i32, what: String) {
+    pub(crate) fn push(
+        &mut self,
+        sh: &mut Shared,
+        now: Now,
+        (group, generation): (&Str, i32),
+        what: String,
+    ) {
+        if let Some(reason) = what.strip_prefix(REBALANCE_STARTED) {
+            sh.notify(Notice::Rebalance {
+                group: group.clone(),
+                generation,
+                reason: truncated(reason, EVENT_MAX).to_owned(),
+            });
+        }
         if self.0.len() == EVENTS_MAX
             && let Some(oldest) = self.0.remove(self.first_to_evict())
         {

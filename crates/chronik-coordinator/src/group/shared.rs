@@ -6,6 +6,7 @@ use std::sync::Arc;
 use chronik_protocol::{BatchBuilder, BatchHeader, EncodeError, Str};
 use chronik_types::{ErrorCode, Instant};
 
+use super::events::Notice;
 use crate::clock::Now;
 use crate::cluster::{ClusterMetadata, NoMetadata};
 use crate::deadlines::{Deadlines, Kind, Timer};
@@ -33,6 +34,7 @@ pub(crate) struct Shared {
     /// Gathered by the call under way.
     pub(crate) answers: Vec<Answer<Reply>>,
     pub(crate) records: Vec<Record>,
+    pub(crate) notices: Vec<Notice>,
     /// What [`Self::records`] take in their batch, in bytes.
     record_bytes: usize,
     /// A record could not be written in its format, or all together are too large. There are no
@@ -51,9 +53,17 @@ impl Shared {
             held_bytes: 0,
             pending_offsets: PendingOffsets::default(),
             answers: Vec::new(),
+            notices: Vec::new(),
             records: Vec::new(),
             record_bytes: 0,
             unwritable: false,
+        }
+    }
+
+    /// A shell that never takes notices loses the later ones.
+    pub(crate) fn notify(&mut self, notice: Notice) {
+        if self.notices.len() < 1000 {
+            self.notices.push(notice);
         }
     }
 

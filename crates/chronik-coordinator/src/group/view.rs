@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use chronik_protocol::Str;
 use chronik_types::PartitionId;
+use chronik_types::Timestamp;
 
 use crate::group::events::GroupEvent;
 use crate::group::offsets::Committed;
@@ -92,4 +93,15 @@ pub struct MemberView {
     pub client: Client,
     /// What it was assigned; opaque.
     pub assignment: Bytes,
+}
+
+/// A group with what it is meant to read.
+#[derive(Clone, PartialEq, Debug)]
+pub struct GroupReading {
+    /// Its members, offsets and events.
+    pub view: GroupView,
+    /// If the coordinator assigns, only those for which the group has offsets.
+    pub subscribed_topics: Vec<Str>,
+    /// When its last offset expires, unless a member joins or commits.
+    pub expires_at: Option<Timestamp>,
 }

@@ -106,7 +106,9 @@ impl GroupShard {
             Some(GroupKind::Share(group)) => group.members.finish(sh, now, outcome, appended),
             Some(GroupKind::Classic(group)) if outcome.extra.is_conversion && appended.is_ok() => {
                 for event in outcome.events {
-                    group.events.push(sh, now, group.generation, event);
+                    group
+                        .events
+                        .push(sh, now, (&group.id, group.generation), event);
                 }
                 group.loaded(sh, now);
             }

@@ -22,6 +22,19 @@ pub struct Retained {
     pub freed: u64,
     /// More is to go once a checkpoint has covered it.
     pub wants_checkpoint: bool,
+    /// Of the last segment that was deleted.
+    pub last: Option<DeletedSegment>,
+}
+
+/// Why a segment was deleted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DeletedSegment {
+    /// `retention.ms`, `retention.bytes` or `log start offset`.
+    pub reason: &'static str,
+    /// The offset after its last record.
+    pub end: Offset,
+    /// The timestamp by which its age counts.
+    pub newest: Timestamp,
 }
 
 /// The segment that retention takes next.
@@ -55,6 +68,7 @@ impl PartitionLog {
             let expired = state.expired(now, upto);
             let mut retained = Retained {
                 freed: expired.freed,
+                last: expired.last,
                 wants_checkpoint: expired.wants_checkpoint,
             };
             if expired.with_active {
@@ -105,6 +119,36 @@ impl PartitionLog {
         Ok(true)
     }
 
+    /// For the segment with this offset: the greatest timestamp up to its end, and the bytes of all later segments.
+    #[must_use]
+    pub fn age_at(&self, offset: Offset) -> Option<(Timestamp, u64)> {
+        let state = self.lock();
+        let count = state
+            .segments
+            .partition_point(|segment| segment.base <= offset);
+        let newest = state.segments.range(..count).map(newest).max()?;
+        Some((
+            Timestamp::from_millis(newest),
+            state
+                .segments
+                .range(count..)
+                .map(|segment| segment.size)
+                .sum(),
+        ))
+    }
+
+    /// The bytes of the first segments whose records are all older than `time`.
+    #[must_use]
+    pub fn bytes_older_than(&self, time: Timestamp) -> u64 {
+        let state = self.lock();
+        state
+            .segments
+            .iter()
+            .take_while(|segment| newest(segment) < time.as_millis())
+            .map(|segment| segment.size)
+            .sum()
+    }
+
     /// The records that [`Self::apply_retention`] will take next; `None` if they never go by
     /// themselves.
     #[must_use]
@@ -144,6 +188,7 @@ struct Expired {
     wants_checkpoint: bool,
     /// All closed segments go, and the active one has to.
     with_active: bool,
+    last: Option<DeletedSegment>,
 }
 
 /// The time of the newest record; that of the last append where records without a timestamp say
@@ -188,6 +233,16 @@ impl State {
             total -= segment.size;
             expired.freed += segment.size;
             expired.count += 1;
+            let reason = match (below_start, too_old) {
+                (true, _) => "log start offset",
+                (false, true) => "retention.ms",
+                (false, false) => "retention.bytes",
+            };
+            expired.last = Some(DeletedSegment {
+                reason,
+                end,
+                newest: Timestamp::from_millis(newest(segment)),
+            });
         }
         expired
     }

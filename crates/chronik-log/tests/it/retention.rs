@@ -38,6 +38,7 @@ async fn the_active_segment_goes_too_once_a_checkpoint_has_covered_it() {
         let wants = Retained {
             freed: 0,
             wants_checkpoint: true,
+            last: None,
         };
         assert_eq!(closed, wants, "{class:?}");
         manager.checkpoint().await.unwrap();
@@ -137,6 +138,7 @@ async fn deleted_records_free_their_space_without_a_cleanup_policy() {
     let wants = Retained {
         freed: 0,
         wants_checkpoint: true,
+        last: None,
     };
     let held = log.apply_retention(after(2 * HOUR_MS), end).await.unwrap();
     assert_eq!((held, log.size_bytes()), (wants, size));

@@ -114,6 +114,8 @@ pub enum ApiKey {
     EraseTableRows = 10010,
     SalvageLogs = 10011,
     RecordAppliedFiles = 10012,
+    DescribeDiagnostics = 10013,
+    AlterAlerts = 10014,
 }
 
 impl ApiKey {
@@ -223,6 +225,8 @@ impl ApiKey {
         Self::EraseTableRows,
         Self::SalvageLogs,
         Self::RecordAppliedFiles,
+        Self::DescribeDiagnostics,
+        Self::AlterAlerts,
     ];
 
     /// The number on the wire.
@@ -337,6 +341,8 @@ impl ApiKey {
             10010 => Some(Self::EraseTableRows),
             10011 => Some(Self::SalvageLogs),
             10012 => Some(Self::RecordAppliedFiles),
+            10013 => Some(Self::DescribeDiagnostics),
+            10014 => Some(Self::AlterAlerts),
             _ => None,
         }
     }
@@ -448,6 +454,8 @@ impl ApiKey {
             Self::EraseTableRows => "EraseTableRows",
             Self::SalvageLogs => "SalvageLogs",
             Self::RecordAppliedFiles => "RecordAppliedFiles",
+            Self::DescribeDiagnostics => "DescribeDiagnostics",
+            Self::AlterAlerts => "AlterAlerts",
         }
     }
 
@@ -558,6 +566,8 @@ impl ApiKey {
             Self::EraseTableRows => 0..=0,
             Self::SalvageLogs => 0..=0,
             Self::RecordAppliedFiles => 0..=0,
+            Self::DescribeDiagnostics => 0..=0,
+            Self::AlterAlerts => 0..=0,
         }
     }
 
@@ -668,6 +678,8 @@ impl ApiKey {
             Self::EraseTableRows => 0,
             Self::SalvageLogs => 0,
             Self::RecordAppliedFiles => 0,
+            Self::DescribeDiagnostics => 0,
+            Self::AlterAlerts => 0,
         }
     }
 
@@ -778,6 +790,8 @@ impl ApiKey {
             Self::EraseTableRows => Some(0),
             Self::SalvageLogs => Some(0),
             Self::RecordAppliedFiles => Some(0),
+            Self::DescribeDiagnostics => Some(0),
+            Self::AlterAlerts => Some(0),
         }
     }
 }

@@ -160,6 +160,7 @@ impl Context {
         resource: Resource<'_>,
     ) -> Result<(), ErrorCode> {
         let request = self.api_key.name();
+        self.note_resource(resource);
         self.note_allowing_group(operation, resource);
         (self.node).authorize(self.caller(), request, operation, resource)
     }

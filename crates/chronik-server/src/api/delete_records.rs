@@ -174,6 +174,7 @@ fn begin(
     partition: Arc<Partition>,
     start: Offset,
 ) -> Result<Deletion, ErrorCode> {
+    partition.note_trim(start);
     let has_moved = partition.delete_records(start)?;
     if has_moved {
         let change = format!(

@@ -163,6 +163,7 @@ async fn create_missing(context: &Context, asked: &[MetadataRequestTopic]) -> BT
         for topic in context.node.auto_create(context.requester(), &names).await {
             context.audit_change(&format!("create topic {topic}"), Ok(()));
             context.record_auto_created(&topic);
+            context.note_auto_created(&topic);
         }
     }
     denied.into_iter().cloned().collect_btree()

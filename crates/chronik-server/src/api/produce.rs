@@ -427,6 +427,11 @@ impl Writer<'_> {
         );
         match done.await {
             Ok(append) => {
+                self.context.note_batch(
+                    (topic, number),
+                    data.records.as_deref().unwrap_or_default(),
+                    &append.appended,
+                );
                 if let Some(committed) = append.committed {
                     self.waiting.push(Waiting {
                         topic: topic_index,
@@ -446,7 +451,10 @@ impl Writer<'_> {
                     ..PartitionProduceResponse::default()
                 }
             }
-            Err(rejected) => self.rejected(data.index, &rejected),
+            Err(rejected) => {
+                self.context.note_refused_batch((topic, number), &rejected);
+                self.rejected(data.index, &rejected)
+            }
         }
     }
 

@@ -60,5 +60,5 @@ without_field! {
     DescribeOperationsResponse RecoverQuorumResponse DescribeSecurityResponse WriteTxnMarkersResponse
     DescribeShareDeliveryResponse ImportBatchesResponse FlushBackupResponse ImportTransactionsResponse
     DescribeTablesResponse InspectTableResponse EraseTableRowsResponse SalvageLogsResponse
-    RecordAppliedFilesResponse
+    RecordAppliedFilesResponse DescribeDiagnosticsResponse AlterAlertsResponse
 }

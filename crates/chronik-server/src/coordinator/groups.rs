@@ -5,13 +5,16 @@
 mod backup;
 mod cluster_view;
 mod report;
+mod samples;
 
 use std::sync::Arc;
 
 use chronik_controller::{MetadataDelta, MetadataImage};
+use chronik_coordinator::Notice;
 use chronik_coordinator::{
     Assignor, CoordinatorMemory, GroupEvent, GroupShard, Reply, Request, Settings, TxnOffsetCommit,
 };
+use chronik_findings::text::cut;
 use chronik_io::Env;
 use chronik_io::sync::Mutex;
 use chronik_log::{TransactionalWrite, VerificationGuard};
@@ -26,6 +29,9 @@ use super::served_shard::{ServedShard, ShardEvent};
 use super::shard::failed;
 use crate::replica::manager::ReplicaManager;
 use crate::resources::request_budget::RequestReservation;
+
+/// A longer group id is cut in the log, and its group is not judged.
+const NAME_CHARS_MAX: usize = 512;
 
 /// The group coordinator's adapter to the runtime.
 pub(crate) struct GroupCoordinator {
@@ -216,6 +222,34 @@ impl GroupCoordinator {
 
 impl ServedShard for GroupShard {
     const TOPIC: &'static str = CONSUMER_OFFSETS;
+
+    fn log_notices(&mut self) {
+        for notice in self.take_notices() {
+            match notice {
+                Notice::Rebalance {
+                    group,
+                    generation,
+                    reason,
+                } => {
+                    tracing::info!(
+                        event = "group_rebalance",
+                        group = cut(&group, NAME_CHARS_MAX),
+                        generation,
+                        reason,
+                        "a group started to rebalance"
+                    );
+                }
+                Notice::OffsetsExpired { group, count } => {
+                    tracing::info!(
+                        event = "offsets_expired",
+                        group = cut(&group, NAME_CHARS_MAX),
+                        count,
+                        "committed offsets expired after offsets.retention.minutes"
+                    );
+                }
+            }
+        }
+    }
 
     fn log_event(partition: PartitionId, event: ShardEvent<'_, Self>) {
         match event {

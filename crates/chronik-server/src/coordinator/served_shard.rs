@@ -21,6 +21,9 @@ pub(super) trait ServedShard: CoordinatorShard {
     /// Called while the log is read: records from this offset on are corrupt or unreadable.
     fn records_skipped(&mut self, _offset: Offset) {}
 
+    /// Called after each request or deadline.
+    fn log_notices(&mut self) {}
+
     /// Writes a line of the node's log about the shard of a partition: what an operator can do
     /// about it depends on what is coordinated.
     fn log_event(partition: PartitionId, event: ShardEvent<'_, Self>);

@@ -211,6 +211,7 @@ impl<S: ServedShard> Serving<S> {
                 Event::CommitTimeout => self.give_up_waiting(),
                 Event::Deadline => self.obey_time(),
             }
+            self.shard.log_notices();
             // Much may be due at once; others on this thread come first for a moment.
             tokio::task::yield_now().await;
         }

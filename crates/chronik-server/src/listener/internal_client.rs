@@ -1,4 +1,4 @@
-//! Serves the requests of a client inside this node, with its own principal: the table writer, or `chronik.apply`.
+//! Serves the requests of a client inside this node, with its own principal: the table writer, `chronik.apply` or the diagnostics.
 //!
 //! Keeps: they run on the node's runtime. The writer's threads have a low priority, and must hold none of its locks.
 

@@ -145,10 +145,7 @@ pub(crate) async fn accept(node: Arc<Services>, listener: TcpListener, name: Arc
             mute: Mute::default(),
             principal: Mutex::new(Principal::anonymous()),
             has_token_login: Mutex::new(false),
-            activity: Some(
-                node.clients
-                    .open(Arc::clone(&name), peer.ip(), node.env.clock.now()),
-            ),
+            activity: Some(node.clients.open(Arc::clone(&name), peer.ip())),
         };
         let panicked = Arc::clone(&node);
         let served = Box::pin(serve(
@@ -247,6 +244,10 @@ async fn serve(
     if let End::Refused(refused @ Refused::Unencodable { .. }) = &end {
         tracing::error!(event = "unencodable", %refused, "closing a client connection: a response cannot be encoded, which is a bug");
     } else if end.is_violation() {
+        if !connection.has_admitted && matches!(end, End::Read(_)) {
+            let clients = &connection.node.clients;
+            clients.note_failed_login(listener, peer.ip(), None, &end.to_string());
+        }
         tracing::warn!(event = "connection_refused", %peer, %listener, "closing a client connection: {end}");
     } else if matches!(end, End::Write(WriteEnd::Records(_))) {
         tracing::warn!(event = "reply_broken_off", %peer, %listener, "closing a client connection: {end}");

@@ -1,5 +1,6 @@
 //! The stages of a start, each built from the earlier ones: setup, storage, cluster, broker.
 
+use crate::diagnostics::{Diagnostics, EventLog, Receivers};
 use crate::progress::Progress;
 use crate::security::oidc::{self, Oidc};
 use std::net::SocketAddr;
@@ -78,6 +79,7 @@ pub(super) async fn node(
     plugins: Plugins,
 ) -> Result<Node, StartError> {
     let mut tasks = Owners::new(&env.exit);
+    let receivers = Receivers::of(&config, &plugins.proxies).map_err(StartError::Alerts)?;
     let setup = Setup::new(env, config, log_levels, &plugins.proxies)?;
     let pages = Pages {
         health: setup.health.clone(),
@@ -113,6 +115,7 @@ pub(super) async fn node(
         validation_bytes,
         plugins.store,
         plugins.tables,
+        (plugins.events, receivers),
     ));
     let _ = pages.node.set(Arc::clone(&services));
     listeners::log_addresses(&broker.config, &cluster.kafka, http, registry);
@@ -453,7 +456,13 @@ fn broker(
         peers: Arc::clone(peers),
         metrics: Metrics::new(),
         history: History::default(),
-        clients: Clients::default(),
+        clients: Clients::new(
+            env.clock.clone(),
+            config
+                .text(chronik_settings::alerts::INTERVAL)
+                .parse()
+                .expect("the setting was checked"),
+        ),
         client_metrics: ClientMetrics::new(budgets.client_metrics),
         refusals: Refusals::default(),
         health: setup.health,
@@ -470,6 +479,7 @@ fn services(
     validation_bytes: usize,
     store: Option<Store>,
     tables: Option<Arc<dyn TableEngine>>,
+    (events, receivers): (Arc<EventLog>, Receivers),
 ) -> Services {
     let registry = Arc::new(Registry::new(Arc::clone(broker), schemas, validation_bytes));
     let remote = Arc::new(Remote::new(Arc::clone(broker), store));
@@ -480,6 +490,12 @@ fn services(
     );
     Services {
         broker: Arc::clone(broker),
+        diagnostics: Arc::new(Diagnostics::new(
+            Arc::clone(broker),
+            Arc::clone(&registry),
+            events,
+            receivers,
+        )),
         disk_health: DiskHealth::new(Arc::clone(broker)),
         progress: Arc::new(Progress::new(Arc::clone(broker))),
         shares: Arc::new(shares),

@@ -2,6 +2,7 @@
 //!
 //! Absent: the trust stores of clients and of other nodes. This node's own stands in for the latter.
 
+use crate::diagnostics::Receivers;
 use crate::security::oidc;
 use chronik_io::Clock;
 use chronik_io::fs::Disk;
@@ -17,6 +18,7 @@ pub fn check_files(
     disk: &dyn Disk,
     clock: &Clock,
 ) -> Result<Vec<String>, String> {
+    Receivers::of(config, &chronik_http::Proxies::NONE)?;
     if let Some(oidc) = config.oidc() {
         oidc::check_files(disk, &oidc)?;
     }

@@ -29,6 +29,8 @@ pub enum StartError {
     Bind(BindError),
     /// A file or a URL that a SASL setting names cannot be used.
     Sasl(String),
+    /// A URL for alerts is invalid.
+    Alerts(String),
     /// Other machines could reach the address for nodes, and pass for one.
     NoSecret(Endpoint),
     /// A key store, a trust store or another TLS setting cannot be used.
@@ -50,7 +52,7 @@ impl fmt::Display for StartError {
             Self::DataDir(error) => error.fmt(f),
             Self::Log(error) => error.fmt(f),
             Self::Metadata(error) => error.fmt(f),
-            Self::Sasl(why) => f.write_str(why),
+            Self::Alerts(why) | Self::Sasl(why) => f.write_str(why),
             Self::NoMetadata(dir) => write!(
                 f,
                 "{} has partitions, but its metadata log is missing or empty. {MOVE_ASIDE}",

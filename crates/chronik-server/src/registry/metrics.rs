@@ -30,6 +30,17 @@ impl RegistryMetrics {
 }
 
 impl Registry {
+    /// False on all nodes but the leader of `_schemas`.
+    pub(crate) async fn is_read_only(&self) -> bool {
+        match &self.coordinator {
+            Some(registry) => registry
+                .status()
+                .await
+                .is_some_and(|(_, is_read_only)| is_read_only),
+            None => false,
+        }
+    }
+
     pub(crate) async fn add_metrics(&self, scrape: &mut Scrape) {
         let status = match &self.coordinator {
             Some(registry) => registry.status().await,

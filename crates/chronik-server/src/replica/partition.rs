@@ -22,6 +22,7 @@
 mod catch_up;
 mod cleanup;
 mod damage;
+mod deletions;
 mod follower;
 mod leader;
 mod read;
@@ -191,6 +192,7 @@ pub(crate) struct Append {
 pub(crate) struct Partition {
     /// When a client's first append to the empty log reached this node.
     pub(crate) first_written: std::sync::OnceLock<Instant>,
+    deletions: Mutex<deletions::Deletions>,
     pub(crate) topic: TopicName,
     pub(crate) partition: PartitionId,
     pub(in crate::replica) log: Arc<PartitionLog>,
@@ -279,6 +281,7 @@ impl Partition {
             replication,
             changing: Arc::default(),
             first_written: std::sync::OnceLock::new(),
+            deletions: Mutex::default(),
             state: Mutex::new(State {
                 role: Role::Elsewhere(CurrentLeader {
                     node: None,
@@ -363,6 +366,12 @@ impl Partition {
         if !leads_on {
             state.fail_appends();
             state.led_since = epoch;
+            *self.deletions.lock() = deletions::Deletions::since(
+                state
+                    .store()
+                    .is_none()
+                    .then(|| self.log.offsets().log_start),
+            );
             state.cleanup.backup_hold = (Offset::ZERO, now);
             state.remote = tiering::Remote::default();
         }

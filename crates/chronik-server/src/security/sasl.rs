@@ -4,7 +4,7 @@
 //! a metric. Absent: the order of steps (`broker::authentication`), framing
 //! (`listener::kafka::login`), and Kerberos.
 
-pub(super) mod download;
+pub(crate) mod download;
 pub(crate) mod failure;
 pub(crate) mod jwks;
 pub(crate) mod jwt;

@@ -96,8 +96,8 @@ async fn apply(node: &Broker, partition: &Partition) -> bool {
     });
     match partition.apply_retention(now).await {
         Ok(retained) => {
-            if retained.freed > 0 {
-                tracing::info!(event = "retention", topic = %partition.topic, partition = %partition.partition, freed = retained.freed, "deleted old segments");
+            if let Some(last) = retained.last {
+                tracing::info!(event = "retention", topic = %partition.topic, partition = %partition.partition, freed = retained.freed, reason = last.reason, upto = %last.end, newest_timestamp = last.newest.as_millis(), "deleted old segments");
             }
             retained.wants_checkpoint || has_rolled
         }

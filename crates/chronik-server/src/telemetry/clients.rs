@@ -1,33 +1,60 @@
-//! The open client connections of a node, and what each has sent.
+//! The clients of a node: their open connections, what their closed ones did, and their faults.
 //!
 //! A request updates only its own connection's entry, under a lock that nothing but a report shares.
-//! Keeps I14: an entry has a bounded size and ends with its connection.
+//! Keeps I14: an entry has a bounded size, and so has the table of departed clients.
+
+mod departed;
+mod report;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
+use chronik_findings::clients::Identity;
+use chronik_findings::faults::{Fault, Faults};
+use chronik_findings::text::cut;
+use chronik_findings::{Finding, Now, Subject};
+use chronik_io::Clock;
 use chronik_io::sync::Mutex;
 use chronik_protocol::ApiKey;
-use chronik_types::{Instant, Principal};
-use serde_json::{Value, json};
+use chronik_types::{ErrorCode, Instant, Principal, TopicId};
+
+use self::departed::Departed;
+pub(crate) use self::usage::Direction;
+use self::usage::{Client, Usage};
 
 /// A longer client id or software name is cut.
 const TEXT_CHARS_MAX: usize = 128;
-/// The most clients in a report; those with the latest requests are kept.
-const REPORTED_MAX: usize = 1000;
+/// A longer group id or transactional id is not remembered.
+const NAME_BYTES_MAX: usize = 512;
+const STORM_COMMITS_PER_SECOND: u64 = 20;
+/// A connection that closes sooner, after one or two writes, was opened for them.
+const SHORT_LIFE: Duration = Duration::from_secs(30);
 
-/// The connections of a node. Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Clients(Arc<Mutex<Table>>);
+/// Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct Clients(Arc<Shared>);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
+struct Shared {
+    clock: Clock,
+    interval_ms: i64,
+    table: Mutex<Table>,
+    faults: Mutex<Faults>,
+}
+
+#[derive(Debug)]
 struct Table {
     next_id: u64,
     open: BTreeMap<u64, Arc<Mutex<Entry>>>,
+    departed: Departed,
+    /// The starts of this round and of the one before.
+    rounds: [Instant; 2],
 }
 
-/// A connection's entry, which is removed when this is dropped.
+/// A connection's entry, which joins the departed when this is dropped.
 #[derive(Debug)]
 pub(crate) struct ClientActivity {
     clients: Clients,
@@ -50,183 +77,356 @@ pub(crate) struct ClientRequest<'a> {
 struct Entry {
     client: Client,
     usage: Usage,
+    /// The latest that its requests named.
+    group: String,
+    transactional_id: String,
+    was_fenced: bool,
+    /// In this round.
+    commits: u64,
 }
 
-/// Connections that agree in all of this count as one client.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Client {
-    principal: Principal,
-    client_id: String,
-    address: IpAddr,
-    listener: Arc<str>,
-    software: Option<String>,
-}
-
-#[derive(Clone, Debug)]
-struct Usage {
-    connections: usize,
-    connected: Instant,
-    last_request: Instant,
-    apis: Vec<ApiUsage>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct ApiUsage {
-    api_key: ApiKey,
-    version: i16,
-    requests: u64,
-    bytes: u64,
-}
+/// Passes each error code of a response to its argument.
+type Errors<'a> = &'a dyn Fn(&mut dyn FnMut(i16));
 
 impl Clients {
+    pub(crate) fn new(clock: Clock, interval_ms: i64) -> Self {
+        let now = clock.now();
+        let table = Table {
+            next_id: 0,
+            open: BTreeMap::new(),
+            departed: Departed::new(now),
+            rounds: [now; 2],
+        };
+        Self(Arc::new(Shared {
+            clock,
+            interval_ms,
+            table: Mutex::new(table),
+            faults: Mutex::default(),
+        }))
+    }
+
     /// Lists a new connection.
-    pub(crate) fn open(&self, listener: Arc<str>, address: IpAddr, now: Instant) -> ClientActivity {
+    pub(crate) fn open(&self, listener: Arc<str>, address: IpAddr) -> ClientActivity {
+        let client = Client {
+            principal: Principal::anonymous(),
+            client_id: String::new(),
+            address,
+            listener,
+            software: None,
+        };
         let entry = Arc::new(Mutex::new(Entry {
-            client: Client {
-                principal: Principal::anonymous(),
-                client_id: String::new(),
-                address,
-                listener,
-                software: None,
-            },
-            usage: Usage {
-                connections: 1,
-                connected: now,
-                last_request: now,
-                apis: Vec::new(),
-            },
+            client,
+            usage: Usage::new(self.0.clock.now()),
+            group: String::new(),
+            transactional_id: String::new(),
+            was_fenced: false,
+            commits: 0,
         }));
-        let mut table = self.0.lock();
+        let mut table = self.0.table.lock();
         let id = table.next_id;
         table.next_id += 1;
         table.open.insert(id, Arc::clone(&entry));
-        let clients = self.clone();
-        ClientActivity { clients, id, entry }
+        ClientActivity {
+            clients: self.clone(),
+            id,
+            entry,
+        }
     }
 
-    /// The clients, the latest request first.
-    pub(crate) fn report(&self, now: Instant) -> Value {
-        let entries: Vec<_> = self.0.lock().open.values().cloned().collect();
-        let mut clients = BTreeMap::<Client, Usage>::new();
-        for entry in entries {
-            let entry = entry.lock();
-            match clients.get_mut(&entry.client) {
-                Some(usage) => usage.merge(&entry.usage),
-                None => drop(clients.insert(entry.client.clone(), entry.usage.clone())),
+    /// Begins the next round of the rates.
+    pub(crate) fn end_round(&self) {
+        let now = self.0.clock.now();
+        let mut table = self.0.table.lock();
+        let elapsed_ms = now.since(table.rounds[0]).as_millis() as u64;
+        table.rounds = [now, table.rounds[0]];
+        table.departed.end_round();
+        drop(table);
+        for entry in self.entries() {
+            let mut entry = entry.lock();
+            entry.usage.end_round();
+            let rate = std::mem::take(&mut entry.commits) * 1000 / elapsed_ms.max(1);
+            if rate > STORM_COMMITS_PER_SECOND {
+                self.note_fault(
+                    Fault::CommitStorm,
+                    Subject::Group(entry.group.clone()),
+                    entry.client.identity(),
+                    &rate.to_string(),
+                );
             }
         }
-        let mut clients: Vec<_> = clients.into_iter().collect();
-        clients.sort_by_key(|(_, usage)| std::cmp::Reverse(usage.last_request));
-        let listed = clients.iter().take(REPORTED_MAX).map(|(client, usage)| {
-            let apis = usage.apis.iter().map(|api| {
-                json!({
-                    "api": api.api_key.name(),
-                    "version": api.version,
-                    "requests": api.requests,
-                    "bytes": api.bytes,
-                })
-            });
-            json!({
-                "principal": client.principal.as_str(),
-                "client_id": client.client_id,
-                "address": client.address.to_string(),
-                "listener": &*client.listener,
-                "software": client.software,
-                "connections": usage.connections,
-                "connected_ms_ago": now.since(usage.connected).as_millis() as u64,
-                "last_request_ms_ago": now.since(usage.last_request).as_millis() as u64,
-                "apis": apis.collect::<Vec<_>>(),
-            })
-        });
-        json!({
-            "items": listed.collect::<Vec<_>>(),
-            "left_out": clients.len().saturating_sub(REPORTED_MAX),
-        })
+    }
+
+    /// `user` is the name that the client has claimed.
+    pub(crate) fn note_failed_login(
+        &self,
+        listener: &str,
+        address: IpAddr,
+        user: Option<&str>,
+        reason: &str,
+    ) {
+        let principal = user
+            .map(|name| format!("user {}", cut(name, TEXT_CHARS_MAX)))
+            .unwrap_or_default();
+        let client = Identity {
+            principal,
+            address: address.to_string(),
+            ..Identity::default()
+        };
+        self.note_fault(
+            Fault::LoginFailed,
+            Subject::Listener(listener.to_owned()),
+            client,
+            reason,
+        );
+    }
+
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        self.0.faults.lock().findings(self.now())
+    }
+
+    /// The wall clock's time, with the length of a round.
+    pub(crate) fn now(&self) -> Now {
+        Now {
+            ms: self.0.clock.wall().as_millis(),
+            interval_ms: self.0.interval_ms,
+        }
+    }
+
+    fn note_fault(&self, fault: Fault, subject: Subject, client: Identity, detail: &str) -> bool {
+        self.0
+            .faults
+            .lock()
+            .record(self.now(), fault, subject, client, detail)
+    }
+
+    fn entries(&self) -> Vec<Arc<Mutex<Entry>>> {
+        self.0.table.lock().open.values().cloned().collect()
     }
 }
 
 impl ClientActivity {
     /// Counts a request. Only the first requests of a connection allocate.
     pub(crate) fn record(&self, request: &ClientRequest<'_>) {
-        let Entry { client, usage } = &mut *self.entry.lock();
-        let is_new_api = usage.add(ApiUsage {
-            api_key: request.api_key,
-            version: request.version,
-            requests: 1,
-            bytes: request.bytes as u64,
-        });
-        usage.last_request = request.at;
+        let Entry {
+            client,
+            usage,
+            commits,
+            ..
+        } = &mut *self.entry.lock();
+        *commits += u64::from(request.api_key == ApiKey::OffsetCommit);
         // The first request after a login is never of an API that was allowed before it.
-        if is_new_api {
+        if usage.count_request(request.api_key, request.version, request.bytes, request.at) {
             client.principal = request.principal.clone();
-            client.client_id = cut(request.client_id);
-            let software = request.software;
-            client.software = software.map(|(name, version)| cut(&format!("{name} {version}")));
+            client.client_id = cut(request.client_id, TEXT_CHARS_MAX);
+            client.software = request
+                .software
+                .map(|(name, version)| cut(&format!("{name} {version}"), TEXT_CHARS_MAX));
+        }
+    }
+
+    pub(crate) fn count_bytes(&self, topic: TopicId, direction: Direction, bytes: usize) {
+        self.entry.lock().usage.count_bytes(topic, direction, bytes);
+    }
+
+    /// Counts a response once for each of its errors, except for those that are steps of the protocol.
+    pub(crate) fn count_errors(&self, api_key: ApiKey, errors: Errors<'_>) {
+        use ErrorCode::{ConcurrentTransactions, MemberIdRequired, RebalanceInProgress};
+        let mut seen = vec![
+            ErrorCode::None,
+            MemberIdRequired,
+            RebalanceInProgress,
+            ConcurrentTransactions,
+        ];
+        let mut entry = self.entry.lock();
+        errors(&mut |code| {
+            if let Some(code) = ErrorCode::from_code(code).filter(|code| !seen.contains(code)) {
+                seen.push(code);
+                entry.usage.count_error(api_key, code, 1);
+                if let Some((fault, subject, detail)) = entry.fault_of(api_key, code) {
+                    self.clients
+                        .note_fault(fault, subject, entry.client.identity(), &detail);
+                }
+            }
+        });
+    }
+
+    pub(crate) fn set_group(&self, name: &str) {
+        remember(&mut self.entry.lock().group, name);
+    }
+
+    pub(crate) fn set_transactional_id(&self, name: &str) {
+        remember(&mut self.entry.lock().transactional_id, name);
+    }
+
+    pub(crate) fn identity(&self) -> Identity {
+        self.entry.lock().client.identity()
+    }
+
+    /// Returns whether it is worth a log line.
+    pub(crate) fn note_fault(&self, fault: Fault, subject: Subject, detail: &str) -> bool {
+        self.clients
+            .note_fault(fault, subject, self.identity(), detail)
+    }
+}
+
+fn remember(known: &mut String, name: &str) {
+    if name.len() <= NAME_BYTES_MAX && known != name {
+        name.clone_into(known);
+    }
+}
+
+impl Entry {
+    fn fault_of(&mut self, api_key: ApiKey, code: ErrorCode) -> Option<(Fault, Subject, String)> {
+        use ApiKey::{
+            ConsumerGroupHeartbeat, Fetch, FindCoordinator, InitProducerId, JoinGroup, Metadata,
+            OffsetCommit, Produce, ShareFetch,
+        };
+        let is_of_application = matches!(
+            api_key,
+            Produce
+                | Fetch
+                | ShareFetch
+                | Metadata
+                | FindCoordinator
+                | JoinGroup
+                | ConsumerGroupHeartbeat
+                | OffsetCommit
+                | InitProducerId
+        );
+        let listener = || Subject::Listener(self.client.listener.to_string());
+        match code {
+            ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch
+                if !self.was_fenced && !self.transactional_id.is_empty() =>
+            {
+                self.was_fenced = true;
+                Some((
+                    Fault::Fenced,
+                    Subject::TransactionalId(self.transactional_id.clone()),
+                    String::new(),
+                ))
+            }
+            ErrorCode::IllegalSaslState => Some((
+                Fault::LoginFailed,
+                listener(),
+                "the client uses SASL, and the listener does not".to_owned(),
+            )),
+            _ if is_of_application && code.name().ends_with("AUTHORIZATION_FAILED") => Some((
+                Fault::Denied,
+                self.client.subject(),
+                format!("{} gets {}", api_key.name(), code.name()),
+            )),
+            _ => None,
         }
     }
 }
 
 impl Drop for ClientActivity {
     fn drop(&mut self) {
-        self.clients.0.lock().open.remove(&self.id);
-    }
-}
-
-impl Usage {
-    /// Returns whether the API is new.
-    fn add(&mut self, more: ApiUsage) -> bool {
-        let Some(api) = self.apis.iter_mut().find(|a| a.api_key == more.api_key) else {
-            self.apis.push(more);
-            return true;
-        };
-        api.version = more.version;
-        api.requests += more.requests;
-        api.bytes += more.bytes;
-        false
-    }
-
-    fn merge(&mut self, other: &Self) {
-        self.connections += other.connections;
-        self.connected = self.connected.min(other.connected);
-        self.last_request = self.last_request.max(other.last_request);
-        for api in &other.apis {
-            self.add(*api);
+        let mut entry = self.entry.lock();
+        let (client, mut usage) = (entry.client.clone(), std::mem::take(&mut entry.usage));
+        drop(entry);
+        let wrote_little = usage
+            .apis
+            .iter()
+            .any(|api| api.api_key == ApiKey::Produce && api.requests <= 2);
+        if wrote_little && self.clients.0.clock.now().since(usage.connected) < SHORT_LIFE {
+            self.clients.note_fault(
+                Fault::ShortLivedProducer,
+                client.subject(),
+                client.identity(),
+                "",
+            );
+        }
+        (usage.connections, usage.closed_connections) = (0, 1);
+        let mut table = self.clients.0.table.lock();
+        table.open.remove(&self.id);
+        // A probe of the port, or a client that has not logged in.
+        if usage
+            .apis
+            .iter()
+            .any(|api| api.api_key != ApiKey::ApiVersions)
+        {
+            table.departed.add(client, &usage);
         }
     }
 }
 
-fn cut(text: &str) -> String {
-    text.chars().take(TEXT_CHARS_MAX).collect()
-}
-
 #[cfg(test)]
 mod tests {
+    use chronik_types::Uuid;
+
     use super::*;
 
-    #[test]
-    fn connections_of_one_client_are_added_up_until_they_close() {
-        let (clients, now) = (Clients::default(), Instant::default());
-        let open = |client_id: &str| {
-            let activity = clients.open("A".into(), IpAddr::from([10, 0, 0, 1]), now);
+    const TOPIC: TopicId = TopicId::new(Uuid::ZERO);
+
+    fn producer(clients: &Clients, client_id: &str) -> ClientActivity {
+        let activity = clients.open("A".into(), IpAddr::from([10, 0, 0, 1]));
+        for _ in 0..3 {
             activity.record(&ClientRequest {
                 api_key: ApiKey::Produce,
                 version: 9,
                 bytes: 100,
-                at: now,
+                at: clients.0.clock.now(),
                 principal: &Principal::user("alice"),
                 client_id,
                 software: None,
             });
-            activity
+        }
+        activity.count_bytes(TOPIC, Direction::Write, 70);
+        activity
+    }
+
+    fn all(clients: &Clients) -> Vec<chronik_findings::clients::ClientUse> {
+        clients
+            .usage(None, None, |_| Some("orders".to_owned()))
+            .clients
+    }
+
+    #[test]
+    fn connections_of_one_client_are_added_up_and_remembered() {
+        let clients = Clients::new(Clock::real(), 30_000);
+        let long = "x".repeat(1000);
+        let open = [producer(&clients, &long), producer(&clients, &long)];
+        let item = &clients.connected()["items"][0];
+        assert_eq!(
+            (&item["connections"], &item["apis"][0]["bytes"]),
+            (&2.into(), &600.into())
+        );
+        assert_eq!(item["client_id"], long[..TEXT_CHARS_MAX]);
+        drop(open);
+        assert_eq!(clients.connected()["items"], serde_json::json!([]));
+        let [client] = &all(&clients)[..] else {
+            panic!("one client")
         };
-        let connections = [open("a"), open("a"), open(&"b".repeat(1000))];
-        let report = clients.report(now);
-        let (first, second) = (&report["items"][0], &report["items"][1]);
-        assert_eq!(first["principal"], "User:alice");
-        assert_eq!(first["connections"], 2);
-        assert_eq!(first["apis"][0]["bytes"], 200);
-        assert_eq!(second["client_id"], "b".repeat(TEXT_CHARS_MAX));
-        drop(connections);
-        assert_eq!(clients.report(now)["items"], json!([]));
+        assert_eq!(
+            (
+                client.connections,
+                client.closed_connections,
+                client.writes["orders"].total
+            ),
+            (0, 2, 140)
+        );
+    }
+
+    #[test]
+    fn a_flood_of_client_ids_is_bounded_and_generated_ones_push_out_no_other() {
+        let clients = Clients::new(Clock::real(), 30_000);
+        drop(producer(&clients, "nightly"));
+        (0..20_000).for_each(|n| drop(producer(&clients, &format!("producer-{n}"))));
+        let found: Vec<_> = all(&clients)
+            .into_iter()
+            .map(|it| (it.identity.client_id, it.closed_connections))
+            .collect();
+        assert_eq!(
+            found,
+            [("producer-*".to_owned(), 20_000), ("nightly".to_owned(), 1)]
+        );
+        for n in 0..20_000 {
+            drop(producer(
+                &clients,
+                &String::from_iter(n.to_string().bytes().map(|digit| char::from(digit + 56))),
+            ));
+        }
+        assert!(clients.0.table.lock().departed.iter().count() <= 2000);
     }
 }

@@ -31,6 +31,7 @@ impl PartitionChanges {
         delta: &MetadataDelta,
     ) {
         let mut counts = self.0.lock();
+        let elections = counts.elections;
         for (id, change) in &delta.topics {
             let Some((before, after)) = before.topic_by_id(*id).zip(after.topic_by_id(*id)) else {
                 continue;
@@ -41,6 +42,15 @@ impl PartitionChanges {
             for (before, after) in states.filter(|(_, after)| after.leader == Some(node)) {
                 counts.add(before, after);
             }
+        }
+        let partitions = counts.elections - elections;
+        drop(counts);
+        if partitions > 0 {
+            tracing::info!(
+                event = "leaders_elected",
+                partitions,
+                "this node was elected the leader of partitions"
+            );
         }
     }
 

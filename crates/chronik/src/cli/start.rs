@@ -89,6 +89,7 @@ async fn serve(
     let open = |url| chronik_cli::open_store(url, config.remote_instance_credentials);
     let plugins = Plugins {
         proxies: chronik_cli::proxies(),
+        events: Arc::clone(&levels.events),
         console: crate::console::of(&config),
         registry: Some(Arc::new(crate::registry::Registry)),
         store: config.remote_url.as_ref().map(open),
@@ -104,7 +105,8 @@ async fn serve(
             | StartError::Metadata(_)
             | StartError::NoMetadata(_) => ExitCode::DataDirectory,
             StartError::Bind(_) => ExitCode::Address,
-            StartError::Sasl(_)
+            StartError::Alerts(_)
+            | StartError::Sasl(_)
             | StartError::Tls(_)
             | StartError::NoSecret(_)
             | StartError::NotListed(..) => ExitCode::Usage,

@@ -12,8 +12,9 @@ use chronik_io::sync::Mutex;
 use chronik_server::AUDIT_LOGGER;
 use tracing::callsite::Identifier;
 use tracing::field::{Field, Visit};
-use tracing::{Event, Level, Subscriber};
-use tracing_subscriber::layer::{Context, Layer};
+use tracing::level_filters::LevelFilter;
+use tracing::{Event, Level, Metadata};
+use tracing_subscriber::layer::{Context, Filter};
 
 /// The allowances count from the first line for this long.
 const WINDOW: Duration = Duration::from_secs(10);
@@ -22,7 +23,7 @@ const LINES_MAX: usize = 30;
 /// Lines with the same message and fields in a window.
 const IDENTICAL_MAX: usize = 3;
 
-/// The layer.
+/// The filter.
 #[derive(Debug, Default)]
 pub(super) struct RateLimit(Arc<Mutex<HashMap<Identifier, Allowance>>>);
 
@@ -60,8 +61,16 @@ impl Allowance {
     }
 }
 
-impl<S: Subscriber> Layer<S> for RateLimit {
-    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+impl<S> Filter<S> for RateLimit {
+    fn enabled(&self, _: &Metadata<'_>, _: &Context<'_, S>) -> bool {
+        true
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(LevelFilter::TRACE)
+    }
+
+    fn event_enabled(&self, event: &Event<'_>, _: &Context<'_, S>) -> bool {
         let metadata = event.metadata();
         // The reports are bounded by the number of places, and the audit log has limits per client.
         let is_exempt = [module_path!(), AUDIT_LOGGER].contains(&metadata.target());
@@ -142,16 +151,19 @@ mod tests {
 
     #[test]
     fn warnings_of_the_audit_log_are_not_limited_here() {
-        use tracing_subscriber::layer::SubscriberExt as _;
+        use tracing_subscriber::layer::{Identity, Layer as _, SubscriberExt as _};
 
         let limit = RateLimit::default();
         let places = Arc::clone(&limit.0);
-        tracing::subscriber::with_default(tracing_subscriber::registry().with(limit), || {
-            tracing::warn!(target: AUDIT_LOGGER, "not counted");
-            assert_eq!(places.lock().len(), 0);
-            tracing::warn!(target: "other", "counted");
-            assert_eq!(places.lock().len(), 1);
-        });
+        tracing::subscriber::with_default(
+            tracing_subscriber::registry().with(Identity::new().with_filter(limit)),
+            || {
+                tracing::warn!(target: AUDIT_LOGGER, "not counted");
+                assert_eq!(places.lock().len(), 0);
+                tracing::warn!(target: "other", "counted");
+                assert_eq!(places.lock().len(), 1);
+            },
+        );
     }
 
     #[test]

@@ -25,6 +25,7 @@ fn every_metric_of_the_dashboard_and_the_alert_rules_is_served() {
     let keystore = format!("ssl.keystore.location={}", keystore.display());
     let mut flags = vec!["--dev", "--listen", "SSL://127.0.0.1:0", "--set", &keystore];
     flags.extend(["--set", "offsets.topic.num.partitions=1"]);
+    flags.extend(["--set", "chronik.findings.interval.ms=500"]);
     let store = format!("chronik.remote.url=file://{}/store", dir.path().display());
     let tables = format!("chronik.table.url=file://{}/lake", dir.path().display());
     flags.extend(["--set", &store, "--set", &tables]);
@@ -37,6 +38,9 @@ fn every_metric_of_the_dashboard_and_the_alert_rules_is_served() {
     node.run("table status --wait 30s", "");
     assert_eq!(node.command(&["topic", "create", "t"]).0, Some(1));
 
+    node.run("topic create records", "");
+    node.run("produce recrods", "a\n");
+    node.wait_for_line("finding_started");
     let metrics = node.metrics();
     let named = [DASHBOARD, RULES].map(metric_names);
     assert!(named.iter().all(|names| names.len() > 10), "{named:?}");

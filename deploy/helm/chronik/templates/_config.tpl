@@ -59,6 +59,10 @@
   "chronik.admin.password.file" "/etc/chronik-users/admin"
   "authorizer.class.name" "org.apache.kafka.metadata.authorizer.StandardAuthorizer") }}
 {{- end }}
+{{- if (.Values.alerts).existingSecret }}
+{{- $_ := set $settings "chronik.alerts.format" (.Values.alerts.format | default "auto") }}
+{{- $_ := set $settings "chronik.alerts.cluster.name" (.Values.alerts.clusterName | default (printf "%s/%s" .Release.Namespace .Release.Name) | toString) }}
+{{- end }}
 {{- if (.Values.oidc).issuer }}
 {{- $oidc := .Values.oidc }}
 {{- if not (and $oidc.clientId $oidc.existingSecret .Values.auth.existingSecret) }}

@@ -16,6 +16,10 @@
 {{- $own = append $own (dict "name" "CHRONIK_BOOTSTRAP" "value" (include "chronik.bootstrap" .)) }}
 {{- $own = append $own (dict "name" "XDG_CONFIG_HOME" "value" "/etc/chronik-client") }}
 {{- end }}
+{{- with (.Values.alerts).existingSecret }}
+{{- $own = append $own (dict "name" "CHRONIK_ALERTS_URL" "valueFrom" (dict "secretKeyRef" (dict "name" (toString .) "key" "url"))) }}
+{{- $own = append $own (dict "name" "CHRONIK_ALERTS_HEARTBEAT_URL" "valueFrom" (dict "secretKeyRef" (dict "name" (toString .) "key" "heartbeat-url" "optional" true))) }}
+{{- end }}
 {{- /* Server-side apply refuses a variable that is listed twice. The caller puts POD_NAME before these. */}}
 {{- $extra := include "chronik.extraEnv" . | fromJsonArray }}
 {{- $replaced := list }}

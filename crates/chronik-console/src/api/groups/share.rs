@@ -22,15 +22,6 @@ pub(super) fn delivery_json(delivery: Option<&ShareDelivery>) -> Value {
     })
 }
 
-pub(super) fn finding(delivery: &ShareDelivery) -> Option<Value> {
-    let cause = match delivery.is_dropping {
-        true => "dead_letters_dropped",
-        false => "dead_letters_at_risk",
-    };
-    let text = format!("The {}.", delivery.finding()?);
-    Some(json!({ "cause": cause, "text": text, "topic": null }))
-}
-
 /// The settings of a share group, its own values first.
 pub(in crate::api) async fn configs(call: &Call) -> crate::api::Outcome {
     let target = ConfigTarget::Group(call.name()?);

@@ -12,9 +12,9 @@ import { Action } from "../ui/dialog";
 import { PARTITION } from "../ui/names";
 import { type Column, Table } from "../ui/table";
 import { Time } from "../ui/time";
-import { Causes, type Sample, sampled, withHistory } from "./group/causes";
-import { RebalanceWarning } from "./group/rebalances";
+import { Causes } from "./group/causes";
 import { ResetOffsets } from "./group/reset";
+import { type Sample, sampled, withHistory } from "./group/samples";
 import { ShareDetails } from "./group/share";
 import { GroupState } from "./groups";
 
@@ -83,8 +83,7 @@ export function GroupPage({ name }: { name: string }): JSX.Element {
       <Loaded query={query}>
         {(group) => (
           <>
-            <RebalanceWarning group={group} />
-            <Causes group={group} sample={samples.at(-1)} />
+            <Causes group={group} />
             <Figures group={group} samples={samples} />
             <Section title="Partitions">
               <Table
@@ -166,6 +165,7 @@ function partitionColumns(group: Group): Column<Group["partitions"][number]>[] {
   const clients = new Map(group.members.map((member) => [member.id, member.client_id || member.id]));
   const client = (id: string): string => clients.get(id) ?? id;
   const isShared = group.type === "share";
+  const lost: Column<Group["partitions"][number]> = { label: "Lost", kind: "number", value: (row) => row.lost };
   return [
     PARTITION,
     {
@@ -203,6 +203,7 @@ function partitionColumns(group: Group): Column<Group["partitions"][number]>[] {
           </Meter>
         ),
     },
+    ...(group.partitions.some((row) => row.lost > 0) ? [lost] : []),
     { label: "Lag in time", kind: "number", value: (row) => row.lag_ms, cell: (row) => duration(row.lag_ms) },
   ];
 }

@@ -6,9 +6,9 @@ import { count, counted } from "../format";
 import type { Item, Response } from "../openapi";
 import { groupHref } from "../route";
 import { Badge, Empty, Filter, Header, Loaded } from "../ui/basics";
+import { FindingBadge } from "../ui/finding";
 import { Name } from "../ui/names";
 import { type Column, Table } from "../ui/table";
-import { RebalanceBadge, rebalancesOften } from "./group/rebalances";
 
 type Group = Item<"GET /groups">;
 
@@ -62,7 +62,9 @@ const COLUMNS: Column<Group>[] = [
     cell: (group) => (
       <>
         <GroupState state={group.state} />
-        <RebalanceBadge group={group} />
+        {group.findings.map((finding) => (
+          <FindingBadge key={finding.code} finding={finding} />
+        ))}
       </>
     ),
   },
@@ -79,7 +81,7 @@ export function GroupTable({ query }: { query: Query<Response<"GET /groups">> })
     <Loaded query={query}>
       {({ items }) => (
         <Table
-          rows={items.toSorted((a, b) => Number(rebalancesOften(b)) - Number(rebalancesOften(a)))}
+          rows={items.toSorted((a, b) => Math.sign(b.findings.length) - Math.sign(a.findings.length))}
           columns={COLUMNS}
           text={(group) => `${group.name} ${group.state} ${group.protocol_type} ${group.topics.join(" ")}`}
           empty={empty}

@@ -9,6 +9,7 @@ import { href, topicHref } from "../route";
 import { Badge, Header, Loaded, Message, Nodes, Notice, Tabs } from "../ui/basics";
 import { Action, Field, type Fields } from "../ui/dialog";
 import { type Column, Table } from "../ui/table";
+import { ClientUsage } from "./client-usage";
 import { GroupTable } from "./groups";
 import { Records } from "./records";
 import { Produce } from "./records/produce";
@@ -26,6 +27,7 @@ const TABS = {
   records: "Records",
   partitions: "Partitions",
   consumers: "Consumers",
+  clients: "Clients",
   schemas: "Schemas",
   table: "Table",
   configuration: "Configuration",
@@ -109,6 +111,7 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
         {(topic) => {
           if (tab === "partitions") return <Partitions topic={topic} reload={query.reload} />;
           if (tab === "consumers") return <Consumers name={name} />;
+          if (tab === "clients") return <ClientUsage topic={name} />;
           if (tab === "schemas") return <TopicSubjects topic={name} />;
           if (tab === "table") return <IcebergTable topic={name} />;
           if (tab === "configuration") return <Configuration topic={topic} />;

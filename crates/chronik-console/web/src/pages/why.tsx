@@ -11,19 +11,24 @@ import { PARTITION, PRINCIPAL } from "../ui/names";
 import { type Column, Table } from "../ui/table";
 import { Ago, Time } from "../ui/time";
 import { ClientMetrics } from "./client-metrics";
-import { rebalanceCount, rebalancesOften } from "./group/rebalances";
+import { ClientUsage } from "./client-usage";
+import { Events } from "./events";
 import { GroupState } from "./groups";
 
 const TABS = {
   replicas: "Replicas",
+  events: "Events",
   rebalances: "Rebalances",
   transactions: "Transactions",
   denials: "Denied requests",
   clients: "Clients",
+  usage: "Writers and readers",
   "client-metrics": "Client metrics",
 };
 const PAGES: Record<string, [string, () => JSX.Element]> = {
   replicas: ["Why a replica is out of sync, as its leader sees it", Replicas],
+  events: ["What has happened, also before a restart", Events],
+  usage: ["Who writes and reads, also clients that have left", () => <ClientUsage />],
   rebalances: ["Why a group rebalanced", Rebalances],
   transactions: ["Which transaction holds a partition back for read_committed consumers", Transactions],
   denials: ["Why a request was denied", Denials],
@@ -126,6 +131,11 @@ function Replicas(): JSX.Element {
   );
 }
 
+const isLooping = (group: Item<"GET /groups">): boolean => group.findings.some(({ code }) => code === "rebalance_loop");
+/** The API counts no further than 10. */
+const rebalanceCount = ({ recent_rebalances: count }: Item<"GET /groups">): string =>
+  count === 10 ? "10+" : String(count ?? 0);
+
 function Rebalances(): JSX.Element {
   const columns: Column<Item<"GET /groups">>[] = [
     {
@@ -139,7 +149,7 @@ function Rebalances(): JSX.Element {
       label: "In 15 min",
       kind: "number",
       value: (row) => row.recent_rebalances,
-      cell: (row) => (rebalancesOften(row) ? <Badge tone="warn">{rebalanceCount(row)}</Badge> : rebalanceCount(row)),
+      cell: (row) => (isLooping(row) ? <Badge tone="warn">{rebalanceCount(row)}</Badge> : rebalanceCount(row)),
     },
     {
       label: "Time",
@@ -156,7 +166,7 @@ function Rebalances(): JSX.Element {
         const rows = items
           .filter((row) => row.last_rebalance)
           .sort((a, b) => (b.last_rebalance?.at_ms ?? 0) - (a.last_rebalance?.at_ms ?? 0))
-          .sort((a, b) => Number(rebalancesOften(b)) - Number(rebalancesOften(a)));
+          .sort((a, b) => Number(isLooping(b)) - Number(isLooping(a)));
         return (
           <Table
             rows={rows}

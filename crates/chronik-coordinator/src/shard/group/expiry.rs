@@ -18,6 +18,7 @@ use crate::clock::Now;
 use crate::deadlines::Kind;
 use crate::encoding;
 use crate::encoding::Record;
+use crate::group::events::Notice;
 use crate::group::offsets::{self, Committed};
 use crate::group::shared::Shared;
 use crate::group::view::GroupState;
@@ -64,6 +65,12 @@ impl Group {
             }
             some += 1;
         }
+        if some > 0 {
+            sh.notify(Notice::OffsetsExpired {
+                group: self.id.clone(),
+                count: some,
+            });
+        }
         if some < expired.len() {
             // With room for not even one there is no use in trying at once.
             let wait = if some > 0 { Duration::ZERO } else { interval };
@@ -88,6 +95,23 @@ impl Group {
             let (key, value) = ClassicGroup::first_record(&self.id, now);
             encoding::group(&key, Some(&value))
         })
+    }
+
+    /// When the last offset of a group without members expires.
+    pub(crate) fn expires_at(&self, sh: &Shared) -> Option<Timestamp> {
+        let (base, retention) = (self.base(), sh.settings.offsets_retention);
+        match &self.kind {
+            _ if self.members() > 0 || matches!(base, Base::Never) => None,
+            GroupKind::Share(group) => group
+                .last_use()
+                .filter(|_| group.has_state())
+                .map(|at| after(at, retention)),
+            _ => self
+                .offsets
+                .iter()
+                .map(|(_, _, committed)| expires(&committed, &base, retention))
+                .max(),
+        }
     }
 
     /// The offsets that have expired.
@@ -132,6 +156,10 @@ fn expires(committed: &Committed, base: &Base, retention: Duration) -> Timestamp
         Base::CommitOr(since) => committed.committed_at.max(*since),
         Base::Empty(None) | Base::Commit | Base::Never => committed.committed_at,
     };
+    after(base, retention)
+}
+
+fn after(base: Timestamp, retention: Duration) -> Timestamp {
     let retention = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
     Timestamp::from_millis(base.as_millis().saturating_add(retention))
 }

@@ -9,6 +9,7 @@ use super::{Group, GroupKind};
 use crate::group::offsets::Committed;
 use crate::group::request::Client;
 use crate::group::shared::Shared;
+use crate::group::view::GroupReading;
 use crate::group::view::{GroupView, MemberView};
 
 impl Group {
@@ -79,6 +80,23 @@ impl Group {
             offsets_left_out: count.saturating_sub(offsets_max),
             events: self.events().iter().cloned().collect(),
             ..view
+        }
+    }
+
+    pub(crate) fn reading(&self, sh: &Shared, offsets_max: usize) -> GroupReading {
+        let subscribed_topics = match &self.kind {
+            GroupKind::Classic(group) => group.subscribed_topics().cloned().collect(),
+            _ => self
+                .offsets
+                .topics()
+                .filter(|topic| self.is_subscribed_to(topic))
+                .map(Into::into)
+                .collect(),
+        };
+        GroupReading {
+            view: self.view(sh, offsets_max),
+            subscribed_topics,
+            expires_at: self.expires_at(sh),
         }
     }
 

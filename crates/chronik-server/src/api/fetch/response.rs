@@ -14,6 +14,7 @@ use super::read::Outcome;
 use super::visit::Visitor;
 use crate::broker::fetch_set::{Entry, Status};
 use crate::replica::partition::Records;
+use crate::telemetry::clients::Direction;
 
 /// About what a partition takes in a response besides its records.
 const PARTITION_WIRE_BYTES: usize = 40;
@@ -41,6 +42,7 @@ pub(super) fn build(
             let mut data = without_records(visitor, set.entry(*index), &mut leaders);
             if let Some((partition, read)) = outcome.reads.remove(index) {
                 partition.traffic.fetched(read.records.len());
+                context.count_bytes(partition.key().0, Direction::Read, read.records.len());
                 if let Some(listed) = &mut data.aborted_transactions {
                     listed.extend(read.aborted.iter().map(|aborted| AbortedTransaction {
                         producer_id: aborted.producer_id.get(),

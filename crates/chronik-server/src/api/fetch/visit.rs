@@ -15,6 +15,7 @@ use crate::replica::error_code::{may_be_outdated, of_partition};
 use crate::replica::partition::{
     Backlog, CurrentLeader, Partition, PartitionError, Positions, Watch,
 };
+use crate::telemetry::clients::Direction;
 
 /// One request's work on its set.
 pub(super) struct Visitor<'a> {
@@ -201,6 +202,12 @@ impl<'a> Visitor<'a> {
             }
             Err(Refusal(code, leader)) => {
                 self.set.fail(index, code, leader);
+                let entry = self.set.entry(index);
+                if code == ErrorCode::OffsetOutOfRange
+                    && let Some(partition) = entry.watch.as_ref().and_then(Watch::partition)
+                {
+                    partition.note_miss(entry.wanted.from);
+                }
                 None
             }
         }
@@ -218,6 +225,7 @@ impl<'a> Visitor<'a> {
                 entry.cursor = ReadCursor::default();
             }
             entry.is_resolved = true;
+            context.count_bytes(found.key().0, Direction::Read, 0);
         }
         let watch = self.set.entry(index).watch.as_ref();
         let partition = watch

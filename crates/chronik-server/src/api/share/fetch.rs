@@ -24,6 +24,7 @@ use crate::replica::error_code::may_be_outdated;
 use crate::replica::partition::FetchWaiter;
 use crate::security::quota::RequestQuota;
 use crate::share::{PartitionKey, SharePartition, Wanted};
+use crate::telemetry::clients::Direction;
 
 /// The pause before another attempt to load a partition's state.
 const LOAD_RETRY: Duration = Duration::from_millis(100);
@@ -307,6 +308,11 @@ impl Exchange<'_> {
                 Ok(None) => {}
                 Ok(Some(acquisition)) => {
                     partition.log.traffic.fetched(acquisition.batches.len());
+                    self.context.count_bytes(
+                        partition.log.key().0,
+                        Direction::Read,
+                        acquisition.batches.len(),
+                    );
                     self.results.entry(partition.key()).or_default().acquisition =
                         Some(acquisition);
                     self.needs_save(partition);

@@ -64,7 +64,7 @@ pub(super) fn group_history(node: &Broker, caller: Caller<'_>, group: &str) -> V
 }
 
 pub(super) fn clients(node: &Broker) -> Value {
-    node.clients.report(node.env.clock.now())
+    node.clients.connected()
 }
 
 pub(super) fn client_instances(node: &Broker) -> Value {

@@ -35,6 +35,8 @@ pub(super) async fn open(
         Err(None) => node.metrics.connection_closed(false),
         Err(Some(error)) => {
             node.metrics.connection_closed(true);
+            node.clients
+                .note_failed_login(&info.listener, info.peer.ip(), None, &error);
             tracing::warn!(event = "tls_handshake_failed", peer = %info.peer, listener = %info.listener, error, "closing a connection: the TLS handshake failed");
         }
     }

@@ -584,6 +584,20 @@ fn cluster_apis(t: &mut Table) {
     t.add(
         0,
         alter,
+        m::AlterAlertsRequest {
+            change: r#""test""#.into(),
+        },
+    );
+    t.add(
+        0,
+        alter,
+        m::DescribeDiagnosticsRequest {
+            query: r#""watch""#.into(),
+        },
+    );
+    t.add(
+        0,
+        alter,
         with!(RecordAppliedFilesRequest {
             items: vec![Default::default()]
         }),

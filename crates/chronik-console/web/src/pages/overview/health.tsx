@@ -3,8 +3,9 @@
 import { Fragment, type JSX } from "preact";
 import { count, counted, duration } from "../../format";
 import { href, topicHref } from "../../route";
-import { Message, Nodes, Notice, type Tone } from "../../ui/basics";
+import { Message, Nodes, Notice } from "../../ui/basics";
 import { Cause, FirstRows, Rest } from "../../ui/cause";
+import { type Finding, FindingRow } from "../../ui/finding";
 import { Name, PARTITION } from "../../ui/names";
 import { type Column, Table } from "../../ui/table";
 import type { Cluster } from "../overview";
@@ -12,8 +13,7 @@ import type { Cluster } from "../overview";
 type PartitionCause = Cluster["partition_causes"][number];
 
 const TOPICS_SHOWN = 3;
-/** The status's counts of partitions, which the headline has. */
-const PARTITION_COUNT = /^[\d,]+ partitions? (is|are) (offline|read-only|under min ISR|stalled|under-replicated)$/;
+
 const NEXT_STEP = "next step: ";
 const EFFECTS: Record<string, string> = {
   offline: "Clients can neither produce nor consume.",
@@ -24,24 +24,30 @@ const EFFECTS: Record<string, string> = {
 };
 
 export function Health({ cluster }: { cluster: Cluster }): JSX.Element {
-  const rows = (texts: string[], tone: Tone, badge: string): JSX.Element[] =>
-    texts.map((text, index) => <Cause key={badge + index} tone={tone} badge={badge} title={<Message text={text} />} />);
+  const rows = (findings: Finding[]): JSX.Element[] =>
+    findings.map((finding) => <FindingRow key={finding.cause} finding={finding} />);
   const causes = (affectsClients: boolean): JSX.Element[] =>
     cluster.partition_causes
       .filter((cause) => (cause.state !== "under-replicated") === affectsClients)
       .map((cause) => <Partitions key={identity(cause)} cause={cause} cluster={cluster} />);
-  const counts = cluster.problems.filter((text) => PARTITION_COUNT.test(text));
-  const problems = cluster.problems.filter((text) => !PARTITION_COUNT.test(text));
-  // The status names a missing controller first. Nothing else recovers without one.
-  const [quorum] = cluster.metadata ? [] : problems.splice(0, 1);
-  const advice = cluster.notes.filter((text) => text.startsWith(NEXT_STEP)).map((text) => text.slice(NEXT_STEP.length));
-  const notes = cluster.notes.filter((text) => !text.startsWith(NEXT_STEP));
-  const remarks = [...rows(cluster.warnings, "warn", "warning"), ...rows(notes, "plain", "note")];
+  // The headline has the counts of partitions.
+  const isCount = ({ code }: Finding): boolean => code.startsWith("partitions_");
+  const counts = cluster.findings.filter(isCount).map(({ cause }) => cause);
+  const quorum = cluster.findings.find(({ code }) => code === "no_controller");
+  const problems = cluster.findings.filter((it) => it.severity === "problem" && it !== quorum && !isCount(it));
+  const advice = cluster.findings
+    .filter(({ code }) => code === "next_step")
+    .map(({ cause }) => (
+      <Cause key={cause} tone="plain" badge="next step" title={<Message text={cause.slice(NEXT_STEP.length)} />} />
+    ));
+  const remarks = rows(cluster.findings.filter((it) => it.severity !== "problem" && it.code !== "next_step"));
+  const warnings = cluster.findings.filter((it) => it.severity === "warning").length;
   return (
     <div class="card causes">
       {cluster.healthy ? (
-        <Notice tone="good">
+        <Notice tone={warnings > 0 ? "warn" : "good"}>
           <strong>Healthy.</strong> Every node is active, and every replica is in sync.
+          {warnings > 0 && ` But see ${counted(warnings, "warning")}.`}
         </Notice>
       ) : (
         <Notice tone="bad">
@@ -51,15 +57,15 @@ export function Health({ cluster }: { cluster: Cluster }): JSX.Element {
           )}
         </Notice>
       )}
-      {quorum && <NoController cluster={cluster} problem={quorum} />}
-      {quorum && rows(advice, "plain", "next step")}
+      {quorum && <NoController cluster={cluster} problem={quorum.cause} />}
+      {quorum && advice}
       <FirstRows rows={causes(true)} max={3} noun="causes that affect clients" />
-      <FirstRows rows={rows(problems, "bad", "problem")} max={3} noun="problems" />
-      {!quorum && rows(advice, "plain", "next step")}
+      <FirstRows rows={rows(problems)} max={3} noun="problems" />
+      {!quorum && advice}
       <FirstRows rows={causes(false)} max={2} noun="causes of under-replication" />
       <FirstRows
         rows={remarks}
-        max={cluster.healthy ? 3 : Math.min(3, cluster.warnings.length)}
+        max={cluster.healthy ? Math.max(3, Math.min(8, warnings)) : Math.min(3, warnings)}
         noun="warnings and notes"
       />
     </div>

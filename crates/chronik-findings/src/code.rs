@@ -1,0 +1,293 @@
+//! The codes of findings. A released name never changes its meaning, and `docs/findings.md` is generated from here.
+
+use crate::Severity;
+
+/// One kind of finding.
+#[derive(Debug)]
+pub struct Code {
+    pub name: &'static str,
+    /// The usual one.
+    pub severity: Severity,
+    /// For how many further rounds it must last before it is an alert; `None` if it never is.
+    pub delay: Option<u32>,
+    /// For the reference, in Markdown.
+    pub section: &'static str,
+    pub meaning: &'static str,
+    /// A finding may have a more exact one.
+    pub remedy: &'static str,
+}
+
+pub fn by_name(name: &str) -> Option<&'static Code> {
+    ALL.iter().copied().find(|code| code.name == name)
+}
+
+macro_rules! codes {
+    ($($section:literal { $($id:ident = $name:literal, $severity:ident, $delay:expr, $meaning:literal, $remedy:literal;)* })*) => {
+        $($(pub const $id: &Code = &Code {
+            name: $name,
+            severity: Severity::$severity,
+            delay: $delay,
+            section: $section,
+            meaning: $meaning,
+            remedy: $remedy,
+        };)*)*
+        /// In the order in which findings of one severity are listed.
+        pub const ALL: &[&Code] = &[$($($id,)*)*];
+    };
+}
+
+codes! {
+    "The cluster" {
+        NO_CONTROLLER = "no_controller", Problem, Some(2),
+            "The metadata quorum has no leader.",
+            "start the voters that are down, or repair the network between them; `chronik cluster status` names them";
+        NODE_DOWN = "node_down", Problem, Some(4),
+            "A node is fenced.",
+            "start the node; if it runs, check its log and its network";
+        NODE_UNHEALTHY = "node_unhealthy", Problem, Some(4),
+            "A node is not ready, is behind, has stepped aside, or has a full or faulty disk.",
+            "run `chronik cluster status`, and `chronik cluster events` for the node's warnings";
+        OTHER_CLUSTER = "other_cluster", Problem, Some(2),
+            "An address leads to a node of another cluster.",
+            "correct the address in --bootstrap, or advertised.listeners of that node";
+        NODES_MISSING = "nodes_missing", Problem, Some(4),
+            "Fewer nodes have registered than `--nodes` requires.",
+            "start the other nodes";
+        LINK_FAULT = "link_fault", Problem, Some(4),
+            "A link between two nodes fails. It is a warning if the link still works.",
+            "check the firewall, the MTU and DNS between the two nodes";
+        PARTITIONS_OFFLINE = "partitions_offline", Problem, Some(4),
+            "Partitions have no working leader.",
+            "start the nodes that hold them; `chronik cluster status` lists each partition with its reason";
+        PARTITIONS_READ_ONLY = "partitions_read_only", Problem, Some(4),
+            "A full disk makes partitions refuse writes.",
+            "free disk space, or shorten a topic's retention with `chronik topic alter`";
+        PARTITIONS_UNDER_MIN_ISR = "partitions_under_min_isr", Problem, Some(4),
+            "Partitions refuse writes with `acks=all`.",
+            "start the nodes that hold their other replicas; `chronik cluster status` lists them";
+        PARTITIONS_STALLED = "partitions_stalled", Problem, Some(4),
+            "Writes do not commit.",
+            "`chronik cluster status` names the nodes that the partitions wait for";
+        PARTITIONS_UNDER_REPLICATED = "partitions_under_replicated", Problem, Some(30),
+            "Replicas are out of sync. It sends no alert while a node is down or unhealthy.",
+            "`chronik cluster status` lists each replica with its reason";
+        DUPLICATE_ADDRESS = "duplicate_address", Problem, Some(1),
+            "Two nodes advertise the same address.",
+            "give each node its own advertised.listeners";
+        ADDRESS_UNREACHABLE = "address_unreachable", Warning, Some(4),
+            "A node's advertised address takes no connections, while most others do. Only nodes with `chronik.alerts.url` try that.",
+            "correct advertised.listeners, or open the port";
+        CERTIFICATE_EXPIRED = "certificate_expired", Problem, Some(0),
+            "A certificate in the key store of a listener has expired.",
+            "replace the key store's file, which needs no restart";
+        CERTIFICATE_EXPIRING = "certificate_expiring", Warning, Some(0),
+            "Such a certificate expires within 14 days. If it is valid for less than five days, within a fifth of that time.",
+            "replace the key store's file, which needs no restart";
+        DISK_FILLING = "disk_filling", Warning, Some(2),
+            "A disk will be full within 36 hours, in spite of retention. It is a note until the growth has lasted for a twelfth of the time that is left.",
+            "shorten the retention of the topic that grows, or enlarge the disk";
+        UNCLEAN_ELECTION = "unclean_election", Warning, Some(0),
+            "In the last day, a replica that may lack acknowledged records became a leader.",
+            "send the lost records again from their source; `chronik cluster events --kind unclean_leader --since 1d` lists the partitions";
+        COMPACTION_FAILING = "compaction_failing", Warning, Some(10),
+            "A corrupt segment has stopped compaction.",
+            "see `chronik topic salvage --dry-run`";
+        REGISTRY_READ_ONLY = "registry_read_only", Warning, Some(1),
+            "The schema registry refuses changes, because `_schemas` has unreadable records.",
+            "`chronik cluster events --kind registry_read_only --since 7d` says why";
+        BUDGET_USED = "budget_used", Warning, Some(10),
+            "A node uses 90 % of a [budget](monitoring.md#budgets). A used-up one can be a problem.",
+            "`chronik cluster status` lists the budgets that are nearly used up";
+        BACKUP_FAILING = "backup_failing", Problem, Some(10),
+            "The backup fails or is behind. A node without a store is a warning.",
+            "see `chronik remote status`";
+        TABLE_FAILING = "table_failing", Problem, Some(16),
+            "A table is not written. One that is behind or has a gap is a warning.",
+            "see `chronik table status`";
+        TRANSACTION_HANGING = "transaction_hanging", Problem, Some(4),
+            "A transaction that no coordinator will end blocks consumers.",
+            "abort it with the command that `chronik txn find-hanging` prints";
+        SINGLE_POINT_OF_FAILURE = "single_point_of_failure", Warning, Some(60),
+            "The loss of one voter or one rack would stop the cluster or a partition.",
+            "spread three voters, and the replicas, over three nodes or racks";
+        CLOCK_SKEW = "clock_skew", Warning, Some(10),
+            "A node's clock is so far off that it deletes nothing by time. Half a second is a note.",
+            "synchronize the clocks";
+        FILES_NOT_APPLIED = "files_not_applied", Warning, Some(30),
+            "The cluster does not match the files of `chronik.apply`.",
+            "see `chronik diff`";
+        ALERTS_FAILING = "alerts_failing", Warning, None,
+            "Alerts or heartbeats cannot be delivered.",
+            "check the receiver and its URL, then run `chronik alerts test`";
+        UPGRADE_PENDING = "upgrade_pending", Note, None,
+            "A rolling upgrade is unfinished.",
+            "restart every node with the new binary, then run `chronik cluster upgrade`";
+        DRAIN_STALLED = "drain_stalled", Note, None,
+            "A drain does not proceed.",
+            "see `chronik cluster moves`";
+        NODE_UNREGISTERED = "node_unregistered", Note, None,
+            "A node has the metadata, and is not a broker.",
+            "wait until it has joined or left";
+        TOPICS_UNREPLICATED = "topics_unreplicated", Note, None,
+            "Topics have one replica in a cluster of three nodes or more.",
+            "add replicas with `chronik topic alter`";
+        NEXT_STEP = "next_step", Note, None,
+            "Advice about nodes that are down.",
+            "follow it, then run `chronik cluster status` again";
+        NOT_CHECKED = "not_checked", Note, None,
+            "Something could not be checked, or is not shown.",
+            "try again once all nodes respond and run this release, or describe a single group";
+    }
+    "Consumer groups" {
+        RECORDS_LOST = "records_lost", Warning, Some(0),
+            "Retention deleted records that a group had not read. It lasts until an hour after the group has moved on.",
+            "send the records again from their source, and raise the topic's retention";
+        RECORDS_AT_RISK = "records_at_risk", Warning, Some(0),
+            "A group's oldest unread records have used up three quarters of their retention, and the group is not catching up.",
+            "raise the topic's retention, and start or add consumers";
+        GROUP_STUCK = "group_stuck", Warning, Some(0),
+            "A running group has committed nothing on a partition with unread records for 5 minutes, or for three times its usual pause.",
+            "fix the consumer, or skip the record";
+        GROUP_BLOCKED = "group_blocked", Warning, Some(0),
+            "An open transaction has held a group back for that long.",
+            "`chronik txn find-hanging --all` names the producer; make it finish, or end the transaction with `chronik txn abort`";
+        GROUP_STOPPED = "group_stopped", Warning, Some(0),
+            "A group has had no members for 5 minutes while records arrive. It is a note for [jobs and console consumers](monitoring.md#how-groups-are-judged).",
+            "start the consumers, or delete the group";
+        GROUP_FALLING_BEHIND = "group_falling_behind", Warning, Some(0),
+            "The lag has grown for 30 minutes, or for 6 hours if the rate of writes has doubled or was never matched. It is a note after 5 minutes.",
+            "add consumers or make them faster; `chronik quota list` shows whether a quota limits them";
+        REBALANCE_LOOP = "rebalance_loop", Warning, Some(0),
+            "Members joined and left three times in a row within 20 minutes, or the same members keep rebalancing. It is a note if the group keeps up, and no member reports a poll timeout.",
+            "check the consumers for restarts, and for batches that take longer than max.poll.interval.ms";
+        TOPIC_UNASSIGNED = "topic_unassigned", Warning, Some(0),
+            "For 6 minutes, no member has been assigned a topic that one subscribes to.",
+            "give each application its own group.id; if there is only one, check that its user may describe the topic";
+        OFFSETS_EXPIRING = "offsets_expiring", Warning, Some(0),
+            "The offsets of a group without members expire within a day, or a quarter of `offsets.retention.minutes` if that is less. It is a note if the group has read everything.",
+            "start the consumers, or delete the group";
+        OFFSETS_EXPIRED = "offsets_expired", Warning, Some(0),
+            "They expired in the last hour.",
+            "set the offsets before the consumers start";
+        DEAD_LETTERS_DROPPED = "dead_letters_dropped", Problem, Some(0),
+            "A share group drops its dead letters.",
+            "create its dead-letter topic, or correct errors.deadletterqueue.topic.name";
+        DEAD_LETTERS_AT_RISK = "dead_letters_at_risk", Warning, Some(4),
+            "A share group's dead-letter topic takes no records.",
+            "create its dead-letter topic, or correct errors.deadletterqueue.topic.name";
+    }
+    "Clients" {
+        RECORDS_TOO_LARGE = "records_too_large", Warning, Some(0),
+            "A batch was larger than its topic allows.",
+            "raise the topic's max.message.bytes, or send smaller records";
+        TIMESTAMPS_REFUSED = "timestamps_refused", Warning, Some(0),
+            "A batch was refused for its timestamps.",
+            "send timestamps in milliseconds, and check the producer's clock";
+        TIMESTAMPS_IN_SECONDS = "timestamps_in_seconds", Warning, Some(0),
+            "Records have timestamps in seconds, so retention takes them for decades old.",
+            "send timestamps in milliseconds";
+        TIMESTAMPS_EXPIRED = "timestamps_expired", Note, None,
+            "Records are older than their topic's retention when they arrive.",
+            "raise the topic's retention.ms for the time of a backfill";
+        RECORDS_REFUSED = "records_refused", Warning, Some(0),
+            "A batch was refused as invalid, for example for a missing key or schema.",
+            "correct the producer's records";
+        TRANSACTIONAL_ID_SHARED = "transactional_id_shared", Warning, Some(0),
+            "Producers with one transactional id were fenced on four connections.",
+            "give each running producer its own transactional.id; if there is only one, raise its transaction.timeout.ms";
+        LOGINS_FAILING = "logins_failing", Warning, Some(2),
+            "Five logins or handshakes from one address have failed.",
+            "correct the client's security.protocol, sasl.mechanism, credentials or trust store";
+        REQUESTS_DENIED = "requests_denied", Warning, Some(2),
+            "ACLs denied ten requests of a producer or consumer.",
+            "`chronik cluster events --kind audit_denied` names the missing right; grant it with `chronik acl add`";
+        TOPIC_TYPO = "topic_typo", Warning, Some(0),
+            "A client automatically created a topic whose name is one typo from another's. It lasts for an hour.",
+            "correct the name in the client, and delete the topic";
+        TRANSACTION_OPEN = "transaction_open", Note, Some(0),
+            "A transaction has been open for 10 s. It is a warning while a group is blocked.",
+            "make its producer finish, or end it with `chronik txn abort`";
+        PRODUCER_CHURN = "producer_churn", Note, None,
+            "A client opened 30 connections for one or two writes each.",
+            "create one producer when the application starts, and share it";
+        COMMIT_STORM = "commit_storm", Note, None,
+            "A consumer commits more than 20 times a second.",
+            "commit after each batch or at intervals, or limit the client with `chronik quota set`";
+        HOT_PARTITION = "hot_partition", Note, None,
+            "One of three or more partitions has 70 % of a topic's records.",
+            "use keys with more distinct values, or no key; more partitions do not spread one key";
+    }
+    "Only in the description of a group" {
+        REBALANCING = "rebalancing", Note, None,
+            "The group is rebalancing.",
+            "wait until it is stable";
+        NOT_READY = "not_ready", Note, None,
+            "A Streams group lacks a topic, or has one with the wrong number of partitions.",
+            "create or correct the topic";
+        NO_MEMBERS = "no_members", Note, None,
+            "The group has unread records and no members.",
+            "start its consumers";
+        OFFLINE = "offline", Note, None,
+            "The leader of a partition does not respond.",
+            "see `chronik cluster status`";
+        OPEN_TRANSACTION = "open_transaction", Note, None,
+            "The group has read up to an open transaction.",
+            "see `chronik txn find-hanging --all`";
+        UNASSIGNED = "unassigned", Note, None,
+            "A partition with unread records has no member.",
+            "subscribe to the topic, or run `chronik group delete-offsets`";
+        RECORDS_DELETED = "records_deleted", Note, None,
+            "The committed offset is before the start of the log.",
+            "choose where the group continues with `chronik group reset-offsets`";
+        BEYOND_END = "beyond_end", Note, None,
+            "The committed offset is beyond the end of the log.",
+            "choose where the group continues with `chronik group reset-offsets`";
+        NO_COMMIT = "no_commit", Note, None,
+            "An assigned partition has no committed offset.",
+            "wait for the first commit, or turn commits on";
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HEAD: &str = "# Findings
+
+<!-- Generated from crates/chronik-findings/src/code.rs: UPDATE_EXPECT=1 cargo t -p chronik-findings reference -->
+
+Each [finding](monitoring.md#findings) has one of these codes. *Alert* is how long it must last before it is sent. Times assume
+the default `chronik.findings.interval.ms`. A client's fault is counted over 5 to 10 minutes, and lasts for 10 minutes after it was last seen.
+";
+
+    #[test]
+    fn the_reference_is_current() {
+        let mut page = HEAD.to_owned();
+        for codes in ALL.chunk_by(|one, other| one.section == other.section) {
+            page += &format!(
+                "\n## {}\n\n| Code | Severity | Alert | Meaning | Remedy |\n|---|---|---|---|---|\n",
+                codes[0].section
+            );
+            for Code {
+                name,
+                severity,
+                delay,
+                meaning,
+                remedy,
+                ..
+            } in codes
+            {
+                let alert = match delay {
+                    None => "never".to_owned(),
+                    Some(0) => "at once".to_owned(),
+                    Some(rounds) => crate::text::span(i64::from(*rounds) * 30_000),
+                };
+                page += &format!(
+                    "| `{name}` | {} | {alert} | {meaning} | {remedy} |\n",
+                    severity.name()
+                );
+            }
+        }
+        expect_test::expect_file!["../../../docs/findings.md"].assert_eq(&page);
+    }
+}

@@ -1,0 +1,244 @@
+//! Forecasts when a disk will be full, from each topic's growth and from what its retention will delete.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use chronik_types::NodeId;
+
+use crate::text::{argument, span};
+use crate::{Finding, Now, Subject, code};
+
+/// How far the forecast looks ahead.
+pub const HORIZON_MS: i64 = 36 * 3_600_000;
+/// A growth is trusted to last this many times as long as it has, so that a backfill is no alarm.
+const TRUST: i64 = 12;
+/// A topic's rate is the lower median of this many rounds.
+const SAMPLES: usize = 6;
+
+/// The replicas of one topic on the disk.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TopicUsage {
+    pub replicas: usize,
+    pub bytes: u64,
+    /// What retention by time deletes within the horizon.
+    pub due_bytes: u64,
+    /// The most that they can grow under `retention.bytes`, or before compaction.
+    pub room_bytes: Option<u64>,
+    pub retention_ms: Option<u64>,
+    /// One segment of each, because retention deletes only whole ones.
+    pub segment_bytes: u64,
+}
+
+#[derive(Debug, Default)]
+struct Growth {
+    usage: TopicUsage,
+    /// Bytes per millisecond in the last rounds.
+    rates: VecDeque<f64>,
+    rate: f64,
+}
+
+impl Growth {
+    /// The bytes that it will have added after some time.
+    fn after(&self, ms: i64) -> f64 {
+        let (usage, ms) = (&self.usage, ms as f64);
+        let mut added = self.rate * ms - usage.due_bytes as f64 * ms / HORIZON_MS as f64;
+        if let Some(retention) = usage.retention_ms {
+            added = added.min(
+                self.rate * retention as f64 + usage.segment_bytes as f64 - usage.bytes as f64,
+            );
+        }
+        added
+            .min(usage.room_bytes.unwrap_or(u64::MAX) as f64)
+            .max(0.0)
+    }
+}
+
+/// The history of one disk.
+#[derive(Debug, Default)]
+pub struct Forecast {
+    /// The name of all that is not a log is empty.
+    topics: BTreeMap<String, Growth>,
+    sampled_ms: i64,
+    filling_since_ms: Option<i64>,
+    others_since_ms: Option<i64>,
+}
+
+impl Forecast {
+    /// `other_bytes` is what the file system holds besides logs.
+    pub fn update(
+        &mut self,
+        now: Now,
+        node: NodeId,
+        usable: u64,
+        other_bytes: u64,
+        mut topics: BTreeMap<String, TopicUsage>,
+    ) -> Option<Finding> {
+        topics.insert(
+            String::new(),
+            TopicUsage {
+                replicas: 1,
+                bytes: other_bytes,
+                ..TopicUsage::default()
+            },
+        );
+        self.sample(now, topics);
+        // Other files come and go, so they count only once their own growth is trusted to fill the disk.
+        let others_rate = self.topics[""].rate;
+        self.others_since_ms = (others_rate > 0.0).then(|| self.others_since_ms.unwrap_or(now.ms));
+        let others_since = self
+            .others_since_ms
+            .filter(|since| others_rate * (now.since(*since) * TRUST) as f64 >= usable as f64);
+        let growing: Vec<_> = self
+            .topics
+            .iter()
+            .filter(|(name, growth)| {
+                growth.rate > 0.0 && (!name.is_empty() || others_since.is_some())
+            })
+            .collect();
+        let is_full_after = |ms| {
+            growing
+                .iter()
+                .map(|(_, growth)| growth.after(ms))
+                .sum::<f64>()
+                >= usable as f64
+        };
+        // A full disk is a finding of its own.
+        if usable == 0 || !is_full_after(HORIZON_MS) {
+            self.filling_since_ms = None;
+            return None;
+        }
+        let mut left = HORIZON_MS;
+        while left > 1000 && is_full_after(left * 19 / 20) {
+            left = left * 19 / 20;
+        }
+        let since = *self
+            .filling_since_ms
+            .get_or_insert_with(|| now.ms - now.rounds(SAMPLES as i64 / 2));
+        let is_doubtful = others_since.is_none() && now.since(since) * TRUST < left;
+        let (topic, growth) = growing
+            .iter()
+            .max_by_key(|(_, growth)| growth.after(left) as u64)?;
+        let finding = |culprit: &str| {
+            let cause = format!(
+                "the disk of node {node} will be full in about {}: {} MiB are left, and {culprit} by {:.0} MiB an hour",
+                span(left),
+                usable >> 20,
+                growth.rate * 3_600_000.0 / f64::from(1 << 20)
+            );
+            Finding::new(code::DISK_FILLING, Subject::node(node), cause)
+                .since(since)
+                .as_note_if(is_doubtful)
+        };
+        if topic.is_empty() {
+            return Some(
+                finding("files other than its logs grow")
+                    .with_remedy("find what else writes to that file system, or enlarge it"),
+            );
+        }
+        let name = argument(topic);
+        let remedy = format!(
+            "enlarge the disk, or limit each partition with `chronik topic alter {name} --config retention.bytes=BYTES`; `chronik client list --topic {name}` shows who writes"
+        );
+        Some(
+            finding(&format!("topic {topic} grows"))
+                .with_remedy(remedy)
+                .in_topic(topic),
+        )
+    }
+
+    fn sample(&mut self, now: Now, topics: BTreeMap<String, TopicUsage>) {
+        let elapsed = now
+            .since(std::mem::replace(&mut self.sampled_ms, now.ms))
+            .max(now.interval_ms);
+        self.topics.retain(|name, _| topics.contains_key(name));
+        for (name, usage) in topics {
+            let growth = self.topics.entry(name).or_default();
+            let before = std::mem::replace(&mut growth.usage, usage);
+            if before.replicas == usage.replicas {
+                growth
+                    .rates
+                    .push_front(usage.bytes.saturating_sub(before.bytes) as f64 / elapsed as f64);
+                growth.rates.resize(SAMPLES, 0.0);
+                let mut sorted = Vec::from(growth.rates.clone());
+                sorted.sort_by(f64::total_cmp);
+                growth.rate = sorted[SAMPLES / 2 - 1];
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Severity;
+
+    const GIB: u64 = 1 << 30;
+
+    /// A topic that grows by 1 GiB an hour, with 26 GiB free at first.
+    fn after(minutes: u64, usage: TopicUsage) -> Option<Finding> {
+        let (mut forecast, mut found) = (Forecast::default(), None);
+        for round in 0..=minutes * 2 {
+            let (now, bytes) = (
+                Now {
+                    ms: round as i64 * 30_000,
+                    interval_ms: 30_000,
+                },
+                round * GIB / 120,
+            );
+            let topics = [(
+                "clicks".to_owned(),
+                TopicUsage {
+                    replicas: 1,
+                    bytes,
+                    segment_bytes: GIB,
+                    ..usage
+                },
+            )];
+            found = forecast.update(now, NodeId::new(1), 26 * GIB - bytes, 0, topics.into());
+        }
+        found
+    }
+
+    #[test]
+    fn a_lasting_growth_is_a_warning_unless_retention_bounds_it() {
+        let unlimited = TopicUsage::default();
+        assert_eq!(after(60, unlimited).unwrap().severity, Severity::Note);
+        let found = after(180, unlimited).unwrap();
+        assert_eq!(
+            (found.severity, &*found.cause),
+            (
+                Severity::Warning,
+                "the disk of node 1 will be full in about 23 h: 23552 MiB are left, and topic clicks grows by 1024 MiB an hour"
+            )
+        );
+        assert_eq!(
+            after(
+                180,
+                TopicUsage {
+                    room_bytes: Some(20 * GIB),
+                    ..unlimited
+                }
+            ),
+            None
+        );
+        assert_eq!(
+            after(
+                180,
+                TopicUsage {
+                    retention_ms: Some(86_400_000),
+                    ..unlimited
+                }
+            ),
+            None
+        );
+        assert_eq!(
+            after(
+                180,
+                TopicUsage {
+                    due_bytes: 30 * GIB,
+                    ..unlimited
+                }
+            ),
+            None
+        );
+    }
+}

@@ -1,0 +1,295 @@
+//! The mistakes of clients, as one node sees them. Each kind has its own limit, so a flood of one hides no other.
+
+use std::collections::BTreeMap;
+
+use crate::clients::{Identity, pattern};
+use crate::code::{self, Code};
+use crate::text::{argument, plain};
+use crate::{Finding, Now, Subject, combine};
+
+const ENTRIES_PER_KIND: usize = 200;
+/// Occurrences are counted in two windows of this many rounds.
+const WINDOW: i64 = 10;
+const NAME_BYTES_MAX: usize = 1024;
+
+/// What a client did wrong.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Fault {
+    TooLarge,
+    TimestampRefused,
+    TimestampInSeconds,
+    TimestampExpired,
+    InvalidRecords,
+    Fenced,
+    LoginFailed,
+    Denied,
+    /// Its detail is the name of the similar topic.
+    Typo,
+    ShortLivedProducer,
+    CommitStorm,
+}
+
+impl Fault {
+    /// Its code, the occurrences that make a finding, and the rounds for which that lasts.
+    const fn rule(self) -> (&'static Code, u64, i64) {
+        match self {
+            Self::TooLarge => (code::RECORDS_TOO_LARGE, 1, 20),
+            Self::TimestampRefused => (code::TIMESTAMPS_REFUSED, 1, 20),
+            Self::TimestampInSeconds => (code::TIMESTAMPS_IN_SECONDS, 1, 20),
+            Self::TimestampExpired => (code::TIMESTAMPS_EXPIRED, 1, 20),
+            Self::InvalidRecords => (code::RECORDS_REFUSED, 1, 20),
+            // A replaced producer is fenced on two connections of a node at most.
+            Self::Fenced => (code::TRANSACTIONAL_ID_SHARED, 4, 20),
+            Self::LoginFailed => (code::LOGINS_FAILING, 5, 20),
+            Self::Denied => (code::REQUESTS_DENIED, 10, 20),
+            Self::Typo => (code::TOPIC_TYPO, 1, 120),
+            Self::ShortLivedProducer => (code::PRODUCER_CHURN, 30, 20),
+            Self::CommitStorm => (code::COMMIT_STORM, 2, 20),
+        }
+    }
+
+    /// What is wrong with the greatest timestamp of a batch that a topic with this retention has accepted.
+    pub fn of_timestamp(timestamp: i64, now_ms: i64, retention_ms: u64) -> Option<Self> {
+        const YEAR_SECONDS: i64 = 365 * 86_400;
+        let seconds = now_ms / 1000;
+        let is_expired =
+            timestamp >= 0 && u64::try_from(now_ms - timestamp).is_ok_and(|age| age > retention_ms);
+        let is_in_seconds =
+            (seconds - 20 * YEAR_SECONDS..seconds + YEAR_SECONDS).contains(&timestamp);
+        is_expired.then_some(if is_in_seconds {
+            Self::TimestampInSeconds
+        } else {
+            Self::TimestampExpired
+        })
+    }
+
+    fn describe(self, subject: &Subject, detail: &str) -> Finding {
+        let (code, name) = (self.rule().0, argument(subject.parts().1));
+        let finding = |cause: String| Finding::new(code, subject.clone(), cause);
+        let broker_time = format!(
+            "{}, or have the broker set them: `chronik topic alter {name} --config message.timestamp.type=LogAppendTime`",
+            code.remedy
+        );
+        match self {
+            Self::TooLarge => finding(format!("{subject} refused records that are too large: {detail}"))
+                .with_remedy(format!("send smaller records, or raise that limit, as in `chronik topic alter {name} --config max.message.bytes=BYTES`")),
+            Self::TimestampRefused => finding(format!("{subject} refused records for their timestamps: {detail}")).with_remedy(broker_time),
+            Self::TimestampInSeconds => finding(format!("{subject} gets records with timestamps in seconds, such as {detail}, which retention deletes as if written in 1970")).with_remedy(broker_time),
+            Self::TimestampExpired => finding(format!("{subject} gets records that are already older than its retention, such as timestamp {detail}, and may delete them at once")),
+            Self::InvalidRecords => finding(format!("{subject} refused invalid records: {detail}")),
+            Self::Fenced => finding(format!("producers with the {subject} are fenced again and again")),
+            Self::LoginFailed => finding(format!("connections to {subject} fail: {detail}")),
+            Self::Denied => finding(format!("ACLs deny requests: {detail}")),
+            Self::Typo => finding(format!("{subject}, which looks like a typo of {detail}, was created automatically by a request"))
+                .with_remedy(format!("correct the name in the client, move the topic's records, and run `chronik topic delete {name}`; auto.create.topics.enable=false prevents this"))
+                .in_topic(detail),
+            Self::ShortLivedProducer => finding("a new producer is opened for every one or two writes".to_owned()),
+            Self::CommitStorm => finding(format!("{subject} gets {detail} commits a second on one connection")),
+        }
+    }
+}
+
+/// By kind, subject, and client with the pattern of its id.
+#[derive(Debug, Default)]
+pub struct Faults(BTreeMap<Fault, BTreeMap<(Subject, Identity), Entry>>);
+
+#[derive(Debug, Default)]
+struct Entry {
+    /// The last two different ones, the latest first.
+    client_ids: Vec<String>,
+    detail: String,
+    first_ms: i64,
+    last_ms: i64,
+    count: u64,
+    /// The occurrences in the window of `last_ms`, and in the one before.
+    recent: [u64; 2],
+}
+
+impl Faults {
+    /// Returns whether this is the client's first such fault in a window, and so worth a log line.
+    pub fn record(
+        &mut self,
+        now: Now,
+        fault: Fault,
+        subject: Subject,
+        mut client: Identity,
+        detail: &str,
+    ) -> bool {
+        if subject.parts().1.len() > NAME_BYTES_MAX {
+            return false;
+        }
+        let generic = pattern(&client.client_id);
+        let client_id = std::mem::replace(&mut client.client_id, generic);
+        let (entries, key) = (self.0.entry(fault).or_default(), (subject, client));
+        let is_full = entries.len() >= ENTRIES_PER_KIND;
+        if is_full && !entries.contains_key(&key) {
+            let least = entries
+                .iter()
+                .min_by_key(|(_, entry)| (entry.count > 1, entry.last_ms));
+            let least = least.expect("the table is full").0.clone();
+            entries.remove(&least);
+        }
+        let entry = entries.entry(key).or_insert_with(|| Entry {
+            first_ms: now.ms,
+            ..Entry::default()
+        });
+        entry.recent = match now.ms / now.rounds(WINDOW) - entry.last_ms / now.rounds(WINDOW) {
+            0 => [entry.recent[0] + 1, entry.recent[1]],
+            1 => [1, entry.recent[0]],
+            _ => [1, 0],
+        };
+        if !entry.client_ids.contains(&client_id) {
+            entry.client_ids.truncate(1);
+            entry.client_ids.insert(0, client_id);
+        }
+        (entry.last_ms, entry.detail) = (now.ms, plain(detail.trim_end_matches('.')));
+        entry.count += 1;
+        entry.recent[0] == 1 && !is_full
+    }
+
+    /// Also forgets the faults that are over.
+    pub fn findings(&mut self, now: Now) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for (fault, entries) in &mut self.0 {
+            let (_, needed, lasts) = fault.rule();
+            entries
+                .retain(|_, entry| now.since(entry.last_ms).saturating_abs() < now.rounds(lasts));
+            let mut of_subjects = BTreeMap::<&Subject, u64>::new();
+            for ((subject, _), entry) in &*entries {
+                *of_subjects.entry(subject).or_default() += entry.recent.iter().sum::<u64>();
+            }
+            for ((subject, client), entry) in &*entries {
+                // Port scanners do not add up to one client that cannot log in.
+                let recent = if *fault == Fault::LoginFailed {
+                    entry.recent.iter().sum()
+                } else {
+                    of_subjects[subject]
+                };
+                if recent >= needed {
+                    let mut finding = fault.describe(subject, &entry.detail).since(entry.first_ms);
+                    finding.count = Some(entry.count).filter(|_| *fault != Fault::CommitStorm);
+                    finding.clients.extend(entry.client_ids.iter().map(|id| {
+                        Identity {
+                            client_id: id.clone(),
+                            ..client.clone()
+                        }
+                        .to_string()
+                    }));
+                    findings.push(finding);
+                }
+            }
+        }
+        combine(findings)
+    }
+}
+
+/// Whether a new topic's name is another's with other separators or case, or with one typo in a word. Names that
+/// differ in a number or in a short word belong to a series.
+pub fn is_typo(new: &str, existing: &str) -> bool {
+    const WORD_MIN: usize = 5;
+    const SEPARATORS: [char; 3] = ['.', '-', '_'];
+    if new == existing
+        || new.len().abs_diff(existing.len()) > 1
+        || new.matches(SEPARATORS).count() != existing.matches(SEPARATORS).count()
+    {
+        return false;
+    }
+    let mut differing = new
+        .split(SEPARATORS)
+        .zip(existing.split(SEPARATORS))
+        .filter(|(one, other)| !one.eq_ignore_ascii_case(other));
+    let Some((one, other)) = differing.next() else {
+        return true;
+    };
+    let is_word = |word: &str| word.chars().skip(1).all(|c| c.is_ascii_lowercase());
+    differing.next().is_none()
+        && other.len() >= WORD_MIN
+        && is_word(one)
+        && is_word(other)
+        && strsim::osa_distance(one, other) == 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(minutes: i64) -> Now {
+        Now {
+            ms: 1_800_000_000_000 + minutes * 60_000,
+            interval_ms: 30_000,
+        }
+    }
+
+    #[test]
+    fn a_flood_keeps_repeated_faults_and_other_kinds() {
+        let mut faults = Faults::default();
+        let mut record = |fault, topic: &str| {
+            faults.record(
+                at(0),
+                fault,
+                Subject::Topic(topic.into()),
+                Identity::default(),
+                "",
+            )
+        };
+        assert!(record(Fault::InvalidRecords, "once") && record(Fault::TooLarge, "0-twice"));
+        assert!(!record(Fault::TooLarge, "0-twice"));
+        let logged = (0..5000)
+            .filter(|n| record(Fault::TooLarge, &n.to_string()))
+            .count();
+        let found = faults.findings(at(9));
+        assert_eq!(
+            (logged, found.len()),
+            (ENTRIES_PER_KIND - 1, ENTRIES_PER_KIND + 1)
+        );
+        assert!(
+            ["once", "0-twice"]
+                .iter()
+                .all(|name| found.iter().any(|it| it.subject.parts().1 == *name))
+        );
+        assert_eq!(faults.findings(at(10)), []);
+    }
+
+    #[test]
+    fn a_producer_for_each_request_is_found_and_one_for_each_minute_is_not() {
+        for (per_minute, expected) in [(1, 0), (10, 1)] {
+            let mut faults = Faults::default();
+            for n in 0..200 {
+                let client = Identity {
+                    client_id: format!("producer-{n}"),
+                    ..Identity::default()
+                };
+                faults.record(
+                    at(n / per_minute),
+                    Fault::ShortLivedProducer,
+                    Subject::Client("a".into()),
+                    client,
+                    "",
+                );
+            }
+            assert_eq!(faults.findings(at(200 / per_minute)).len(), expected);
+        }
+    }
+
+    #[test]
+    fn typos_are_told_from_series() {
+        for new in [
+            "shop.ordres",
+            "shop.order",
+            "shop-orders",
+            "Shop.Orders",
+            "shop.orderss",
+        ] {
+            assert!(is_typo(new, "shop.orders"), "{new}");
+        }
+        for (new, old) in [
+            ("orders2", "orders"),
+            ("orders-de", "orders-dk"),
+            ("topicB", "topicA"),
+            ("log-10001", "log-10002"),
+            ("a", "a"),
+        ] {
+            assert!(!is_typo(new, old), "{new}");
+        }
+    }
+}

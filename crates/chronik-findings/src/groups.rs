@@ -1,0 +1,243 @@
+//! Judges the groups of one coordinator, each against its own past.
+//!
+//! `track` turns samples into a history, and `rules` and `rebalances` turn that into findings. `causes` needs no history.
+
+pub mod causes;
+mod rebalances;
+mod rules;
+mod track;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use self::track::Track;
+use crate::{Finding, Now, Subject};
+
+/// A loss or an expiry stays a finding for this many rounds.
+const AFTERMATH: i64 = 120;
+
+/// A group at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct GroupSample {
+    pub name: String,
+    pub members: Vec<Member>,
+    pub is_stable: bool,
+    pub is_shared: bool,
+    pub topics: Vec<TopicSample>,
+    /// The coordinator's recent events, the oldest first.
+    pub events: Vec<(i64, String)>,
+    /// When its last offset expires if nothing changes.
+    pub expires_ms: Option<i64>,
+    pub offsets_retention_ms: i64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Member {
+    pub client_id: String,
+    pub host: String,
+}
+
+/// A topic that a group subscribes to or has offsets for.
+#[derive(Clone, Debug, Default)]
+pub struct TopicSample {
+    pub name: String,
+    /// Tells it from a deleted topic of that name.
+    pub id: chronik_types::Uuid,
+    pub is_subscribed: bool,
+    /// Those with an offset or a member.
+    pub partitions: Vec<PartitionSample>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct PartitionSample {
+    pub partition: i32,
+    pub committed: Option<i64>,
+    /// 0 if it is unknown.
+    pub committed_ms: i64,
+    /// An index into the members.
+    pub member: Option<usize>,
+    /// `None` if the leader did not respond.
+    pub log: Option<LogFacts>,
+}
+
+/// A partition, and the first offset that a group has never read.
+pub type Position = (i32, i64);
+
+/// What a leader knows about a partition and a position in it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LogFacts {
+    pub start: i64,
+    pub end: i64,
+    /// The last stable offset.
+    pub stable: i64,
+    /// Records before it were deleted on request, or before this node was the leader.
+    pub trimmed: i64,
+    /// Whether the last offset may be a transaction marker, which some consumers never commit.
+    pub has_markers: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expiry: Option<Expiry>,
+    /// The recent fetches of deleted records.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub misses: Vec<Miss>,
+}
+
+/// How close retention is to the record at a position.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Expiry {
+    /// How much of the retention it has used up.
+    pub percent: u64,
+    /// `None` if `retention.bytes` is closer.
+    pub left_ms: Option<i64>,
+    /// The value of that setting.
+    pub limit: u64,
+}
+
+impl Expiry {
+    /// For a segment whose newest record has this age, and which so many bytes follow.
+    pub fn of(
+        age_ms: i64,
+        later_bytes: u64,
+        (retention_ms, retention_bytes): (Option<u64>, Option<u64>),
+    ) -> Option<Self> {
+        let of = |used: u64, limit: u64, left_ms| Self {
+            percent: used.saturating_mul(100) / limit.max(1),
+            left_ms,
+            limit,
+        };
+        let age = u64::try_from(age_ms).unwrap_or(0);
+        let by_time =
+            retention_ms.map(|limit| of(age, limit, limit.saturating_sub(age).try_into().ok()));
+        retention_bytes
+            .map(|limit| of(later_bytes, limit, None))
+            .into_iter()
+            .chain(by_time)
+            .max_by_key(|expiry| expiry.percent)
+    }
+}
+
+/// A fetch below the log start, with the log's bounds at that time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Miss {
+    pub offset: i64,
+    pub start: i64,
+    pub end: i64,
+}
+
+/// The records of a partition that a group has lost since this node became its coordinator.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Loss {
+    pub topic: String,
+    pub partition: i32,
+    pub records: i64,
+    /// They are all below this offset.
+    pub upto: i64,
+}
+
+/// The histories and the findings of groups.
+#[derive(Debug, Default)]
+pub struct Judge {
+    tracks: BTreeMap<String, Track>,
+    expired: Vec<Finding>,
+}
+
+impl Judge {
+    /// The position to ask the leader about. After a reset to an earlier offset, the records in between were read once.
+    pub fn position(&self, group: &str, topic: &str, partition: &PartitionSample) -> Position {
+        let known = self
+            .tracks
+            .get(group)
+            .and_then(|track| track.partition(topic, partition.partition));
+        (
+            partition.partition,
+            known
+                .map(|known| known.read_upto)
+                .max(partition.committed)
+                .unwrap_or(i64::MAX),
+        )
+    }
+
+    /// `open` returns what an earlier coordinator had found, which holds until this one can tell.
+    pub fn observe(
+        &mut self,
+        now: Now,
+        sample: &GroupSample,
+        open: impl FnOnce(&Subject) -> Vec<Finding>,
+    ) {
+        let subject = Subject::Group(sample.name.clone());
+        let track = self
+            .tracks
+            .entry(sample.name.clone())
+            .or_insert_with(|| Track::new(now, open(&subject)));
+        track.update(now, sample);
+        track.findings = rules::judge(now, sample, track);
+        self.expired.retain(|finding| finding.subject != subject);
+    }
+
+    /// Forgets the groups that were not observed in this round.
+    pub fn end_round(&mut self, now: Now) {
+        self.tracks.retain(|name, track| {
+            let is_gone = track.sampled_ms != now.ms;
+            self.expired
+                .extend(is_gone.then(|| rules::expired(now, name, track)).flatten());
+            !is_gone
+        });
+        self.expired.retain(|finding| {
+            finding
+                .since_ms
+                .is_some_and(|since| now.is_within(AFTERMATH, since))
+        });
+        crate::limit_per_code(&mut self.expired);
+    }
+
+    pub fn findings(&self) -> impl Iterator<Item = &Finding> {
+        self.tracks
+            .values()
+            .flat_map(|track| &track.findings)
+            .chain(&self.expired)
+    }
+
+    pub fn losses(&self, group: &str) -> Vec<Loss> {
+        let topics = self
+            .tracks
+            .get(group)
+            .into_iter()
+            .flat_map(|track| &track.topics);
+        let losses = topics.flat_map(|(name, topic)| {
+            let lossy = topic.partitions.iter().filter(|known| known.lost > 0);
+            lossy.map(|known| Loss {
+                topic: name.clone(),
+                partition: known.partition,
+                records: known.lost,
+                upto: known.read_upto,
+            })
+        });
+        losses.collect()
+    }
+}
+
+/// Whether a tool has made up the group id for one run. Once such a group is empty, no one will use it again.
+pub fn is_generated(group: &str) -> bool {
+    const PREFIXES: [&str; 5] = [
+        "console-consumer-",
+        "console-share-consumer",
+        "perf-consumer-",
+        "chronik-bench-",
+        "chronik-verify-",
+    ];
+    let is_uuid = |text: &[u8]| {
+        text.iter().enumerate().all(|(index, byte)| {
+            if [8, 13, 18, 23].contains(&index) {
+                *byte == b'-'
+            } else {
+                byte.is_ascii_hexdigit()
+            }
+        })
+    };
+    PREFIXES.iter().any(|prefix| group.starts_with(prefix))
+        || group.as_bytes().windows(36).any(is_uuid)
+}
+
+#[cfg(test)]
+mod tests;

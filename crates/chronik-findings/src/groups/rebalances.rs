@@ -1,0 +1,150 @@
+//! Tells a rebalance loop from a deployment, by the coordinator's events.
+//!
+//! In a deployment each member is replaced once. In a loop, a member that has just joined leaves, and so does its successor.
+
+use std::collections::BTreeSet;
+
+use chronik_types::REBALANCE_STARTED;
+
+use super::GroupSample;
+use crate::text::{argument, plain, span};
+use crate::{Finding, Now, Subject, code};
+
+/// In rounds: three times the default `max.poll.interval.ms`, and more.
+pub(super) const WINDOW: i64 = 40;
+/// A deployment that is rolled back has two.
+const SUCCESSIONS: usize = 3;
+/// Rebalances in this many different rounds, with no member joining, are a loop too.
+const RESTLESS_ROUNDS: usize = 8;
+
+/// A member that has joined and left.
+struct Stay<'a> {
+    joined_ms: i64,
+    left_ms: i64,
+    client: &'a str,
+    how: &'a str,
+}
+
+/// The start of that member's later events, and its client.
+fn joined(event: &str) -> Option<(&str, &str)> {
+    let (member, client) = event.strip_suffix(") joined")?.split_once("(client ")?;
+    member.starts_with("member ").then_some((member, client))
+}
+
+/// A client's own words may name topics that the reader may not describe.
+fn without_client_reason(event: &str) -> String {
+    plain(
+        event
+            .split(crate::events::CLIENT_REASON)
+            .next()
+            .unwrap_or(event),
+    )
+}
+
+fn is_departure(how: &str) -> bool {
+    ["left", "timed out", "removed", "did not"]
+        .iter()
+        .any(|words| how.starts_with(words))
+}
+
+/// The longest chain of stays of which each began after the one before had ended.
+fn successions(events: &[(i64, String)]) -> Vec<Stay<'_>> {
+    let (mut present, mut stays) = (Vec::new(), Vec::new());
+    for (at_ms, event) in events {
+        present.extend(joined(event).map(|(member, client)| (member, client, *at_ms)));
+        let ended = present.iter().find_map(|&(member, client, joined_ms)| {
+            let how = event.strip_prefix(member).filter(|how| is_departure(how))?;
+            Some(Stay {
+                joined_ms,
+                left_ms: *at_ms,
+                client,
+                how,
+            })
+        });
+        if let Some(stay) = ended {
+            stays.push(stay);
+            present.clear();
+        }
+    }
+    stays
+}
+
+pub(super) fn has_departure(group: &GroupSample, since_ms: i64) -> bool {
+    group.events.iter().any(|(at_ms, event)| {
+        *at_ms >= since_ms
+            && event.starts_with("member ")
+            && event
+                .match_indices(' ')
+                .any(|(index, _)| is_departure(&event[index + 1..]))
+    })
+}
+
+pub(super) fn judge(now: Now, group: &GroupSample, caught_up_ms: i64) -> Option<Finding> {
+    let events = &group.events[group
+        .events
+        .partition_point(|(at_ms, _)| !now.is_within(WINDOW, *at_ms))..];
+    let subject = Subject::Group(group.name.clone());
+    let finding = |cause: String, advice: &str| {
+        let remedy = format!(
+            "{advice}; `chronik group describe {} --events` lists the rebalances",
+            argument(&group.name)
+        );
+        Finding::new(
+            code::REBALANCE_LOOP,
+            subject.clone(),
+            format!("{subject} keeps rebalancing: {cause}"),
+        )
+        .with_remedy(remedy)
+    };
+    let stays = successions(events);
+    let Some([first, .., last]) = stays.last_chunk::<SUCCESSIONS>() else {
+        let starts = events.iter().rev().take_while(|(_, event)| {
+            !event.starts_with("member ") && !event.starts_with("static member ")
+        });
+        let starts: Vec<_> = starts
+            .filter_map(|(at_ms, event)| Some((*at_ms, event.strip_prefix(REBALANCE_STARTED)?)))
+            .collect();
+        let rounds: BTreeSet<_> = starts
+            .iter()
+            .map(|(at_ms, _)| at_ms / now.interval_ms)
+            .collect();
+        let (_, reason) = starts.first().filter(|(at_ms, _)| {
+            now.is_within(6, *at_ms) && (rounds.len() >= RESTLESS_ROUNDS || starts.len() >= 20)
+        })?;
+        let found = finding(
+            format!("the latest reason is: {}", without_client_reason(reason)),
+            "check whether the consumers keep changing their subscriptions",
+        );
+        return Some(found.as_note_if(now.is_within(10, caught_up_ms)));
+    };
+    let lasted = last.left_ms - first.joined_ms;
+    if now.since(last.left_ms) > lasted.max(now.rounds(4)) {
+        return None;
+    }
+    let is_slow = ["poll", "rebalance timeout"]
+        .iter()
+        .any(|words| last.how.contains(words));
+    let advice = match last.how {
+        _ if is_slow => {
+            "a batch takes longer than max.poll.interval.ms: raise that setting, or lower max.poll.records"
+        }
+        "timed out" => {
+            "the consumer stops sending heartbeats: check for crashes and long pauses, or raise the session timeout"
+        }
+        _ => code::REBALANCE_LOOP.remedy,
+    };
+    let cause = format!(
+        "members joined and left {SUCCESSIONS} times in {}; the last, client {}, stayed for {} ({})",
+        span(lasted),
+        plain(&last.client.replace(" at /", " at ")),
+        span(last.left_ms - last.joined_ms),
+        without_client_reason(last.how)
+    );
+    // A job that runs every minute, or consumers that an autoscaler adds and removes.
+    let keeps_up = caught_up_ms > first.joined_ms.min(now.ms - now.rounds(6));
+    Some(
+        finding(cause, advice)
+            .since(stays[0].joined_ms)
+            .as_note_if(keeps_up && !is_slow),
+    )
+}

@@ -1,0 +1,499 @@
+//! The findings of one group, from its latest sample and its history.
+
+use std::collections::BTreeSet;
+
+use super::track::{PartitionTrack, Track};
+use super::{AFTERMATH, GroupSample, LogFacts, Member, PartitionSample, TopicSample, rebalances};
+use crate::code::{self, Code};
+use crate::text::{and_others, argument, plain, records, span};
+use crate::{Finding, Now, Subject};
+
+/// The client id of Kafka's console consumer.
+const CONSOLE: &str = "console-consumer";
+/// That of `chronik consume`.
+const COMMAND: &str = "chronik";
+
+/// A partition that the group reads, and whose leader has responded.
+struct Row<'a> {
+    topic: &'a TopicSample,
+    sample: &'a PartitionSample,
+    log: &'a LogFacts,
+    track: &'a PartitionTrack,
+}
+
+impl Row<'_> {
+    fn name(&self) -> String {
+        format!("{}-{}", self.topic.name, self.sample.partition)
+    }
+
+    fn next_offset(&self) -> i64 {
+        self.track.offset.max(self.log.start)
+    }
+
+    fn lag(&self) -> i64 {
+        self.log.records(self.next_offset(), self.log.end)
+    }
+}
+
+struct Case<'a> {
+    now: Now,
+    group: &'a GroupSample,
+    track: &'a Track,
+    rows: Vec<Row<'a>>,
+    /// The group's name in a command.
+    id: String,
+}
+
+pub(super) fn judge(now: Now, group: &GroupSample, track: &mut Track) -> Vec<Finding> {
+    let case = Case::new(now, group, track);
+    let looping = rebalances::judge(now, group, track.caught_up_ms.max(track.first_ms));
+    let is_loop_at_fault = looping
+        .as_ref()
+        .is_some_and(|it| it.severity < crate::Severity::Note);
+    let halted = case.stopped().or_else(|| case.stuck(is_loop_at_fault));
+    let slow = case
+        .falling_behind()
+        .filter(|_| halted.is_none() && !is_loop_at_fault);
+    let lost = case.lost();
+    let at_risk = case.at_risk().filter(|_| lost.is_none());
+    // A new coordinator knows the last member only from what the earlier one had found.
+    let was_console = |it: &Finding| {
+        it.is(code::GROUP_STOPPED) && it.cause.contains(&format!("client {CONSOLE} at"))
+    };
+    let is_abandoned = group.members.is_empty()
+        && (case.was_read_by(CONSOLE)
+            || track.is_abandoned
+            || track.inherited.iter().any(was_console));
+    let found = [
+        lost,
+        at_risk,
+        halted,
+        slow,
+        looping,
+        case.unassigned(),
+        case.expiring(),
+    ];
+    let mut found: Vec<_> = found
+        .into_iter()
+        .flatten()
+        .map(|finding| finding.as_note_if(is_abandoned))
+        .collect();
+    let mut inherited = track.inherited.clone();
+    inherited.retain(|old| {
+        case.may_still_hold(old)
+            && !found
+                .iter()
+                .any(|own| own.code == old.code && own.severity <= old.severity)
+    });
+    found.extend(inherited.iter().cloned());
+    (track.inherited, track.is_abandoned) = (inherited, is_abandoned);
+    for finding in &mut found {
+        let earlier = track
+            .findings
+            .iter()
+            .find(|earlier| earlier.code == finding.code);
+        finding.since_ms = earlier
+            .and_then(|earlier| earlier.since_ms)
+            .or(finding.since_ms)
+            .or(Some(now.ms));
+    }
+    crate::combine(found)
+}
+
+/// For a group that has disappeared.
+pub(super) fn expired(now: Now, group: &str, track: &Track) -> Option<Finding> {
+    let warning = track
+        .findings
+        .iter()
+        .find(|it| it.is(code::OFFSETS_EXPIRING))
+        .filter(|_| track.expires_ms <= Some(now.ms))?;
+    let cause = format!(
+        "the offsets of {} have expired, so its consumers will start where auto.offset.reset says",
+        warning.subject
+    );
+    let mut finding = Finding::new(code::OFFSETS_EXPIRED, warning.subject.clone(), cause)
+        .since(now.ms)
+        .with_severity(warning.severity);
+    if let Some((topic, known)) = track
+        .topics
+        .iter()
+        .find(|(_, topic)| !topic.partitions.is_empty())
+    {
+        let offsets: Vec<_> = known
+            .partitions
+            .iter()
+            .take(20)
+            .map(|it| format!("{}={}", it.partition, it.offset))
+            .collect();
+        let first = known.partitions[0];
+        finding = finding.in_topic(topic).with_remedy(format!(
+            "set each offset before they start, as in `chronik group reset-offsets {} --topic {topic}:{} --to {} --execute`; by partition, those of {topic} began with {}",
+            argument(group), first.partition, first.offset, offsets.join(", ")
+        ));
+    }
+    Some(finding)
+}
+
+impl Member {
+    fn describe(&self) -> String {
+        format!(
+            "client {} at {}",
+            plain(&self.client_id),
+            plain(self.host.trim_start_matches('/'))
+        )
+    }
+}
+
+impl<'a> Case<'a> {
+    fn new(now: Now, group: &'a GroupSample, track: &'a Track) -> Self {
+        // Consumers that store their offsets elsewhere cannot be judged.
+        let topics = group
+            .topics
+            .iter()
+            .filter(|topic| topic.partitions.iter().any(|it| it.committed.is_some()));
+        let rows = topics.flat_map(|topic| {
+            topic.partitions.iter().filter_map(move |sample| {
+                Some(Row {
+                    topic,
+                    sample,
+                    log: sample.log.as_ref()?,
+                    track: track.partition(&topic.name, sample.partition)?,
+                })
+            })
+        });
+        Self {
+            now,
+            group,
+            track,
+            rows: rows.collect(),
+            id: argument(&group.name),
+        }
+    }
+
+    fn finding(&self, code: &Code, rows: &[&Row<'_>], predicate: String) -> Finding {
+        let subject = Subject::Group(self.group.name.clone());
+        let cause = format!("{subject} {predicate}");
+        let mut seen = BTreeSet::new();
+        let topics = rows
+            .iter()
+            .map(|row| &row.topic.name)
+            .filter(|name| seen.insert(*name))
+            .cloned()
+            .collect();
+        Finding {
+            topics,
+            ..Finding::new(code, subject, cause)
+        }
+    }
+
+    /// The rows that have a weight, the heaviest first.
+    fn heaviest(&self, weight: impl Fn(&Row<'_>) -> Option<i64>) -> Option<Vec<&Row<'a>>> {
+        let mut rows: Vec<_> = self
+            .rows
+            .iter()
+            .filter(|row| weight(row) > Some(0))
+            .collect();
+        rows.sort_by_key(|row| std::cmp::Reverse(weight(row)));
+        (!rows.is_empty()).then_some(rows)
+    }
+
+    fn was_read_by(&self, client_id: &str) -> bool {
+        self.track
+            .run
+            .member
+            .as_ref()
+            .is_some_and(|member| member.client_id == client_id)
+    }
+
+    fn was_found(&self, code: &Code) -> bool {
+        self.track.findings.iter().any(|finding| finding.is(code))
+    }
+
+    fn if_unused(&self) -> String {
+        format!(
+            "if it is no longer used, run `chronik group delete {}`",
+            self.id
+        )
+    }
+
+    fn may_still_hold(&self, inherited: &Finding) -> bool {
+        let is_within = |rounds| self.now.is_within(rounds, self.track.first_ms);
+        let is_behind = self.track.caught_up_ms != self.now.ms;
+        match inherited {
+            it if it.is(code::RECORDS_LOST) => is_within(AFTERMATH),
+            it if it.is(code::GROUP_FALLING_BEHIND) => is_within(2) || self.track.growth.is_some(),
+            it if it.is(code::GROUP_STOPPED) => is_within(14) && self.group.members.is_empty(),
+            it if it.is(code::TOPIC_UNASSIGNED) => is_within(14),
+            it if it.is(code::OFFSETS_EXPIRING) || it.is(code::OFFSETS_EXPIRED) => false,
+            it if it.is(code::REBALANCE_LOOP) => {
+                is_within(rebalances::WINDOW) && (is_behind || !self.group.events.is_empty())
+            }
+            _ => is_within(14) && is_behind,
+        }
+    }
+
+    fn lost(&self) -> Option<Finding> {
+        let rows = self.heaviest(|row| {
+            self.now
+                .is_within(AFTERMATH, row.track.lost_ms)
+                .then_some(row.track.lost)
+        })?;
+        let (first, count) = (
+            rows[0],
+            records(rows.iter().map(|row| row.track.lost).sum()),
+        );
+        let predicate = format!(
+            "has lost up to {count} of {}{}, because retention overtook it",
+            first.name(),
+            and_others(rows.len() - 1)
+        );
+        let topic = &first.topic.name;
+        let mut remedy = format!(
+            "send them again from their source, and keep records for longer (`chronik topic describe {topic}` shows the retention) or consume faster"
+        );
+        let overtaken: Vec<_> = rows
+            .iter()
+            .filter(|row| row.topic.name == *topic && row.track.offset < row.log.start)
+            .map(|row| row.sample.partition.to_string())
+            .collect();
+        if !overtaken.is_empty() && self.group.members.is_empty() {
+            remedy += &format!(
+                "; so that it skips no more, run `chronik group reset-offsets {} --topic {topic}:{} --to earliest --execute`",
+                self.id,
+                overtaken.join(",")
+            );
+        }
+        Some(
+            self.finding(code::RECORDS_LOST, &rows, predicate)
+                .with_remedy(remedy),
+        )
+    }
+
+    fn at_risk(&self) -> Option<Finding> {
+        let rounds = if self.track.empty_since_ms.is_some() {
+            1
+        } else {
+            6
+        };
+        if self
+            .now
+            .is_within(rounds, self.track.gained_ms.max(self.track.caught_up_ms))
+            && !self.was_found(code::RECORDS_AT_RISK)
+        {
+            return None;
+        }
+        let rows = self.heaviest(|row| {
+            let expiry = row.log.expiry.filter(|_| {
+                row.log
+                    .records(row.track.read_upto.max(row.log.start), row.log.end)
+                    > 0
+            })?;
+            let is_soon = expiry.percent >= 40
+                && expiry
+                    .left_ms
+                    .is_some_and(|left| left < self.now.rounds(10));
+            (expiry.percent >= 75 || is_soon).then(|| expiry.percent.try_into().unwrap_or(i64::MAX))
+        })?;
+        let (first, expiry) = (rows[0], rows[0].log.expiry?);
+        let (setting, when) = match expiry.left_ms {
+            Some(0) => ("retention.ms", "at its next check".to_owned()),
+            Some(left) => ("retention.ms", format!("in {}", span(left))),
+            None => (
+                "retention.bytes",
+                format!(
+                    "soon, because newer ones take {}% of retention.bytes",
+                    expiry.percent
+                ),
+            ),
+        };
+        let predicate = format!(
+            "is about to lose unread records of {}{}: retention deletes the first {when}",
+            first.name(),
+            and_others(rows.len() - 1)
+        );
+        let raised = expiry
+            .limit
+            .saturating_mul(expiry.percent / 100 + 1)
+            .saturating_mul(2);
+        let then = if self.group.members.is_empty() {
+            format!("start its consumers; {}", self.if_unused())
+        } else {
+            "fix or add consumers".to_owned()
+        };
+        let remedy = format!(
+            "gain time with `chronik topic alter {} --config {setting}={raised}`, and {then}",
+            first.topic.name
+        );
+        Some(
+            self.finding(code::RECORDS_AT_RISK, &rows, predicate)
+                .with_remedy(remedy),
+        )
+    }
+
+    /// The partitions whose records have waited for too long, counted from `from_ms` at the earliest.
+    fn waiting(
+        &self,
+        from_ms: i64,
+        patience_ms: i64,
+        is_meant: impl Fn(&Row<'_>) -> bool,
+    ) -> Option<(Vec<&Row<'a>>, i64)> {
+        let since = |row: &Row<'_>| Some(row.track.waiting_since_ms?.max(from_ms));
+        let rows = self.heaviest(|row| {
+            (self.now.since(since(row)?) >= patience_ms && is_meant(row)).then(|| row.lag())
+        })?;
+        let since_ms = since(rows[0])?;
+        Some((rows, since_ms))
+    }
+
+    fn stopped(&self) -> Option<Finding> {
+        let (empty_since, run) = (self.track.empty_since_ms?, &self.track.run);
+        // Consumers that assign partitions themselves commit without being members.
+        let patience = if run.member.is_some() {
+            self.now.rounds(8)
+        } else {
+            self.track.patience_ms(self.now)
+        };
+        let (rows, _) = self.waiting(empty_since, patience, |_| true)?;
+        let last = run
+            .member
+            .as_ref()
+            .map(|member| format!("; its last member was {}", member.describe()))
+            .unwrap_or_default();
+        let lag = records(rows.iter().map(|row| row.lag()).sum());
+        let predicate = format!(
+            "has stopped: it has no members, and a lag of {lag} in {}{}{last}",
+            rows[0].name(),
+            and_others(rows.len() - 1)
+        );
+        let finding = self
+            .finding(code::GROUP_STOPPED, &rows, predicate)
+            .with_remedy(format!("start its consumers; {}", self.if_unused()));
+        Some(
+            finding
+                .since(empty_since)
+                .as_note_if(!run.is_service || self.was_read_by(COMMAND)),
+        )
+    }
+
+    fn stuck(&self, is_loop_at_fault: bool) -> Option<Finding> {
+        let (track, patience) = (self.track, self.track.patience_ms(self.now));
+        // A group that works through a backlog may read one partition after the other.
+        let is_catching_up = track.is_catching_up();
+        if track.empty_since_ms.is_some() || (is_catching_up && !self.was_found(code::GROUP_STUCK))
+        {
+            return None;
+        }
+        let is_held = |row: &Row<'_>| {
+            row.log.stable < row.log.end && row.log.records(row.next_offset(), row.log.stable) == 0
+        };
+        let is_owned = |row: &Row<'_>| row.sample.member.is_some() || !self.group.is_stable;
+        let Some((rows, since)) = self.waiting(track.run.started_ms, patience, |row| {
+            is_owned(row) && !is_held(row)
+        }) else {
+            let (rows, since) = self.waiting(track.run.started_ms, patience, is_held)?;
+            let predicate = format!(
+                "has waited {} for an open transaction at offset {} of {}{}",
+                span(self.now.since(since)),
+                rows[0].log.stable,
+                rows[0].name(),
+                and_others(rows.len() - 1)
+            );
+            return Some(
+                self.finding(code::GROUP_BLOCKED, &rows, predicate)
+                    .since(since),
+            );
+        };
+        let (first, offset) = (rows[0], rows[0].next_offset());
+        let (topic, partition) = (&first.topic.name, first.sample.partition);
+        let member = first
+            .sample
+            .member
+            .and_then(|index| self.group.members.get(index))
+            .or(track.run.member.as_ref());
+        let predicate = format!(
+            "is stuck at offset {offset} of {}{}: {} has committed nothing there for {}, with a lag of {}",
+            first.name(),
+            and_others(rows.len() - 1),
+            member.map_or_else(|| "its consumer".to_owned(), Member::describe),
+            span(self.now.since(since)),
+            records(first.lag())
+        );
+        let mut remedy = format!(
+            "read the consumer's log and the next record, `chronik consume {topic} --partition {partition} --offset {offset} --count 1`; to skip it, stop the consumers and run `chronik group reset-offsets {} --topic {topic}:{partition} --to {} --execute`",
+            self.id,
+            offset + 1
+        );
+        if is_loop_at_fault || rebalances::has_departure(self.group, since) {
+            remedy = format!(
+                "its members also leave the group, so raise max.poll.interval.ms if a batch takes longer than that; otherwise {remedy}"
+            );
+        }
+        Some(Finding {
+            record: Some((partition, offset)),
+            ..self
+                .finding(code::GROUP_STUCK, &rows, predicate)
+                .with_remedy(remedy)
+                .since(since)
+        })
+    }
+
+    fn falling_behind(&self) -> Option<Finding> {
+        let growth = self
+            .track
+            .growth
+            .as_ref()
+            .filter(|it| it.rounds >= 10 && it.rounds_with_commits >= 3)?;
+        let rate = growth.produced / growth.rounds;
+        // The lag of a group that keeps up varies with the time of its commits.
+        let rows = self
+            .heaviest(|row| Some(row.lag()))
+            .filter(|_| growth.produced - growth.consumed > 2 * rate.max(1))?;
+        let may_be_backfill = self.track.usual_rate.is_none_or(|usual| rate > 2 * usual);
+        let predicate = format!(
+            "falls ever further behind, most in {}: in {} it has read {}, while {} arrived",
+            rows[0].name(),
+            span(self.now.rounds(growth.rounds)),
+            records(growth.consumed),
+            growth.produced
+        );
+        Some(
+            self.finding(code::GROUP_FALLING_BEHIND, &rows, predicate)
+                .since(growth.since_ms)
+                .as_note_if(growth.rounds < if may_be_backfill { 720 } else { 60 }),
+        )
+    }
+
+    fn unassigned(&self) -> Option<Finding> {
+        let mut topics = self
+            .track
+            .topics
+            .iter()
+            .filter_map(|(name, topic)| Some((name, topic.unassigned_since_ms?)));
+        // A consumer may learn of a new topic only after `metadata.max.age.ms`, 5 minutes.
+        let (topic, since) = topics.find(|(_, since)| !self.now.is_within(12, *since))?;
+        let members: BTreeSet<_> = self.group.members.iter().map(Member::describe).collect();
+        let predicate = format!(
+            "has assigned topic {topic} to no member although one subscribes to it, as when applications with different topics share a group id; its members are {}",
+            chronik_types::words::some_of(members)
+        );
+        Some(
+            self.finding(code::TOPIC_UNASSIGNED, &[], predicate)
+                .in_topic(topic)
+                .since(since),
+        )
+    }
+
+    fn expiring(&self) -> Option<Finding> {
+        let left = self.group.expires_ms?.saturating_sub(self.now.ms);
+        let retention = self.group.offsets_retention_ms;
+        let notice = (retention / 4)
+            .min(86_400_000)
+            .max(self.now.rounds(2).min(retention / 4 * 3));
+        (left <= notice).then(|| {
+            let when = if left > 0 { format!("in {}", span(left)) } else { "at the next check".to_owned() };
+            let predicate = format!("has no members, and its offsets expire {when}; its consumers would then start where auto.offset.reset says");
+            let remedy = format!("start its consumers, or raise offsets.retention.minutes; {}", self.if_unused());
+            self.finding(code::OFFSETS_EXPIRING, &[], predicate).with_remedy(remedy).as_note_if(self.track.lag == 0)
+        })
+    }
+}

@@ -1,0 +1,381 @@
+//! What the samples of one group add up to.
+
+use std::collections::BTreeMap;
+
+use chronik_types::Uuid;
+
+use super::{GroupSample, LogFacts, Member, PartitionSample};
+use crate::{Finding, Now, Severity, code};
+
+/// A group that has kept up for this many rounds waits for records, unlike a job that exits when it has read all.
+const SERVICE_ROUNDS: u32 = 4;
+/// No job runs for longer.
+const JOB_ROUNDS_MAX: i64 = 1440;
+/// A lag that reaches no new peak in this many rounds has stopped growing.
+const PEAK_ROUNDS: i64 = 10;
+/// A group has left a topic if it has gone on committing others for this many rounds.
+const LEFT_ROUNDS: i64 = 2880;
+
+#[derive(Debug, Default)]
+pub(super) struct Track {
+    pub(super) findings: Vec<Finding>,
+    pub(super) inherited: Vec<Finding>,
+    /// Whether a console consumer has left it.
+    pub(super) is_abandoned: bool,
+    pub(super) first_ms: i64,
+    pub(super) sampled_ms: i64,
+    pub(super) topics: BTreeMap<String, TopicTrack>,
+    pub(super) expires_ms: Option<i64>,
+    /// The current or last time with members.
+    pub(super) run: Run,
+    pub(super) empty_since_ms: Option<i64>,
+    /// When it had last read all that the sample before had.
+    pub(super) caught_up_ms: i64,
+    /// When its lag last shrank, or it started or was reset.
+    pub(super) gained_ms: i64,
+    pub(super) lag: i64,
+    /// A bit for each of the last rounds, set if its lag shrank.
+    gains: u8,
+    pub(super) growth: Option<Growth>,
+    /// The records per round with which it has kept up.
+    pub(super) usual_rate: Option<i64>,
+    /// The longest waits of records for a commit, in the last two rounds that ended one.
+    waits_ms: [i64; 2],
+    committed_ms: i64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Run {
+    pub(super) member: Option<Member>,
+    pub(super) started_ms: i64,
+    /// For how long the group had been idle before.
+    pub(super) pause_ms: i64,
+    pub(super) is_service: bool,
+    kept_up: u32,
+}
+
+/// A time in which the lag has kept growing.
+#[derive(Debug, Default)]
+pub(super) struct Growth {
+    pub(super) since_ms: i64,
+    pub(super) rounds: i64,
+    pub(super) produced: i64,
+    pub(super) consumed: i64,
+    pub(super) rounds_with_commits: u32,
+    peak: i64,
+    peak_ms: i64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct TopicTrack {
+    id: Uuid,
+    pub(super) is_left: bool,
+    pub(super) unassigned_since_ms: Option<i64>,
+    /// Ascending.
+    pub(super) partitions: Vec<PartitionTrack>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PartitionTrack {
+    pub(super) partition: i32,
+    /// The committed offset, or else the log's end at the first sample.
+    pub(super) offset: i64,
+    /// Every record below it was read once, or is counted as lost.
+    pub(super) read_upto: i64,
+    end: i64,
+    /// Since when records have waited at `offset`.
+    pub(super) waiting_since_ms: Option<i64>,
+    pub(super) lost: i64,
+    pub(super) lost_ms: i64,
+}
+
+/// Sums over the partitions, for one round.
+#[derive(Default)]
+struct Step {
+    lag: i64,
+    produced: i64,
+    consumed: i64,
+    is_behind: bool,
+    /// A partition is new, unavailable or was reset, so the sums cannot be compared.
+    is_irregular: bool,
+    longest_wait_ms: Option<i64>,
+}
+
+impl LogFacts {
+    /// The records in a range of offsets, unless the only one may be a marker.
+    pub(super) fn records(&self, from: i64, upto: i64) -> i64 {
+        Some(upto.saturating_sub(from))
+            .filter(|count| *count > i64::from(self.has_markers))
+            .unwrap_or(0)
+    }
+}
+
+impl Track {
+    pub(super) fn new(now: Now, mut inherited: Vec<Finding>) -> Self {
+        inherited.retain(|it| it.node.is_some() && !it.is(code::COMMIT_STORM));
+        let is_service = inherited
+            .iter()
+            .any(|it| it.is(code::GROUP_STOPPED) && it.severity == Severity::Warning);
+        Self {
+            inherited,
+            first_ms: now.ms,
+            gained_ms: now.ms,
+            run: Run {
+                is_service,
+                started_ms: now.ms,
+                ..Run::default()
+            },
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn partition(&self, topic: &str, partition: i32) -> Option<&PartitionTrack> {
+        self.topics.get(topic)?.find(partition)
+    }
+
+    /// The lag of a group that keeps up shrinks in half of the rounds.
+    pub(super) const fn is_catching_up(&self) -> bool {
+        self.gains.count_ones() >= 6
+    }
+
+    /// For how long records may wait for a commit.
+    pub(super) fn patience_ms(&self, now: Now) -> i64 {
+        now.rounds(10)
+            .max(3 * self.waits_ms[0].min(self.waits_ms[1]))
+    }
+
+    pub(super) fn update(&mut self, now: Now, sample: &GroupSample) {
+        (self.sampled_ms, self.expires_ms) = (now.ms, sample.expires_ms);
+        self.follow_members(now, sample);
+        let step = self.follow_topics(now, sample);
+        if let Some(wait) = step.longest_wait_ms {
+            self.waits_ms = [wait.min(now.since(self.run.started_ms)), self.waits_ms[0]];
+        }
+        self.gains = self.gains << 1 | u8::from(step.lag < self.lag);
+        if step.is_irregular || step.lag < self.lag {
+            self.gained_ms = now.ms;
+        }
+        if !step.is_behind && !step.is_irregular {
+            self.caught_up_ms = now.ms;
+            self.usual_rate = Some(self.usual_rate.map_or(step.consumed, |usual| {
+                (usual * 7 + step.consumed.min(step.produced) + 4) / 8
+            }));
+            self.run.kept_up += u32::from(!sample.members.is_empty());
+        }
+        // A sink that commits rarely is seldom seen caught up.
+        let ran_ms = if sample.members.is_empty() {
+            0
+        } else {
+            now.since(self.run.started_ms)
+        };
+        self.run.is_service |= (self.run.kept_up >= SERVICE_ROUNDS && ran_ms > self.run.pause_ms)
+            || ran_ms > now.rounds(JOB_ROUNDS_MAX);
+        self.follow_growth(now, &step);
+        self.lag = step.lag;
+    }
+
+    fn follow_members(&mut self, now: Now, sample: &GroupSample) {
+        // A consumer that crashes in a loop is rarely there at a sample.
+        let has_just_changed = sample
+            .events
+            .last()
+            .is_some_and(|(at_ms, _)| now.is_within(2, *at_ms));
+        if sample.members.is_empty() && !has_just_changed {
+            self.empty_since_ms.get_or_insert(now.ms);
+        } else if let Some(since) = self.empty_since_ms.take() {
+            let idle_since = if self.committed_ms > 0 {
+                since.min(self.committed_ms)
+            } else {
+                since
+            };
+            let is_service = self.run.is_service && now.is_within(120, since);
+            self.run = Run {
+                started_ms: now.ms,
+                pause_ms: now.since(idle_since),
+                is_service,
+                ..Run::default()
+            };
+            self.gained_ms = now.ms;
+        }
+        if let Some(member) = sample.members.first() {
+            self.run.member = Some(member.clone());
+        }
+    }
+
+    fn follow_topics(&mut self, now: Now, sample: &GroupSample) -> Step {
+        let latest = |partitions: &[PartitionSample]| {
+            partitions
+                .iter()
+                .map(|it| it.committed_ms)
+                .max()
+                .unwrap_or(0)
+        };
+        self.committed_ms = sample
+            .topics
+            .iter()
+            .map(|topic| latest(&topic.partitions))
+            .max()
+            .unwrap_or(0);
+        let (mut before, mut step) = (std::mem::take(&mut self.topics), Step::default());
+        for topic in &sample.topics {
+            let known = before
+                .remove(&topic.name)
+                .filter(|known| known.id == topic.id);
+            let is_assigned = topic.partitions.iter().any(|it| it.member.is_some());
+            let is_left = match &known {
+                _ if sample.is_stable => !topic.is_subscribed && !is_assigned,
+                Some(known) if self.run.member.is_some() => known.is_left && !topic.is_subscribed,
+                _ => {
+                    !topic.is_subscribed
+                        && self.committed_ms - latest(&topic.partitions) > now.rounds(LEFT_ROUNDS)
+                }
+            };
+            let known = known.unwrap_or_default();
+            let is_unassigned = sample.is_stable && topic.is_subscribed && !is_assigned;
+            let partitions = topic.partitions.iter().filter(|_| !is_left);
+            let partitions = partitions
+                .filter_map(|it| {
+                    PartitionTrack::next(known.find(it.partition), now, sample, it, &mut step)
+                })
+                .collect();
+            let unassigned_since_ms =
+                is_unassigned.then(|| known.unassigned_since_ms.unwrap_or(now.ms));
+            self.topics.insert(
+                topic.name.clone(),
+                TopicTrack {
+                    id: topic.id,
+                    is_left,
+                    unassigned_since_ms,
+                    partitions,
+                },
+            );
+        }
+        step
+    }
+
+    fn follow_growth(&mut self, now: Now, step: &Step) {
+        let growth = self.growth.get_or_insert_with(|| Growth {
+            since_ms: now.ms,
+            peak_ms: now.ms,
+            ..Growth::default()
+        });
+        growth.rounds += 1;
+        growth.produced += step.produced;
+        growth.consumed += step.consumed;
+        growth.rounds_with_commits += u32::from(step.consumed > 0);
+        if step.lag > growth.peak {
+            (growth.peak, growth.peak_ms) = (step.lag, now.ms);
+        }
+        let is_idle =
+            self.empty_since_ms.is_some() && !now.is_within(PEAK_ROUNDS, self.committed_ms);
+        if !step.is_behind
+            || step.is_irregular
+            || is_idle
+            || self.run.started_ms == now.ms
+            || !now.is_within(PEAK_ROUNDS, growth.peak_ms)
+        {
+            self.growth = None;
+        }
+    }
+}
+
+impl TopicTrack {
+    fn find(&self, partition: i32) -> Option<&PartitionTrack> {
+        self.partitions.get(
+            self.partitions
+                .binary_search_by_key(&partition, |known| known.partition)
+                .ok()?,
+        )
+    }
+}
+
+impl PartitionTrack {
+    fn next(
+        known: Option<&Self>,
+        now: Now,
+        group: &GroupSample,
+        sample: &PartitionSample,
+        step: &mut Step,
+    ) -> Option<Self> {
+        step.is_irregular |= known.is_none() || sample.log.is_none();
+        let Some(log) = &sample.log else {
+            // The consumers are not at fault for this time.
+            return known.map(|known| Self {
+                waiting_since_ms: known
+                    .waiting_since_ms
+                    .map(|since| now.ms.min(since + now.interval_ms)),
+                ..*known
+            });
+        };
+        let offset = sample
+            .committed
+            .or_else(|| Some(known?.offset))
+            .unwrap_or(log.end)
+            .min(log.end)
+            .max(0);
+        let before = known.copied().unwrap_or_else(|| Self {
+            partition: sample.partition,
+            offset,
+            read_upto: offset,
+            end: log.end,
+            ..Self::default()
+        });
+        let mut next = Self {
+            offset,
+            end: log.end,
+            ..before
+        };
+        if known.is_some() && sample.committed.is_some() {
+            next.count_loss(now, before.offset, log, group.is_shared);
+        }
+        next.read_upto = next.read_upto.max(offset).min(log.end);
+        if offset != before.offset
+            && let Some(since) = next.waiting_since_ms.take()
+        {
+            step.longest_wait_ms = step.longest_wait_ms.max(Some(now.since(since)));
+        }
+        let lag = log.records(offset.max(log.start), log.end);
+        next.waiting_since_ms = (lag > 0).then(|| next.waiting_since_ms.unwrap_or(now.ms));
+        if sample.committed.is_some() {
+            // With the deleted records, or retention would seem to help the group.
+            step.lag += log.records(offset, log.end);
+            step.produced += (log.end - before.end).max(0);
+            step.consumed += (offset - before.offset).max(0);
+            step.is_behind |= lag > 0 && log.records(offset, before.end) > 0;
+            step.is_irregular |= offset < before.offset;
+        }
+        Some(next)
+    }
+
+    /// A group that moves may still have the deleted records in its buffers, so then only a refused fetch counts.
+    fn count_loss(&mut self, now: Now, previous: i64, log: &LogFacts, is_shared: bool) {
+        let offset = self.offset;
+        let passed = log.misses.iter().filter(|miss| {
+            (previous..offset).contains(&miss.offset)
+                && miss.start <= offset
+                && miss.start > log.trimmed
+        });
+        // With `auto.offset.reset=latest` it also skips what the log still has.
+        let skipped = passed.map(|miss| {
+            (
+                miss.offset,
+                if offset >= miss.end {
+                    miss.end
+                } else {
+                    miss.start
+                },
+            )
+        });
+        // The broker moves a share group to the log's start.
+        let overtaken = (offset == previous || is_shared).then_some((previous, log.start));
+        for (from, upto) in skipped.chain(overtaken) {
+            let lost = log.records(from.max(self.read_upto).max(log.trimmed), upto);
+            if lost > 0 {
+                (self.lost, self.lost_ms, self.read_upto) = (self.lost + lost, now.ms, upto);
+            }
+        }
+        if self.lost > 0 && offset < log.start && now.is_within(super::AFTERMATH, self.lost_ms) {
+            self.lost_ms = now.ms;
+        }
+    }
+}

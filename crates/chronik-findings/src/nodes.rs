@@ -1,0 +1,150 @@
+//! The rules for a node's certificates, addresses, elections and partitions.
+
+use std::collections::BTreeSet;
+
+use chronik_types::NodeId;
+use chronik_types::words::{shell_word, some_of};
+
+use crate::events::Events;
+use crate::text::{and_others, plain, span};
+use crate::{Finding, Now, Subject, code};
+
+const DAY_MS: i64 = 86_400_000;
+
+/// Judges a certificate by the start and the end of its validity.
+pub fn certificate(
+    now: Now,
+    node: NodeId,
+    listener: &str,
+    subject: &str,
+    [from_ms, until_ms]: [i64; 2],
+) -> Option<Finding> {
+    let (left, validity) = (
+        until_ms.saturating_sub(now.ms),
+        until_ms.saturating_sub(from_ms),
+    );
+    // A short-lived certificate is renewed automatically, after two thirds of its validity.
+    let notice = if validity < 5 * DAY_MS {
+        validity / 5
+    } else {
+        14 * DAY_MS
+    };
+    let finding = |code, when: String| {
+        Finding::new(
+            code,
+            Subject::node(node),
+            format!(
+                "the certificate {} of listener {listener} on node {node} {when}",
+                plain(subject)
+            ),
+        )
+    };
+    match left {
+        ..0 => Some(
+            finding(
+                code::CERTIFICATE_EXPIRED,
+                format!("expired {} ago, so clients refuse it", span(-left)),
+            )
+            .since(until_ms),
+        ),
+        _ if left < notice => Some(
+            finding(
+                code::CERTIFICATE_EXPIRING,
+                format!("expires in {}", span(left)),
+            )
+            .since(from_ms.max(until_ms - notice)),
+        ),
+        _ => None,
+    }
+}
+
+/// The advertised addresses of one listener on the nodes that serve.
+pub struct Advertised<'a> {
+    pub listener: &'a str,
+    pub addresses: Vec<(NodeId, String)>,
+}
+
+impl Advertised<'_> {
+    /// Whether `node` shares its address with later nodes, and with no earlier one.
+    pub fn duplicate(&self, node: NodeId) -> Option<Finding> {
+        let (_, own) = self.addresses.iter().find(|(id, _)| *id == node)?;
+        let sharing: Vec<_> = self
+            .addresses
+            .iter()
+            .filter(|(_, address)| address.eq_ignore_ascii_case(own))
+            .map(|(id, _)| *id)
+            .collect();
+        (sharing.len() > 1 && sharing[0] == node).then(|| {
+            let cause = format!("nodes {} advertise the same address {own} on listener {}, so clients reach only one of them", some_of(&sharing), self.listener);
+            Finding::new(code::DUPLICATE_ADDRESS, Subject::Listener(self.listener.to_owned()), cause)
+                .with_remedy(format!("correct the node that does not listen there: {}", self.correction("NODE")))
+        })
+    }
+
+    /// A node in a container may reach no advertised address, or all but its own. So only a minority of others counts.
+    pub fn unreachable(&self, from: NodeId, failures: &[(NodeId, String)]) -> Vec<Finding> {
+        let findings = self.addresses.iter().filter(|(id, _)| *id != from && failures.len() * 2 < self.addresses.len()).filter_map(|(id, address)| {
+            let (_, error) = failures.iter().find(|(failed, _)| failed == id)?;
+            let cause = format!("node {id} runs, but its advertised address {address} takes no connections from node {from}: {error}");
+            let remedy = format!("open that port, or correct the address: {}", self.correction(&id.to_string()));
+            Some(Finding::new(code::ADDRESS_UNREACHABLE, Subject::node(*id), cause).with_remedy(remedy))
+        });
+        findings.collect()
+    }
+
+    fn correction(&self, node: &str) -> String {
+        format!(
+            "`chronik config set --broker {node} {}`",
+            shell_word(format!(
+                "advertised.listeners={}://HOST:PORT",
+                self.listener
+            ))
+        )
+    }
+}
+
+/// The unclean elections of the last day, one finding for each topic.
+pub fn unclean_elections(now: Now, events: &Events) -> Vec<Finding> {
+    let recent = events
+        .of_kind("unclean_leader")
+        .filter(|event| now.is_within(2880, event.at_ms));
+    let mut elections: Vec<_> = recent
+        .filter_map(|event| {
+            Some((
+                event.fields.get("partition")?.rsplit_once('-')?,
+                event.fields.get("log_end")?,
+                event.at_ms,
+            ))
+        })
+        .collect();
+    elections.sort_by_key(|((topic, _), _, at_ms)| (*topic, -at_ms));
+    let findings = elections.chunk_by(|one, other| one.0.0 == other.0.0).map(|of_topic| {
+        let ((topic, partition), end, at_ms) = of_topic[0];
+        let partitions: BTreeSet<_> = of_topic.iter().map(|election| election.0.1).collect();
+        let cause = format!("an unclean leader election may have lost acknowledged records of {topic}-{partition} (from offset {end} on){}", and_others(partitions.len() - 1));
+        Finding::new(code::UNCLEAN_ELECTION, Subject::Topic(topic.to_owned()), cause).since(at_ms)
+    });
+    findings.collect()
+}
+
+/// Whether a partition has too many of the records of a topic with so many partitions.
+pub const fn is_hot(records: i64, of_topic: i64, partitions: usize) -> bool {
+    partitions >= 3 && records >= 1000 && records / 7 >= of_topic / 10
+}
+
+/// The finding for a partition that [`is_hot`].
+pub fn hot_partition(
+    topic: &str,
+    partition: i32,
+    records: i64,
+    of_topic: i64,
+    writers: BTreeSet<String>,
+) -> Finding {
+    let cause = format!(
+        "partition {topic}-{partition} has {records} of the topic's {of_topic} records, so one consumer gets most of the writes"
+    );
+    Finding {
+        clients: writers,
+        ..Finding::new(code::HOT_PARTITION, Subject::Topic(topic.to_owned()), cause)
+    }
+}

@@ -1,0 +1,129 @@
+//! Notes what a client writes and reads, and what it does wrong.
+
+use chronik_controller::acl::{Resource, ResourceType};
+use chronik_findings::Subject;
+use chronik_findings::faults::{Fault, is_typo};
+use chronik_log::Appended;
+use chronik_protocol::BatchHeader;
+use chronik_types::{ErrorCode, PartitionId, TopicId};
+
+use super::Context;
+use crate::replica::error_code::Failure;
+use crate::replica::validator::Rejected;
+use crate::telemetry::clients::Direction;
+
+/// A younger record is not compared with its topic's retention.
+const FRESH_MS: i64 = 60_000;
+
+impl Context {
+    pub(super) fn count_bytes(&self, topic: TopicId, direction: Direction, bytes: usize) {
+        if let Some(activity) = &self.connection.activity {
+            activity.count_bytes(topic, direction, bytes);
+        }
+    }
+
+    /// Remembers the group or the transactional id that the connection's later errors and commits belong to.
+    pub(super) fn note_resource(&self, resource: Resource<'_>) {
+        match (&self.connection.activity, resource.resource_type) {
+            (Some(activity), ResourceType::Group) => activity.set_group(resource.name),
+            (Some(activity), ResourceType::TransactionalId) => {
+                activity.set_transactional_id(resource.name)
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn note_batch(
+        &self,
+        (topic, number): (TopicId, PartitionId),
+        records: &[u8],
+        appended: &Appended,
+    ) {
+        let Some(activity) = &self.connection.activity else {
+            return;
+        };
+        activity.count_bytes(topic, Direction::Write, records.len());
+        let now = self.node.env.clock.wall().as_millis();
+        if appended.log_append_time.is_none()
+            && let Ok(header) = BatchHeader::parse(records)
+            && let timestamp = header.max_timestamp.max(header.base_timestamp)
+            && (0..now - FRESH_MS).contains(&timestamp)
+            && let Ok(partition) = self.node.partition(topic, number)
+            && let Some(fault) = partition
+                .retention()
+                .0
+                .and_then(|retention| Fault::of_timestamp(timestamp, now, retention))
+        {
+            activity.note_fault(
+                fault,
+                Subject::Topic(partition.topic.to_string()),
+                &timestamp.to_string(),
+            );
+        }
+    }
+
+    #[cold]
+    pub(super) fn note_refused_batch(
+        &self,
+        (topic, number): (TopicId, PartitionId),
+        rejected: &Rejected,
+    ) {
+        let Failure { code, text } = Failure::from(rejected);
+        let fault = match code {
+            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => Fault::TooLarge,
+            ErrorCode::InvalidTimestamp => Fault::TimestampRefused,
+            ErrorCode::InvalidRecord
+            | ErrorCode::CorruptMessage
+            | ErrorCode::UnsupportedCompressionType => Fault::InvalidRecords,
+            _ => return,
+        };
+        let (Some(activity), Ok(partition)) = (
+            &self.connection.activity,
+            self.node.partition(topic, number),
+        ) else {
+            return;
+        };
+        activity.count_bytes(topic, Direction::Write, 0);
+        let reason = match rejected {
+            Rejected::TooLarge { size, max } => {
+                format!("a batch had {size} bytes, and max.message.bytes is {max}")
+            }
+            // The reason for an invalid record may quote it, and those who see findings need not have Read.
+            _ if fault == Fault::InvalidRecords && self.node.config.authorizer.is_some() => {
+                code.name().to_owned()
+            }
+            _ => rejected
+                .record_errors()
+                .first()
+                .map(|error| error.message.clone())
+                .or(text)
+                .unwrap_or_else(|| code.name().to_owned()),
+        };
+        if activity.note_fault(fault, Subject::Topic(partition.topic.to_string()), &reason) {
+            tracing::info!(event = "batch_refused", partition = %partition.name(), client = activity.identity().to_string(), error = code.name(), reason, "refused a producer's batch");
+        }
+    }
+
+    pub(super) fn note_auto_created(&self, topic: &str) {
+        let Some(activity) = &self.connection.activity else {
+            return;
+        };
+        tracing::info!(
+            event = "topic_auto_created",
+            topic,
+            client = activity.identity().to_string(),
+            "a client's request created a topic automatically"
+        );
+        let image = self.node.image();
+        if let Some(similar) = self
+            .visible_topics(&image)
+            .find(|known| is_typo(topic, known.name.as_str()))
+        {
+            activity.note_fault(
+                Fault::Typo,
+                Subject::Topic(topic.to_owned()),
+                similar.name.as_str(),
+            );
+        }
+    }
+}

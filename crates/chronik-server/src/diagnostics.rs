@@ -1,0 +1,219 @@
+//! Says what is wrong: the findings, the events and the alerts of a node.
+//!
+//! In each round a node judges its own groups, clients and disk (`checks`, `groups`), and copies the ledger from the others.
+//! One node then takes the cluster's status and updates the ledger (`watcher`), and sends what has changed (`sender`).
+//! Requests to other nodes are those of an internal client. Absent: the rules (`chronik-findings`), and ACLs (`api`).
+
+mod checks;
+mod groups;
+mod sender;
+mod store;
+mod watcher;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_client::{
+    Client, ClientError, ClientOptions, ConnectionOptions, address_of, node_transport,
+};
+use chronik_findings::disk::Forecast;
+use chronik_findings::groups::Judge;
+use chronik_findings::ledger::{AlertStatus, Ledger};
+use chronik_findings::report::Findings;
+use chronik_findings::{Finding, Now, Subject};
+use chronik_io::sync::Mutex;
+use prometheus_client::metrics::MetricType;
+
+pub(crate) use self::sender::Receivers;
+pub use self::store::EventLog;
+use crate::broker::Broker;
+use crate::registry::Registry;
+use crate::tables::NodeAccess;
+use crate::telemetry::health::Stage;
+use crate::telemetry::scrape::Scrape;
+
+/// After so many rounds, a node has found again what it had found before its start.
+const WARM_ROUNDS: u64 = 10;
+/// A step that takes longer is given up, so that a hanging disk or node stops no other.
+const STEP_MAX: Duration = Duration::from_secs(25);
+
+pub(crate) struct Diagnostics {
+    node: Arc<Broker>,
+    registry: Arc<Registry>,
+    pub(crate) events: Arc<EventLog>,
+    receivers: Receivers,
+    judge: Mutex<Judge>,
+    forecast: Mutex<Forecast>,
+    state: Mutex<State>,
+    /// Held while the file is written.
+    saving: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct State {
+    rounds: u64,
+    /// From the last round, without those of groups.
+    findings: Vec<Finding>,
+    ledger: Ledger,
+    is_watcher: bool,
+}
+
+impl Diagnostics {
+    pub(crate) fn new(
+        node: Arc<Broker>,
+        registry: Arc<Registry>,
+        events: Arc<EventLog>,
+        receivers: Receivers,
+    ) -> Self {
+        let ledger = store::load(&node, &events);
+        Self {
+            node,
+            registry,
+            events,
+            receivers,
+            judge: Mutex::default(),
+            forecast: Mutex::default(),
+            state: Mutex::new(State {
+                ledger,
+                ..State::default()
+            }),
+            saving: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Runs until it is aborted.
+    pub(crate) async fn run(self: Arc<Self>, access: Arc<dyn NodeAccess>) {
+        tokio::join!(biased; Box::pin(self.keep_checking(&access)), Box::pin(self.keep_watching(&access)), Box::pin(self.keep_sending()), Box::pin(self.keep_beating()), Box::pin(self.keep_saving()));
+    }
+
+    async fn keep_checking(self: &Arc<Self>, access: &Arc<dyn NodeAccess>) {
+        loop {
+            tokio::time::sleep(self.interval()).await;
+            self.node.clients.end_round();
+            if self.node.health.stage() == Stage::Ready {
+                let of_groups = tokio::time::timeout(STEP_MAX, self.judge_groups(access)).await;
+                let mut findings = self.check_node().await;
+                findings.extend(of_groups.unwrap_or_else(|_| {
+                    Some(self.not_checked("has not judged its groups in time"))
+                }));
+                let mut state = self.state.lock();
+                (state.findings, state.rounds) = (findings, state.rounds + 1);
+            }
+        }
+    }
+
+    /// What this node has found, about one group or about everything.
+    pub(crate) fn findings(&self, group: Option<&str>) -> Findings {
+        let (now, image) = (self.now(), self.node.image());
+        let is_wanted = |subject: &Subject| match (subject, group) {
+            (Subject::Group(name), Some(group)) => name == group,
+            (Subject::Topic(name), None) => image.topic(name).is_some(),
+            (_, group) => group.is_none(),
+        };
+        let mut findings = self.node.clients.findings();
+        findings.extend(self.check_now(&image));
+        let judge = self.judge.lock();
+        findings.extend(
+            judge
+                .findings()
+                .filter(|finding| is_wanted(&finding.subject))
+                .cloned(),
+        );
+        let losses = group.map(|group| judge.losses(group)).unwrap_or_default();
+        drop(judge);
+        let state = self.state.lock();
+        findings.extend(state.findings.iter().cloned());
+        findings.retain(|finding| is_wanted(&finding.subject));
+        let alerts = state
+            .ledger
+            .open()
+            .filter(|entry| is_wanted(&entry.finding.subject))
+            .map(|entry| {
+                let (code, subject) = entry.finding.key();
+                AlertStatus {
+                    code,
+                    subject,
+                    since_ms: entry.finding.since_ms,
+                    is_sent: entry.announced.is_some(),
+                }
+            });
+        let left_out = chronik_findings::limit_per_code(&mut findings);
+        findings.extend((left_out > 0).then(|| {
+            self.not_checked(&format!("has {left_out} more findings with the same codes"))
+        }));
+        for finding in &mut findings {
+            finding.node = Some(self.node.config.node_id.get());
+        }
+        Findings {
+            findings,
+            losses,
+            alerts: alerts.collect(),
+            ledger_round: state.ledger.round(),
+            mutes: state.ledger.mutes(now.ms).cloned().collect(),
+            has_url: self.receivers.has_url(),
+            is_warm: state.rounds >= WARM_ROUNDS,
+        }
+    }
+
+    /// Changes the ledger, and has it saved if that matters.
+    pub(crate) fn with_ledger<T>(&self, change: impl FnOnce(&mut Ledger) -> T) -> T {
+        let ledger = &mut self.state.lock().ledger;
+        let before = ledger.milestones();
+        let result = change(ledger);
+        if ledger.milestones() != before {
+            self.events.changed.notify_one();
+        }
+        result
+    }
+
+    pub(crate) fn add_metrics(&self, scrape: &mut Scrape) {
+        let help = "1 for each finding that has lasted for its delay; one node of the cluster reports them.";
+        let family = scrape.family(MetricType::Gauge, "finding", help);
+        let state = self.state.lock();
+        for finding in state.ledger.confirmed().filter(|_| state.is_watcher) {
+            let (kind, name) = finding.subject.parts();
+            family.add(
+                &[
+                    ("code", &finding.code),
+                    ("severity", finding.severity.name()),
+                    ("subject", format!("{kind} {name}").trim_end()),
+                ],
+                1_u64,
+            );
+        }
+    }
+
+    pub(crate) fn now(&self) -> Now {
+        self.node.clients.now()
+    }
+
+    fn interval(&self) -> Duration {
+        Duration::from_millis(self.now().interval_ms.unsigned_abs())
+    }
+
+    fn not_checked(&self, predicate: &str) -> Finding {
+        let id = self.node.config.node_id;
+        Finding::new(
+            chronik_findings::code::NOT_CHECKED,
+            Subject::node(id),
+            format!("node {id} {predicate}"),
+        )
+    }
+
+    /// A new client for each round, so that no request waits behind one that was given up.
+    async fn connect(&self, access: &Arc<dyn NodeAccess>) -> Result<Client, ClientError> {
+        let sender = Arc::clone(access);
+        let options = ClientOptions {
+            connection: ConnectionOptions {
+                client_id: "chronik-findings".to_owned(),
+                request_timeout: Duration::from_secs(8),
+                transport: Some(node_transport(move |to, request| sender.send(to, request))),
+                ..ConnectionOptions::default()
+            },
+            patience: Duration::from_secs(2),
+            clock: self.node.env.clock.clone(),
+            ..ClientOptions::default()
+        };
+        Client::connect_with(&[address_of(access.id())], options).await
+    }
+}

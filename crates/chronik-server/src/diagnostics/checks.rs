@@ -1,0 +1,247 @@
+//! Collects what the rules for a node need: certificates, addresses, the disk, and the sizes of partitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::MetadataImage;
+use chronik_findings::disk::TopicUsage;
+use chronik_findings::nodes::{self, Advertised};
+use chronik_findings::text::plain;
+use chronik_findings::{Finding, Subject, code};
+use chronik_io::task;
+use chronik_tls::Certificate;
+use chronik_types::{PartitionId, TopicId};
+use futures_util::future::join_all;
+
+use super::Diagnostics;
+
+const CONNECT_MAX: Duration = Duration::from_secs(3);
+/// The most topics that are checked for a hot partition in one round: the largest.
+const HOT_TOPICS_MAX: usize = 20;
+
+/// The records of a topic's replicas on this node.
+#[derive(Default)]
+struct Spread {
+    records: i64,
+    largest_led: Option<(i64, PartitionId)>,
+}
+
+impl Diagnostics {
+    /// What is cheap enough to check for each request.
+    pub(super) fn check_now(&self, image: &MetadataImage) -> Vec<Finding> {
+        let (now, me) = (self.now(), self.node.config.node_id);
+        let mut findings = self
+            .events
+            .read(|events| nodes::unclean_elections(now, events));
+        findings.extend(
+            self.advertised(image)
+                .iter()
+                .filter_map(|listener| listener.duplicate(me)),
+        );
+        findings.extend(self.receivers.finding(now, me));
+        for listener in self.node.config.tls_listeners() {
+            let Some(credentials) = self
+                .node
+                .security
+                .tls
+                .context(listener)
+                .map(|context| context.credentials())
+            else {
+                continue;
+            };
+            let first = credentials
+                .chain()
+                .iter()
+                .filter_map(|der| Certificate::parse(der))
+                .min_by_key(Certificate::not_after);
+            findings.extend(first.and_then(|it| {
+                let validity = [it.not_before(), it.not_after()]
+                    .map(|seconds| i64::try_from(seconds.saturating_mul(1000)).unwrap_or(i64::MAX));
+                nodes::certificate(now, me, listener, &it.subject(), validity)
+            }));
+        }
+        findings
+    }
+
+    pub(super) async fn check_node(self: &Arc<Self>) -> Vec<Finding> {
+        // A hanging write holds its log's lock.
+        let this = Arc::clone(self);
+        let (mut findings, spreads) = task::blocking(move || this.check_logs()).await;
+        findings.extend(self.hot_partitions(spreads).await);
+        if self.registry.is_read_only().await {
+            findings.push(Finding::new(
+                code::REGISTRY_READ_ONLY,
+                Subject::Cluster,
+                "the schema registry refuses changes, because _schemas has unreadable records",
+            ));
+        }
+        if self.receivers.has_url() {
+            for listener in self
+                .advertised(&self.node.image())
+                .iter()
+                .filter(|it| it.addresses.len() > 2)
+            {
+                let dials =
+                    listener.addresses.iter().map(
+                        async |(id, address)| match tokio::time::timeout(
+                            CONNECT_MAX,
+                            chronik_io::net::connect(address),
+                        )
+                        .await
+                        {
+                            Ok(connected) => connected.err().map(|error| (*id, error.to_string())),
+                            Err(_) => Some((*id, "timed out".to_owned())),
+                        },
+                    );
+                let failures: Vec<_> = join_all(Vec::from_iter(dials))
+                    .await
+                    .into_iter()
+                    .flatten()
+                    .collect();
+                findings.extend(listener.unreachable(self.node.config.node_id, &failures));
+            }
+        }
+        findings
+    }
+
+    fn check_logs(&self) -> (Vec<Finding>, BTreeMap<TopicId, Spread>) {
+        let (node, now, image) = (&self.node, self.now(), self.node.image());
+        let me = node.config.node_id;
+        let (mut topics, mut spreads, mut log_bytes) = (
+            BTreeMap::<&str, TopicUsage>::new(),
+            BTreeMap::<TopicId, Spread>::new(),
+            0,
+        );
+        let partitions = node.replicas.all();
+        for partition in &partitions {
+            let (topic, number) = partition.key();
+            log_bytes += partition.size_bytes();
+            // A replica that catches up grows only to the size of its leader's.
+            let Some(state) = image
+                .topic_by_id(topic)
+                .and_then(|it| it.partition(number))
+                .filter(|state| state.isr.contains(&me))
+            else {
+                continue;
+            };
+            partition.add_usage(now, topics.entry(partition.topic.as_str()).or_default());
+            if !partition.is_compacted() {
+                let (offsets, spread) =
+                    (partition.log_offsets(), spreads.entry(topic).or_default());
+                let records = offsets.log_end.get() - offsets.log_start.get();
+                spread.records += records;
+                spread.largest_led = spread
+                    .largest_led
+                    .max((state.leader == Some(me)).then_some((records, number)));
+            }
+        }
+        let filling = node.disk_space.latest().and_then(|space| {
+            let others = space
+                .total
+                .saturating_sub(space.available)
+                .saturating_sub(log_bytes);
+            let topics = topics
+                .into_iter()
+                .map(|(name, usage)| (name.to_owned(), usage))
+                .collect();
+            self.forecast
+                .lock()
+                .update(now, me, node.disk_space.usable(space), others, topics)
+        });
+        let uncleanable = node
+            .replicas
+            .logs()
+            .stats()
+            .cleaner_uncleanable
+            .into_iter()
+            .map(|(partition, why)| {
+                Finding::new(
+                    code::COMPACTION_FAILING,
+                    Subject::Topic(partition.topic.to_string()),
+                    format!("node {me} cannot compact {partition}: {}", plain(&why)),
+                )
+            });
+        (uncleanable.chain(filling).collect(), spreads)
+    }
+
+    async fn hot_partitions(&self, spreads: BTreeMap<TopicId, Spread>) -> Vec<Finding> {
+        let (image, now) = (self.node.image(), self.now());
+        let suspects = spreads.into_iter().filter_map(|(id, spread)| {
+            let (topic, (records, number)) = image.topic_by_id(id).zip(spread.largest_led)?;
+            nodes::is_hot(records, spread.records, topic.partition_count())
+                .then_some((records, topic, number))
+        });
+        let mut suspects: Vec<_> = suspects.collect();
+        suspects.sort_by_key(|(records, ..)| -records);
+        suspects.truncate(HOT_TOPICS_MAX);
+        let keys = suspects
+            .iter()
+            .flat_map(|(_, topic, _)| topic.partitions().map(|(number, _)| (topic.id, number)))
+            .collect();
+        let bounds = self.node.log_bounds(keys).await;
+        let findings = suspects.into_iter().filter_map(|(records, topic, number)| {
+            let sizes = topic.partitions().map(|(number, _)| {
+                bounds
+                    .get(&(topic.id, number))
+                    .map(|log| log.end.get() - log.start.get())
+            });
+            let total = sizes
+                .sum::<Option<i64>>()
+                .filter(|total| nodes::is_hot(records, *total, topic.partition_count()))?;
+            let clients = self
+                .node
+                .clients
+                .usage(None, Some(&BTreeSet::from([topic.id])), |_| {
+                    Some(topic.name.to_string())
+                })
+                .clients;
+            let writers = clients.iter().filter(|it| {
+                !it.writes.is_empty() && it.last_request_ms_ago < now.rounds(20).unsigned_abs()
+            });
+            let writers: BTreeSet<_> = writers.take(10).map(|it| it.identity.to_string()).collect();
+            (!writers.is_empty()).then(|| {
+                nodes::hot_partition(
+                    topic.name.as_str(),
+                    number.get(),
+                    records,
+                    total.max(records),
+                    writers,
+                )
+            })
+        });
+        findings.collect()
+    }
+
+    /// Without a further listener that every node has on its own loopback address, for local tools.
+    fn advertised(&self, image: &MetadataImage) -> Vec<Advertised<'_>> {
+        let is_loopback = |host: &str| {
+            host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+        };
+        let own = &self.node.addresses.advertised;
+        let listeners = own.iter().filter_map(|listener| {
+            let mut brokers = self.node.brokers(image, &listener.name);
+            brokers.retain(|broker| !broker.is_fenced);
+            let is_local = own.len() > 1
+                && brokers
+                    .iter()
+                    .all(|broker| is_loopback(&broker.host) && broker.port == listener.port);
+            let addresses = brokers.into_iter().map(|it| {
+                (
+                    it.node,
+                    if it.host.contains(':') {
+                        format!("[{}]:{}", it.host, it.port)
+                    } else {
+                        format!("{}:{}", it.host, it.port)
+                    },
+                )
+            });
+            (!is_local).then(|| Advertised {
+                listener: &listener.name,
+                addresses: addresses.collect(),
+            })
+        });
+        listeners.collect()
+    }
+}

@@ -1,0 +1,169 @@
+//! Copies the ledger from the other nodes, and updates it if this node has the least rank among those that respond.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use chronik_client::Client;
+use chronik_client::each_node::{Unavailable, describe_error};
+use chronik_client::health::{Health, Overview};
+use chronik_findings::ledger::{Changes, Rank};
+use chronik_findings::report::{Query, Watch};
+use chronik_findings::{Finding, Severity, Subject, code};
+use chronik_types::{ChronikVersion, NodeId};
+
+use super::{Diagnostics, STEP_MAX};
+use crate::tables::NodeAccess;
+use crate::telemetry::health::Stage;
+
+impl Diagnostics {
+    pub(super) async fn keep_watching(&self, access: &Arc<dyn NodeAccess>) {
+        let clock = &self.node.env.clock;
+        let mut next = clock.now() + self.interval();
+        loop {
+            clock.sleep_until(next).await;
+            next = clock.now() + self.interval();
+            // A node before 0.5.0 would deny the internal client's requests, and seem to be unhealthy.
+            let image = self.node.image();
+            if image
+                .brokers()
+                .any(|it| !it.fenced && !image.node_supports(it.node, ChronikVersion::SingleSignOn))
+            {
+                continue;
+            }
+            drop(image);
+            let client = self
+                .connect(access)
+                .await
+                .map_err(|error| describe_error(&error));
+            let is_watcher = self.synchronize(client.as_ref().ok()).await
+                && self.node.health.stage() <= Stage::Ready;
+            self.state.lock().is_watcher = is_watcher;
+            if is_watcher {
+                let taken = async {
+                    Overview::take(&client?, &[], describe_error)
+                        .await
+                        .map_err(|error| describe_error(&error))
+                };
+                let overview = tokio::time::timeout(STEP_MAX, Box::pin(taken)).await;
+                log(&self.update(overview.unwrap_or_else(|_| Err("timed out".to_owned()))));
+                self.receivers.news.notify_one();
+            }
+        }
+    }
+
+    /// What the other nodes copy.
+    pub(crate) fn watch(&self) -> Watch {
+        Watch {
+            rank: self.rank(),
+            ledger: self.state.lock().ledger.clone(),
+        }
+    }
+
+    fn rank(&self) -> Rank {
+        let (health, me) = (&self.node.health, self.node.config.node_id);
+        let is_serving = health.stage() == Stage::Ready
+            && health.cut_off_since().is_none()
+            && self.node.image().is_active(me);
+        self.receivers.rank(self.now(), me, is_serving)
+    }
+
+    /// Returns whether this node is the watcher.
+    async fn synchronize(&self, client: Option<&Client>) -> bool {
+        let Some(client) = client else { return true };
+        let image = self.node.image();
+        let others = image
+            .brokers()
+            .filter(|broker| !broker.fenced && broker.node != self.node.config.node_id);
+        let queries = others.map(|broker| (broker.node, Query::Watch)).collect();
+        let others: BTreeMap<_, Watch> =
+            client.diagnose(queries, &mut Unavailable::default()).await;
+        let (own, now) = (self.rank(), self.now());
+        let is_watcher = others.values().all(|other| own < other.rank);
+        self.with_ledger(|ledger| {
+            others
+                .into_values()
+                .for_each(|other| ledger.merge(now.ms, other.ledger))
+        });
+        is_watcher
+    }
+
+    fn update(&self, overview: Result<Overview, String>) -> Changes {
+        let findings = match &overview {
+            Ok(overview) => Health::of(overview).findings,
+            Err(error) => {
+                let me = self.node.config.node_id;
+                vec![Finding::new(
+                    code::NODE_UNHEALTHY,
+                    Subject::node(me),
+                    format!("node {me} cannot read the state of its cluster: {error}"),
+                )]
+            }
+        };
+        let has_offline = findings.iter().any(|it| it.is(code::PARTITIONS_OFFLINE));
+        // A node that does not respond has not resolved its findings, but its groups have another coordinator.
+        let was_checked = |finding: &Finding| {
+            let Some(overview) = overview
+                .as_ref()
+                .ok()
+                .filter(|overview| overview.quorum.is_ok())
+            else {
+                return false;
+            };
+            let is_gone = |id: &NodeId| !overview.nodes.contains_key(id);
+            match (&finding.subject, finding.node.map(NodeId::new)) {
+                (Subject::Group(_), _) => !has_offline && overview.reported.unavailable.is_empty(),
+                (_, Some(id)) => is_gone(&id) || overview.reported.warm_nodes.contains(&id),
+                (Subject::Node(name), None) => name
+                    .parse()
+                    .map(NodeId::new)
+                    .is_ok_and(|id| overview.nodes.get(&id).is_none_or(|node| !node.is_silent())),
+                (_, None) => true,
+            }
+        };
+        self.with_ledger(|ledger| {
+            let changes = ledger.update(self.now().ms, findings, was_checked);
+            if !self.receivers.has_url() {
+                ledger.close_ended();
+            }
+            changes
+        })
+    }
+}
+
+fn log(changes: &Changes) {
+    for finding in &changes.started {
+        let (code, subject, cause, remedy) = (
+            &finding.code,
+            finding.subject.to_string(),
+            finding.summary(),
+            &finding.remedy,
+        );
+        if finding.severity == Severity::Note {
+            tracing::info!(
+                event = "finding_noted",
+                code,
+                subject,
+                cause,
+                remedy,
+                "a finding started"
+            );
+        } else {
+            tracing::warn!(
+                event = "finding_started",
+                code,
+                subject,
+                cause,
+                remedy,
+                "a finding started"
+            );
+        }
+    }
+    for finding in &changes.ended {
+        tracing::info!(
+            event = "finding_ended",
+            code = finding.code,
+            subject = finding.subject.to_string(),
+            "a finding ended"
+        );
+    }
+}

@@ -1,0 +1,123 @@
+//! What a leader can tell about records that were deleted, or soon will be, before a group has read them.
+
+use chronik_findings::Now;
+use chronik_findings::disk::{HORIZON_MS, TopicUsage};
+use chronik_findings::groups::{Expiry, LogFacts, Miss};
+use chronik_types::{Offset, Timestamp};
+
+use super::Partition;
+
+const MISSES_MAX: usize = 16;
+/// A consumer that has skipped to the end commits only after the next record.
+const MISS_ROUNDS: i64 = 120;
+
+/// Of one time as the leader.
+#[derive(Default)]
+pub(super) struct Deletions {
+    /// Retention is not known to have deleted the records before it. `None` until the start of a tiered log is known.
+    trimmed: Option<Offset>,
+    /// With their times, the latest first.
+    misses: Vec<(i64, Miss)>,
+}
+
+impl Deletions {
+    pub(super) const fn since(start: Option<Offset>) -> Self {
+        Self {
+            trimmed: start,
+            misses: Vec::new(),
+        }
+    }
+}
+
+impl Partition {
+    /// The records before this offset are deleted on request.
+    pub(crate) fn note_trim(&self, start: Offset) {
+        let trimmed = &mut self.deletions.lock().trimmed;
+        *trimmed = Some(start).max(*trimmed);
+    }
+
+    /// A consumer gets OFFSET_OUT_OF_RANGE for this offset.
+    pub(crate) fn note_miss(&self, offset: Offset) {
+        if let Some(start) = self.known_start().filter(|start| offset < *start) {
+            let miss = Miss {
+                offset: offset.get(),
+                start: start.get(),
+                end: self.high_watermark().get(),
+            };
+            let misses = &mut self.deletions.lock().misses;
+            misses.retain(|(_, known)| known.offset != miss.offset);
+            misses.truncate(MISSES_MAX - 1);
+            misses.insert(0, (self.replication.clock.wall().as_millis(), miss));
+        }
+    }
+
+    /// `None` unless this node leads.
+    pub(crate) fn log_facts(
+        &self,
+        now: Now,
+        position: Offset,
+        has_markers: bool,
+    ) -> Option<LogFacts> {
+        let positions = self
+            .positions(None)
+            .ok()
+            .filter(|positions| positions.has_caught_up)?;
+        let (start, end) = (positions.start?, positions.high_watermark);
+        let expiry = Some(position.max(start))
+            .filter(|next| *next < end)
+            .and_then(|next| self.expiry(now, next));
+        let mut deletions = self.deletions.lock();
+        deletions
+            .misses
+            .retain(|(at_ms, _)| now.is_within(MISS_ROUNDS, *at_ms));
+        Some(LogFacts {
+            start: start.get(),
+            end: end.get(),
+            stable: positions.stable.last_stable_offset.get(),
+            trimmed: deletions.trimmed.get_or_insert(start).get(),
+            has_markers,
+            expiry,
+            misses: deletions
+                .misses
+                .iter()
+                .rev()
+                .map(|(_, miss)| *miss)
+                .collect(),
+        })
+    }
+
+    fn expiry(&self, now: Now, offset: Offset) -> Option<Expiry> {
+        let stored = self.manifest().and_then(|manifest| {
+            let mut later = manifest.entries().skip_while(|entry| entry.end <= offset);
+            Some((
+                later.next()?.max_timestamp,
+                later.map(|entry| entry.bytes).sum(),
+            ))
+        });
+        let (newest, later_bytes) = stored.or_else(|| self.log.age_at(offset))?;
+        Expiry::of(now.since(newest.as_millis()), later_bytes, self.retention())
+    }
+
+    /// Adds this replica to the disk usage of its topic.
+    pub(crate) fn add_usage(&self, now: Now, usage: &mut TopicUsage) {
+        let (size, segment, (retention_ms, retention_bytes)) = (
+            self.size_bytes(),
+            self.rules().segment_bytes as u64,
+            self.retention(),
+        );
+        let room = match retention_bytes {
+            // Eviction comes early when the disk fills.
+            _ if self.store().is_some() => Some(0),
+            _ if self.is_compacted() => Some(size.max(segment)),
+            limit => limit.map(|limit| limit.saturating_add(segment).saturating_sub(size)),
+        };
+        let due = retention_ms
+            .map(|ms| Timestamp::from_millis((now.ms + HORIZON_MS).saturating_sub_unsigned(ms)));
+        usage.replicas += 1;
+        usage.bytes += size;
+        usage.segment_bytes += segment;
+        usage.retention_ms = retention_ms;
+        usage.due_bytes += due.map_or(0, |time| self.log.bytes_older_than(time));
+        usage.room_bytes = room.map(|room| room.saturating_add(usage.room_bytes.unwrap_or(0)));
+    }
+}

@@ -1,0 +1,94 @@
+//! The sums of closed connections, by client.
+//!
+//! When the table is full, clients with generated ids become one entry for each pattern, such as `producer-*`. If that is
+//! not enough, those that used no topic are forgotten first, and then those that left first.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use chronik_findings::clients::{SIMILAR_MAX, pattern};
+use chronik_types::Instant;
+
+use super::usage::{Client, Usage};
+
+/// A client weighs as much as so many of its topics.
+const CLIENT_WEIGHT: usize = 16;
+/// About 2 MiB.
+const WEIGHT_MAX: usize = 2000 * CLIENT_WEIGHT;
+
+#[derive(Debug)]
+pub(super) struct Departed {
+    clients: BTreeMap<Client, Usage>,
+    weight: usize,
+    /// No client that has used a topic since then is forgotten.
+    pub(super) complete_since: Instant,
+}
+
+fn generic(client: &Client) -> Client {
+    Client {
+        client_id: pattern(&client.client_id),
+        ..client.clone()
+    }
+}
+
+impl Departed {
+    pub(super) const fn new(now: Instant) -> Self {
+        Self {
+            clients: BTreeMap::new(),
+            weight: 0,
+            complete_since: now,
+        }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Client, &Usage)> {
+        self.clients.iter()
+    }
+
+    pub(super) fn end_round(&mut self) {
+        self.clients.values_mut().for_each(Usage::end_round);
+    }
+
+    pub(super) fn add(&mut self, client: Client, usage: &Usage) {
+        self.merge(
+            Some(generic(&client))
+                .filter(|generic| self.clients.contains_key(generic))
+                .unwrap_or(client),
+            usage,
+        );
+        if self.weight > WEIGHT_MAX {
+            self.make_room();
+        }
+    }
+
+    fn merge(&mut self, client: Client, usage: &Usage) {
+        let known = self.clients.entry(client).or_insert_with(|| {
+            self.weight += CLIENT_WEIGHT;
+            Usage::default()
+        });
+        self.weight -= known.topics.len();
+        known.merge(usage);
+        self.weight += known.topics.len();
+    }
+
+    fn make_room(&mut self) {
+        let mut similar = BTreeMap::<Client, usize>::new();
+        for client in self.clients.keys() {
+            *similar.entry(generic(client)).or_default() += 1;
+        }
+        let mut all = Vec::from_iter(std::mem::take(&mut self.clients));
+        all.sort_by_key(|(_, usage)| (usage.topics.is_empty(), Reverse(usage.last_request)));
+        self.weight = 0;
+        for (client, usage) in all {
+            if self.weight < WEIGHT_MAX / 4 * 3 {
+                self.merge(
+                    Some(generic(&client))
+                        .filter(|generic| similar[generic] > SIMILAR_MAX)
+                        .unwrap_or(client),
+                    &usage,
+                );
+            } else if !usage.topics.is_empty() {
+                self.complete_since = self.complete_since.max(usage.last_request);
+            }
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! The clients for the console and for DescribeDiagnostics.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_findings::clients::{ClientUse, Refusal};
+use chronik_findings::report;
+use chronik_types::{Principal, TopicId};
+use serde_json::{Value, json};
+
+use super::Clients;
+use super::usage::{Client, Direction, Usage};
+
+/// The most clients in a report; those with the latest requests are kept.
+const REPORTED_MAX: usize = 1000;
+/// The most topics of all clients in a report.
+const TOPICS_MAX: usize = 20_000;
+
+impl Clients {
+    /// The sums by client, the latest request first.
+    fn sums(&self, is_wanted: impl Fn(&Client, &Usage) -> bool) -> Vec<(Client, Usage)> {
+        let mut clients = BTreeMap::<Client, Usage>::new();
+        let mut add = |client: &Client, usage: &Usage| {
+            if is_wanted(client, usage) {
+                clients.entry(client.clone()).or_default().merge(usage);
+            }
+        };
+        self.0
+            .table
+            .lock()
+            .departed
+            .iter()
+            .for_each(|(client, usage)| add(client, usage));
+        for entry in self.entries() {
+            let entry = entry.lock();
+            add(&entry.client, &entry.usage);
+        }
+        let mut clients = Vec::from_iter(clients);
+        clients.sort_by_key(|(_, usage)| std::cmp::Reverse(usage.last_request));
+        clients
+    }
+
+    /// The open connections, with their requests by API.
+    pub(crate) fn connected(&self) -> Value {
+        let (now, clients) = (
+            self.0.clock.now(),
+            self.sums(|_, usage| usage.connections > 0),
+        );
+        let listed = clients.iter().take(REPORTED_MAX).map(|(client, usage)| {
+            let apis = usage.apis.iter().map(|api| {
+                json!({
+                    "api": api.api_key.name(),
+                    "version": api.version,
+                    "requests": api.requests,
+                    "bytes": api.bytes,
+                })
+            });
+            json!({
+                "principal": client.principal.as_str(),
+                "client_id": client.client_id,
+                "address": client.address.to_string(),
+                "listener": &*client.listener,
+                "software": client.software,
+                "connections": usage.connections,
+                "connected_ms_ago": now.since(usage.connected).as_millis() as u64,
+                "last_request_ms_ago": now.since(usage.last_request).as_millis() as u64,
+                "apis": apis.collect::<Vec<_>>(),
+            })
+        });
+        json!({
+            "items": listed.collect::<Vec<_>>(),
+            "left_out": clients.len().saturating_sub(REPORTED_MAX),
+        })
+    }
+
+    /// The clients of one principal or of all, and of some topics or of all. `name_of` hides the topics that a user may not describe.
+    pub(crate) fn usage(
+        &self,
+        principal: Option<&Principal>,
+        topics: Option<&BTreeSet<TopicId>>,
+        name_of: impl Fn(TopicId) -> Option<String>,
+    ) -> report::Clients {
+        let now = self.0.clock.now();
+        let table = self.0.table.lock();
+        let (measured, watched) = (
+            now.since(table.rounds[1]),
+            now.since(table.departed.complete_since),
+        );
+        drop(table);
+        let seconds = measured.as_secs_f64().max(0.1);
+        let is_wanted = |id: &TopicId| topics.is_none_or(|topics| topics.contains(id));
+        let sums = self.sums(|client, usage| {
+            !usage.apis.is_empty()
+                && principal.is_none_or(|own| own.as_str() == client.principal.as_str())
+                && (topics.is_none() || usage.topics.iter().any(|((id, _), _)| is_wanted(id)))
+        });
+        let mut room = TOPICS_MAX;
+        let clients = sums.iter().take(REPORTED_MAX).map_while(|(client, usage)| {
+            let [writes, reads] =
+                [Direction::Write, Direction::Read].map(|wanted| {
+                    let used = usage
+                        .topics
+                        .iter()
+                        .filter(|((id, direction), _)| *direction == wanted && is_wanted(id));
+                    BTreeMap::from_iter(used.filter_map(|((id, _), meter)| {
+                        Some((name_of(*id)?, meter.amount(seconds)))
+                    }))
+                });
+            room = room.checked_sub(writes.len() + reads.len())?;
+            Some(ClientUse {
+                identity: client.identity(),
+                connections: usage.connections,
+                closed_connections: usage.closed_connections,
+                last_request_ms_ago: now.since(usage.last_request).as_millis() as u64,
+                requests: usage.requests.amount(seconds),
+                writes,
+                reads,
+                refused: usage
+                    .errors
+                    .iter()
+                    .map(|(api, error, count)| Refusal {
+                        api: api.name().to_owned(),
+                        error: error.name().to_owned(),
+                        count: *count,
+                    })
+                    .collect(),
+            })
+        });
+        let clients: Vec<_> = clients.collect();
+        report::Clients {
+            left_out: sums.len() - clients.len(),
+            clients,
+            watched_ms: watched.as_millis() as u64,
+            only_own: principal.is_some(),
+        }
+    }
+}
