@@ -213,7 +213,7 @@ groups:
       # The findings that no rule above stands for.
       - alert: ChronikFinding
         expr: |
-          max by (job, code, subject) (chronik_finding{severity!="note", code=~"(records|timestamps|offsets|topic|transaction|transactional)_.*|group_(stuck|blocked|stopped)|rebalance_loop|logins_failing|requests_denied|.*address.*|alerts_failing|files_not_applied"})
+          max by (job, code, subject) (chronik_finding{severity!="note", code=~"(records|timestamps|offsets|topic|transaction|transactional)_.*|group_(stuck|blocked|stopped)|rebalance_loop|logins_failing|tls_failing|sasl_mismatch|requests_denied|.*address.*|alerts_failing|files_not_applied"})
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.code }}: {{ $labels.subject }}"

@@ -42,7 +42,9 @@ Arg::new("SUBJECT").help("Name of one group, topic or other subject, or the id o
                     .default_value("1h")
                     .value_parser(mute_ms),
             ),
-        Command::new("unmute").about("End a mute").args(selection),
+        Command::new("unmute")
+            .about("End a mute, or all")
+            .args(selection),
     ];
     Command::new("alerts")
         .about("List findings, and test and mute their alerts")
@@ -213,29 +215,38 @@ async fn mute(args: &ArgMatches, client: &Client, duration_ms: i64) -> Outcome {
         until_ms: now_ms + duration_ms,
     };
     let (findings, reported) = findings(client).await?;
-    if duration_ms == 0
-        && !reported
-            .mutes
-            .iter()
-            .any(|known| (&known.code, &known.subject) == (&mute.code, &mute.subject))
-    {
+    let is_everything = mute.code == ALL_CODES && mute.subject.is_none();
+    let ended = reported.mutes.iter().filter(|known| {
+        is_everything || (&known.code, &known.subject) == (&mute.code, &mute.subject)
+    });
+    let changed = if duration_ms == 0 {
+        ended.collect()
+    } else {
+        vec![&mute]
+    };
+    if changed.is_empty() {
         return Err(failure(format!(
             "there is no mute of {}; `chronik alerts list` shows the mutes",
             selection(&mute)
         )));
     }
-    let (change, mut unavailable) = (
-        Change::Mute {
-            code: mute.code.clone(),
-            subject: mute.subject.clone(),
-            duration_ms,
-        },
-        Unavailable::default(),
-    );
-    let results = client.alter_alerts(&change, &mut unavailable).await;
-    // The other nodes copy it when they return.
-    if results.is_empty() {
-        note_unavailable(&unavailable, false)?;
+    for Mute { code, subject, .. } in changed {
+        let (change, mut unavailable) = (
+            Change::Mute {
+                code: code.clone(),
+                subject: subject.clone(),
+                duration_ms,
+            },
+            Unavailable::default(),
+        );
+        // The other nodes copy it when they return.
+        if client
+            .alter_alerts(&change, &mut unavailable)
+            .await
+            .is_empty()
+        {
+            note_unavailable(&unavailable, false)?;
+        }
     }
     let matching = findings
         .iter()

@@ -177,7 +177,7 @@ pub(crate) fn note_unavailable(unavailable: &Unavailable, has_response: bool) ->
         .collect();
     if !has_response {
         return Err(crate::failure(format!(
-            "no node has served the request: {}",
+            "the request failed on  {}",
             reasons.join("; ")
         )));
     }

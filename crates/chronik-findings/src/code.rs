@@ -195,12 +195,18 @@ codes! {
         TRANSACTIONAL_ID_SHARED = "transactional_id_shared", Warning, Some(0),
             "Producers with one transactional id were fenced on four connections.",
             "give each running producer its own transactional.id; if there is only one, raise its transaction.timeout.ms";
+        TLS_FAILING = "tls_failing", Warning, Some(2),
+            "Five TLS handshakes from one address have failed, or went to a listener without TLS.",
+            "give the client the listener's security.protocol; if it has that, correct its trust store or its certificate";
+        SASL_MISMATCH = "sasl_mismatch", Warning, Some(2),
+            "Five connections from one address lacked SASL, or used it or a mechanism that the listener does not have.",
+            "give the client the listener's security.protocol, and one of its sasl.enabled.mechanisms as sasl.mechanism";
         LOGINS_FAILING = "logins_failing", Warning, Some(2),
-            "Five logins or handshakes from one address have failed.",
-            "correct the client's security.protocol, sasl.mechanism, credentials or trust store";
+            "Five logins from one address have failed.",
+            "correct the client's user name and password, or its token; `chronik user list` shows the users";
         REQUESTS_DENIED = "requests_denied", Warning, Some(2),
             "ACLs denied ten requests of a producer or consumer.",
-            "`chronik cluster events --kind audit_denied` names the missing right; grant it with `chronik acl add`";
+            "grant it all that it needs with `chronik acl add`, which has --producer and --consumer for that";
         TOPIC_TYPO = "topic_typo", Warning, Some(0),
             "A client automatically created a topic whose name is one typo from another's. It lasts for an hour.",
             "correct the name in the client, and delete the topic";
@@ -257,7 +263,8 @@ mod tests {
 <!-- Generated from crates/chronik-findings/src/code.rs: UPDATE_EXPECT=1 cargo t -p chronik-findings reference -->
 
 Each [finding](monitoring.md#findings) has one of these codes. *Alert* is how long it must last before it is sent. Times assume
-the default `chronik.findings.interval.ms`. A client's fault is counted over 5 to 10 minutes, and lasts for 10 minutes after it was last seen.
+the default `chronik.findings.interval.ms`. A client's fault is counted over 5 to 10 minutes, and lasts for 10 minutes after it was last seen,
+or for up to an hour if it keeps returning.
 ";
 
     #[test]

@@ -13,6 +13,8 @@ pub const HORIZON_MS: i64 = 36 * 3_600_000;
 const TRUST: i64 = 12;
 /// A topic's rate is the lower median of this many rounds.
 const SAMPLES: usize = 6;
+/// In rounds.
+const PERIOD: i64 = 60;
 
 /// The replicas of one topic on the disk.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,6 +36,9 @@ struct Growth {
     /// Bytes per millisecond in the last rounds.
     rates: VecDeque<f64>,
     rate: f64,
+    /// The bytes added in this period, and the rates of the two before. They show a writer that comes in bursts.
+    added: u64,
+    periods: [f64; 2],
 }
 
 impl Growth {
@@ -58,11 +63,23 @@ pub struct Forecast {
     /// The name of all that is not a log is empty.
     topics: BTreeMap<String, Growth>,
     sampled_ms: i64,
+    rounds: i64,
+    /// When the disk last seemed to fill.
+    filling_ms: i64,
     filling_since_ms: Option<i64>,
     others_since_ms: Option<i64>,
 }
 
 impl Forecast {
+    /// After a restart, with the start of the finding that was open before it.
+    pub fn resume(now: Now, filling_since_ms: Option<i64>) -> Self {
+        Self {
+            filling_since_ms,
+            filling_ms: now.ms,
+            ..Self::default()
+        }
+    }
+
     /// `other_bytes` is what the file system holds besides logs.
     pub fn update(
         &mut self,
@@ -103,9 +120,11 @@ impl Forecast {
         };
         // A full disk is a finding of its own.
         if usable == 0 || !is_full_after(HORIZON_MS) {
-            self.filling_since_ms = None;
+            self.filling_since_ms
+                .take_if(|_| !now.is_within(PERIOD, self.filling_ms));
             return None;
         }
+        self.filling_ms = now.ms;
         let mut left = HORIZON_MS;
         while left > 1000 && is_full_after(left * 19 / 20) {
             left = left * 19 / 20;
@@ -149,6 +168,7 @@ impl Forecast {
         let elapsed = now
             .since(std::mem::replace(&mut self.sampled_ms, now.ms))
             .max(now.interval_ms);
+        self.rounds += 1;
         self.topics.retain(|name, _| topics.contains_key(name));
         for (name, usage) in topics {
             let growth = self.topics.entry(name).or_default();
@@ -160,7 +180,14 @@ impl Forecast {
                 growth.rates.resize(SAMPLES, 0.0);
                 let mut sorted = Vec::from(growth.rates.clone());
                 sorted.sort_by(f64::total_cmp);
-                growth.rate = sorted[SAMPLES / 2 - 1];
+                growth.rate = sorted[SAMPLES / 2 - 1].max(growth.periods[0].min(growth.periods[1]));
+                growth.added += usage.bytes.saturating_sub(before.bytes);
+            }
+            if self.rounds % PERIOD == 0 {
+                growth.periods = [
+                    std::mem::take(&mut growth.added) as f64 / now.rounds(PERIOD) as f64,
+                    growth.periods[0],
+                ];
             }
         }
     }

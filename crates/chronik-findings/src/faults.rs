@@ -10,6 +10,8 @@ use crate::{Finding, Now, Subject, combine};
 const ENTRIES_PER_KIND: usize = 200;
 /// Occurrences are counted in two windows of this many rounds.
 const WINDOW: i64 = 10;
+/// A fault that returns within this many rounds stays one finding.
+const REMEMBERED: i64 = 120;
 const NAME_BYTES_MAX: usize = 1024;
 
 /// What a client did wrong.
@@ -21,6 +23,8 @@ pub enum Fault {
     TimestampExpired,
     InvalidRecords,
     Fenced,
+    TlsFailed,
+    SaslMismatch,
     LoginFailed,
     Denied,
     /// Its detail is the name of the similar topic.
@@ -40,6 +44,8 @@ impl Fault {
             Self::InvalidRecords => (code::RECORDS_REFUSED, 1, 20),
             // A replaced producer is fenced on two connections of a node at most.
             Self::Fenced => (code::TRANSACTIONAL_ID_SHARED, 4, 20),
+            Self::TlsFailed => (code::TLS_FAILING, 5, 20),
+            Self::SaslMismatch => (code::SASL_MISMATCH, 5, 20),
             Self::LoginFailed => (code::LOGINS_FAILING, 5, 20),
             Self::Denied => (code::REQUESTS_DENIED, 10, 20),
             Self::Typo => (code::TOPIC_TYPO, 1, 120),
@@ -78,8 +84,8 @@ impl Fault {
             Self::TimestampExpired => finding(format!("{subject} gets records that are already older than its retention, such as timestamp {detail}, and may delete them at once")),
             Self::InvalidRecords => finding(format!("{subject} refused invalid records: {detail}")),
             Self::Fenced => finding(format!("producers with the {subject} are fenced again and again")),
-            Self::LoginFailed => finding(format!("connections to {subject} fail: {detail}")),
-            Self::Denied => finding(format!("ACLs deny requests: {detail}")),
+            Self::TlsFailed | Self::SaslMismatch => finding(format!("connections to {subject} fail: {detail}")), Self::LoginFailed => finding(format!("logins fail: {detail}")),
+            Self::Denied => finding(format!("ACLs deny {subject} {detail}")),
             Self::Typo => finding(format!("{subject}, which looks like a typo of {detail}, was created automatically by a request"))
                 .with_remedy(format!("correct the name in the client, move the topic's records, and run `chronik topic delete {name}`; auto.create.topics.enable=false prevents this"))
                 .in_topic(detail),
@@ -101,6 +107,7 @@ struct Entry {
     first_ms: i64,
     last_ms: i64,
     count: u64,
+    longest_pause_ms: i64,
     /// The occurrences in the window of `last_ms`, and in the one before.
     recent: [u64; 2],
 }
@@ -133,6 +140,9 @@ impl Faults {
             first_ms: now.ms,
             ..Entry::default()
         });
+        entry.longest_pause_ms = entry
+            .longest_pause_ms
+            .max(now.since(entry.last_ms.max(entry.first_ms)));
         entry.recent = match now.ms / now.rounds(WINDOW) - entry.last_ms / now.rounds(WINDOW) {
             0 => [entry.recent[0] + 1, entry.recent[1]],
             1 => [1, entry.recent[0]],
@@ -152,20 +162,25 @@ impl Faults {
         let mut findings = Vec::new();
         for (fault, entries) in &mut self.0 {
             let (_, needed, lasts) = fault.rule();
-            entries
-                .retain(|_, entry| now.since(entry.last_ms).saturating_abs() < now.rounds(lasts));
+            entries.retain(|_, entry| {
+                now.since(entry.last_ms).saturating_abs() < now.rounds(REMEMBERED)
+            });
             let mut of_subjects = BTreeMap::<&Subject, u64>::new();
-            for ((subject, _), entry) in &*entries {
+            for ((subject, _), entry) in entries
+                .iter()
+                .filter(|(_, entry)| now.is_within(lasts, entry.last_ms))
+            {
                 *of_subjects.entry(subject).or_default() += entry.recent.iter().sum::<u64>();
             }
             for ((subject, client), entry) in &*entries {
-                // Port scanners do not add up to one client that cannot log in.
-                let recent = if *fault == Fault::LoginFailed {
-                    entry.recent.iter().sum()
+                let recent = if *fault == Fault::Fenced {
+                    of_subjects.get(subject).copied().unwrap_or(0)
                 } else {
-                    of_subjects[subject]
+                    entry.recent.iter().sum()
                 };
-                if recent >= needed {
+                if recent >= needed
+                    && now.since(entry.last_ms) < now.rounds(lasts).max(2 * entry.longest_pause_ms)
+                {
                     let mut finding = fault.describe(subject, &entry.detail).since(entry.first_ms);
                     finding.count = Some(entry.count).filter(|_| *fault != Fault::CommitStorm);
                     finding.clients.extend(entry.client_ids.iter().map(|id| {

@@ -45,7 +45,7 @@ pub enum Subject {
     Topic(String),
     Group(String),
     TransactionalId(String),
-    /// A principal at an address.
+    /// A user.
     Client(String),
 }
 

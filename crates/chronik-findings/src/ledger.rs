@@ -67,6 +67,9 @@ pub struct Entry {
     pub ended_ms: Option<i64>,
     /// The worst severity that the receiver knows of; `None` again once it knows of the end.
     pub announced: Option<Severity>,
+    /// For a message about its end: the code of another alert that its subject still has.
+    #[serde(skip)]
+    pub still_open: Option<String>,
     /// The worst severity that has lasted for the code's delay.
     confirmed: Option<Severity>,
     is_closed: bool,
@@ -212,6 +215,7 @@ impl Ledger {
                 finding,
                 ended_ms: None,
                 announced: None,
+                still_open: None,
                 confirmed: None,
                 is_closed: false,
                 seen: 0,
@@ -314,7 +318,20 @@ impl Ledger {
                 && !is_muted(&self.mutes, now_ms, &entry.finding);
             !entry.is_closed && entry.is_alert() && (entry.ended_ms.is_some() || has_changed)
         };
-        self.entries.iter().filter(is_news).cloned().collect()
+        let with_others = |entry: &Entry| {
+            let other = self
+                .open()
+                .find(|other| other.is_alert() && other.finding.subject == entry.finding.subject);
+            Entry {
+                still_open: other.map(|other| other.finding.code.clone()),
+                ..entry.clone()
+            }
+        };
+        self.entries
+            .iter()
+            .filter(is_news)
+            .map(with_others)
+            .collect()
     }
 
     /// The receiver has accepted these, which [`Self::unsent`] returned.

@@ -181,6 +181,7 @@ fn line(
         finding,
         ended_ms,
         announced,
+        still_open,
         ..
     }: &Entry,
 ) -> String {
@@ -192,12 +193,16 @@ fn line(
         );
     };
     let lasted = span(ended_ms.saturating_sub(finding.since_ms.unwrap_or(*ended_ms)));
-    match announced {
-        Some(_) => format!(
+    match (announced, still_open) {
+        (Some(_), Some(other)) => format!(
+            "ENDED after {lasted}: {} [{}], but it still has [{other}]",
+            finding.subject, finding.code
+        ),
+        (Some(_), None) => format!(
             "RESOLVED after {lasted}: {} [{}]",
             finding.subject, finding.code
         ),
-        None => format!(
+        (None, _) => format!(
             "RESOLVED after {lasted}, before it could be sent: {}",
             finding.line()
         ),

@@ -45,6 +45,8 @@ pub(crate) struct Diagnostics {
     judge: Mutex<Judge>,
     forecast: Mutex<Forecast>,
     state: Mutex<State>,
+    /// Held by the one thread that may wait for the lock of a log, which a hanging write holds.
+    reading_logs: Arc<tokio::sync::Mutex<()>>,
     /// Held while the file is written.
     saving: tokio::sync::Mutex<()>,
 }
@@ -66,13 +68,22 @@ impl Diagnostics {
         receivers: Receivers,
     ) -> Self {
         let ledger = store::load(&node, &events);
+        let filling = ledger.open().find(|it| {
+            it.finding.is(chronik_findings::code::DISK_FILLING)
+                && it.finding.subject == Subject::node(node.config.node_id)
+        });
+        let forecast = Forecast::resume(
+            node.clients.now(),
+            filling.and_then(|it| it.finding.since_ms),
+        );
         Self {
             node,
             registry,
             events,
             receivers,
             judge: Mutex::default(),
-            forecast: Mutex::default(),
+            forecast: Mutex::new(forecast),
+            reading_logs: Arc::default(),
             state: Mutex::new(State {
                 ledger,
                 ..State::default()
@@ -92,12 +103,16 @@ impl Diagnostics {
             self.node.clients.end_round();
             if self.node.health.stage() == Stage::Ready {
                 let of_groups = tokio::time::timeout(STEP_MAX, self.judge_groups(access)).await;
-                let mut findings = self.check_node().await;
+                let of_node = tokio::time::timeout(STEP_MAX, self.check_node()).await;
+                let is_checked = of_node.is_ok();
+                let mut findings = of_node
+                    .unwrap_or_else(|_| vec![self.not_checked("has not checked its logs in time")]);
                 findings.extend(of_groups.unwrap_or_else(|_| {
                     Some(self.not_checked("has not judged its groups in time"))
                 }));
                 let mut state = self.state.lock();
-                (state.findings, state.rounds) = (findings, state.rounds + 1);
+                (state.findings, state.rounds) =
+                    (findings, if is_checked { state.rounds + 1 } else { 0 });
             }
         }
     }
@@ -176,7 +191,14 @@ impl Diagnostics {
                 &[
                     ("code", &finding.code),
                     ("severity", finding.severity.name()),
-                    ("subject", format!("{kind} {name}").trim_end()),
+                    (
+                        "subject",
+                        &if name.is_empty() {
+                            kind.to_owned()
+                        } else {
+                            format!("{kind} {name}")
+                        },
+                    ),
                 ],
                 1_u64,
             );
@@ -185,6 +207,21 @@ impl Diagnostics {
 
     pub(crate) fn now(&self) -> Now {
         self.node.clients.now()
+    }
+
+    async fn read_logs<T: Send + 'static>(
+        self: &Arc<Self>,
+        read: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> T {
+        let (this, turn) = (
+            Arc::clone(self),
+            Arc::clone(&self.reading_logs).lock_owned().await,
+        );
+        chronik_io::task::blocking(move || {
+            let _turn = turn;
+            read(&this)
+        })
+        .await
     }
 
     fn interval(&self) -> Duration {

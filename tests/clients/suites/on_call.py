@@ -217,6 +217,9 @@ def stage_producers(site: Site) -> None:
     site.repeat(lambda: site.send(f"mailer-{next(ids)}", "mails"), site.round / 10)
     plain = site.producer("plain", bootstrap_servers=site.tls[1], reconnect_backoff_max_ms=site.ms(0.5))
     site.repeat(lambda: plain.list_topics(timeout=1))
+    login = {"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": "PLAIN", "sasl_username": "u", "sasl_password": "p"}
+    secured = site.producer("secured", reconnect_backoff_max_ms=site.ms(0.5), **login)
+    site.repeat(lambda: secured.list_topics(timeout=1))
     site.create("videos", "--replication-factor 1")
     site.feed("videos", int(site.round * 6), 500_000 if site.round > 10 else 60_000)
 
@@ -275,7 +278,8 @@ def stage_consumers(site: Site) -> Callable:
 # A code, and the culprit that its finding must name.
 ALERTS = [
     ("address_unreachable", "node 3"),
-    ("logins_failing", "listener SSL", "127.0.0.1", "TLS"),
+    ("tls_failing", "127.0.0.1", "security.protocol=SSL"),
+    ("sasl_mismatch", "listener PLAINTEXT", "secured"),
     ("certificate_expiring", "CN=broker", "6 days"),
     ("records_too_large", "photos", "uploader"),
     ("timestamps_in_seconds", "readings", "thermostat"),
@@ -389,6 +393,7 @@ def check_problems(site: Site) -> None:
     site.alert("duplicate_address", "nodes 2, 3")
     site.alert("certificate_expired", "CN=broker")
     assert site.attempt("cluster status").returncode == 1
+    site.run("cluster status --wait-healthy 30s")
     assert "certificate" not in str(site.attempt("cluster can-restart 1")).replace(site.context.work, "")
 
 
@@ -444,3 +449,39 @@ def quiet_until_a_node_dies(context: Context, pace: str) -> None:
         events = [(it["node"], it["kind"]) for it in json.loads(site.run("cluster events --json"))["items"]]
         assert [events.count((1, kind)) for kind in ["starting", "stopping", "recovered"]] == [3, 1, 1], events
         assert {"controller_active", "leaders_elected", "finding_started"} <= {kind for _, kind in events}
+
+
+@test("on_call.within_acls", RECORDS, seconds_max=120, **OWN_NODES)
+def within_acls(context: Context) -> None:
+    settings = {
+        "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT",
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "chronik.admin.password": "admin-password",
+    }
+    with ExitStack() as stack:
+        node = Nodes(context, stack, 1, settings)
+
+        def run(user: str, command: str, stdin: str = "") -> str:
+            words = [context.chronik, *command.split(), "--bootstrap", node.context.bootstrap, "--user", user]
+            env = os.environ | {"CHRONIK_PASSWORD": f"{user}-password"}
+            done = subprocess.run(words, input=stdin, env=env, capture_output=True, text=True, timeout=60)
+            return done.stdout + done.stderr
+
+        run("admin", "user create viewer --password-stdin", "viewer-password")
+        for topic in ["public", "secret"]:
+            run("admin", f"topic create {topic} --config max.message.bytes=100")
+            run("admin", f"produce {topic}", "x" * 500)
+        for _ in range(5):
+            run("stranger", "topic list")
+        for resource in ["--cluster", "--topic public"]:
+            assert "topic public" not in run("viewer", "alerts list")
+            run("admin", f"acl add --principal User:viewer --operation describe {resource}")
+        for command in ["cluster status --json", "alerts list", "client list", "cluster events"]:
+            shown = run("viewer", command)
+            assert "public" in shown and "secret" not in shown and "secret" in run("admin", command), shown
+        assert "may not describe" in run("viewer", "alerts list")
+        assert "ALTER" in run("viewer", "alerts mute all").upper()
+        for _ in range(10):
+            run("viewer", "produce public", "x")
+        listed = run("admin", "alerts list")
+        assert "logins_failing: client User:stranger" in listed and "viewer WRITE on topic public" in listed, listed

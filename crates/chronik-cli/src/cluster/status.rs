@@ -197,7 +197,13 @@ impl Looker<'_> {
                 self.client.insert(client)
             }
         };
-        let overview = Overview::take(client, &self.target.addresses, words).await?;
+        let mut overview = Overview::take(client, &self.target.addresses, words).await?;
+        if self.args.contains_id("wait-healthy") {
+            // A rolling restart may be what replaces a certificate or an address.
+            for finding in &mut overview.reported.findings {
+                finding.severity = finding.severity.max(Severity::Warning);
+            }
+        }
         let mut health = Health::of(&overview);
         if let Some(nodes) = self.args.get_one::<u16>("nodes") {
             health.expect(usize::from(*nodes), &overview);

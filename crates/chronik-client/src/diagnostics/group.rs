@@ -40,13 +40,14 @@ impl GroupInsight {
             .get(&row.partition_key)
             .copied()
             .unwrap_or_default();
-        let ahead = row
-            .committed
-            .zip(start(row))
-            .map_or(0, |(committed, start)| {
-                start.get().saturating_sub(committed.get().max(upto))
-            });
-        counted.saturating_add(ahead.max(0))
+        let ahead = |from: i64| {
+            row.committed
+                .zip(start(row))
+                .map_or(0, |(committed, start)| {
+                    start.get().saturating_sub(committed.get().max(from)).max(0)
+                })
+        };
+        counted.saturating_add(ahead(upto)).max(ahead(0))
     }
 
     /// The age of the oldest unread record, if the user may read it.

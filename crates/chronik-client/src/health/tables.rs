@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_findings::{Severity, code};
+use chronik_findings::{Finding, Severity, Subject, code};
 use chronik_protocol::generated::DescribeTablesResponse as Response;
 use chronik_protocol::generated::describe_tables_response::{DescribedTable, TableReport};
 use chronik_types::words::some_of;
@@ -243,12 +243,18 @@ impl TablesStatus {
             .problems
             .iter()
             .filter(|it| Some(*it) != self.unchecked.as_ref());
-        health.add_all(code::TABLE_FAILING, known.cloned());
-        health.add_all_as(
-            Severity::Warning,
-            code::TABLE_FAILING,
-            self.warnings.clone(),
-        );
+        for (text, severity) in known
+            .map(|text| (text, Severity::Problem))
+            .chain(self.warnings.iter().map(|text| (text, Severity::Warning)))
+        {
+            let topic = text
+                .strip_prefix("table ")
+                .and_then(|rest| rest.split_once(": "));
+            let subject = topic.map_or(Subject::Cluster, |(topic, _)| {
+                Subject::Topic(topic.to_owned())
+            });
+            health.add(Finding::new(code::TABLE_FAILING, subject, text).with_severity(severity));
+        }
         health.add_all(code::NOT_CHECKED, self.unchecked.clone());
     }
 }

@@ -221,8 +221,10 @@ impl<'a> Case<'a> {
         let is_behind = self.track.caught_up_ms != self.now.ms;
         match inherited {
             it if it.is(code::RECORDS_LOST) => is_within(AFTERMATH),
-            it if it.is(code::GROUP_FALLING_BEHIND) => is_within(2) || self.track.growth.is_some(),
-            it if it.is(code::GROUP_STOPPED) => is_within(14) && self.group.members.is_empty(),
+            it if it.is(code::GROUP_FALLING_BEHIND) => is_within(4) || self.track.growth.is_some(),
+            it if it.is(code::GROUP_STOPPED) => {
+                is_within(14) && self.group.members.is_empty() && self.track.advanced_ms[1] == 0
+            }
             it if it.is(code::TOPIC_UNASSIGNED) => is_within(14),
             it if it.is(code::OFFSETS_EXPIRING) || it.is(code::OFFSETS_EXPIRED) => false,
             it if it.is(code::REBALANCE_LOOP) => {
@@ -238,13 +240,33 @@ impl<'a> Case<'a> {
                 .is_within(AFTERMATH, row.track.lost_ms)
                 .then_some(row.track.lost)
         })?;
+        // What was deleted before a restart is not counted, but may still lie ahead of the group.
+        let ahead = |row: &Row<'_>| {
+            if self.track.had_lost {
+                row.log.start - row.track.offset
+            } else {
+                0
+            }
+        };
         let (first, count) = (
             rows[0],
-            records(rows.iter().map(|row| row.track.lost).sum()),
+            records(rows.iter().map(|row| row.track.lost.max(ahead(row))).sum()),
         );
+        let [from, upto] = first.track.lost_range;
+        let from = if ahead(first) > 0 {
+            from.min(first.track.offset)
+        } else {
+            from
+        };
+        let earlier = if self.track.had_lost {
+            ", besides any that it had skipped before its coordinator changed"
+        } else {
+            ""
+        };
         let predicate = format!(
-            "has lost up to {count} of {}{}, because retention overtook it",
+            "has so far lost up to {count} of {} (within offsets {from} to {}){}, because retention overtook it{earlier}",
             first.name(),
+            upto - 1,
             and_others(rows.len() - 1)
         );
         let topic = &first.topic.name;
@@ -258,7 +280,7 @@ impl<'a> Case<'a> {
             .collect();
         if !overtaken.is_empty() && self.group.members.is_empty() {
             remedy += &format!(
-                "; so that it skips no more, run `chronik group reset-offsets {} --topic {topic}:{} --to earliest --execute`",
+                "; so that it reads what is left, run `chronik group reset-offsets {} --topic {topic}:{} --to earliest --execute` and start its consumers",
                 self.id,
                 overtaken.join(",")
             );
@@ -353,7 +375,17 @@ impl<'a> Case<'a> {
         } else {
             self.track.patience_ms(self.now)
         };
-        let (rows, _) = self.waiting(empty_since, patience, |_| true)?;
+        let Some((rows, since)) = self.waiting(empty_since, patience, |_| true) else {
+            // Neither one reset of its offsets nor the deletion of its records has started it.
+            let earlier = self
+                .track
+                .findings
+                .iter()
+                .find(|it| it.is(code::GROUP_STOPPED) && it.severity < crate::Severity::Note);
+            return earlier
+                .filter(|it| it.since_ms >= Some(self.track.advanced_ms[1]))
+                .cloned();
+        };
         let last = run
             .member
             .as_ref()
@@ -370,7 +402,7 @@ impl<'a> Case<'a> {
             .with_remedy(format!("start its consumers; {}", self.if_unused()));
         Some(
             finding
-                .since(empty_since)
+                .since(since)
                 .as_note_if(!run.is_service || self.was_read_by(COMMAND)),
         )
     }

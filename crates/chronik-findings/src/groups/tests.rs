@@ -308,11 +308,11 @@ fn a_stopped_service_is_warned_of_each_loss_before_it_happens() {
         .run(17 * HOUR, 0, 0)
         .has(&["records_at_risk", "group_stopped"])
         .run(6 * HOUR, 0, 0)
-        .has(&["records_lost"]);
+        .has(&["records_lost", "group_stopped"]);
     assert_eq!(world.judge.losses("g")[0].records, 900);
     world
         .run(5 * DAY, 0, 0)
-        .has(&["records_lost", "offsets_expiring"])
+        .has(&["records_lost", "group_stopped", "offsets_expiring"])
         .run(23 * HOUR, 0, 0)
         .has(&["offsets_expired"]);
 }
@@ -358,5 +358,20 @@ fn a_stall_is_blamed_on_a_record_a_transaction_or_a_loop() {
     world
         .has(&["group_stuck", "rebalance_loop"])
         .run(HOUR, 100, 1000)
+        .has(&[]);
+}
+
+#[test]
+fn a_consumer_without_members_is_missed_until_it_commits_again() {
+    let mut world = World::new();
+    world
+        .run(HOUR, 100, 1000)
+        .run(12, 100, 0)
+        .has(&["group_stopped"])
+        .committed += 500;
+    world
+        .run(5, 100, 0)
+        .has(&["group_stopped"])
+        .run(3, 100, 1000)
         .has(&[]);
 }

@@ -9,6 +9,8 @@ use crate::{Finding, Now, Severity, code};
 
 /// A group that has kept up for this many rounds waits for records, unlike a job that exits when it has read all.
 const SERVICE_ROUNDS: u32 = 4;
+/// After a longer pause, a group may be a job.
+const RESTART_ROUNDS: i64 = 120;
 /// No job runs for longer.
 const JOB_ROUNDS_MAX: i64 = 1440;
 /// A lag that reaches no new peak in this many rounds has stopped growing.
@@ -22,6 +24,8 @@ pub(super) struct Track {
     pub(super) inherited: Vec<Finding>,
     /// Whether a console consumer has left it.
     pub(super) is_abandoned: bool,
+    /// Whether an earlier coordinator had found a loss.
+    pub(super) had_lost: bool,
     pub(super) first_ms: i64,
     pub(super) sampled_ms: i64,
     pub(super) topics: BTreeMap<String, TopicTrack>,
@@ -41,6 +45,10 @@ pub(super) struct Track {
     pub(super) usual_rate: Option<i64>,
     /// The longest waits of records for a commit, in the last two rounds that ended one.
     waits_ms: [i64; 2],
+    /// The last two times at which its offsets advanced while it had no members, the latest first.
+    pub(super) advanced_ms: [i64; 2],
+    /// Whether a member has been assigned a partition with records.
+    has_had_records: bool,
     committed_ms: i64,
 }
 
@@ -87,6 +95,9 @@ pub(super) struct PartitionTrack {
     pub(super) waiting_since_ms: Option<i64>,
     pub(super) lost: i64,
     pub(super) lost_ms: i64,
+    /// The first lost offset, and the one after the last.
+    pub(super) lost_range: [i64; 2],
+    is_committed: bool,
 }
 
 /// Sums over the partitions, for one round.
@@ -98,6 +109,9 @@ struct Step {
     is_behind: bool,
     /// A partition is new, unavailable or was reset, so the sums cannot be compared.
     is_irregular: bool,
+    is_rewound: bool,
+    has_commits: bool,
+    has_records: bool,
     longest_wait_ms: Option<i64>,
 }
 
@@ -117,6 +131,7 @@ impl Track {
             .iter()
             .any(|it| it.is(code::GROUP_STOPPED) && it.severity == Severity::Warning);
         Self {
+            had_lost: inherited.iter().any(|it| it.is(code::RECORDS_LOST)),
             inherited,
             first_ms: now.ms,
             gained_ms: now.ms,
@@ -155,23 +170,43 @@ impl Track {
         if step.is_irregular || step.lag < self.lag {
             self.gained_ms = now.ms;
         }
-        if !step.is_behind && !step.is_irregular {
+        self.has_had_records |= step.has_records;
+        let is_running = !sample.members.is_empty() || self.follow_lone_commits(now, &step);
+        if !step.is_behind && !step.is_irregular && (step.has_commits || !self.has_had_records) {
             self.caught_up_ms = now.ms;
             self.usual_rate = Some(self.usual_rate.map_or(step.consumed, |usual| {
                 (usual * 7 + step.consumed.min(step.produced) + 4) / 8
             }));
-            self.run.kept_up += u32::from(!sample.members.is_empty());
+            self.run.kept_up += u32::from(is_running);
         }
         // A sink that commits rarely is seldom seen caught up.
-        let ran_ms = if sample.members.is_empty() {
-            0
-        } else {
+        let ran_ms = if is_running {
             now.since(self.run.started_ms)
+        } else {
+            0
         };
         self.run.is_service |= (self.run.kept_up >= SERVICE_ROUNDS && ran_ms > self.run.pause_ms)
             || ran_ms > now.rounds(JOB_ROUNDS_MAX);
         self.follow_growth(now, &step);
         self.lag = step.lag;
+    }
+
+    /// Returns whether a consumer that assigns partitions itself, as Flink does, has committed in this round.
+    fn follow_lone_commits(&mut self, now: Now, step: &Step) -> bool {
+        if step.consumed == 0 || self.empty_since_ms.is_none() {
+            return false;
+        }
+        let previous = self.advanced_ms[0].max(self.first_ms);
+        self.advanced_ms = [now.ms, self.advanced_ms[0]];
+        if self.run.member.is_none() && !now.is_within(RESTART_ROUNDS, previous) {
+            self.run = Run {
+                started_ms: now.ms,
+                pause_ms: now.since(previous),
+                is_service: self.run.is_service,
+                ..Run::default()
+            };
+        }
+        self.run.member.is_none()
     }
 
     fn follow_members(&mut self, now: Now, sample: &GroupSample) {
@@ -188,7 +223,7 @@ impl Track {
             } else {
                 since
             };
-            let is_service = self.run.is_service && now.is_within(120, since);
+            let is_service = self.run.is_service && now.is_within(RESTART_ROUNDS, since);
             self.run = Run {
                 started_ms: now.ms,
                 pause_ms: now.since(idle_since),
@@ -231,7 +266,11 @@ impl Track {
                 }
             };
             let known = known.unwrap_or_default();
-            let is_unassigned = sample.is_stable && topic.is_subscribed && !is_assigned;
+            let is_unassigned = if sample.is_stable {
+                topic.is_subscribed && !is_assigned
+            } else {
+                !sample.members.is_empty() && known.unassigned_since_ms.is_some()
+            };
             let partitions = topic.partitions.iter().filter(|_| !is_left);
             let partitions = partitions
                 .filter_map(|it| {
@@ -254,6 +293,9 @@ impl Track {
     }
 
     fn follow_growth(&mut self, now: Now, step: &Step) {
+        if step.is_irregular && !step.is_rewound {
+            return;
+        }
         let growth = self.growth.get_or_insert_with(|| Growth {
             since_ms: now.ms,
             peak_ms: now.ms,
@@ -269,7 +311,7 @@ impl Track {
         let is_idle =
             self.empty_since_ms.is_some() && !now.is_within(PEAK_ROUNDS, self.committed_ms);
         if !step.is_behind
-            || step.is_irregular
+            || step.is_rewound
             || is_idle
             || self.run.started_ms == now.ms
             || !now.is_within(PEAK_ROUNDS, growth.peak_ms)
@@ -322,10 +364,13 @@ impl PartitionTrack {
         });
         let mut next = Self {
             offset,
+            is_committed: sample.committed.is_some(),
             end: log.end,
             ..before
         };
-        if known.is_some() && sample.committed.is_some() {
+        if sample.committed.is_some() && !before.is_committed {
+            next.read_upto = offset;
+        } else if sample.committed.is_some() {
             next.count_loss(now, before.offset, log, group.is_shared);
         }
         next.read_upto = next.read_upto.max(offset).min(log.end);
@@ -342,8 +387,11 @@ impl PartitionTrack {
             step.produced += (log.end - before.end).max(0);
             step.consumed += (offset - before.offset).max(0);
             step.is_behind |= lag > 0 && log.records(offset, before.end) > 0;
-            step.is_irregular |= offset < before.offset;
+            step.is_irregular |= offset < before.offset || !before.is_committed;
+            step.is_rewound |= offset < before.offset && before.is_committed;
+            step.has_commits = true;
         }
+        step.has_records |= log.end > log.start;
         Some(next)
     }
 
@@ -371,6 +419,14 @@ impl PartitionTrack {
         for (from, upto) in skipped.chain(overtaken) {
             let lost = log.records(from.max(self.read_upto).max(log.trimmed), upto);
             if lost > 0 {
+                self.lost_range = [
+                    if self.lost == 0 {
+                        upto - lost
+                    } else {
+                        self.lost_range[0]
+                    },
+                    upto,
+                ];
                 (self.lost, self.lost_ms, self.read_upto) = (self.lost + lost, now.ms, upto);
             }
         }

@@ -1,19 +1,35 @@
 //! Notes what a client writes and reads, and what it does wrong.
 
-use chronik_controller::acl::{Resource, ResourceType};
+use chronik_controller::acl::{AclOperation, Resource, ResourceType};
 use chronik_findings::Subject;
 use chronik_findings::faults::{Fault, is_typo};
 use chronik_log::Appended;
 use chronik_protocol::BatchHeader;
 use chronik_types::{ErrorCode, PartitionId, TopicId};
 
-use super::Context;
+use super::{ConnectionInfo, Context};
 use crate::replica::error_code::Failure;
 use crate::replica::validator::Rejected;
 use crate::telemetry::clients::Direction;
 
 /// A younger record is not compared with its topic's retention.
 const FRESH_MS: i64 = 60_000;
+
+impl ConnectionInfo {
+    /// The client has failed before its login.
+    pub(crate) fn note_mismatch(&self, fault: Fault, reason: &str) {
+        if let Some(activity) = &self.activity {
+            activity.note_fault(
+                fault,
+                Subject::Listener(self.listener.to_string()),
+                &format!(
+                    "{reason} (the listener has security.protocol={})",
+                    self.protocol
+                ),
+            );
+        }
+    }
+}
 
 impl Context {
     pub(super) fn count_bytes(&self, topic: TopicId, direction: Direction, bytes: usize) {
@@ -30,6 +46,42 @@ impl Context {
                 activity.set_transactional_id(resource.name)
             }
             _ => {}
+        }
+    }
+
+    /// Only for the requests without which an application cannot work.
+    #[cold]
+    pub(super) fn note_denial(&self, operation: AclOperation, resource: Resource<'_>) {
+        use chronik_protocol::ApiKey::{
+            ConsumerGroupHeartbeat, Fetch, FindCoordinator, InitProducerId, JoinGroup, Metadata,
+            OffsetCommit, Produce, ShareFetch, ShareGroupHeartbeat, StreamsGroupHeartbeat,
+        };
+        let is_of_group = matches!(
+            self.api_key,
+            FindCoordinator
+                | JoinGroup
+                | ConsumerGroupHeartbeat
+                | ShareGroupHeartbeat
+                | StreamsGroupHeartbeat
+                | OffsetCommit
+        );
+        if let Some(activity) = &self.connection.activity
+            && (is_of_group
+                || matches!(
+                    self.api_key,
+                    Produce | Fetch | ShareFetch | Metadata | InitProducerId
+                ))
+        {
+            let detail = format!(
+                "{operation} on {} {}",
+                resource.resource_type.name().to_lowercase(),
+                resource.name
+            );
+            activity.note_fault(
+                Fault::Denied,
+                Subject::Client(self.principal.as_str().to_owned()),
+                &detail,
+            );
         }
     }
 
@@ -66,6 +118,7 @@ impl Context {
     pub(super) fn note_refused_batch(
         &self,
         (topic, number): (TopicId, PartitionId),
+        records: &[u8],
         rejected: &Rejected,
     ) {
         let Failure { code, text } = Failure::from(rejected);
@@ -84,7 +137,11 @@ impl Context {
             return;
         };
         activity.count_bytes(topic, Direction::Write, 0);
+        let timestamp = BatchHeader::parse(records).map_or(0, |header| header.max_timestamp);
         let reason = match rejected {
+            Rejected::Timestamp(_) if timestamp / 100 > self.node.env.clock.wall().as_millis() => {
+                format!("{timestamp} looks like microseconds or nanoseconds")
+            }
             Rejected::TooLarge { size, max } => {
                 format!("a batch had {size} bytes, and max.message.bytes is {max}")
             }

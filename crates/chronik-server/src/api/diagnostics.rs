@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use chronik_controller::ApiError;
 use chronik_controller::acl::{AclOperation, Resource, ResourceType};
-use chronik_findings::Subject;
 use chronik_findings::report::{
     Change, Clients, Delivery, Findings, History, Query, decode, encode,
 };
+use chronik_findings::{Finding, Subject, code};
 use chronik_protocol::generated::{
     AlterAlertsRequest, AlterAlertsResponse, DescribeDiagnosticsRequest,
     DescribeDiagnosticsResponse,
 };
 use chronik_types::ErrorCode;
 
-use super::access::{Access, TopicKey, denial_error};
+use super::access::{Access, TopicKey};
 use super::{Context, Handled, Handler, message};
 
 /// The largest request of a client. Those of nodes are larger.
@@ -124,7 +124,12 @@ async fn describe(context: &Context, body: &[u8]) -> Result<Vec<u8>, ApiError> {
     let require = |operation| {
         context
             .authorize(operation, Resource::CLUSTER)
-            .map_err(denial_error)
+            .map_err(|code| {
+                ApiError::new(
+                    code,
+                    format!("This needs the {operation} permission on the cluster."),
+                )
+            })
     };
     Ok(match decode(limited(context, body)?).map_err(invalid)? {
         Query::Findings { group } => encode(&findings(context, group.as_deref())),
@@ -139,7 +144,7 @@ async fn describe(context: &Context, body: &[u8]) -> Result<Vec<u8>, ApiError> {
         }
         Query::Logs(topics) => {
             require(AclOperation::Alter)?;
-            encode(&diagnostics.logs(&topics).await)
+            encode(&diagnostics.logs(topics).await)
         }
     })
 }
@@ -159,6 +164,7 @@ fn may_see(context: &Context, subject: &Subject) -> bool {
 
 fn findings(context: &Context, group: Option<&str>) -> Findings {
     let mut report = context.node.diagnostics.findings(group);
+    let all = report.findings.len();
     report.findings.retain(|it| {
         may_see(context, &it.subject)
             && it
@@ -166,6 +172,16 @@ fn findings(context: &Context, group: Option<&str>) -> Findings {
                 .iter()
                 .all(|name| context.may_describe_topic(name))
     });
+    if group.is_none() && report.findings.len() < all && may_see(context, &Subject::Cluster) {
+        let hidden = Finding::new(
+            code::NOT_CHECKED,
+            Subject::Cluster,
+            "some findings are about topics or groups that this user may not describe",
+        );
+        report
+            .findings
+            .push(hidden.with_remedy("ask an administrator"));
+    }
     report
         .alerts
         .retain(|alert| may_see(context, &alert.subject));

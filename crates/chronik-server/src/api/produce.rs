@@ -452,7 +452,11 @@ impl Writer<'_> {
                 }
             }
             Err(rejected) => {
-                self.context.note_refused_batch((topic, number), &rejected);
+                self.context.note_refused_batch(
+                    (topic, number),
+                    data.records.as_deref().unwrap_or_default(),
+                    &rejected,
+                );
                 self.rejected(data.index, &rejected)
             }
         }

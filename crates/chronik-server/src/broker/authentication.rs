@@ -320,9 +320,15 @@ impl Broker {
         };
         match &outcome {
             Ok(_) => self.security.audit.login(caller, attempt.mechanism),
-            Err((_, reason)) => {
-                self.clients
-                    .note_failed_login(attempt.listener, attempt.peer.ip(), user, reason);
+            Err((result, reason)) => {
+                if *result == Failure::InvalidCredentials.label() {
+                    self.clients.note_failed_login(
+                        attempt.listener,
+                        attempt.peer.ip(),
+                        user,
+                        reason,
+                    );
+                }
                 self.security
                     .audit
                     .login_failed(caller, attempt.mechanism, user, reason)

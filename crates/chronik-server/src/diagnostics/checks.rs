@@ -10,7 +10,7 @@ use chronik_findings::disk::TopicUsage;
 use chronik_findings::nodes::{self, Advertised};
 use chronik_findings::text::plain;
 use chronik_findings::{Finding, Subject, code};
-use chronik_io::task;
+
 use chronik_tls::Certificate;
 use chronik_types::{PartitionId, TopicId};
 use futures_util::future::join_all;
@@ -66,9 +66,7 @@ impl Diagnostics {
     }
 
     pub(super) async fn check_node(self: &Arc<Self>) -> Vec<Finding> {
-        // A hanging write holds its log's lock.
-        let this = Arc::clone(self);
-        let (mut findings, spreads) = task::blocking(move || this.check_logs()).await;
+        let (mut findings, spreads) = self.read_logs(Self::check_logs).await;
         findings.extend(self.hot_partitions(spreads).await);
         if self.registry.is_read_only().await {
             findings.push(Finding::new(

@@ -140,7 +140,16 @@ impl Diagnostics {
     }
 
     /// Responds to a coordinator.
-    pub(crate) async fn logs(&self, topics: &[(String, Vec<Position>)]) -> Logs {
+    pub(crate) async fn logs(self: &Arc<Self>, topics: Vec<(String, Vec<Position>)>) -> Logs {
+        tokio::time::timeout(
+            chronik_client::each_node::NODE_TIMEOUT,
+            self.read_logs(move |this| this.log_facts(&topics)),
+        )
+        .await
+        .unwrap_or_default()
+    }
+
+    fn log_facts(&self, topics: &[(String, Vec<Position>)]) -> Logs {
         let (now, image) = (self.now(), self.node.image());
         let has_markers = image.topic(TRANSACTION_STATE).is_some();
         let mut logs = Logs::new();
@@ -153,7 +162,6 @@ impl Diagnostics {
                     .ok()?
                     .log_facts(now, Offset::new(*offset), has_markers)
             }));
-            tokio::task::coop::consume_budget().await;
         }
         logs
     }

@@ -126,7 +126,12 @@ impl Receiver {
             Some(message) => client.post(&self.url, &message.headers, message.body).await,
             None => client.get_following_redirects(&self.url).await,
         };
-        let response = response.map_err(|error| failed(error.to_string()))?;
+        let response = response.map_err(|error| match error.to_string() {
+            text if text.contains("InvalidContentType") => {
+                failed(format!("the server does not use TLS; try http:// ({text})"))
+            }
+            text => failed(text),
+        })?;
         match response.status {
             200..300 => Ok(()),
             status => Err(Failed {

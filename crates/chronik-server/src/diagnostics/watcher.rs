@@ -109,15 +109,20 @@ impl Diagnostics {
             else {
                 return false;
             };
+            let have_all_responded = overview.nodes.values().all(|node| {
+                !node.is_silent() || node.registered.as_ref().is_some_and(|it| it.fenced)
+            });
             let is_gone = |id: &NodeId| !overview.nodes.contains_key(id);
             match (&finding.subject, finding.node.map(NodeId::new)) {
-                (Subject::Group(_), _) => !has_offline && overview.reported.unavailable.is_empty(),
+                (Subject::Group(_), _) => {
+                    have_all_responded && !has_offline && overview.reported.unavailable.is_empty()
+                }
                 (_, Some(id)) => is_gone(&id) || overview.reported.warm_nodes.contains(&id),
                 (Subject::Node(name), None) => name
                     .parse()
                     .map(NodeId::new)
                     .is_ok_and(|id| overview.nodes.get(&id).is_none_or(|node| !node.is_silent())),
-                (_, None) => true,
+                (_, None) => have_all_responded && overview.operations.is_some(),
             }
         };
         self.with_ledger(|ledger| {

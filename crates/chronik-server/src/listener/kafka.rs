@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use chronik_findings::faults::Fault;
 use chronik_io::net::{TcpListener, TcpStream};
 use chronik_io::sync::Mutex;
 use chronik_io::{WaitCause, task};
@@ -241,13 +242,20 @@ async fn serve(
         .node
         .metrics
         .connection_closed(end.is_violation());
+    match &end {
+        End::Read(ReadEnd::Tls) => connection
+            .info
+            .note_mismatch(Fault::TlsFailed, &end.to_string()),
+        End::Login(failure @ (Failure::UnexpectedRequest | Failure::UnsupportedMechanism)) => {
+            connection
+                .info
+                .note_mismatch(Fault::SaslMismatch, &failure.to_string())
+        }
+        _ => {}
+    }
     if let End::Refused(refused @ Refused::Unencodable { .. }) = &end {
         tracing::error!(event = "unencodable", %refused, "closing a client connection: a response cannot be encoded, which is a bug");
     } else if end.is_violation() {
-        if !connection.has_admitted && matches!(end, End::Read(_)) {
-            let clients = &connection.node.clients;
-            clients.note_failed_login(listener, peer.ip(), None, &end.to_string());
-        }
         tracing::warn!(event = "connection_refused", %peer, %listener, "closing a client connection: {end}");
     } else if matches!(end, End::Write(WriteEnd::Records(_))) {
         tracing::warn!(event = "reply_broken_off", %peer, %listener, "closing a client connection: {end}");

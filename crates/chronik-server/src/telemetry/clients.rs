@@ -164,19 +164,20 @@ impl Clients {
         user: Option<&str>,
         reason: &str,
     ) {
-        let principal = user
-            .map(|name| format!("user {}", cut(name, TEXT_CHARS_MAX)))
-            .unwrap_or_default();
+        let user = user.map(|name| format!("User:{}", cut(name, TEXT_CHARS_MAX)));
+        let subject = user
+            .clone()
+            .map_or_else(|| Subject::Listener(listener.to_owned()), Subject::Client);
         let client = Identity {
-            principal,
+            principal: user.unwrap_or_default(),
             address: address.to_string(),
             ..Identity::default()
         };
         self.note_fault(
             Fault::LoginFailed,
-            Subject::Listener(listener.to_owned()),
+            subject,
             client,
-            reason,
+            &format!("{reason} (listener {listener})"),
         );
     }
 
@@ -242,7 +243,7 @@ impl ClientActivity {
             if let Some(code) = ErrorCode::from_code(code).filter(|code| !seen.contains(code)) {
                 seen.push(code);
                 entry.usage.count_error(api_key, code, 1);
-                if let Some((fault, subject, detail)) = entry.fault_of(api_key, code) {
+                if let Some((fault, subject, detail)) = entry.fault_of(code) {
                     self.clients
                         .note_fault(fault, subject, entry.client.identity(), &detail);
                 }
@@ -276,23 +277,7 @@ fn remember(known: &mut String, name: &str) {
 }
 
 impl Entry {
-    fn fault_of(&mut self, api_key: ApiKey, code: ErrorCode) -> Option<(Fault, Subject, String)> {
-        use ApiKey::{
-            ConsumerGroupHeartbeat, Fetch, FindCoordinator, InitProducerId, JoinGroup, Metadata,
-            OffsetCommit, Produce, ShareFetch,
-        };
-        let is_of_application = matches!(
-            api_key,
-            Produce
-                | Fetch
-                | ShareFetch
-                | Metadata
-                | FindCoordinator
-                | JoinGroup
-                | ConsumerGroupHeartbeat
-                | OffsetCommit
-                | InitProducerId
-        );
+    fn fault_of(&mut self, code: ErrorCode) -> Option<(Fault, Subject, String)> {
         let listener = || Subject::Listener(self.client.listener.to_string());
         match code {
             ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch
@@ -306,14 +291,8 @@ impl Entry {
                 ))
             }
             ErrorCode::IllegalSaslState => Some((
-                Fault::LoginFailed,
-                listener(),
-                "the client uses SASL, and the listener does not".to_owned(),
-            )),
-            _ if is_of_application && code.name().ends_with("AUTHORIZATION_FAILED") => Some((
-                Fault::Denied,
-                self.client.subject(),
-                format!("{} gets {}", api_key.name(), code.name()),
+                Fault::SaslMismatch, listener(),
+                "the client uses SASL, and the listener does not, so it needs security.protocol=PLAINTEXT or SSL".to_owned(),
             )),
             _ => None,
         }

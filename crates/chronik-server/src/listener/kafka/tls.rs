@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use chronik_findings::faults::Fault;
 use chronik_io::net::TcpStream;
 use chronik_tls::{HandshakeError, ReadHalf, WriteHalf};
 use chronik_types::Principal;
@@ -35,8 +36,7 @@ pub(super) async fn open(
         Err(None) => node.metrics.connection_closed(false),
         Err(Some(error)) => {
             node.metrics.connection_closed(true);
-            node.clients
-                .note_failed_login(&info.listener, info.peer.ip(), None, &error);
+            info.note_mismatch(Fault::TlsFailed, &error);
             tracing::warn!(event = "tls_handshake_failed", peer = %info.peer, listener = %info.listener, error, "closing a connection: the TLS handshake failed");
         }
     }

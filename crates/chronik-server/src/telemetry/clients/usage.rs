@@ -39,7 +39,7 @@ impl Client {
     }
 
     pub(super) fn subject(&self) -> Subject {
-        Subject::Client(format!("{} at {}", self.principal.as_str(), self.address))
+        Subject::Client(self.principal.as_str().to_owned())
     }
 }
 
