@@ -17,7 +17,6 @@ mod peers;
 mod probe;
 mod progress;
 mod reachability;
-pub(crate) mod repoll;
 mod resolver;
 mod secret;
 pub(crate) mod transport;

@@ -38,7 +38,6 @@ use crate::metadata::recovery::Recovery;
 use crate::peer::connection_limits::{Nodes, UnauthenticatedConnections, UnauthenticatedSlot};
 use crate::peer::frame::{self, Reply, Request};
 use crate::peer::handshake::{self, Accepted, HandshakeError};
-use crate::peer::repoll::repoll;
 use crate::peer::{Channel, Identity, PeerApiKey, Peers, Secret, transport};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::range_fetch;
@@ -193,15 +192,9 @@ async fn serve(
     }
     let (reader, writer) = socket.into_inner();
     let (answers, outbox) = mpsc::channel(IN_FLIGHT);
-    let exchange = std::pin::pin!(async {
-        tokio::select! {
-            biased;
-            ended = write(writer, outbox) => ended,
-            ended = read(context, accepted, frame::buffered(reader), answers) => ended,
-        }
-    });
     let ended = tokio::select! {
-        ended = repoll(exchange) => ended,
+        ended = read(context, accepted, frame::buffered(reader), answers) => ended,
+        ended = write(writer, outbox) => ended,
         // The node has newer ones: it is not gone.
         _ = replaced => return Ok(()),
         () = lost_voters::until_lost(&context.raft, peer.member) => return Ok(()),

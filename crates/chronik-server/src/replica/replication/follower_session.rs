@@ -1,20 +1,18 @@
 //! The leader's end of a follower's connection: sends records as they are appended.
 //!
 //! ```text
-//! request ─► the follower's offsets (high watermark, ISR) ─► parked ─┬─ records ──────────────► response
-//!                                                                    ├─ too many are parked ──► response with offsets only
-//!                                                                    └─ no response for a while ┘
+//! request ─► who holds what (high watermark, ISR) ─► parked ─┬─ records ───────────► answer
+//!                                                            ├─ a newer request ───► answer, park that
+//!                                                            └─ nothing for a while ► empty answer
 //! ```
-//! Several requests are parked, so a write waits for none, and `flow` limits the bytes in flight. The session reads up
-//! to the log end, and does not wait for this node's own sync. Throttled streams take another way (`throttled`).
+//! Reads the log's end, not only what is committed, and does not wait for this node's own sync.
+//! Streams under a replication throttle take another way (`throttled`).
 //! Absent: who may be in sync, which the partition's leader decides.
 
-mod flow;
 mod throttled;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,7 +21,6 @@ use chronik_types::codec::DecodeError;
 use chronik_types::{BrokerEpoch, ErrorCode, Instant, LeaderEpoch, NodeId, Offset};
 use tokio::sync::mpsc;
 
-use self::flow::Flow;
 use self::throttled::{Reading, Throttled};
 use super::throttle::ThrottleShare;
 use super::wire::{
@@ -33,14 +30,14 @@ use super::{DirtySet, Transfer};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{FollowerHandle, Partition, ReplicaFetchError};
 
-/// The most parked requests of a follower that has a window.
-pub(super) const PARKED_MAX: usize = 64;
+/// Bytes of records in one answer, but for the first batch.
+const ANSWER_BYTES: usize = 4 << 20;
 /// Bytes of one partition's records in an answer, so that the others have their turn.
 const PARTITION_BYTES: usize = 1 << 20;
-/// An idle connection gets an empty response this often, which shows that it works.
-const KEEPALIVE: Duration = Duration::from_secs(1);
-/// How long a new high watermark or log start offset waits for records to travel with.
-const OFFSETS_DELAY: Duration = Duration::from_millis(50);
+/// How long a request waits for something to tell.
+const PARKED_MAX: Duration = Duration::from_secs(1);
+/// How long what was committed may stay untold where no records are sent.
+const NEWS_MAX: Duration = Duration::from_millis(50);
 
 /// A request, by its number on the connection.
 pub(crate) type Numbered = (u32, Bytes);
@@ -64,8 +61,6 @@ struct Stream {
     caught_up_at: Option<Instant>,
     /// Whether any records were sent.
     has_sent: bool,
-    /// False if its last read reached the log end.
-    may_be_behind: bool,
     /// The log end offset when the stream began.
     backlog_end: Offset,
 }
@@ -80,13 +75,8 @@ struct Session {
     offset_updates: Arc<DirtySet<u32>>,
     /// What could not begin or go on.
     refused: Vec<ReplicaFetchPartition>,
-    /// The streams that lack committed records, and wait for their turns.
-    backlog: BTreeSet<u32>,
-    /// The in-sync stream and the one with a backlog that were read last.
+    /// The copy that had its turn last.
     last: u32,
-    last_of_backlog: u32,
-    is_backlog_due: bool,
-    flow: Flow,
     throttled: Throttled,
 }
 
@@ -106,31 +96,16 @@ pub(crate) async fn serve(
         records: Arc::default(),
         offset_updates: Arc::default(),
         refused: Vec::new(),
-        backlog: BTreeSet::new(),
         last: 0,
-        last_of_backlog: 0,
-        is_backlog_due: false,
-        flow: Flow::default(),
         throttled: Throttled::new(share),
     };
-    let mut parked = VecDeque::new();
+    let mut parked: Option<(u32, Instant)> = None;
     let mut reading: Option<Reading> = None;
-    // When the oldest parked request gets a response, with or without records.
-    let (mut deadline, mut has_new_offsets) = (clock.now() + KEEPALIVE, false);
     loop {
-        if let Some(&correlation) = parked.front() {
-            let mut parts = session.collect(clock.now(), parked.len() == 1).await;
-            let is_displaced = parked.len()
-                > if session.flow.has_window() {
-                    PARKED_MAX
-                } else {
-                    1
-                };
-            if !parts.is_empty() || is_displaced || clock.now() >= deadline {
-                parts.extend(session.take_offset_updates());
-                parked.pop_front();
-                (deadline, has_new_offsets) = (clock.now() + KEEPALIVE, false);
-                session.count_message();
+        if let Some((correlation, _)) = parked {
+            let parts = session.collect(clock.now()).await;
+            if !parts.is_empty() {
+                parked = None;
                 if answers
                     .send((correlation, encode_parts(parts)))
                     .await
@@ -150,45 +125,45 @@ pub(crate) async fn serve(
                 None => std::future::pending().await,
             }
         };
-        let can_respond = !parked.is_empty();
-        let has_backlog = !session.backlog.is_empty() && session.flow.backlog_room() > 0;
-        tokio::select! {
+        let until = parked.map_or(now, |(_, until)| until);
+        let over = tokio::select! {
             biased;
             // First, because on a busy connection another branch is always ready.
             read = read => {
                 session.throttled.read = Some(read);
                 reading = None;
+                None
             }
             request = requests.recv() => {
                 let Some((correlation, body)) = request else { return Ok(()) };
-                parked.push_back(correlation);
-                session.on_request(clock.now(), ReplicaFetchRequest::decode(&body)?);
+                let before = parked.replace((correlation, clock.now() + PARKED_MAX));
+                session.obey(ReplicaFetchRequest::decode(&body)?);
+                before
             }
-            () = session.records.marked(), if can_respond && session.flow.room() > 0 => {}
-            () = session.offset_updates.marked(), if !has_new_offsets => {
-                has_new_offsets = !session.offset_updates.is_empty();
-                if has_new_offsets {
-                    deadline = deadline.min(clock.now() + OFFSETS_DELAY);
-                }
+            () = session.records.marked(), if parked.is_some() => None,
+            () = session.offset_updates.marked(), if parked.is_some() => {
+                let soon = clock.now() + NEWS_MAX;
+                parked = parked.map(|(correlation, until)| (correlation, until.min(soon)));
+                None
             }
-            () = tokio::task::coop::consume_budget(), if can_respond && has_backlog => {}
-            () = clock.sleep_until(deadline), if can_respond => {}
-            () = clock.sleep_until(turn.unwrap_or(now)), if turn.is_some() => {}
+            () = clock.sleep_until(until), if parked.is_some() => parked.take(),
+            () = clock.sleep_until(turn.unwrap_or(now)), if turn.is_some() => None,
+        };
+        if let Some((correlation, _)) = over {
+            let offset_updates = session.take_offset_updates();
+            if answers
+                .send((correlation, encode_parts(offset_updates)))
+                .await
+                .is_err()
+            {
+                return Ok(());
+            }
         }
     }
 }
 
 impl Session {
-    fn count_message(&self) {
-        self.replicas
-            .replication()
-            .messages
-            .fetch_add(1, Ordering::Relaxed);
-    }
-
-    fn on_request(&mut self, now: Instant, request: ReplicaFetchRequest) {
-        self.count_message();
-        self.flow.on_request(now, request.window);
+    fn obey(&mut self, request: ReplicaFetchRequest) {
         self.throttled.on_request(request.grant);
         for index in request.end {
             self.forget(index);
@@ -225,7 +200,6 @@ impl Session {
             told: (begin.held.high_watermark, begin.held.log_start),
             caught_up_at: None,
             has_sent: false,
-            may_be_behind: true,
         };
         self.streams.insert(begin.index, stream);
         self.records.mark(begin.index);
@@ -271,101 +245,64 @@ impl Session {
     }
 
     fn forget(&mut self, index: u32) {
-        self.backlog.remove(&index);
         self.throttled.queue.remove(index);
         if let Some(stream) = self.streams.remove(&index) {
             stream.partition.remove_follower(&self.records);
         }
     }
 
-    /// The records and errors of the next response. A backlog is read for a response of its own where possible.
-    async fn collect(&mut self, now: Instant, is_last_request: bool) -> Vec<ReplicaFetchPartition> {
+    /// What is to be told at once, with everything else that there is to tell.
+    async fn collect(&mut self, now: Instant) -> Vec<ReplicaFetchPartition> {
         let mut parts = std::mem::take(&mut self.refused);
-        let (first, then): (Vec<_>, Vec<_>) = self
-            .records
-            .take()
-            .into_iter()
-            .partition(|index| *index > self.last);
-        let mut left = self.flow.room();
+        let marked = self.records.take();
+        let (first, then): (Vec<_>, Vec<_>) = marked.into_iter().partition(|at| *at > self.last);
+        let mut left = ANSWER_BYTES;
         for index in first.into_iter().chain(then) {
-            let lacks_committed = |stream: &Stream| {
-                stream.may_be_behind && stream.next < stream.partition.high_watermark()
-            };
             if self.queue_if_throttled(now, index) {
-                self.backlog.remove(&index);
-            } else if self.streams.get(&index).is_some_and(lacks_committed) {
-                self.backlog.insert(index);
-            } else if left == 0 {
-                self.records.mark(index);
-            } else {
-                left = left.saturating_sub(self.read(now, index, left, &mut parts).await);
-                self.last = index;
+                continue;
             }
-        }
-        // Every second response at least, because busy partitions always have new records.
-        self.is_backlog_due = !(parts.is_empty() || is_last_request || self.is_backlog_due);
-        let room = if !self.is_backlog_due {
-            self.flow.backlog_room()
-        } else {
-            0
-        };
-        let mut backlog = 0;
-        while backlog < room
-            && let Some(&index) = self
-                .backlog
-                .range(self.last_of_backlog.saturating_add(1)..)
-                .next()
-                .or_else(|| self.backlog.first())
-        {
-            self.backlog.remove(&index);
-            self.last_of_backlog = index;
-            backlog += self.read(now, index, room - backlog, &mut parts).await;
+            if left == 0 {
+                self.records.mark(index);
+                continue;
+            }
+            let Some(stream) = self.streams.get_mut(&index) else {
+                continue;
+            };
+            match stream.read(left).await {
+                Ok(None) => stream.caught_up_at = Some(now),
+                Ok(Some((part, has_more))) => {
+                    left = left.saturating_sub(part.records.len());
+                    self.last = index;
+                    if has_more {
+                        self.records.mark(index);
+                    } else {
+                        stream.caught_up_at = Some(now);
+                    }
+                    parts.push(ReplicaFetchPartition { index, ..part });
+                }
+                Err(refused) => {
+                    let number = stream.number;
+                    self.forget(index);
+                    parts.push(ReplicaFetchPartition {
+                        index,
+                        number,
+                        answer: refused.answer(),
+                        records: Bytes::new(),
+                        cleanup: None,
+                    });
+                }
+            }
         }
         self.finish_turn(now, &mut parts);
         if !parts.is_empty() {
-            let (bytes, replication) = (
-                parts.iter().map(|part| part.records.len()).sum(),
-                self.replicas.replication(),
-            );
-            self.flow
-                .on_response(replication.clock.now(), bytes, backlog);
-            replication
+            let bytes = parts.iter().map(|part| part.records.len()).sum();
+            self.replicas
+                .replication()
                 .bulk
                 .record(Transfer::To(self.follower), now, bytes);
+            parts.extend(self.take_offset_updates());
         }
         parts
-    }
-
-    /// Adds a stream's next records or its error to `parts`, and returns the bytes of those records.
-    async fn read(
-        &mut self,
-        now: Instant,
-        index: u32,
-        bytes_max: usize,
-        parts: &mut Vec<ReplicaFetchPartition>,
-    ) -> usize {
-        let Some(stream) = self.streams.get_mut(&index) else {
-            return 0;
-        };
-        let (part, has_more) = match stream.read(bytes_max).await {
-            Ok(read) => read.unzip(),
-            Err(refused) => {
-                let number = stream.number;
-                self.forget(index);
-                self.refuse(index, number, &refused);
-                parts.append(&mut self.refused);
-                return 0;
-            }
-        };
-        stream.may_be_behind = has_more == Some(true);
-        if stream.may_be_behind {
-            self.records.mark(index);
-        } else {
-            stream.caught_up_at = Some(now);
-        }
-        let bytes = part.as_ref().map_or(0, |part| part.records.len());
-        parts.extend(part.map(|part| ReplicaFetchPartition { index, ..part }));
-        bytes
     }
 
     fn take_offset_updates(&mut self) -> Vec<ReplicaFetchPartition> {

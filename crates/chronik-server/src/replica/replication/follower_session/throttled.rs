@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use chronik_types::{Instant, Offset};
 
-use super::flow::RESPONSE_BYTES;
-use super::{PARTITION_BYTES, Session, Stream};
+use super::{ANSWER_BYTES, PARTITION_BYTES, Session, Stream};
 use crate::replica::partition::ReplicaFetchError;
 use crate::replica::replication::throttle::{ThrottleSet, ThrottleShare, ThrottledQueue};
 use crate::replica::replication::wire::{Grant, ReplicaFetchPartition};
@@ -157,7 +156,7 @@ impl Session {
 }
 
 async fn read_turn(throttles: ThrottleSet, bytes: usize, streams: Vec<(u32, Stream)>) -> TurnRead {
-    let mut left = bytes.min(RESPONSE_BYTES);
+    let mut left = bytes.min(ANSWER_BYTES);
     let mut reads = Vec::new();
     for (index, mut stream) in streams {
         let from = stream.next;
