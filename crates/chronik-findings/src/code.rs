@@ -158,7 +158,7 @@ codes! {
             "The lag has grown for 30 minutes, or for 6 hours if the rate of writes has doubled or was never matched. It is a note after 5 minutes.",
             "add consumers or make them faster; `chronik quota list` shows whether a quota limits them";
         REBALANCE_LOOP = "rebalance_loop", Warning, Some(0),
-            "Members joined and left three times in a row within 20 minutes, or the same members keep rebalancing. It is a note if the group keeps up, and no member reports a poll timeout.",
+            "Members joined and left three times in a row within 30 minutes, or the same members keep rebalancing. It is a note if the group keeps up, and no member reports a poll timeout.",
             "check the consumers for restarts, and for batches that take longer than max.poll.interval.ms";
         TOPIC_UNASSIGNED = "topic_unassigned", Warning, Some(0),
             "For 6 minutes, no member has been assigned a topic that one subscribes to.",

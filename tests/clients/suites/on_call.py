@@ -217,7 +217,8 @@ def stage_producers(site: Site) -> None:
     site.repeat(lambda: site.send(f"mailer-{next(ids)}", "mails"), site.round / 10)
     plain = site.producer("plain", bootstrap_servers=site.tls[1], reconnect_backoff_max_ms=site.ms(0.5))
     site.repeat(lambda: plain.list_topics(timeout=1))
-    login = {"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": "PLAIN", "sasl_username": "u", "sasl_password": "p"}
+    login = {"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": "PLAIN"}
+    login |= {"sasl_username": "u", "sasl_password": "p"}
     secured = site.producer("secured", reconnect_backoff_max_ms=site.ms(0.5), **login)
     site.repeat(lambda: secured.list_topics(timeout=1))
     site.create("videos", "--replication-factor 1")
@@ -357,7 +358,8 @@ def check_clients_and_events(site: Site) -> None:
     for command in ["topic describe orders", "topic delete orders --dry-run"]:
         assert all(name in site.run(command) for name in ["shop", "orders-writer", "search-1"]), site.run(command)
     events = site.run("cluster events --since 1h")
-    for line in ["retention .*reason=retention.ms topic=clicks upto=900", "batch_refused .*barometer", "config_changed"]:
+    lines = ["retention .*reason=retention.ms topic=clicks upto=900", "batch_refused .*barometer", "config_changed"]
+    for line in lines:
         assert re.search(line, events), line
     for line in ["group_rebalance .*reports", "offsets_expired .*weekly", "topic_auto_created .*hygrometer"]:
         assert re.search(line, events), line
@@ -381,7 +383,8 @@ def follow_remedies(site: Site, alerts: dict[str, dict]) -> None:
     site.follow(alerts["group_stopped"], "group delete")
     site.follow(alerts["address_unreachable"], "config set", **{"HOST:PORT": site.tls[3]})
     write_certificate(site.keystore, timedelta(days=80))
-    mended = "group_stuck group_blocked group_stopped topic_typo offsets_expired address_unreachable certificate_expiring"
+    mended = "group_stuck group_blocked group_stopped topic_typo offsets_expired"
+    mended += " address_unreachable certificate_expiring"
     for code in [*mended.split(), "records_too_large"]:
         site.alert(code, str(alerts[code]["subject"]), status="resolved")
 
@@ -462,12 +465,12 @@ def within_acls(context: Context) -> None:
         node = Nodes(context, stack, 1, settings)
 
         def run(user: str, command: str, stdin: str = "") -> str:
-            words = [context.chronik, *command.split(), "--bootstrap", node.context.bootstrap, "--user", user]
-            env = os.environ | {"CHRONIK_PASSWORD": f"{user}-password"}
+            words = [context.chronik, *command.split(), "--bootstrap", node.context.bootstrap, "--sasl-username", user]
+            env = os.environ | {"CHRONIK_SASL_PASSWORD": f"{user}-password"}
             done = subprocess.run(words, input=stdin, env=env, capture_output=True, text=True, timeout=60)
             return done.stdout + done.stderr
 
-        run("admin", "user create viewer --password-stdin", "viewer-password")
+        run("admin", "user create viewer --password-file /dev/stdin", "viewer-password")
         for topic in ["public", "secret"]:
             run("admin", f"topic create {topic} --config max.message.bytes=100")
             run("admin", f"produce {topic}", "x" * 500)

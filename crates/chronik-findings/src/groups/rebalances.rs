@@ -10,8 +10,8 @@ use super::GroupSample;
 use crate::text::{argument, plain, span};
 use crate::{Finding, Now, Subject, code};
 
-/// In rounds: three times the default `max.poll.interval.ms`, and more.
-pub(super) const WINDOW: i64 = 40;
+/// In rounds: six times the default `max.poll.interval.ms`, so that three whole stays are always in view.
+pub(super) const WINDOW: i64 = 60;
 /// A deployment that is rolled back has two.
 const SUCCESSIONS: usize = 3;
 /// Rebalances in this many different rounds, with no member joining, are a loop too.
