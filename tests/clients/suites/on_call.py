@@ -12,7 +12,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -83,7 +83,7 @@ class Hook(BaseHTTPRequestHandler):
 
 
 def write_certificate(path: str, left: timedelta) -> None:
-    key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(timezone.utc)
+    key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
     name = x509.Name.from_rfc4514_string("CN=broker")
     builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now - timedelta(days=80), now + left)
     builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName("localhost")]), False)
@@ -484,6 +484,8 @@ def within_acls(context: Context) -> None:
             assert "public" in shown and "secret" not in shown and "secret" in run("admin", command), shown
         assert "may not describe" in run("viewer", "alerts list")
         assert "ALTER" in run("viewer", "alerts mute all").upper()
+        # Without WRITE on any topic, a producer is already denied its id.
+        run("admin", "acl add --principal User:viewer --operation write --topic other")
         for _ in range(10):
             run("viewer", "produce public", "x")
         listed = run("admin", "alerts list")

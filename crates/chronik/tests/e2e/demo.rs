@@ -35,8 +35,8 @@ fn the_demo_has_live_orders_a_lagging_group_and_a_table_and_leaves_nothing() {
         String::from_utf8(output.stdout).unwrap()
     };
     let outputs: Vec<_> = commands
-        .take(3)
-        .zip(["| head -n 6", "--json", "--json --wait 1m"])
+        .take(4)
+        .zip(["| head -n 6", "--json", "", "--json --wait 1m"])
         .map(run)
         .collect();
     assert_eq!(has_notice, chronik_types::IS_DEBUG_BUILD);
@@ -45,8 +45,9 @@ fn the_demo_has_live_orders_a_lagging_group_and_a_table_and_leaves_nothing() {
         6,
         "{outputs:?}"
     );
+    assert!(outputs[2].contains("client old-importer"), "{outputs:?}");
     let [group, tables] =
-        [1, 2].map(|index| serde_json::from_str::<serde_json::Value>(&outputs[index]).unwrap());
+        [1, 3].map(|index| serde_json::from_str::<serde_json::Value>(&outputs[index]).unwrap());
     assert!(
         group["partitions"][0]["lag"].as_i64() >= Some(20),
         "{group}"
