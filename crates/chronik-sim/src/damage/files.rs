@@ -30,11 +30,12 @@ const fn target(dir: &'static str, name: &'static str, which: Which) -> Target {
     Target { dir, name, which }
 }
 
-pub(super) const TARGETS: [Target; 31] = [
+pub(super) const TARGETS: [Target; 32] = [
     target("", ".lock", Which::Last),
     target("", ".kafka_cleanshutdown", Which::Last),
     target("", "meta.properties", Which::Last),
     target("", "disk-probe", Which::Last),
+    target("", "diagnostics.json", Which::Last),
     target("", "brokers-down", Which::Last),
     target("", "high-watermarks", Which::Last),
     target("", "journal-synced", Which::Last),
