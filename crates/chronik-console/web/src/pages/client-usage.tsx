@@ -5,7 +5,7 @@ import { useQuery } from "../api";
 import { compact, count, duration, MISSING, perSecond, size, sum } from "../format";
 import type { Item } from "../openapi";
 import { Empty, Loaded } from "../ui/basics";
-import { Name, PRINCIPAL } from "../ui/names";
+import { PRINCIPAL } from "../ui/names";
 import { type Column, Table } from "../ui/table";
 import { Ago } from "../ui/time";
 
@@ -26,7 +26,7 @@ function traffic(label: string, key: "writes" | "reads"): Column<Client> {
         <>
           {topics.slice(0, TOPICS_SHOWN).map(([name, amount]) => (
             <div key={name}>
-              <Name name={name} />
+              {name}
               <small>
                 {perSecond(size)(amount.per_second)}, {size(amount.total)} in all
               </small>

@@ -6,7 +6,7 @@ import { count, counted } from "../format";
 import type { Item, Response } from "../openapi";
 import { groupHref } from "../route";
 import { Badge, Empty, Filter, Header, Loaded } from "../ui/basics";
-import { FindingBadge } from "../ui/finding";
+import { type Finding, FindingBadge } from "../ui/finding";
 import { Name } from "../ui/names";
 import { type Column, Table } from "../ui/table";
 
@@ -73,6 +73,12 @@ const COLUMNS: Column<Group>[] = [
   { label: "Coordinator", kind: "number", value: (group) => group.coordinator },
 ];
 
+/** A job is stopped between its runs, so that note does not move a group up. */
+function urgency(findings: Finding[]): number {
+  if (findings.some((it) => it.severity !== "note")) return 2;
+  return findings.some((it) => it.code !== "group_stopped") ? 1 : 0;
+}
+
 export function GroupTable({ query }: { query: Query<Response<"GET /groups">> }): JSX.Element {
   const empty = (
     <Empty title="No consumer groups">A group appears when a consumer joins it or commits an offset.</Empty>
@@ -81,7 +87,7 @@ export function GroupTable({ query }: { query: Query<Response<"GET /groups">> })
     <Loaded query={query}>
       {({ items }) => (
         <Table
-          rows={items.toSorted((a, b) => Math.sign(b.findings.length) - Math.sign(a.findings.length))}
+          rows={items.toSorted((a, b) => urgency(b.findings) - urgency(a.findings))}
           columns={COLUMNS}
           text={(group) => `${group.name} ${group.state} ${group.protocol_type} ${group.topics.join(" ")}`}
           empty={empty}
