@@ -1,11 +1,11 @@
-// Who writes and reads one topic or any, also clients that have left.
+// The producers and consumers of one topic or of all, including disconnected clients.
 
 import type { JSX } from "preact";
 import { useQuery } from "../api";
 import { compact, count, duration, MISSING, perSecond, size, sum } from "../format";
 import type { Item } from "../openapi";
 import { Empty, Loaded } from "../ui/basics";
-import { PRINCIPAL } from "../ui/names";
+import { CLIENT, PRINCIPAL } from "../ui/names";
 import { type Column, Table } from "../ui/table";
 import { Ago } from "../ui/time";
 
@@ -40,17 +40,7 @@ function traffic(label: string, key: "writes" | "reads"): Column<Client> {
 }
 
 const COLUMNS: Column<Client>[] = [
-  {
-    label: "Client",
-    kind: "wide",
-    value: (row) => row.client_id,
-    cell: (row) => (
-      <>
-        {row.client_id || MISSING}
-        <small>{row.software}</small>
-      </>
-    ),
-  },
+  CLIENT,
   PRINCIPAL,
   traffic("Writes", "writes"),
   traffic("Reads", "reads"),

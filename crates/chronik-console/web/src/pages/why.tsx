@@ -7,7 +7,7 @@ import type { Item } from "../openapi";
 import { groupHref, href, topicHref, useParameter } from "../route";
 import { Badge, Empty, Filter, Header, Loaded, Message, Notice, Tabs, type Tone } from "../ui/basics";
 import { Cause } from "../ui/cause";
-import { PARTITION, PRINCIPAL } from "../ui/names";
+import { CLIENT, PARTITION, PRINCIPAL } from "../ui/names";
 import { type Column, Table } from "../ui/table";
 import { Ago, Time } from "../ui/time";
 import { ClientMetrics } from "./client-metrics";
@@ -319,17 +319,7 @@ function Requests({ client }: { client: Client }): JSX.Element {
 function Clients(): JSX.Element {
   const bytes = (client: Client): number => sum(client.apis, (api) => api.bytes);
   const columns: Column<Client>[] = [
-    {
-      label: "Client",
-      kind: "wide",
-      value: (row) => row.client_id,
-      cell: (row) => (
-        <>
-          {row.client_id || MISSING}
-          <small>{row.software}</small>
-        </>
-      ),
-    },
+    CLIENT,
     PRINCIPAL,
     {
       label: "Node",

@@ -1,6 +1,7 @@
-// Names of topics, partitions and principals, which must leave space for the other columns.
+// Names of topics, partitions, clients and principals, which must leave space for the other columns.
 
 import type { JSX } from "preact";
+import { MISSING } from "../format";
 import { topicHref } from "../route";
 import type { Column } from "./table";
 
@@ -31,6 +32,18 @@ export const PARTITION: Column<{ topic: string; partition: number }> = {
     <a href={topicHref(row.topic, "partitions")}>
       <Name name={row.topic} suffix={`-${row.partition}`} />
     </a>
+  ),
+};
+
+export const CLIENT: Column<{ client_id: string; software: string | null }> = {
+  label: "Client",
+  kind: "wide",
+  value: (row) => row.client_id,
+  cell: (row) => (
+    <>
+      {row.client_id || MISSING}
+      <small>{row.software}</small>
+    </>
   ),
 };
 
