@@ -1,4 +1,4 @@
-//! Who uses the topics that are about to be deleted.
+//! The producers and consumers of topics that are about to be deleted.
 
 use chronik_client::diagnostics::ClientList;
 use chronik_findings::clients::ClientUse;

@@ -1,4 +1,4 @@
-//! Who uses a cluster, as nodes report it. The fields are keys of JSON output.
+//! The clients of a cluster and their traffic, as nodes report them. The fields are keys of JSON output.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
