@@ -476,6 +476,9 @@ def within_acls(context: Context) -> None:
             run("admin", f"produce {topic}", "x" * 500)
         for _ in range(5):
             run("stranger", "topic list")
+        run("admin", "alerts mute compaction_failing")
+        assert "compaction_failing" in run("admin", "alerts list --json")
+        assert "compaction_failing" not in run("viewer", "alerts list --json")
         for resource in ["--cluster", "--topic public"]:
             assert "topic public" not in run("viewer", "alerts list")
             run("admin", f"acl add --principal User:viewer --operation describe {resource}")

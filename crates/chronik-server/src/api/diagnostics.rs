@@ -191,8 +191,9 @@ fn findings(context: &Context, group: Option<&str>) -> Findings {
         .losses
         .retain(|loss| may_see_group && context.may_describe_topic(&loss.topic));
     if !context.may(AclOperation::Alter, Resource::CLUSTER) {
+        let may_see_cluster = may_see(context, &Subject::Cluster);
         report.mutes.retain(|mute| {
-            mute.subject.as_ref().is_none_or(|name| {
+            mute.subject.as_ref().map_or(may_see_cluster, |name| {
                 report
                     .alerts
                     .iter()
