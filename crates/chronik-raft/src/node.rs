@@ -199,9 +199,8 @@ impl RaftNode {
             &log.progress(),
             contact.clone(),
             stopping.clone(),
+            unanswered::make_way(network.clone(), raft.clone()),
         );
-        let making_way = unanswered::make_way(network.clone(), raft.clone());
-        task::spawn_owner(&env.exit, "raft responses", making_way);
         let node = Self {
             inner: Arc::new(Inner {
                 env,

@@ -27,11 +27,15 @@ pub(super) fn spawn(
     progress: &Progress,
     contact: Arc<Mutex<Contact>>,
     stopping: Arc<AtomicBool>,
+    other_watcher: impl Future<Output = ()> + Send + 'static,
 ) -> watch::Receiver<Leadership> {
     let (sender, receiver) = watch::channel(Leadership::default());
     let exit = options.env.exit.clone();
     let watched = watch_core(options.clone(), raft.clone(), sender, contact, stopping);
-    task::spawn_owner(&exit, "raft watcher", watched);
+    // Every tick wakes both. As two tasks they would also wake a second thread.
+    task::spawn_owner(&exit, "raft watcher", async {
+        futures_util::future::join(watched, other_watcher).await;
+    });
     let seed = options.env.rng.next_u64();
     let triggered = trigger_snapshots(options.clone(), raft.clone(), progress.bytes.subscribe());
     task::spawn_owner(&exit, "raft snapshots", Runtime::scope(seed, triggered));
