@@ -17,6 +17,7 @@ mod peers;
 mod probe;
 mod progress;
 mod reachability;
+pub(crate) mod repoll;
 mod resolver;
 mod secret;
 pub(crate) mod transport;

@@ -67,11 +67,13 @@ pub enum ChronikVersion {
     AppliedFiles = 22,
     /// Nodes that support it serve DescribeDiagnostics and AlterAlerts, and keep `diagnostics.json`.
     Findings = 23,
+    /// Replica fetches have a window, and a leader parks several of them.
+    ReplicationWindow = 24,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::Findings;
+    pub const NEWEST: Self = Self::ReplicationWindow;
 }

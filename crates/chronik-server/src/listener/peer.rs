@@ -38,6 +38,7 @@ use crate::metadata::recovery::Recovery;
 use crate::peer::connection_limits::{Nodes, UnauthenticatedConnections, UnauthenticatedSlot};
 use crate::peer::frame::{self, Reply, Request};
 use crate::peer::handshake::{self, Accepted, HandshakeError};
+use crate::peer::repoll::repoll;
 use crate::peer::{Channel, Identity, PeerApiKey, Peers, Secret, transport};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::range_fetch;
@@ -192,9 +193,15 @@ async fn serve(
     }
     let (reader, writer) = socket.into_inner();
     let (answers, outbox) = mpsc::channel(IN_FLIGHT);
+    let exchange = std::pin::pin!(async {
+        tokio::select! {
+            biased;
+            ended = write(writer, outbox) => ended,
+            ended = read(context, accepted, frame::buffered(reader), answers) => ended,
+        }
+    });
     let ended = tokio::select! {
-        ended = read(context, accepted, frame::buffered(reader), answers) => ended,
-        ended = write(writer, outbox) => ended,
+        ended = repoll(exchange) => ended,
         // The node has newer ones: it is not gone.
         _ = replaced => return Ok(()),
         () = lost_voters::until_lost(&context.raft, peer.member) => return Ok(()),
@@ -301,7 +308,7 @@ async fn copy(
     answers: mpsc::Sender<Reply>,
 ) -> io::Result<()> {
     let (requests, inbox) = mpsc::channel(1);
-    let (parts, mut outbox) = mpsc::channel(1);
+
     let receive = async {
         loop {
             let request = frame::read_request(&mut reader).await?;
@@ -321,32 +328,24 @@ async fn copy(
             }
         }
     };
-    let send = async {
-        while let Some((correlation, parts)) = outbox.recv().await {
-            let result = Ok(parts);
-            if answers
-                .send(Reply {
-                    correlation,
-                    result,
-                })
-                .await
-                .is_err()
-            {
-                break;
-            }
-        }
-        Ok(())
-    };
+
     let replicas = Arc::clone(&context.replicas);
     let serve = async {
         let follower = accepted.peer.member.node_id;
-        let served = follower_session::serve(replicas, follower, inbox, parts).await;
+        let served = follower_session::serve(
+            replicas,
+            follower,
+            context.node.config.memory_budget(),
+            inbox,
+            answers,
+        )
+        .await;
         served.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     };
     tokio::select! {
+        biased;
         ended = receive => ended,
         ended = serve => ended,
-        ended = send => ended,
     }
 }
 

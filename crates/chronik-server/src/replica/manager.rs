@@ -176,6 +176,9 @@ impl ReplicaManager {
         if image.has_level(ChronikVersion::Histories) {
             self.logs.require_gap_files();
         }
+        if image.has_level(ChronikVersion::ReplicationWindow) {
+            self.fetchers.enable_windows(|| self.config.memory_budget());
+        }
         let deleted = delta.topics.iter().filter(|(_, change)| change.deleted);
         let gone = deleted.flat_map(|(id, _)| self.retire_topic(*id)).collect();
         // Durably gone before a topic of the same name takes the directory.

@@ -25,7 +25,7 @@ pub(crate) mod wire;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use chronik_controller::{BrokerRegistration, MetadataImage};
@@ -83,6 +83,8 @@ pub(crate) struct Replication {
     pub(crate) rebuilds: DirtySet<TopicIdPartition>,
     /// While no rebuild can go on: the bytes that the smallest needs, and the bytes that it may use.
     pub(crate) rebuild_shortage: RwLock<Option<(u64, u64)>>,
+    /// The requests and responses of the connections to followers.
+    pub(crate) messages: AtomicU64,
     coordinates_cleanup: AtomicBool,
 }
 
@@ -113,6 +115,7 @@ impl Replication {
             changes: PartitionChanges::default(),
             rebuilds: DirtySet::default(),
             rebuild_shortage: RwLock::default(),
+            messages: AtomicU64::new(0),
             coordinates_cleanup: AtomicBool::new(false),
         })
     }

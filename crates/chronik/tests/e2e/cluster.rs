@@ -14,6 +14,7 @@ mod growth;
 mod leaders;
 mod links;
 mod load;
+mod messages;
 mod metadata;
 mod min_isr;
 mod moving;

@@ -1,10 +1,12 @@
 //! The page of `/metrics`: reads the node's state and hands it to `telemetry`.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chronik_io::{ProcessUsage, task};
 use chronik_types::{Timestamp, TopicId};
+use prometheus_client::metrics::MetricType;
 
 use crate::broker::{Broker, budget_usage};
 use crate::services::Services;
@@ -118,6 +120,10 @@ fn add_open_transactions(scrape: &mut Scrape, node: &Broker) {
 fn add_replication(scrape: &mut Scrape, node: &Broker) {
     let replication = node.replicas.replication();
     replication.changes.add_metrics(scrape);
+    let help = "Requests and responses between this node as a leader and its followers.";
+    scrape
+        .family(MetricType::Counter, "replication_messages", help)
+        .add(&[], replication.messages.load(Ordering::Relaxed));
     replication.throttles.add_metrics(scrape);
     let partitions = node.replicas.all();
     let held = partitions.iter().filter(|p| p.is_removal_held()).count();

@@ -35,6 +35,13 @@ impl Partition {
         }
     }
 
+    /// On the leader: whether a follower's next records are committed, and no producer waits for them.
+    pub(crate) fn is_backlog(&self, follower: NodeId, next: Offset) -> bool {
+        self.lock()
+            .leader()
+            .is_ok_and(|leader| next < leader.high_watermark() && !leader.waits_for(follower))
+    }
+
     /// On the leader: whether a throttle limits a follower.
     pub(crate) fn is_follower_throttled(&self, follower: NodeId) -> bool {
         self.follower_throttles(follower) != ThrottleSet::NONE

@@ -17,7 +17,7 @@ pub(crate) struct BulkTransfers(Mutex<BTreeMap<Transfer, Meter>>);
 /// A flow of replicated records.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Transfer {
-    /// All records that are sent to a follower.
+    /// All records that a follower has received from this node.
     To(NodeId),
     /// The records that this node receives after they were committed without it.
     CatchUp,

@@ -34,6 +34,10 @@ impl<K: Ord> DirtySet<K> {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.lock().is_empty()
+    }
+
     pub(crate) fn take(&self) -> BTreeSet<K> {
         std::mem::take(&mut *self.lock())
     }

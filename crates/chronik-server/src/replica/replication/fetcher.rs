@@ -5,30 +5,37 @@
 //!        ▲                                                                          │
 //!        └── appended, durable, truncated, a pause is over, other metadata ◄── Partition::on_part
 //! ```
-//! What became durable is told at once, though a request is waiting over there: the leader answers
-//! that one and keeps the newer. After a broken connection every stream begins anew.
+//! Several requests are parked at the leader, so a write costs two messages: its records, and the request that reports
+//! them as durable. After a broken connection every stream begins anew.
 //! Each request also says how many throttled bytes its response may carry (`throttle`). That is none
 //! while the journal is short of room: a backlog would fill it, and stop the in-sync partitions too.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Weak};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_io::{Env, task};
 use chronik_raft::TransportFuture;
-use chronik_types::{BrokerEpoch, CollectBTree, Instant, LeaderEpoch, NodeId};
+use chronik_types::{BrokerEpoch, CollectBTree, Durability, Instant, LeaderEpoch, NodeId};
 use tokio::task::JoinHandle;
 
+use super::follower_session::PARKED_MAX;
 use super::throttle::{ThrottleSet, ThrottleShare, Throttles};
-use super::wire::{Begin, FollowerOffsets, Grant, ReplicaFetchRequest, decode_parts};
+use super::wire::{Begin, FollowerOffsets, Grant, ReplicaFetchRequest, Window, decode_parts};
 use super::{DirtySet, TopicIdPartition};
 use crate::peer::{Channel, PeerApiKey, Peers};
 use crate::replica::partition::{AfterFetch, NextFetch, Partition};
 
-/// Requests without an answer. One waits for records over there; the others tell what is held.
-const IN_FLIGHT: usize = 4;
+/// Further requests may be in flight beyond those that the leader parks.
+const UNPARKED_MAX: usize = 3;
+/// The requests that are kept at the leader: so many responses can leave it in one round trip.
+const PARKED_MIN: usize = PARKED_MAX * 3 / 4;
+/// More received bytes are confirmed at once.
+const UNCONFIRMED_BYTES_MAX: u64 = 256 << 10;
+
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(500);
 /// How soon a grant that was withheld for the journal is considered again.
@@ -66,8 +73,27 @@ impl Source {
 pub(crate) struct Fetchers {
     env: Env,
     peers: Arc<Peers>,
+    windows: Arc<Windows>,
     /// `None` once nothing is copied any more.
     running: Mutex<Option<BTreeMap<NodeId, Running>>>,
+}
+
+/// The memory for records on their way, which the connections to all leaders share equally.
+#[derive(Default)]
+struct Windows {
+    memory_budget: OnceLock<usize>,
+    leaders: AtomicUsize,
+}
+
+impl Windows {
+    /// `None` below feature level 24.
+    fn of_connection(&self) -> Option<u32> {
+        let bytes = Window::bytes_max(
+            *self.memory_budget.get()?,
+            self.leaders.load(Ordering::Relaxed),
+        );
+        Some(u32::try_from(bytes).unwrap_or(u32::MAX))
+    }
 }
 
 struct Running {
@@ -80,8 +106,14 @@ impl Fetchers {
         Self {
             env,
             peers,
+            windows: Arc::default(),
             running: Mutex::new(Some(BTreeMap::new())),
         }
+    }
+
+    /// Every leader parks several requests from now on.
+    pub(crate) fn enable_windows(&self, memory_budget: impl FnOnce() -> usize) {
+        self.windows.memory_budget.get_or_init(memory_budget);
     }
 
     /// What is copied from `leader`; its task runs from the first time on.
@@ -94,7 +126,9 @@ impl Fetchers {
         let mut running = self.running.lock();
         let begin = || {
             let source = Arc::<Source>::default();
+            self.windows.leaders.fetch_add(1, Ordering::Relaxed);
             let fetcher = Fetcher {
+                windows: Arc::clone(&self.windows),
                 env: self.env.clone(),
                 peers: Arc::clone(&self.peers),
                 leader,
@@ -121,6 +155,7 @@ impl Fetchers {
 }
 
 struct Fetcher {
+    windows: Arc<Windows>,
     env: Env,
     peers: Arc<Peers>,
     leader: NodeId,
@@ -155,6 +190,13 @@ struct Conversation {
     has_answer: bool,
     /// When the leader is to get the grant that a throttle withheld from the last request.
     grant_at: Option<Instant>,
+    /// Where the first request went.
+    address: Option<String>,
+    /// The bytes of records that have arrived, and as of the last request.
+    received: u64,
+    confirmed: u64,
+    /// Whether the leader may wait for a request, such as for a new grant, although nothing has changed.
+    owes_request: bool,
 }
 
 impl Fetcher {
@@ -170,6 +212,8 @@ impl Fetcher {
             };
             let why = self.converse(&mut conversation, &mut share).await;
             pauses = conversation.pauses;
+            // Records must not go to parked requests whose responses no one reads.
+            self.peers.hang_up(self.leader, Channel::Replication);
             if conversation.has_answer {
                 (pause, told) = (RETRY_MIN, false);
             }
@@ -187,7 +231,14 @@ impl Fetcher {
     async fn converse(&self, conversation: &mut Conversation, share: &mut ThrottleShare) -> String {
         let clock = &self.env.clock;
         loop {
-            let has_room = conversation.in_flight.len() < IN_FLIGHT;
+            let window = self.windows.of_connection();
+            let parked_max = if window.is_some() { PARKED_MAX } else { 1 };
+            let parked_min = if window.is_some() && conversation.has_answer {
+                PARKED_MIN
+            } else {
+                1
+            };
+            let has_room = conversation.in_flight.len() < parked_max + UNPARKED_MAX;
             if has_room {
                 conversation.changed.extend(self.source.dirty.take());
                 let now = clock.now();
@@ -195,7 +246,9 @@ impl Fetcher {
                 let mut request = conversation.request(self);
                 // A connection without partitions is polled too, so that it is known to work at the next failover.
                 let is_in_use = !conversation.streams.is_empty() || conversation.has_answer;
-                let waits = conversation.in_flight.is_empty() && is_in_use;
+                // The reports of durable records replace most requests, so only the rest needs messages of its own.
+                let waits = is_in_use
+                    && (conversation.in_flight.len() < parked_min || conversation.owes_request);
                 let is_grant_due = conversation.grant_at.is_some_and(|at| at <= now);
                 if !request.is_empty() || waits || is_grant_due {
                     // In this order, a withheld grant always has its timer.
@@ -205,7 +258,13 @@ impl Fetcher {
                         request.grant = request.grant.map(|_| Grant::NOTHING);
                         conversation.grant_at = Some(now + JOURNAL_POLL);
                     }
-                    match self.send(&request) {
+                    request.window = window.map(|bytes| Window {
+                        received: conversation.received,
+                        bytes,
+                    });
+                    (conversation.confirmed, conversation.owes_request) =
+                        (conversation.received, false);
+                    match self.send(&mut conversation.address, &request) {
                         Ok(answer) => conversation.in_flight.push_back(answer),
                         Err(why) => return why,
                     }
@@ -241,9 +300,16 @@ impl Fetcher {
         }
     }
 
-    fn send(&self, request: &ReplicaFetchRequest) -> Result<TransportFuture, String> {
+    fn send(
+        &self,
+        first_address: &mut Option<String>,
+        request: &ReplicaFetchRequest,
+    ) -> Result<TransportFuture, String> {
         let address = self.peers.address(self.leader);
         let address = address.ok_or_else(|| "the leader's address is unknown".to_owned())?;
+        if *first_address.get_or_insert_with(|| address.clone()) != address {
+            return Err("the leader has a new address".to_owned());
+        }
         let (channel, key) = (Channel::Replication, PeerApiKey::ReplicaFetch);
         Ok(self
             .peers
@@ -342,6 +408,16 @@ impl Conversation {
         let parts = decode_parts(bytes).map_err(|error| error.to_string())?;
         self.has_answer = true;
         let (leader, now) = (fetcher.leader, fetcher.env.clock.now());
+        // A response that a surplus request has displaced needs no new one.
+        let has_window = fetcher.windows.memory_budget.get().is_some();
+        self.owes_request |= has_window
+            && parts.iter().all(|part| part.records.is_empty())
+            && self.in_flight.len() < PARKED_MAX;
+        self.received += parts
+            .iter()
+            .map(|part| part.records.len() as u64)
+            .sum::<u64>();
+        self.owes_request |= has_window && self.received - self.confirmed >= UNCONFIRMED_BYTES_MAX;
         for part in parts {
             let Some(key) = self.by_index.get(&part.index).copied() else {
                 continue;
@@ -355,10 +431,18 @@ impl Conversation {
                 .backlog_throttles(&part, stream.backlog_end);
             share.spend(now, throttles, part.records.len());
             stream.partition.count_backlog(&part, now);
+            let log = &stream.partition.log;
+            // A throttled backlog goes on with the next request, which must not wait for a sync.
+            let awaits_sync = has_window
+                && !part.records.is_empty()
+                && log.durability() == Durability::QuorumFsync
+                && Some(log.offsets().log_end) >= part.answer.high_watermark;
             match stream
                 .partition
                 .on_fetch_response(leader, stream.epoch, &part)
             {
+                // Only the synced offset counts, and its sync marks the partition.
+                AfterFetch::Appended if awaits_sync => {}
                 AfterFetch::Appended => {
                     self.changed.insert(key);
                 }

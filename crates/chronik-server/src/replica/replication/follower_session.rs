@@ -1,18 +1,20 @@
 //! The leader's end of a follower's connection: sends records as they are appended.
 //!
 //! ```text
-//! request ─► who holds what (high watermark, ISR) ─► parked ─┬─ records ───────────► answer
-//!                                                            ├─ a newer request ───► answer, park that
-//!                                                            └─ nothing for a while ► empty answer
+//! request ─► the follower's offsets (high watermark, ISR) ─► parked ─┬─ records ──────────────► response
+//!                                                                    ├─ too many are parked ──► response with offsets only
+//!                                                                    └─ no response for a while ┘
 //! ```
-//! Reads the log's end, not only what is committed, and does not wait for this node's own sync.
-//! Streams under a replication throttle take another way (`throttled`).
+//! Several requests are parked, so a write waits for none, and `flow` limits the bytes in flight. The session reads up
+//! to the log end, and does not wait for this node's own sync. Streams that catch up take another way (`backlog`).
 //! Absent: who may be in sync, which the partition's leader decides.
 
-mod throttled;
+mod backlog;
+mod flow;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,28 +23,28 @@ use chronik_types::codec::DecodeError;
 use chronik_types::{BrokerEpoch, ErrorCode, Instant, LeaderEpoch, NodeId, Offset};
 use tokio::sync::mpsc;
 
-use self::throttled::{Reading, Throttled};
+use self::backlog::{Backlog, Reading};
+use self::flow::Flow;
 use super::throttle::ThrottleShare;
 use super::wire::{
-    Begin, FollowerOffsets, ReplicaFetchPartition, ReplicaFetchRequest, encode_parts,
+    Begin, FollowerOffsets, ReplicaFetchPartition, ReplicaFetchRequest, Window, encode_parts,
 };
 use super::{DirtySet, Transfer};
+use crate::peer::frame::Reply;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{FollowerHandle, Partition, ReplicaFetchError};
 
-/// Bytes of records in one answer, but for the first batch.
-const ANSWER_BYTES: usize = 4 << 20;
+/// The most parked requests of a follower that has a window.
+pub(super) const PARKED_MAX: usize = 64;
 /// Bytes of one partition's records in an answer, so that the others have their turn.
 const PARTITION_BYTES: usize = 1 << 20;
-/// How long a request waits for something to tell.
-const PARKED_MAX: Duration = Duration::from_secs(1);
-/// How long what was committed may stay untold where no records are sent.
-const NEWS_MAX: Duration = Duration::from_millis(50);
+/// An idle connection gets an empty response this often, which shows that it works.
+const KEEPALIVE: Duration = Duration::from_secs(1);
+/// How long a new high watermark or log start offset waits for records to travel with.
+const OFFSETS_DELAY: Duration = Duration::from_millis(50);
 
-/// A request, by its number on the connection.
+/// A request with its correlation id.
 pub(crate) type Numbered = (u32, Bytes);
-/// An answer to it.
-pub(crate) type Answered = (u32, Vec<Bytes>);
 
 /// One partition that is copied over this connection.
 #[derive(Clone)]
@@ -61,6 +63,8 @@ struct Stream {
     caught_up_at: Option<Instant>,
     /// Whether any records were sent.
     has_sent: bool,
+    /// False if its last read reached the log end.
+    may_be_behind: bool,
     /// The log end offset when the stream began.
     backlog_end: Offset,
 }
@@ -75,21 +79,25 @@ struct Session {
     offset_updates: Arc<DirtySet<u32>>,
     /// What could not begin or go on.
     refused: Vec<ReplicaFetchPartition>,
-    /// The copy that had its turn last.
+    /// The in-sync stream that was read last.
     last: u32,
-    throttled: Throttled,
+    memory_budget: usize,
+    flow: Flow,
+    backlog: Backlog,
 }
 
 /// Serves a follower's node until its requests end.
 pub(crate) async fn serve(
     replicas: Arc<ReplicaManager>,
     follower: NodeId,
+    memory_budget: usize,
     mut requests: mpsc::Receiver<Numbered>,
-    answers: mpsc::Sender<Answered>,
+    responses: mpsc::Sender<Reply>,
 ) -> Result<(), DecodeError> {
     let clock = replicas.replication().clock.clone();
     let share = ThrottleShare::new(&replicas.replication().throttles);
     let mut session = Session {
+        memory_budget,
         replicas,
         follower,
         streams: BTreeMap::new(),
@@ -97,17 +105,39 @@ pub(crate) async fn serve(
         offset_updates: Arc::default(),
         refused: Vec::new(),
         last: 0,
-        throttled: Throttled::new(share),
+        flow: Flow::default(),
+        backlog: Backlog::new(share),
     };
-    let mut parked: Option<(u32, Instant)> = None;
+    let (mut parked, mut is_new) = (VecDeque::new(), true);
     let mut reading: Option<Reading> = None;
+    let mut keepalive_at = clock.now() + KEEPALIVE;
+    // When new offsets are sent without records. Until then they wake no task.
+    let mut offsets_at = None;
     loop {
-        if let Some((correlation, _)) = parked {
-            let parts = session.collect(clock.now()).await;
-            if !parts.is_empty() {
-                parked = None;
-                if answers
-                    .send((correlation, encode_parts(parts)))
+        let now = clock.now();
+        if let Some(&correlation) = parked.front() {
+            let mut parts = session.collect(now).await;
+            let parked_max = if session.flow.has_window() {
+                PARKED_MAX
+            } else {
+                1
+            };
+            let has_parts = !parts.is_empty();
+            let must_respond = has_parts || parked.len() > parked_max || now >= keepalive_at;
+            if must_respond || offsets_at.is_some_and(|at| now >= at) {
+                parts.extend(session.take_offset_updates());
+                offsets_at = has_parts.then_some(now + OFFSETS_DELAY);
+            }
+            if must_respond || !parts.is_empty() {
+                parked.pop_front();
+                keepalive_at = now + KEEPALIVE;
+                session.count_message();
+                let result = Ok(encode_parts(parts));
+                if responses
+                    .send(Reply {
+                        correlation,
+                        result,
+                    })
                     .await
                     .is_err()
                 {
@@ -115,9 +145,8 @@ pub(crate) async fn serve(
                 }
             }
         }
-        let now = clock.now();
         // In this order, a turn that cannot start always has its timer.
-        let turn = session.throttled.next_turn(now);
+        let turn = session.backlog.next_turn(now);
         reading = reading.or_else(|| session.start_turn(now));
         let read = async {
             match &mut reading {
@@ -125,46 +154,58 @@ pub(crate) async fn serve(
                 None => std::future::pending().await,
             }
         };
-        let until = parked.map_or(now, |(_, until)| until);
-        let over = tokio::select! {
+        let can_respond = !parked.is_empty();
+        let deadline = offsets_at.map_or(keepalive_at, |at| at.min(keepalive_at));
+        tokio::select! {
             biased;
             // First, because on a busy connection another branch is always ready.
             read = read => {
-                session.throttled.read = Some(read);
+                session.backlog.read = Some(read);
                 reading = None;
-                None
             }
             request = requests.recv() => {
                 let Some((correlation, body)) = request else { return Ok(()) };
-                let before = parked.replace((correlation, clock.now() + PARKED_MAX));
-                session.obey(ReplicaFetchRequest::decode(&body)?);
-                before
+                parked.push_back(correlation);
+                let request = ReplicaFetchRequest::decode(&body)?;
+                if std::mem::take(&mut is_new) && request.continues_session() {
+                    // The follower has reconnected without noticing it. It notices this, and opens its streams again.
+                    return Ok(());
+                }
+                session.on_request(clock.now(), request);
             }
-            () = session.records.marked(), if parked.is_some() => None,
-            () = session.offset_updates.marked(), if parked.is_some() => {
-                let soon = clock.now() + NEWS_MAX;
-                parked = parked.map(|(correlation, until)| (correlation, until.min(soon)));
-                None
+            () = session.records.marked(), if can_respond && session.flow.room() > 0 => {}
+            () = session.offset_updates.marked(), if offsets_at.is_none() => {
+                offsets_at = (!session.offset_updates.is_empty()).then(|| clock.now() + OFFSETS_DELAY);
             }
-            () = clock.sleep_until(until), if parked.is_some() => parked.take(),
-            () = clock.sleep_until(turn.unwrap_or(now)), if turn.is_some() => None,
-        };
-        if let Some((correlation, _)) = over {
-            let offset_updates = session.take_offset_updates();
-            if answers
-                .send((correlation, encode_parts(offset_updates)))
-                .await
-                .is_err()
-            {
-                return Ok(());
-            }
+            () = clock.sleep_until(deadline), if can_respond => {}
+            () = clock.sleep_until(turn.unwrap_or(now)), if turn.is_some() => {}
         }
     }
 }
 
 impl Session {
-    fn obey(&mut self, request: ReplicaFetchRequest) {
-        self.throttled.on_request(request.grant);
+    fn count_message(&self) {
+        self.replicas
+            .replication()
+            .messages
+            .fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn on_request(&mut self, now: Instant, request: ReplicaFetchRequest) {
+        self.count_message();
+        let replication = self.replicas.replication();
+        let followers = replication.all_live_brokers().len().saturating_sub(1);
+        let confirmed = self.flow.on_request(
+            now,
+            request.window,
+            Window::bytes_max(self.memory_budget, followers),
+        );
+        if confirmed > 0 {
+            replication
+                .bulk
+                .record(Transfer::To(self.follower), now, confirmed);
+        }
+        self.backlog.grant = request.grant;
         for index in request.end {
             self.forget(index);
         }
@@ -200,6 +241,7 @@ impl Session {
             told: (begin.held.high_watermark, begin.held.log_start),
             caught_up_at: None,
             has_sent: false,
+            may_be_behind: true,
         };
         self.streams.insert(begin.index, stream);
         self.records.mark(begin.index);
@@ -219,7 +261,7 @@ impl Session {
             stream.told.1 = held.log_start;
             self.offset_updates.mark(index);
         }
-        if self.throttled.queue.contains(index) {
+        if self.backlog.queue.contains(index) {
             // After this report the high watermark may wait for the follower.
             self.records.mark(index);
         }
@@ -245,64 +287,65 @@ impl Session {
     }
 
     fn forget(&mut self, index: u32) {
-        self.throttled.queue.remove(index);
+        self.backlog.queue.remove(index);
         if let Some(stream) = self.streams.remove(&index) {
             stream.partition.remove_follower(&self.records);
         }
     }
 
-    /// What is to be told at once, with everything else that there is to tell.
+    /// The records and errors of the next response.
     async fn collect(&mut self, now: Instant) -> Vec<ReplicaFetchPartition> {
         let mut parts = std::mem::take(&mut self.refused);
-        let marked = self.records.take();
-        let (first, then): (Vec<_>, Vec<_>) = marked.into_iter().partition(|at| *at > self.last);
-        let mut left = ANSWER_BYTES;
+        let (first, then): (Vec<_>, Vec<_>) = self
+            .records
+            .take()
+            .into_iter()
+            .partition(|index| *index > self.last);
+        let (room, mut bytes) = (self.flow.room(), 0);
         for index in first.into_iter().chain(then) {
-            if self.queue_if_throttled(now, index) {
+            if self.queue_if_behind(now, index) {
                 continue;
             }
-            if left == 0 {
+            if bytes >= room {
                 self.records.mark(index);
                 continue;
             }
-            let Some(stream) = self.streams.get_mut(&index) else {
-                continue;
-            };
-            match stream.read(left).await {
-                Ok(None) => stream.caught_up_at = Some(now),
-                Ok(Some((part, has_more))) => {
-                    left = left.saturating_sub(part.records.len());
-                    self.last = index;
-                    if has_more {
-                        self.records.mark(index);
-                    } else {
-                        stream.caught_up_at = Some(now);
-                    }
-                    parts.push(ReplicaFetchPartition { index, ..part });
-                }
-                Err(refused) => {
-                    let number = stream.number;
-                    self.forget(index);
-                    parts.push(ReplicaFetchPartition {
-                        index,
-                        number,
-                        answer: refused.answer(),
-                        records: Bytes::new(),
-                        cleanup: None,
-                    });
-                }
-            }
+            bytes += self.read(now, index, room - bytes, &mut parts).await;
+            self.last = index;
         }
+        self.flow.on_sent(now, bytes, None);
         self.finish_turn(now, &mut parts);
-        if !parts.is_empty() {
-            let bytes = parts.iter().map(|part| part.records.len()).sum();
-            self.replicas
-                .replication()
-                .bulk
-                .record(Transfer::To(self.follower), now, bytes);
-            parts.extend(self.take_offset_updates());
-        }
         parts
+    }
+
+    /// Adds a stream's next records or its error to `parts`, and returns the bytes of those records.
+    async fn read(
+        &mut self,
+        now: Instant,
+        index: u32,
+        bytes_max: usize,
+        parts: &mut Vec<ReplicaFetchPartition>,
+    ) -> usize {
+        let Some(stream) = self.streams.get_mut(&index) else {
+            return 0;
+        };
+        let (part, has_more) = match stream.read(bytes_max).await {
+            Ok(read) => read.unzip(),
+            Err(refused) => {
+                let number = stream.number;
+                self.forget(index);
+                self.refuse(index, number, &refused);
+                parts.append(&mut self.refused);
+                return 0;
+            }
+        };
+        stream.on_read(now, has_more == Some(true));
+        if stream.may_be_behind {
+            self.records.mark(index);
+        }
+        let bytes = part.as_ref().map_or(0, |part| part.records.len());
+        parts.extend(part.map(|part| ReplicaFetchPartition { index, ..part }));
+        bytes
     }
 
     fn take_offset_updates(&mut self) -> Vec<ReplicaFetchPartition> {
@@ -345,6 +388,13 @@ impl Drop for Session {
 }
 
 impl Stream {
+    const fn on_read(&mut self, now: Instant, has_more: bool) {
+        self.may_be_behind = has_more;
+        if !has_more {
+            self.caught_up_at = Some(now);
+        }
+    }
+
     /// The next records, and whether there are more; `None` if there are none.
     async fn read(
         &mut self,

@@ -28,7 +28,7 @@ use chronik_types::Instant;
 use prometheus_client::metrics::MetricType;
 
 use limiter::{RateLimiter, Ticket};
-pub(crate) use queue::ThrottledQueue;
+pub(crate) use queue::BacklogQueue;
 pub(crate) use replicas::{ThrottleLists, ThrottledReplicas};
 
 use super::wire::Grant;
@@ -79,13 +79,17 @@ impl ThrottleSet {
         Self(self.0 & other.0)
     }
 
-    fn iter(self) -> impl Iterator<Item = Throttle> {
-        let all = Throttle::ALL.into_iter();
-        all.filter(move |throttle| self.with(*throttle) == self)
+    pub(crate) fn contains(self, throttle: Throttle) -> bool {
+        self.with(throttle) == self
     }
 
-    fn all_nonempty() -> impl Iterator<Item = Self> {
-        (1..1 << Throttle::ALL.len()).map(Self)
+    fn iter(self) -> impl Iterator<Item = Throttle> {
+        let all = Throttle::ALL.into_iter();
+        all.filter(move |throttle| self.contains(*throttle))
+    }
+
+    fn all() -> impl Iterator<Item = Self> {
+        (0..1 << Throttle::ALL.len()).map(Self)
     }
 }
 

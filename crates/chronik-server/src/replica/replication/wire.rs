@@ -2,12 +2,13 @@
 //!
 //! ```text
 //! request: incarnation u64, begin: [stream], held: [index u32, holdings], end: [index u32], grant,
-//!          [report]
+//!          [report], window
 //!   stream:   index u32, number u32, topic uuid, partition i32, leader epoch i32,
 //!             last fetched epoch option i32, holdings
 //!   holdings: log start i64, log end i64, durable end option i64, high watermark i64
 //!   grant:    follower bytes u32, move bytes u32; absent below feature level 2
-//!   report:   index u32, cleaned offset i64, rebuilding u8; the list is absent if it is empty
+//!   report:   index u32, cleaned offset i64, rebuilding u8; the list is absent if it is empty and last
+//!   window:   received bytes u64, bytes u32; absent below feature level 24
 //! answer:  [part], the records of all parts in their order, [notice]
 //!   part:     index u32, number u32, error i16, diverging option (epoch i32, end i64),
 //!             high watermark option i64, log start option i64, bytes of records u32
@@ -42,6 +43,27 @@ pub(crate) struct ReplicaFetchRequest {
     /// Partitions that are not copied any more.
     pub(crate) end: Vec<u32>,
     pub(crate) grant: Option<Grant>,
+    /// With it, the leader parks several requests.
+    pub(crate) window: Option<Window>,
+}
+
+/// How many bytes of records may be on their way to the follower.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Window {
+    /// The bytes of records that it has taken from this connection.
+    pub(crate) received: u64,
+    /// The most beyond those, once for its in-sync partitions and once for the others.
+    pub(crate) bytes: u32,
+}
+
+impl Window {
+    /// The least limit, and the bytes of one response to a request without a window.
+    pub(crate) const BYTES_MIN: usize = 4 << 20;
+
+    /// The limit of one of so many connections, which share a quarter of the memory budget.
+    pub(crate) fn bytes_max(memory_budget: usize, connections: usize) -> usize {
+        (memory_budget / 4 / connections.max(1)).max(Self::BYTES_MIN)
+    }
 }
 
 /// The most bytes of throttled replicas that the follower takes in one response. Above 0, the first
@@ -115,11 +137,17 @@ impl ReplicaFetchRequest {
             held: Vec::new(),
             end: Vec::new(),
             grant: None,
+            window: None,
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.begin.is_empty() && self.held.is_empty() && self.end.is_empty()
+    }
+
+    /// Whether it refers to earlier messages of its connection.
+    pub(crate) fn continues_session(&self) -> bool {
+        !self.held.is_empty() || self.window.is_some_and(|window| window.received > 0)
     }
 
     pub(crate) fn encode(&self) -> Bytes {
@@ -143,7 +171,8 @@ impl ReplicaFetchRequest {
         let reports: Vec<_> = (begun.chain(self.held.iter().copied()))
             .filter(|(_, held)| held.cleanup != CleanupReport::default())
             .collect();
-        let unlimited = (!reports.is_empty()).then_some(Grant {
+        let has_reports = !reports.is_empty() || self.window.is_some();
+        let unlimited = has_reports.then_some(Grant {
             follower_bytes: u32::MAX,
             move_bytes: u32::MAX,
         });
@@ -151,12 +180,16 @@ impl ReplicaFetchRequest {
             w.u32(grant.follower_bytes);
             w.u32(grant.move_bytes);
         }
-        if !reports.is_empty() {
+        if has_reports {
             w.list(reports.iter(), |w, (index, held)| {
                 w.u32(*index);
                 w.i64(held.cleanup.cleaned.get());
                 w.bool(held.cleanup.is_rebuilding);
             });
+        }
+        if let Some(window) = self.window {
+            w.u64(window.received);
+            w.u32(window.bytes);
         }
         w.bytes.into()
     }
@@ -178,6 +211,7 @@ impl ReplicaFetchRequest {
             })?,
             held: r.list(|r| Ok((r.u32()?, read_held(r)?)))?,
             end: r.list(Reader::u32)?,
+            window: None,
             grant: match r.is_empty() {
                 true => None,
                 false => Some(Grant {
@@ -201,6 +235,12 @@ impl ReplicaFetchRequest {
             for (index, held) in begun.chain(others) {
                 held.cleanup = reports.get(&index).copied().unwrap_or_default();
             }
+        }
+        if !r.is_empty() {
+            request.window = Some(Window {
+                received: r.u64()?,
+                bytes: r.u32()?,
+            });
         }
         r.end()?;
         Ok(request)
@@ -340,6 +380,26 @@ mod tests {
     use chronik_types::Uuid;
 
     use super::*;
+
+    #[test]
+    fn a_stored_request_with_a_window_is_read() {
+        let stored = [
+            &[0, 0, 0, 0, 0, 0, 0, 2][..],
+            &[0; 24],
+            &[0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 1, 0],
+        ]
+        .concat();
+        let request = ReplicaFetchRequest {
+            grant: Some(Grant::NOTHING),
+            window: Some(Window {
+                received: 9,
+                bytes: 256,
+            }),
+            ..ReplicaFetchRequest::new(BrokerEpoch::new(2))
+        };
+        assert_eq!(request.encode(), stored);
+        assert_eq!(ReplicaFetchRequest::decode(&stored).unwrap(), request);
+    }
 
     const HELD: FollowerOffsets = FollowerOffsets {
         log_start: Offset::new(1),

@@ -226,6 +226,7 @@ async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_writte
     tokio::spawn(follower_session::serve(
         Arc::clone(&manager),
         OTHER,
+        0,
         inbox,
         answers,
     ));
@@ -255,7 +256,7 @@ async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_writte
         unmoved,
     ] {
         requests.send((1, request.encode())).await.unwrap();
-        let (_, answer) = outbox.recv().await.unwrap();
+        let answer = outbox.recv().await.unwrap().result.unwrap();
         let parts = decode_parts(&Bytes::from(answer.concat())).unwrap();
         let positions =
             |part: &ReplicaFetchPartition| (part.answer.log_start, part.answer.high_watermark);

@@ -1,13 +1,14 @@
-//! What a leader's session sends under replication throttles.
+//! What a leader's session sends of backlogs, under throttles and with a window.
 
 use bytes::Bytes;
 use chronik_controller::{MoveCause, PlannedMove};
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::replica::replication::follower_session::{self, Answered, Numbered};
+use crate::peer::frame::Reply;
+use crate::replica::replication::follower_session::{self, Numbered};
 use crate::replica::replication::wire::{
-    Begin, FollowerOffsets, Grant, ReplicaFetchRequest, decode_parts,
+    Begin, FollowerOffsets, Grant, ReplicaFetchRequest, Window, decode_parts,
 };
 
 const TOPIC: TopicId = TopicId::new(Uuid::from_bytes([1; 16]));
@@ -21,7 +22,7 @@ struct Link {
     manager: Arc<ReplicaManager>,
     image: MetadataImage,
     requests: mpsc::Sender<Numbered>,
-    answers: mpsc::Receiver<Answered>,
+    answers: mpsc::Receiver<Reply>,
     /// What the next request starts.
     begin: Vec<Begin>,
     _dir: tempfile::TempDir,
@@ -66,11 +67,12 @@ impl Link {
             }),
         );
         decide(&manager, &mut image, records).await;
-        let (requests, inbox) = mpsc::channel(1);
+        let (requests, inbox) = mpsc::channel(64);
         let (outbox, answers) = mpsc::channel(1);
         tokio::spawn(follower_session::serve(
             Arc::clone(&manager),
             OTHER,
+            0,
             inbox,
             outbox,
         ));
@@ -139,13 +141,25 @@ impl Link {
 
     /// Sends a request; returns the partitions with records in its response, and their batches.
     async fn fetch(&mut self, grant: Option<Grant>) -> Vec<(u32, usize)> {
+        self.request(grant, None).await;
+        self.response().await
+    }
+
+    async fn request(&mut self, grant: Option<Grant>, received: Option<u64>) {
         let request = ReplicaFetchRequest {
+            window: received.map(|received| Window {
+                received,
+                bytes: u32::MAX,
+            }),
             begin: std::mem::take(&mut self.begin),
             grant,
             ..ReplicaFetchRequest::new(BrokerEpoch::new(2))
         };
         self.requests.send((1, request.encode())).await.unwrap();
-        let (_, answer) = self.answers.recv().await.unwrap();
+    }
+
+    async fn response(&mut self) -> Vec<(u32, usize)> {
+        let answer = self.answers.recv().await.unwrap().result.unwrap();
         let parts = decode_parts(&Bytes::from(answer.concat())).unwrap();
         let batch_bytes = batch().batch.len();
         let batches = parts
@@ -178,7 +192,8 @@ async fn a_paused_leader_throttle_stops_neither_in_sync_nor_unlisted_partitions(
         .await;
     // The leader list names the sender, so 3:2 throttles nothing here.
     link.set(topic.clone(), LIST, Some("0:1,1:1,2:1,3:2")).await;
-    assert_eq!(link.fetch(None).await, [(3, BATCHES), (IN_SYNC, BATCHES)]);
+    assert_eq!(link.fetch(None).await, [(IN_SYNC, BATCHES)]);
+    assert_eq!(link.next_records(None).await, [(3, BATCHES)]);
     for index in [IN_SYNC, 1] {
         link.append(index);
     }
@@ -243,9 +258,10 @@ async fn the_default_rate_of_a_move_does_not_limit_records_that_are_written_duri
         Some("0"),
     )
     .await;
+    assert_eq!(link.fetch(move_grant(0)).await, [(IN_SYNC, BATCHES)]);
     assert_eq!(
-        link.fetch(move_grant(0)).await,
-        [2, 3, IN_SYNC].map(|index| (index, BATCHES))
+        link.next_records(move_grant(0)).await,
+        [(2, BATCHES), (3, BATCHES)]
     );
     (0..2).for_each(|_| link.append(1));
     for _ in 0..BATCHES {
@@ -261,12 +277,38 @@ async fn a_planned_move_needs_the_followers_grant_and_the_leaders_rate() {
     let rate = "chronik.moves.bytes.per.second";
     link.set(ConfigResource::ClusterDefault, rate, Some("1"))
         .await;
-    let others = [2, 3, IN_SYNC].map(|index| (index, BATCHES));
-    assert_eq!(link.fetch(grant(0)).await, others);
+    assert_eq!(link.fetch(grant(0)).await, [(IN_SYNC, BATCHES)]);
+    assert_eq!(
+        link.next_records(grant(0)).await,
+        [(2, BATCHES), (3, BATCHES)]
+    );
     assert_eq!(link.fetch(grant(0)).await, []);
     assert_eq!(link.next_records(grant(u32::MAX)).await, [(1, 1)]);
     assert_eq!(link.fetch(grant(u32::MAX)).await, []);
     link.set(ConfigResource::ClusterDefault, rate, Some("0"))
         .await;
     assert_eq!(link.next_records(grant(u32::MAX)).await, [(1, BATCHES - 1)]);
+}
+
+#[tokio::test]
+async fn with_a_window_new_records_wait_for_neither_a_request_nor_a_backlog() {
+    let mut link = Link::new().await;
+    for _ in 0..40 {
+        link.request(None, Some(0)).await;
+    }
+    assert_eq!(link.response().await, [(IN_SYNC, BATCHES)]);
+    for _ in 0..10 {
+        link.append(IN_SYNC);
+        let sent = async { while !link.response().await.contains(&(IN_SYNC, 1)) {} };
+        tokio::time::timeout(std::time::Duration::from_secs(60), sent)
+            .await
+            .unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_new_connection_that_continues_an_old_session_is_closed() {
+    let mut link = Link::new().await;
+    link.request(None, Some(1)).await;
+    assert!(link.answers.recv().await.is_none());
 }

@@ -1,4 +1,4 @@
-//! The throttled streams of one connection that have records to send, in the order of their turns.
+//! The streams of one connection that have a backlog, in the order of their turns.
 //!
 //! Streams queue separately for each set of throttles, so an exhausted throttle holds up only its own
 //! streams, and finding the next turn does not depend on how many are waiting.
@@ -13,9 +13,9 @@ const TURN_STREAMS_MAX: usize = 64;
 /// A stream's throttles, and its number in the order of arrival.
 type Position = (ThrottleSet, u64);
 
-/// The throttled streams that wait for their turn. A stream is known by its index on the connection.
+/// The streams that wait for their turn. A stream is known by its index on the connection.
 #[derive(Debug, Default)]
-pub(crate) struct ThrottledQueue {
+pub(crate) struct BacklogQueue {
     streams: BTreeMap<Position, u32>,
     /// The inverse of `streams`.
     positions: BTreeMap<u32, Position>,
@@ -30,7 +30,7 @@ pub(crate) struct Turn {
     pub(crate) streams: Vec<u32>,
 }
 
-impl ThrottledQueue {
+impl BacklogQueue {
     /// Queues a stream at the back; one that already waits for these throttles keeps its position.
     pub(crate) fn push(&mut self, index: u32, throttles: ThrottleSet) {
         if self.positions.get(&index).map(|(set, _)| *set) == Some(throttles) {
@@ -60,9 +60,9 @@ impl ThrottledQueue {
     /// queued until they are removed.
     pub(crate) fn next_turn(&self, allowance: impl Fn(Throttle) -> usize) -> Option<Turn> {
         let queued = |set: ThrottleSet| self.streams.range((set, 0)..=(set, u64::MAX));
-        let allowed = ThrottleSet::all_nonempty().filter_map(|set| {
+        let allowed = ThrottleSet::all().filter_map(|set| {
             let ((_, arrival), _) = queued(set).next()?;
-            let bytes = set.iter().map(&allowance).min()?;
+            let bytes = set.iter().map(&allowance).min().unwrap_or(usize::MAX);
             (bytes > 0).then_some((*arrival, set, bytes))
         });
         let (_, throttles, bytes) = allowed.min()?;
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn streams_take_turns_however_often_records_arrive() {
-        let mut queue = ThrottledQueue::default();
+        let mut queue = BacklogQueue::default();
         let throttles = |index| if index == 2 { MOVED } else { LISTED };
         let mut served = Vec::new();
         for _ in 0..6 {
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn the_strictest_throttle_of_a_stream_counts_and_holds_up_no_other_stream() {
-        let mut queue = ThrottledQueue::default();
+        let mut queue = BacklogQueue::default();
         queue.push(1, LISTED.with(Throttle::MoveOut));
         queue.push(2, MOVED);
         let turn = |leader| {
@@ -113,5 +113,7 @@ mod tests {
         assert_eq!(turn(10), Some((vec![1], 10)));
         assert_eq!(turn(0), Some((vec![2], 100)));
         assert_eq!(queue.next_turn(|_| 0), None);
+        queue.push(3, ThrottleSet::NONE);
+        assert_eq!(queue.next_turn(|_| 0).unwrap().streams, [3]);
     }
 }

@@ -1,5 +1,5 @@
-//! The throttled streams of a session: queued, read beside the session's loop, and sent with the next
-//! response.
+//! The streams of a session that are throttled or lack committed records: queued, read beside the session's loop, and
+//! sent with the next response.
 //!
 //! ```text
 //! marked ─► queued ─ a turn ─► being read ─► read ─ a request is parked ─► sent, and marked again
@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use chronik_types::{Instant, Offset};
 
-use super::{ANSWER_BYTES, PARTITION_BYTES, Session, Stream};
+use super::{PARTITION_BYTES, Session, Stream};
 use crate::replica::partition::ReplicaFetchError;
-use crate::replica::replication::throttle::{ThrottleSet, ThrottleShare, ThrottledQueue};
+use crate::replica::replication::throttle::{BacklogQueue, ThrottleSet, ThrottleShare};
 use crate::replica::replication::wire::{Grant, ReplicaFetchPartition};
 
 /// How long a stream that has reached the log end is treated as in sync. Its follower can join the ISR
@@ -24,12 +24,12 @@ const CAUGHT_UP_FOR: Duration = Duration::from_secs(1);
 /// The reads of one turn, under way.
 pub(super) type Reading = Pin<Box<dyn Future<Output = TurnRead> + Send>>;
 
-/// A session's throttling state.
-pub(super) struct Throttled {
-    pub(super) queue: ThrottledQueue,
+/// The streams that catch up, and their throttles.
+pub(super) struct Backlog {
+    pub(super) queue: BacklogQueue,
     share: ThrottleShare,
-    /// The grant of the newest request; the outer `None` once a turn has used it.
-    grant: Option<Option<Grant>>,
+    /// The grant of the newest request.
+    pub(super) grant: Option<Grant>,
     /// Read and not yet sent.
     pub(super) read: Option<TurnRead>,
 }
@@ -49,18 +49,14 @@ struct StreamRead {
     result: Result<Option<(ReplicaFetchPartition, bool)>, ReplicaFetchError>,
 }
 
-impl Throttled {
+impl Backlog {
     pub(super) fn new(share: ThrottleShare) -> Self {
         Self {
-            queue: ThrottledQueue::default(),
+            queue: BacklogQueue::default(),
             share,
             grant: None,
             read: None,
         }
-    }
-
-    pub(super) fn on_request(&mut self, grant: Option<Grant>) {
-        self.grant = Some(grant);
     }
 
     /// When this node's own throttles allow the next turn. The follower's throttles need no timer
@@ -74,8 +70,8 @@ impl Throttled {
 }
 
 impl Session {
-    /// Queues a marked stream if it is throttled, and returns whether it is.
-    pub(super) fn queue_if_throttled(&mut self, now: Instant, index: u32) -> bool {
+    /// Queues a marked stream if it is throttled or lacks committed records, and returns whether it is queued.
+    pub(super) fn queue_if_behind(&mut self, now: Instant, index: u32) -> bool {
         let is_behind = |stream: &&Stream| {
             let caught_up_at = stream.caught_up_at;
             caught_up_at.is_none_or(|at| now.since(at) > CAUGHT_UP_FOR)
@@ -92,35 +88,40 @@ impl Session {
                     .of_new_records(throttles)
             }
         });
-        if throttles == ThrottleSet::NONE {
-            self.throttled.queue.remove(index);
+        let lacks_committed = |stream: &Stream| {
+            stream.may_be_behind && stream.partition.is_backlog(self.follower, stream.next)
+        };
+        if throttles == ThrottleSet::NONE && !self.streams.get(&index).is_some_and(lacks_committed)
+        {
+            self.backlog.queue.remove(index);
             return false;
         }
-        self.throttled.queue.push(index, throttles);
+        self.backlog.queue.push(index, throttles);
         true
     }
 
-    /// Starts the next turn, if the previous one is sent and the throttles allow it.
+    /// Starts the next turn, if the previous one is sent and the window and the throttles allow it.
     pub(super) fn start_turn(&self, now: Instant) -> Option<Reading> {
-        let throttled = &self.throttled;
-        if throttled.queue.is_empty() || throttled.read.is_some() {
+        let backlog = &self.backlog;
+        if backlog.queue.is_empty() || backlog.read.is_some() {
             return None;
         }
-        let grant = throttled.grant?;
-        let allowance = |throttle| throttled.share.allowance(now, throttle, grant);
-        let turn = throttled.queue.next_turn(allowance)?;
+        let room = Some(self.flow.backlog_room()).filter(|room| *room > 0)?;
+        let grant = backlog.grant.map(|grant| self.flow.unused(grant));
+        let allowance = |throttle| backlog.share.allowance(now, throttle, grant);
+        let turn = backlog.queue.next_turn(allowance)?;
         let streams = turn.streams.iter().map(|index| {
             let stream = self.streams.get(index);
             let stream = stream.expect("a stream leaves the queue when it is forgotten");
             (*index, stream.clone())
         });
-        let reads = read_turn(turn.throttles, turn.bytes, streams.collect());
+        let reads = read_turn(turn.throttles, turn.bytes.min(room), streams.collect());
         Some(Box::pin(reads))
     }
 
     /// Adds the records of a finished turn to a response, and charges them.
     pub(super) fn finish_turn(&mut self, now: Instant, parts: &mut Vec<ReplicaFetchPartition>) {
-        let Some(turn) = self.throttled.read.take() else {
+        let Some(turn) = self.backlog.read.take() else {
             return;
         };
         let mut bytes = 0;
@@ -129,15 +130,16 @@ impl Session {
             let stream = self.streams.get_mut(&index);
             let stream = stream.filter(|s| s.number == read.stream.number && s.next == read.from);
             let Some(stream) = stream else { continue };
-            self.throttled.queue.remove(index);
+            self.backlog.queue.remove(index);
             // The mark of an append during the read found the stream still queued.
             self.records.mark(index);
             match read.result {
-                Ok(None) => stream.caught_up_at = Some(now),
+                Ok(None) => stream.on_read(now, false),
                 Ok(Some((part, has_more))) => {
                     stream.next = read.stream.next;
                     stream.has_sent = true;
-                    stream.caught_up_at = (!has_more).then_some(now);
+                    stream.caught_up_at = None;
+                    stream.on_read(now, has_more);
                     bytes += part.records.len();
                     parts.push(ReplicaFetchPartition { index, ..part });
                 }
@@ -149,14 +151,14 @@ impl Session {
         }
         if bytes > 0 {
             let own = turn.throttles.intersection(ThrottleSet::SENDING);
-            self.throttled.share.spend(now, own, bytes);
-            self.throttled.grant = None;
+            self.backlog.share.spend(now, own, bytes);
+            self.flow.on_sent(now, bytes, Some(turn.throttles));
         }
     }
 }
 
 async fn read_turn(throttles: ThrottleSet, bytes: usize, streams: Vec<(u32, Stream)>) -> TurnRead {
-    let mut left = bytes.min(ANSWER_BYTES);
+    let mut left = bytes;
     let mut reads = Vec::new();
     for (index, mut stream) in streams {
         let from = stream.next;

@@ -1,0 +1,249 @@
+//! How many bytes a leader may send before its follower has confirmed earlier ones.
+//!
+//! A record queues behind all that were sent before it, so the window is only what the link carries in a round trip: it
+//! grows until confirmations take longer. In-sync partitions and backlogs have one such window each.
+//! Absent: noticing a longer route during a catch-up, which then keeps the least window until the link is idle.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use chronik_types::Instant;
+
+use crate::replica::replication::throttle::{Throttle, ThrottleSet};
+use crate::replica::replication::wire::{Grant, Window};
+
+/// The bytes of in-sync records in one response, except for its first batch.
+const RESPONSE_BYTES: usize = 1 << 20;
+/// The same for a backlog.
+const BACKLOG_RESPONSE_BYTES: usize = 512 << 10;
+/// In-sync partitions always have [`Window::BYTES_MIN`].
+const BACKLOG_WINDOW_MIN: usize = 2 << 20;
+/// A response behind fewer bytes measures the round trip without a queue.
+const IDLE_BYTES: usize = 128 << 10;
+/// The queue that a window may build, unless a quarter of the round trip is longer.
+const QUEUE_TIME: Duration = Duration::from_millis(10);
+
+/// Records that the follower has not confirmed.
+#[derive(Clone, Copy, Debug)]
+struct InFlight {
+    /// `Flow::sent` after them.
+    end: u64,
+    bytes: usize,
+    /// The throttles of a backlog; `None` for in-sync partitions.
+    backlog: Option<ThrottleSet>,
+    sent_at: Instant,
+    was_link_idle: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Flow {
+    /// `None` for a follower that has one request parked at a time, which is its only limit.
+    window: Option<usize>,
+    sent: u64,
+    in_flight: VecDeque<InFlight>,
+    in_sync_bytes: usize,
+    backlog_bytes: usize,
+    idle_round_trip: Duration,
+}
+
+impl Flow {
+    pub(super) const fn has_window(&self) -> bool {
+        self.window.is_some()
+    }
+
+    /// For the in-sync partitions in the next response.
+    pub(super) fn room(&self) -> usize {
+        match self.window {
+            None => Window::BYTES_MIN,
+            Some(window) if self.in_sync_bytes < window.max(Window::BYTES_MIN) => RESPONSE_BYTES,
+            Some(_) => 0,
+        }
+    }
+
+    /// A backlog gets half of a link that the in-sync partitions would fill.
+    pub(super) fn backlog_room(&self) -> usize {
+        match self.window {
+            None => Window::BYTES_MIN,
+            Some(window) if self.backlog_bytes < window.max(self.in_sync_bytes) => {
+                BACKLOG_RESPONSE_BYTES
+            }
+            Some(_) => 0,
+        }
+    }
+
+    /// What is left of the newest grant: the follower has not yet counted the bytes in flight.
+    pub(super) fn unused(&self, grant: Grant) -> Grant {
+        let unused = |bytes: u32, throttle: Throttle| {
+            let counted = self
+                .in_flight
+                .iter()
+                .filter(|sent| sent.backlog.is_some_and(|set| set.contains(throttle)));
+            counted.fold(bytes, |left, sent| {
+                left.saturating_sub(sent.bytes.try_into().unwrap_or(u32::MAX))
+            })
+        };
+        Grant {
+            follower_bytes: unused(grant.follower_bytes, Throttle::Follower),
+            move_bytes: unused(grant.move_bytes, Throttle::MoveIn),
+        }
+    }
+
+    /// `backlog` has the throttles of a backlog, and is `None` for in-sync partitions.
+    pub(super) fn on_sent(&mut self, now: Instant, bytes: usize, backlog: Option<ThrottleSet>) {
+        if bytes == 0 {
+            return;
+        }
+        let was_link_idle = self.unconfirmed() < IDLE_BYTES;
+        self.sent += bytes as u64;
+        *self.bytes_of(backlog) += bytes;
+        self.in_flight.push_back(InFlight {
+            end: self.sent,
+            bytes,
+            backlog,
+            sent_at: now,
+            was_link_idle,
+        });
+    }
+
+    /// Returns the bytes that the request confirms, which are all if it has no window. `bytes_max` is this node's own limit.
+    pub(super) fn on_request(
+        &mut self,
+        now: Instant,
+        window: Option<Window>,
+        bytes_max: usize,
+    ) -> usize {
+        let received = window.map_or(self.sent, |window| window.received);
+        let (unconfirmed, mut round_trip) = (self.unconfirmed(), Duration::ZERO);
+        while let Some(&sent) = self.in_flight.front().filter(|sent| sent.end <= received) {
+            self.in_flight.pop_front();
+            *self.bytes_of(sent.backlog) -= sent.bytes;
+            round_trip = now.since(sent.sent_at);
+            if sent.was_link_idle || round_trip < self.idle_round_trip {
+                self.idle_round_trip = round_trip;
+            }
+        }
+        let (confirmed, mut bytes) = (unconfirmed - self.unconfirmed(), self.window.unwrap_or(0));
+        if round_trip > self.idle_round_trip + QUEUE_TIME.max(self.idle_round_trip / 4) {
+            bytes = bytes.saturating_sub(confirmed / 4);
+        } else if 2 * unconfirmed >= bytes {
+            // Only a window that is used is known to fit.
+            bytes += confirmed / 2;
+        }
+        self.window = window.map(|window| {
+            bytes
+                .min(bytes_max)
+                .min(window.bytes as usize)
+                .max(BACKLOG_WINDOW_MIN)
+        });
+        confirmed
+    }
+
+    const fn unconfirmed(&self) -> usize {
+        self.in_sync_bytes + self.backlog_bytes
+    }
+
+    const fn bytes_of(&mut self, backlog: Option<ThrottleSet>) -> &mut usize {
+        if backlog.is_some() {
+            &mut self.backlog_bytes
+        } else {
+            &mut self.in_sync_bytes
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BACKLOG: Option<ThrottleSet> = Some(ThrottleSet::NONE);
+
+    /// Sends for ten seconds. Returns the MB/s, the longest queue, and the most bytes in flight.
+    fn fill_link(
+        backlog: Option<ThrottleSet>,
+        (mb_per_s, round_trip_ms): (u64, u64),
+        (theirs, ours): (u32, usize),
+    ) -> (u64, Duration, usize) {
+        let (mut flow, mut confirmations) =
+            (Flow::default(), VecDeque::from([(Instant::default(), 0)]));
+        let (mut free_at, mut queue, mut in_flight) = (Instant::default(), Duration::ZERO, 0);
+        while let Some((now, received)) = confirmations
+            .pop_front()
+            .filter(|(at, _)| at.as_nanos() < 10_000_000_000)
+        {
+            flow.on_request(
+                now,
+                Some(Window {
+                    received,
+                    bytes: theirs,
+                }),
+                ours,
+            );
+            while let bytes @ 1.. = backlog.map_or_else(|| flow.room(), |_| flow.backlog_room()) {
+                flow.on_sent(now, bytes, backlog);
+                free_at = free_at.max(now) + Duration::from_micros(bytes as u64 / mb_per_s);
+                confirmations
+                    .push_back((free_at + Duration::from_millis(round_trip_ms), flow.sent));
+            }
+            queue = queue.max(free_at.since(now));
+            in_flight = in_flight.max(flow.unconfirmed());
+            assert!(
+                flow.room() + flow.backlog_room() > 0,
+                "the other kind is held up"
+            );
+        }
+        (flow.sent / 10_000_000, queue, in_flight)
+    }
+
+    #[test]
+    fn the_window_fills_a_long_link_and_builds_only_a_short_queue() {
+        for backlog in [None, BACKLOG] {
+            for link @ (mb_per_s, round_trip_ms) in [(200, 80), (50, 80), (100, 1)] {
+                let (rate, queue, _) = fill_link(backlog, link, (64 << 20, 64 << 20));
+                assert!(rate > mb_per_s * 9 / 10, "{link:?}: {rate}");
+                assert!(
+                    queue < Duration::from_millis(60 + round_trip_ms),
+                    "{link:?}: {queue:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn the_memory_of_either_node_limits_the_window() {
+        for backlog in [None, BACKLOG] {
+            for limits in [(8 << 20, 64 << 20), (64 << 20, 8 << 20)] {
+                assert_eq!(fill_link(backlog, (1000, 80), limits).2, 8 << 20);
+            }
+        }
+    }
+
+    #[test]
+    fn bytes_use_up_the_grants_of_their_throttles_until_they_are_confirmed() {
+        let (mut flow, now) = (Flow::default(), Instant::default());
+        let grant = Grant {
+            follower_bytes: 100,
+            move_bytes: 20,
+        };
+        flow.on_sent(now, 30, Some(ThrottleSet::RECEIVING));
+        flow.on_sent(now, 500, Some(ThrottleSet::SENDING));
+        assert_eq!(
+            flow.unused(grant),
+            Grant {
+                follower_bytes: 70,
+                move_bytes: 0
+            }
+        );
+        assert_eq!(
+            flow.on_request(
+                now,
+                Some(Window {
+                    received: 30,
+                    bytes: 0
+                }),
+                0
+            ),
+            30
+        );
+        assert_eq!(flow.unused(grant), grant);
+    }
+}
