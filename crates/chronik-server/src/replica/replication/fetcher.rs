@@ -19,11 +19,12 @@ use bytes::Bytes;
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_io::{Env, task};
 use chronik_raft::TransportFuture;
-use chronik_types::{BrokerEpoch, CollectBTree, Durability, Instant, LeaderEpoch, NodeId};
+use chronik_types::{BrokerEpoch, CollectBTree, Durability, Instant, LeaderEpoch, NodeId, Offset};
 use tokio::task::JoinHandle;
 
 use super::follower_session::PARKED_MAX;
 use super::throttle::{ThrottleSet, ThrottleShare, Throttles};
+use super::unsynced::Unsynced;
 use super::wire::{Begin, FollowerOffsets, Grant, ReplicaFetchRequest, Window, decode_parts};
 use super::{DirtySet, TopicIdPartition};
 use crate::peer::{Channel, PeerApiKey, Peers};
@@ -172,7 +173,7 @@ struct Stream {
     /// Whether what arrives under this number is to be taken.
     is_open: bool,
     /// The first high watermark that the leader has sent.
-    backlog_end: Option<chronik_types::Offset>,
+    backlog_end: Option<Offset>,
 }
 
 /// What one connection knows.
@@ -194,7 +195,9 @@ struct Conversation {
     address: Option<String>,
     /// The bytes of records that have arrived, and as of the last request.
     received: u64,
-    confirmed: u64,
+    at_last_request: u64,
+    /// By partition and log end offset.
+    unsynced: Unsynced<(TopicIdPartition, Offset)>,
     /// Whether the leader may wait for a request, such as for a new grant, although nothing has changed.
     owes_request: bool,
 }
@@ -259,10 +262,10 @@ impl Fetcher {
                         conversation.grant_at = Some(now + JOURNAL_POLL);
                     }
                     request.window = window.map(|bytes| Window {
-                        received: conversation.received,
+                        received: conversation.confirmable(),
                         bytes,
                     });
-                    (conversation.confirmed, conversation.owes_request) =
+                    (conversation.at_last_request, conversation.owes_request) =
                         (conversation.received, false);
                     match self.send(&mut conversation.address, &request) {
                         Ok(answer) => conversation.in_flight.push_back(answer),
@@ -321,6 +324,15 @@ impl Conversation {
     fn is_journal_short_of_room(&self) -> bool {
         let any = self.streams.values().next();
         any.is_some_and(|stream| stream.partition.log.is_journal_short_of_room())
+    }
+
+    fn confirmable(&mut self) -> u64 {
+        self.unsynced.confirmable(self.received, |(key, end)| {
+            self.streams.get(key).is_some_and(|stream| {
+                let (log, offsets) = (&stream.partition.log, stream.partition.log.offsets());
+                offsets.durable_end < offsets.log_end.min(*end) && !log.is_offline()
+            })
+        })
     }
 
     fn end_pauses(&mut self, now: Instant) {
@@ -413,11 +425,13 @@ impl Conversation {
         self.owes_request |= has_window
             && parts.iter().all(|part| part.records.is_empty())
             && self.in_flight.len() < PARKED_MAX;
+        let position = self.received;
         self.received += parts
             .iter()
             .map(|part| part.records.len() as u64)
             .sum::<u64>();
-        self.owes_request |= has_window && self.received - self.confirmed >= UNCONFIRMED_BYTES_MAX;
+        self.owes_request |=
+            has_window && self.received - self.at_last_request >= UNCONFIRMED_BYTES_MAX;
         for part in parts {
             let Some(key) = self.by_index.get(&part.index).copied() else {
                 continue;
@@ -432,15 +446,20 @@ impl Conversation {
             share.spend(now, throttles, part.records.len());
             stream.partition.count_backlog(&part, now);
             let log = &stream.partition.log;
-            // A throttled backlog goes on with the next request, which must not wait for a sync.
             let awaits_sync = has_window
                 && !part.records.is_empty()
-                && log.durability() == Durability::QuorumFsync
-                && Some(log.offsets().log_end) >= part.answer.high_watermark;
+                && log.durability() == Durability::QuorumFsync;
+            let is_backlog = Some(log.offsets().log_end) < part.answer.high_watermark;
             match stream
                 .partition
                 .on_fetch_response(leader, stream.epoch, &part)
             {
+                // A throttled backlog goes on with the next request, which must not wait for a sync.
+                AfterFetch::Appended if awaits_sync && is_backlog => {
+                    self.unsynced
+                        .push((key, log.offsets().log_end), position, part.records.len());
+                    self.changed.insert(key);
+                }
                 // Only the synced offset counts, and its sync marks the partition.
                 AfterFetch::Appended if awaits_sync => {}
                 AfterFetch::Appended => {

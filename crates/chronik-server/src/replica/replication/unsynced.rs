@@ -1,0 +1,58 @@
+//! The backlog that a follower has appended and not yet synced.
+//!
+//! All partitions share the journal, so in-sync ones wait behind these bytes. The follower confirms only the first few
+//! of them, which makes its leader send at the pace of the disk.
+
+use std::collections::VecDeque;
+
+/// Enough to keep the disk busy.
+const CONFIRMED_BYTES_MAX: usize = 4 << 20;
+
+/// `T` identifies an append.
+pub(super) struct Unsynced<T> {
+    /// Each with the bytes that the connection had received before its response, and its own.
+    appends: VecDeque<(T, u64, usize)>,
+}
+
+impl<T> Default for Unsynced<T> {
+    fn default() -> Self {
+        Self {
+            appends: VecDeque::new(),
+        }
+    }
+}
+
+impl<T> Unsynced<T> {
+    pub(super) fn push(&mut self, append: T, position: u64, bytes: usize) {
+        self.appends.push_back((append, position, bytes));
+    }
+
+    /// How many of the `received` bytes may be confirmed.
+    pub(super) fn confirmable(&mut self, received: u64, awaits_sync: impl Fn(&T) -> bool) -> u64 {
+        self.appends.retain(|(append, ..)| awaits_sync(append));
+        let mut unsynced = 0;
+        for (_, position, bytes) in &self.appends {
+            if unsynced >= CONFIRMED_BYTES_MAX {
+                return *position;
+            }
+            unsynced += bytes;
+        }
+        received
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn confirmations_run_only_a_little_ahead_of_the_syncs() {
+        let mut unsynced = Unsynced::default();
+        for append in 0..5 {
+            unsynced.push(append, append * 10, CONFIRMED_BYTES_MAX / 2);
+        }
+        let confirmed =
+            [0, 1, 3].map(|synced| unsynced.confirmable(50, |append| *append >= synced));
+        assert_eq!(confirmed, [20, 30, 50]);
+    }
+}
