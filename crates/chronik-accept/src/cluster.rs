@@ -43,6 +43,7 @@ pub(crate) enum System {
 #[derive(Debug)]
 pub(crate) struct Cluster {
     name: String,
+    is_kafka: bool,
     /// The processes.
     pub(crate) nodes: chronik_testkit::Cluster,
     logs: PathBuf,
@@ -87,6 +88,7 @@ impl Cluster {
         }
         Ok(Self {
             name,
+            is_kafka,
             nodes,
             logs,
             folder,
@@ -106,6 +108,15 @@ impl Cluster {
     /// Whether the data directories stay when the cluster is dropped.
     pub(crate) fn keep_data(&mut self, keeps: bool) {
         self.folder.disable_cleanup(keeps);
+    }
+
+    /// Gives a node a setting for its next start.
+    pub(crate) fn set(&mut self, id: i32, name: &str, value: &str) {
+        let launcher = self.nodes.launcher_mut(index(id));
+        match self.is_kafka {
+            true => launcher.args(["--override", &format!("{name}={value}")]),
+            false => launcher.setting(name, value),
+        };
     }
 
     /// Starts a node and returns at once.

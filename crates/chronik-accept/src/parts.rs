@@ -87,7 +87,7 @@ pub const RUNS: &[Run] = &[
     },
     Run {
         name: "compare",
-        of: "one node beside Apache Kafka",
+        of: "Chronik beside Apache Kafka",
         notes: compare::NOTES,
         quick: &["throughput"],
         parts: compare::PARTS,

@@ -1,6 +1,7 @@
 //! What the kernel says about a running process: CPU, memory, bytes read.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -75,6 +76,34 @@ impl Cpu {
     /// In steps of 10 ms.
     pub(crate) fn user_and_system_since(&self, earlier: &Self) -> [Duration; 2] {
         [0, 1].map(|kind| Duration::from_millis(10 * (self.ticks[kind] - earlier.ticks[kind])))
+    }
+}
+
+/// The ticks of all cores so far, by their use (proc_stat(5)). Shares are not a number where Linux does not report them.
+pub(crate) struct MachineTime([f64; 8]);
+
+impl MachineTime {
+    pub(crate) fn now() -> Self {
+        let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+        let mut ticks = stat.split_whitespace().skip(1).flat_map(str::parse);
+        Self(std::array::from_fn(|_| ticks.next().unwrap_or(0.0)))
+    }
+
+    pub(crate) fn busy_since(&self, earlier: &Self) -> f64 {
+        1.0 - self.share(earlier, 3..5)
+    }
+
+    pub(crate) fn stolen_since(&self, earlier: &Self) -> f64 {
+        self.share(earlier, 7..8)
+    }
+
+    fn share(&self, earlier: &Self, columns: Range<usize>) -> f64 {
+        let ticks = |columns: Range<usize>| {
+            columns
+                .map(|column| self.0[column] - earlier.0[column])
+                .sum::<f64>()
+        };
+        ticks(columns) / ticks(0..8)
     }
 }
 

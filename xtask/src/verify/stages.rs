@@ -530,11 +530,12 @@ fn on_platform(run: &Run, check: fn(&Path, Duration) -> Result<(), String>) -> R
 }
 
 fn measure(run: &Run) -> Result<(), String> {
-    const SCRIPTS: [(&str, &[&str]); 7] = [
+    const SCRIPTS: [(&str, &[&str]); 8] = [
         ("backup", &[]),
         ("container", &["connections=20", "paused=5"]),
         ("groups", &[]),
         ("migration", &["catch-up", "lag"]),
+        ("replication", &[]),
         ("restore", &[]),
         ("tables", &["backfill"]),
         ("tiering", &[]),

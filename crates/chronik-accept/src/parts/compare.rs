@@ -1,4 +1,4 @@
-//! The run `compare`: one node beside a real Kafka, interleaved on one machine.
+//! The run `compare`: Chronik beside a real Kafka, interleaved on one machine.
 //!
 //! The main figure is the broker's CPU time per GB: on a shared machine it repeats within a few percent where
 //! throughput does not. [`NOTES`] has the method.
@@ -10,16 +10,19 @@ mod java_clients;
 mod plot;
 pub(super) mod ratios;
 mod replicated;
+mod secured;
 mod spread;
 mod steady;
 mod throughput;
 mod tls;
+pub(super) mod turns;
 pub(super) mod warmup;
 mod workload;
 
 use self::broker::Broker;
 use self::throughput::{BURSTS, COMPARED};
 use self::tls::TlsFiles;
+use self::turns::{Disturbed, Turns};
 use self::workload::Session;
 use super::{Part, interleaved};
 use crate::capped_volume::CappedVolume;
@@ -31,7 +34,8 @@ pub(super) const NOTES: &str = "\
 The broker runs on core 0 and librdkafka on core 1; with Java's steady loads nothing is pinned. Kafka is one combined node with its default durability, the page
 cache. The broker that is not measured is stopped with SIGSTOP, which keeps what the JVM has compiled. Kafka is warmed
 up with rounds of 1 GB until three agree within 10 % in speed and CPU, or with the steady loads until its compilers take at
-most 15 % of its CPU, which those loads do not count. Pairs run in the order A B B A. The page cache is filled before each
+most 15 % of its CPU, which those loads do not count. Pairs run in the order A B B A, and one with much steal time is repeated.
+The page cache is filled before each
 burst, and records are read back before a figure counts. A GB is 10^9 bytes of payload, and CPU is the time of the broker's
 threads. Figures are the median [lowest, highest] of the pairs, and ratios are Chronik's divided by Kafka's.
 
@@ -39,6 +43,7 @@ threads. Figures are the median [lowest, highest] of the pairs, and ratios are C
 
 const STEADY: &str = "steady";
 const REPLICATED: &str = "replicated";
+const SECURED: &str = "replicated-tls";
 const SPREAD: &str = "spread";
 const THROUGHPUT: &str = "throughput";
 const CAPPED: &str = "capped";
@@ -56,6 +61,11 @@ pub(super) const PARTS: &[Part] = &[
         name: REPLICATED,
         about: "lighter steady loads on three nodes",
         run: |setup, size| run(setup, size, REPLICATED),
+    },
+    Part {
+        name: SECURED,
+        about: "the same with TLS and SCRAM, and TLS between the nodes",
+        run: |setup, size| run(setup, size, SECURED),
     },
     Part {
         name: SPREAD,
@@ -222,8 +232,8 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
         return Ok(outcome);
     };
     let (mut plan, folder) = (Plan::of(setup, size, part)?, setup.folder(part)?);
-    if part == REPLICATED {
-        return Ok(block_on(replicated::run(setup, &plan))?.unjudged_if_short(size));
+    if [REPLICATED, SECURED].contains(&part) {
+        return Ok(block_on(replicated::run(setup, &plan, part))?.unjudged_if_short(size));
     }
     let is_capped = [CAPPED, FOLLOWER, SPREAD].contains(&part);
     if is_capped && !CappedVolume::is_possible() {
@@ -284,20 +294,32 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
     let kafka = Broker::kafka(setup, dir, tls.as_ref(), loads.is_empty())?;
     let is_kafka_warm = warm(&kafka)?;
 
-    for (pair, system) in plan.turns() {
-        let broker = [&chronik, &kafka][system];
-        broker.node.resume()?;
-        if part != STEADY {
-            session.settle(broker)?;
+    // Each steady load has its own pairs, so that a disturbance costs only one of them.
+    let chosen = loads
+        .chunks(1)
+        .filter(|load| plan.measures_row(load[0].name));
+    let mut disturbed = Disturbed::default();
+    for loads in if part == STEADY {
+        chosen.collect()
+    } else {
+        vec![loads]
+    } {
+        let mut turns = Turns::new(plan.pairs, &mut disturbed);
+        while let Some((pair, system)) = turns.next(&mut session.runs) {
+            let broker = [&chronik, &kafka][system];
+            broker.node.resume()?;
+            if part != STEADY {
+                session.settle(broker)?;
+            }
+            disk::until_calm(dir)?;
+            match (&tls, &volume, &mut clients) {
+                (.., Some(clients)) => _ = session.steady(broker, clients, loads, pair)?,
+                (Some(tls), ..) => session.tls(broker, tls, pair)?,
+                (_, Some(volume), _) => session.capped(broker, volume, runner, pair)?,
+                (None, None, None) => session.throughput(broker, pair)?,
+            }
+            broker.node.pause()?;
         }
-        disk::until_calm(dir)?;
-        match (&tls, &volume, &mut clients) {
-            (.., Some(clients)) => _ = session.steady(broker, clients, loads, pair)?,
-            (Some(tls), ..) => session.tls(broker, tls, pair)?,
-            (_, Some(volume), _) => session.capped(broker, volume, runner, pair)?,
-            (None, None, None) => session.throughput(broker, pair)?,
-        }
-        broker.node.pause()?;
     }
 
     let runs = &session.runs;
@@ -306,16 +328,7 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
         judge(runs, &mut outcome);
     }
     plan.require_rows(&outcome)?;
-    let shown: Vec<_> = loads
-        .iter()
-        .map(|load| load.name)
-        .filter(|load| steady::is_unsaturated(runs, load))
-        .collect();
-    if part == STEADY && plan.shortfalls(is_kafka_warm).is_empty() && !shown.is_empty() {
-        let path = setup.work.with_extension("svg");
-        std::fs::write(&path, plot::latency(runs, &shown, &setup.kafka_version))
-            .map_err(Failure::io(path.display()))?;
-    }
+    disturbed.report(&mut outcome);
     outcome.figure("Chronik's settings", chronik.flags);
     outcome.figure(format!("Kafka {}", setup.kafka_version), kafka.flags);
     outcome.disclaim(&plan.shortfalls(is_kafka_warm));

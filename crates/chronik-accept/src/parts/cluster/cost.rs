@@ -16,8 +16,8 @@ use crate::librdkafka::Librdkafka;
 use crate::load::connect;
 use crate::page_cache::PageCache;
 use crate::parts::compare::ratios::Pairs;
+use crate::parts::compare::turns::{Disturbed, Turns};
 use crate::parts::compare::warmup::have_settled;
-use crate::parts::interleaved;
 use crate::process::Cpu;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size, kafka, tools};
@@ -59,9 +59,12 @@ async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         outcome.disclaim(&["too few pairs", "free memory, not a full page cache"]);
     }
     let mut page_cache = PageCache::new(&setup.work);
+    let (mut disturbed, mut run) = (Disturbed::default(), 0);
     for producer in producers {
         let (name, mut costs) = (producer.name(), [Vec::new(), Vec::new()]);
-        for (run, kind) in interleaved(2, pairs).enumerate() {
+        let mut turns = Turns::new(pairs, &mut disturbed);
+        while let Some((_, kind)) = turns.next(&mut costs) {
+            run += 1;
             if size == Size::Long && !setup.quick {
                 page_cache.fill()?;
             }
@@ -84,6 +87,7 @@ async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         );
         pairs(|cost| cost.mb_per_s).report(&mut outcome, format!("{name}: MB/s"), Some(SPEED));
     }
+    disturbed.report(&mut outcome);
     Ok(outcome.unjudged_if_short(size))
 }
 

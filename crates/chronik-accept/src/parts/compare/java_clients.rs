@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use chronik_testkit::process::supervised;
 use serde::Deserialize;
 
-use crate::process::Cpu;
+use crate::process::{Cpu, MachineTime};
 use crate::{Failure, Setup};
 
 /// Those of `Steady.java`, with the names of their figures.
@@ -92,7 +92,7 @@ impl Clients {
         writeln!(self.process.stdin.as_mut().expect("it is piped"), "{words}")
             .map_err(Failure::io("java"))?;
         self.next_line()?;
-        let (began, before, machine_before) = (Instant::now(), cpu()?, machine_ticks()?);
+        let (began, before, machine_before) = (Instant::now(), cpu()?, MachineTime::now());
         self.next_line()?;
         let (mut used, mut compiling) = (Duration::ZERO, Duration::ZERO);
         for ((now, then), pid) in cpu()?.iter().zip(&before).zip(brokers) {
@@ -100,8 +100,7 @@ impl Clients {
             compiling += now.compiling_since(then, *pid);
         }
         let cores = (used - compiling).div_duration_f64(began.elapsed());
-        let [busy, all] = machine_ticks()?;
-        let busy = (busy - machine_before[0]) / (all - machine_before[1]);
+        let machine = MachineTime::now();
         let line = self.next_line()?;
         let report: Report =
             serde_json::from_str(&line).map_err(|error| format!("{error}: {line}"))?;
@@ -115,7 +114,8 @@ impl Clients {
         let figures = [
             ("cores", cores),
             ("compiling", compiling.div_duration_f64(used)),
-            ("busy", busy),
+            ("busy", machine.busy_since(&machine_before)),
+            ("stolen", machine.stolen_since(&machine_before)),
             ("catch_up_seconds", report.catch_up_seconds),
             ("replay_mb_per_s", report.replayed_per_second * 1024.0 / 1e6),
         ];
@@ -125,19 +125,6 @@ impl Clients {
         ]
         .concat())
     }
-}
-
-/// The busy and the total time of all cores (proc_stat(5)).
-fn machine_ticks() -> Result<[f64; 2], Failure> {
-    let stat = std::fs::read_to_string("/proc/stat").map_err(Failure::io("/proc/stat"))?;
-    let ticks = || {
-        stat.split_whitespace()
-            .skip(1)
-            .take(8)
-            .flat_map(str::parse::<f64>)
-    };
-    let (all, idle): (f64, f64) = (ticks().sum(), ticks().skip(3).take(2).sum());
-    Ok([all - idle, all])
 }
 
 impl Drop for Clients {

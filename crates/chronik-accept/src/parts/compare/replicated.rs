@@ -1,48 +1,116 @@
 //! The steady loads on three nodes with three replicas. The cluster that is not measured idles.
 
-use super::Plan;
 use super::java_clients::Clients;
-use super::steady::{THREE_NODES, is_compiled, judge};
+use super::secured::Secured;
+use super::steady::{Row, THREE_NODES, is_compiled, is_unsaturated, judge};
+use super::turns::{Disturbed, Turns};
 use super::workload::Runs;
-use crate::cluster::{Cluster, System};
+use super::{Plan, SECURED, plot};
+use crate::cluster::{Cluster, NODES, System};
 use crate::load::connect;
-
 use crate::{Failure, Outcome, Setup};
 
-pub(super) async fn run(setup: &Setup, plan: &Plan) -> Result<Outcome, Failure> {
-    let mut clusters = Vec::new();
-    for (name, system) in [("chronik", System::Chronik), ("kafka", System::Kafka)] {
-        let mut cluster = Cluster::of(setup, system, super::REPLICATED)?;
+/// A JVM compiles what it has run often, which would take very long at the measured rates.
+const FIRST_WARMUP: &str = "rate=2000 linger.ms=0 seconds=120";
+
+struct Side {
+    name: &'static str,
+    cluster: Cluster,
+    secured: Option<Secured>,
+}
+
+impl Side {
+    async fn start(
+        setup: &Setup,
+        name: &'static str,
+        system: System,
+        part: &str,
+    ) -> Result<Self, Failure> {
+        let mut cluster = Cluster::of(setup, system, part)?;
+        for id in NODES {
+            cluster.set(id, "group.initial.rebalance.delay.ms", "500");
+        }
+        let secured = (part == SECURED)
+            .then(|| Secured::configure(setup, system, &mut cluster))
+            .transpose()?;
         cluster.start_all()?;
         cluster.whole().await?;
-        clusters.push((name, cluster));
-    }
-    let (mut clients, mut runs) = (Clients::start(setup)?, Runs::default());
-    let mut run_rows = async |pair: usize, system: usize| {
-        let (name, cluster) = &clusters[system];
-        let (at, pids) = (cluster.bootstrap(), Vec::from_iter(cluster.pids()));
-        let mut is_warm = true;
-        for row in THREE_NODES.iter().filter(|row| plan.measures_row(row.name)) {
-            let topic = clients.new_topic();
-            cluster.create(&topic, row.partitions.into()).await?;
-            cluster.whole().await?;
-            let figures = clients.run(&pids, &row.words(&at, &topic, plan.seconds))?;
-            is_warm &= is_compiled(&figures);
-            runs.add([row.name, name], pair, &figures);
-            connect(&at).await?.delete_topic(&topic).await?;
+        if let Some(secured) = &secured {
+            secured.create_user(setup, &cluster)?;
         }
-        Ok::<_, Failure>(is_warm)
-    };
-    let mut is_warm = false;
-    for _ in 0..plan.warmup_rounds_max {
-        is_warm = is_warm || run_rows(0, 1).await?;
+        Ok(Self {
+            name,
+            cluster,
+            secured,
+        })
     }
-    for (pair, system) in plan.turns() {
-        run_rows(pair, system).await?;
+
+    /// `words` replace those of the row.
+    async fn run(
+        &self,
+        clients: &mut Clients,
+        plan: &Plan,
+        row: &Row,
+        words: &str,
+    ) -> Result<Vec<(&'static str, f64)>, Failure> {
+        let (at, topic) = (self.cluster.bootstrap(), clients.new_topic());
+        self.cluster.create(&topic, row.partitions.into()).await?;
+        self.cluster.whole().await?;
+        let login = self
+            .secured
+            .as_ref()
+            .map(Secured::client_words)
+            .unwrap_or_default();
+        let words = format!("{} {login} {words}", row.words(&at, &topic, plan.seconds));
+        let figures = clients.run(&Vec::from_iter(self.cluster.pids()), &words)?;
+        connect(&at).await?.delete_topic(&topic).await?;
+        Ok(figures)
+    }
+}
+
+pub(super) async fn run(setup: &Setup, plan: &Plan, part: &str) -> Result<Outcome, Failure> {
+    let chronik = Side::start(setup, "chronik", System::Chronik, part).await?;
+    let kafka = Side::start(setup, "kafka", System::Kafka, part).await?;
+    let (mut clients, mut runs) = (Clients::start(setup)?, Runs::default());
+    let (mut is_warm, mut disturbed) = (true, Disturbed::default());
+    if plan.warmup_rounds_max > 0 {
+        let figures = kafka
+            .run(&mut clients, plan, &THREE_NODES[1], FIRST_WARMUP)
+            .await?;
+        runs.add(["warm-up", kafka.name], 0, &figures);
+    }
+    for row in THREE_NODES.iter().filter(|row| plan.measures_row(row.name)) {
+        let (mut has_compiled, mut rounds) = (false, 0..plan.warmup_rounds_max);
+        while !has_compiled && rounds.next().is_some() {
+            let figures = kafka.run(&mut clients, plan, row, "").await?;
+            has_compiled = is_compiled(&figures);
+            runs.add([row.name, kafka.name], 0, &figures);
+        }
+        is_warm &= has_compiled;
+        let mut turns = Turns::new(plan.pairs, &mut disturbed);
+        while let Some((pair, side)) = turns.next(&mut runs) {
+            let side = [&chronik, &kafka][side];
+            runs.add(
+                [row.name, side.name],
+                pair,
+                &side.run(&mut clients, plan, row, "").await?,
+            );
+        }
     }
     let mut outcome = Outcome::default();
     judge(&runs, &THREE_NODES, &mut outcome);
     plan.require_rows(&outcome)?;
+    disturbed.report(&mut outcome);
     outcome.disclaim(&plan.shortfalls(is_warm));
+    let shown: Vec<_> = THREE_NODES
+        .iter()
+        .map(|row| row.name)
+        .filter(|load| is_unsaturated(&runs, load))
+        .collect();
+    if plan.shortfalls(is_warm).is_empty() && !shown.is_empty() {
+        let path = setup.work.with_file_name(format!("{part}.svg"));
+        std::fs::write(&path, plot::latency(&runs, &shown, &setup.kafka_version))
+            .map_err(Failure::io(path.display()))?;
+    }
     Ok(outcome)
 }

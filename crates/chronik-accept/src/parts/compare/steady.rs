@@ -158,27 +158,26 @@ pub(super) const ONE_NODE: [Row; 5] = [
     NO_LINGER,
 ];
 
-/// At the rates of one node, three nodes of Kafka saturate two cores.
-pub(super) const THREE_NODES: [Row; 4] = [
+/// At higher rates, three nodes of Kafka and the clients saturate two cores.
+pub(super) const THREE_NODES: [Row; 3] = [
     Row {
-        title: "20 producers send 0.3 MB/s to 100 partitions",
-        load: "producers=20 rate=300 members=4",
+        title: "20 producers send 100 records a second to 100 partitions",
+        load: "producers=20 rate=100 members=4",
         figures: NO_LINGER.figures,
         ..SERVICES
     },
     Row {
-        title: "ten groups read 0.2 MB/s",
-        load: "rate=200 groups=10",
-        figures: NO_LINGER.figures,
-        ..FAN_OUT
-    },
-    Row {
-        title: "2 MB/s on 48 partitions",
-        load: "rate=2000 members=2",
+        title: "2 MB/s on 12 partitions, with a linger of 50 ms",
+        partitions: 12,
+        load: "rate=2000 members=2 linger.ms=50",
         figures: NO_LINGER.figures,
         ..STREAM
     },
-    NO_LINGER,
+    Row {
+        title: "100 records a second without linger",
+        load: "producers=4 rate=100 members=2 linger.ms=0",
+        ..NO_LINGER
+    },
 ];
 
 pub(super) const READERS: [Row; 9] = [

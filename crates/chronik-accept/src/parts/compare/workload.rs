@@ -19,7 +19,7 @@ const BATCH_BYTES: &str = "65536";
 const GONE_MAX: Duration = Duration::from_secs(120);
 
 /// The figures of all runs so far, by workload, system and name. Each is in the order of the pairs.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Runs(BTreeMap<[&'static str; 3], Vec<f64>>);
 
 impl Runs {
