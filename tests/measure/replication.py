@@ -128,8 +128,10 @@ def return_after_absence(nodes: Cluster) -> tuple[float, float]:
     while not latencies or nodes.stored(3, "bulk") < total:
         assert time.monotonic() < deadline, "node 3 does not catch up"
         producer.produce("live", b"x", on_delivery=lambda _, record: latencies.append(record.latency() or 0))
-        producer.poll(0)
-        time.sleep(0.05)
+        # A record's latency ends when its report is polled.
+        due = time.monotonic() + 0.05
+        while (left := due - time.monotonic()) > 0.001:
+            producer.poll(left)
     seconds = time.monotonic() - began
     assert producer.flush(60) == 0
     return total / 1e6 / seconds, 1000 * sorted(latencies)[len(latencies) * 9 // 10]
