@@ -52,17 +52,15 @@ impl Partition {
         self.lock().leader().ok()?.follower_progress(follower)
     }
 
-    /// On the follower: its own throttles that these records count against, before they are appended.
-    /// An in-sync follower has everything below the high watermark, so its records never count.
-    pub(crate) fn backlog_throttles(
-        &self,
-        part: &ReplicaFetchPartition,
-        backlog_end: Option<Offset>,
-    ) -> ThrottleSet {
+    /// On the follower: whether these records, before they are appended, were committed without this replica.
+    /// An in-sync follower has everything below the high watermark, so its records never were.
+    pub(crate) fn receives_backlog(&self, part: &ReplicaFetchPartition) -> bool {
+        !part.records.is_empty() && Some(self.log.offsets().log_end) < part.answer.high_watermark
+    }
+
+    /// On the follower: its own throttles that the next records of a backlog count against.
+    pub(crate) fn backlog_throttles(&self, backlog_end: Option<Offset>) -> ThrottleSet {
         let log_end = Some(self.log.offsets().log_end);
-        if part.records.is_empty() || log_end >= part.answer.high_watermark {
-            return ThrottleSet::NONE;
-        }
         let throttles = self.lock().throttled.get(self.replication.node);
         let throttles = throttles.intersection(ThrottleSet::RECEIVING);
         if log_end < backlog_end {
@@ -73,13 +71,8 @@ impl Partition {
     }
 
     /// Counts records that were committed without this replica as a catch-up.
-    pub(crate) fn count_backlog(&self, part: &ReplicaFetchPartition, now: Instant) {
-        if !part.records.is_empty() && Some(self.log.offsets().log_end) < part.answer.high_watermark
-        {
-            self.replication
-                .bulk
-                .record(Transfer::CatchUp, now, part.records.len());
-        }
+    pub(crate) fn count_backlog(&self, bytes: usize, now: Instant) {
+        self.replication.bulk.record(Transfer::CatchUp, now, bytes);
     }
 
     /// The follower has appended the records of `answer` to a log that ended at `start`.

@@ -440,16 +440,17 @@ impl Conversation {
             let stream = stream.filter(|s| s.is_open && s.number == part.number);
             let Some(stream) = stream else { continue };
             stream.backlog_end = stream.backlog_end.or(part.answer.high_watermark);
-            let throttles = stream
-                .partition
-                .backlog_throttles(&part, stream.backlog_end);
-            share.spend(now, throttles, part.records.len());
-            stream.partition.count_backlog(&part, now);
+            let is_backlog = stream.partition.receives_backlog(&part);
+            if is_backlog {
+                let throttles = stream.partition.backlog_throttles(stream.backlog_end);
+                share.spend(now, throttles, part.records.len());
+                stream.partition.count_backlog(part.records.len(), now);
+            }
             let log = &stream.partition.log;
             let awaits_sync = has_window
                 && !part.records.is_empty()
                 && log.durability() == Durability::QuorumFsync;
-            let is_backlog = Some(log.offsets().log_end) < part.answer.high_watermark;
+
             match stream
                 .partition
                 .on_fetch_response(leader, stream.epoch, &part)
