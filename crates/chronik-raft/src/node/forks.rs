@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use chronik_controller::History;
 use chronik_io::ExitCode;
@@ -29,8 +30,30 @@ const REPORT_LEASES: u32 = 10;
 pub(super) struct Histories {
     latest: BTreeMap<NodeId, (Member, History, Instant)>,
     logged: BTreeMap<NodeId, Member>,
-    /// The committed entry for which a vote was last withheld.
-    withheld_for: Option<LogIndex>,
+    withheld: Option<Withheld>,
+}
+
+/// The committed entry for which a vote was last withheld.
+struct Withheld {
+    entry: LogIndex,
+    since: Instant,
+    is_logged: bool,
+}
+
+impl Histories {
+    /// Records a withheld vote, and returns whether to log it: once, when the refusals have lasted for `timeout`.
+    /// A node that resumes after a pause also refuses the queued requests of an election that is already over.
+    fn withhold(&mut self, entry: LogIndex, now: Instant, timeout: Duration) -> bool {
+        self.withheld.take_if(|withheld| withheld.entry != entry);
+        let withheld = self.withheld.get_or_insert(Withheld {
+            entry,
+            since: now,
+            is_logged: false,
+        });
+        let is_due = !withheld.is_logged && now.since(withheld.since) >= timeout;
+        withheld.is_logged |= is_due;
+        is_due
+    }
 }
 
 impl RaftNode {
@@ -129,7 +152,8 @@ impl RaftNode {
         }) else {
             return Ok(());
         };
-        if histories.withheld_for.replace(theirs.end) != Some(theirs.end) {
+        let (member, end) = (*member, theirs.end);
+        if histories.withhold(end, now, self.inner.timing.election_max) {
             tracing::warn!(event = "vote_withheld", %member, "not voting for a node that lacks metadata which that member has committed. If no controller is elected, the voters are older copies: stop that member, and see \"Two histories\" in docs/recovery.md");
         }
         Err(RpcError::OtherHistory)
@@ -176,5 +200,29 @@ impl RaftNode {
             .exit
             .fatal(ExitCode::DataDirectory, &reason)
             .await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_withheld_vote_is_logged_once_and_only_if_the_candidate_keeps_asking() {
+        let mut histories = Histories::default();
+        for (entry, millis, is_logged) in [
+            (7, 0, false),
+            (7, 1, false),
+            (9, 5000, false),
+            (9, 6000, true),
+            (9, 9000, false),
+        ] {
+            let now = Instant::from_nanos(millis * 1_000_000);
+            assert_eq!(
+                histories.withhold(LogIndex::new(entry), now, Duration::from_secs(1)),
+                is_logged,
+                "{millis}"
+            );
+        }
     }
 }
