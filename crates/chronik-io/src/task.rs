@@ -3,7 +3,6 @@
 //! The task that is spawned is the one the handle aborts: nothing runs on behind it.
 //! Absent: no cancellation tokens, no tracking of who is still running.
 
-mod handoff;
 mod low_priority;
 mod parallel;
 mod time_share;
@@ -17,8 +16,6 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use tokio::task::{JoinHandle, JoinSet};
 
-pub use handoff::enable_handoff;
-pub(crate) use handoff::hand_off;
 pub use low_priority::at_low_priority;
 pub use parallel::map_in_parallel;
 pub use time_share::TimeShare;

@@ -66,14 +66,7 @@ impl Pool {
         self.submit(
             urgency,
             // A caller that no longer waits is no reason to leave the work undone.
-            Box::new(move || {
-                let result = work();
-                let wake = move || drop(done.send(result));
-                match urgency {
-                    Urgency::Commit => crate::task::hand_off(wake),
-                    Urgency::Background => wake(),
-                }
-            }),
+            Box::new(move || drop(done.send(work()))),
         );
         Box::pin(async move {
             result

@@ -83,8 +83,6 @@ async fn serve(
     summary: &Summary,
     stops_with_stdin: bool,
 ) -> Outcome {
-    // It only saves CPU time.
-    let _ = chronik_io::task::enable_handoff();
     let env = Env::process();
     let mut terminate = signals(SignalKind::terminate())?;
     let mut interrupt = signals(SignalKind::interrupt())?;
