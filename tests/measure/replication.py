@@ -19,7 +19,7 @@ from functools import cache, partial
 from pathlib import Path
 
 from backup import cpu_seconds, run, spread
-from confluent_kafka import Producer
+from confluent_kafka import KafkaError, Message, Producer
 from delay_line import FAR, NEAR, DelayLine
 from groups import HERE, TARGET, chronik, create
 from scale import pick
@@ -121,13 +121,18 @@ def return_after_absence(nodes: Cluster) -> tuple[float, float]:
     """The MB/s at which node 3 catches up, and the p90 of writes to another topic meanwhile, in ms."""
     producer, latencies = Producer({"bootstrap.servers": ADDRESS, "linger.ms": 0, "log_level": 0}), list[float]()
     producer.list_topics("live")
+
+    def delivered(error: KafkaError | None, record: Message) -> None:
+        assert error is None, error
+        latencies.append(record.latency() or 0)
+
     nodes.nodes[2], total, deadline = nodes.start(3), nodes.stored(1, "bulk"), time.monotonic() + 120
     while not nodes.stored(3, "bulk") and time.monotonic() < deadline:
         time.sleep(0.01)
     began = time.monotonic()
     while not latencies or nodes.stored(3, "bulk") < total:
         assert time.monotonic() < deadline, "node 3 does not catch up"
-        producer.produce("live", b"x", on_delivery=lambda _, record: latencies.append(record.latency() or 0))
+        producer.produce("live", b"x", on_delivery=delivered)
         # A record's latency ends when its report is polled.
         due = time.monotonic() + 0.05
         while (left := due - time.monotonic()) > 0.001:

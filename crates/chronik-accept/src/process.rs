@@ -89,6 +89,10 @@ impl MachineTime {
         Self(std::array::from_fn(|_| ticks.next().unwrap_or(0.0)))
     }
 
+    pub(crate) fn is_known(&self) -> bool {
+        self.0.iter().any(|ticks| *ticks > 0.0)
+    }
+
     pub(crate) fn busy_since(&self, earlier: &Self) -> f64 {
         1.0 - self.share(earlier, 3..5)
     }

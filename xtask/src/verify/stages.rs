@@ -542,10 +542,15 @@ fn measure(run: &Run) -> Result<(), String> {
     ];
     let target = crate::process::target();
     all(SCRIPTS.map(|(script, parts)| {
-        if script == "container" && !Path::new("/sys/fs/cgroup/memory").exists() {
+        let needed = match script {
+            "container" => Some("/sys/fs/cgroup/memory"),
+            "replication" => Some("/dev/net/tun"),
+            _ => None,
+        };
+        if let Some(path) = needed.filter(|path| !Path::new(path).exists()) {
             return append(
                 &run.log,
-                "skipped suite measure: container.py needs cgroup v1",
+                &format!("skipped suite measure: {script}.py needs {path}"),
             );
         }
         let mut python = command(target.join("clients/venv/bin/python"));

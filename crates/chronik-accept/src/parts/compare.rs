@@ -24,7 +24,7 @@ use self::throughput::{BURSTS, COMPARED};
 use self::tls::TlsFiles;
 use self::turns::{Disturbed, Turns};
 use self::workload::Session;
-use super::{Part, interleaved};
+use super::Part;
 use crate::capped_volume::CappedVolume;
 use crate::page_cache::PageCache;
 use crate::setup::block_on;
@@ -214,13 +214,6 @@ impl Plan {
 
     fn measures_row(&self, row: &str) -> bool {
         self.rows.is_empty() || self.rows.iter().any(|chosen| chosen == row)
-    }
-
-    /// The pair, counted from 1, and the side of each run.
-    fn turns(&self) -> impl Iterator<Item = (usize, usize)> {
-        interleaved(2, self.pairs)
-            .enumerate()
-            .map(|(turn, side)| (1 + turn / 2, side))
     }
 }
 

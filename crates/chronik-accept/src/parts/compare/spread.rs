@@ -6,6 +6,7 @@ use super::broker::Broker;
 use super::java_clients::Clients;
 use super::ratios::{middle, ratios, spread};
 use super::steady::{BUSY_MAX, SPREAD};
+use super::turns::{Disturbed, Turns};
 use super::workload::Session;
 use crate::capped_volume::CappedVolume;
 use crate::check::Check;
@@ -27,7 +28,10 @@ pub(super) fn run(
     let (plan, mut clients) = (session.plan, Clients::start(setup)?);
     let partitions = SPREAD.partitions.to_string();
     // The first run warms the clients, and is not counted.
-    for (pair, side) in [(0, 0)].into_iter().chain(plan.turns()) {
+    let mut warm_up = Some((0, 0));
+    let mut disturbed = Disturbed::default();
+    let mut turns = Turns::new(plan.pairs, &mut disturbed);
+    while let Some((pair, side)) = warm_up.take().or_else(|| turns.next(&mut session.runs)) {
         let topic = format!("spread-{pair}-{side}");
         let seconds = if pair == 0 {
             plan.seconds.min(40.0)
@@ -75,6 +79,7 @@ pub(super) fn run(
         spread(&times, 2),
         middle(&times),
     );
+    disturbed.report(&mut outcome);
     if columns("busy").iter().any(|busy| middle(busy) > BUSY_MAX) {
         outcome.disclaim(&["the cores are saturated"]);
     }

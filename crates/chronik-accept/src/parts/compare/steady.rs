@@ -158,7 +158,7 @@ pub(super) const ONE_NODE: [Row; 5] = [
     NO_LINGER,
 ];
 
-/// At higher rates, three nodes of Kafka and the clients saturate two cores.
+/// Light enough that three nodes of Kafka and the clients leave half of two cores idle.
 pub(super) const THREE_NODES: [Row; 3] = [
     Row {
         title: "20 producers send 100 records a second to 100 partitions",

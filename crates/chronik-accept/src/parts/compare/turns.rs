@@ -4,6 +4,7 @@
 //! part, and both runs of a pair are repeated, whichever was disturbed.
 
 use crate::Outcome;
+use crate::parts::interleaved;
 use crate::process::MachineTime;
 use crate::setup::progress;
 
@@ -23,10 +24,14 @@ impl Disturbed {
             "pairs with more than {:.0} % of steal time",
             STOLEN_MAX * 100.0
         );
-        outcome.figure(
-            what,
-            format!("{} repeated, {} kept", self.repeated, self.kept),
-        );
+        if MachineTime::now().is_known() {
+            outcome.figure(
+                what,
+                format!("{} repeated, {} kept", self.repeated, self.kept),
+            );
+        } else {
+            outcome.figure(what, "not checked: /proc/stat cannot be read");
+        }
     }
 }
 
@@ -81,9 +86,9 @@ impl<'a, T: Clone + Default> Turns<'a, T> {
                 self.before.clone_from(results);
             }
         }
-        let (pair, turn) = (self.started / 2, self.started);
+        let side = interleaved(2, self.pairs).nth(self.started)?;
         self.started += 1;
-        (pair < self.pairs).then_some((pair + 1, (pair + turn) % 2))
+        Some((self.started.div_ceil(2), side))
     }
 }
 

@@ -293,17 +293,34 @@ async fn a_planned_move_needs_the_followers_grant_and_the_leaders_rate() {
 #[tokio::test]
 async fn with_a_window_new_records_wait_for_neither_a_request_nor_a_backlog() {
     let mut link = Link::new().await;
-    for _ in 0..40 {
+    // A backlog's least window, which this follower never confirms.
+    let window_batches = (2 << 20) / batch().batch.len();
+    (0..2 * window_batches).for_each(|_| link.append(1));
+    for _ in 0..60 {
         link.request(None, Some(0)).await;
     }
-    assert_eq!(link.response().await, [(IN_SYNC, BATCHES)]);
-    for _ in 0..10 {
-        link.append(IN_SYNC);
-        let sent = async { while !link.response().await.contains(&(IN_SYNC, 1)) {} };
-        tokio::time::timeout(std::time::Duration::from_secs(60), sent)
+    let mut backlog_batches = 0;
+    let mut read = async |link: &mut Link| {
+        let response = tokio::time::timeout(std::time::Duration::from_secs(60), link.response())
             .await
             .unwrap();
+        backlog_batches += response
+            .iter()
+            .filter(|(index, _)| *index != IN_SYNC)
+            .map(|(_, batches)| batches)
+            .sum::<usize>();
+        (response, backlog_batches)
+    };
+    assert_eq!(read(&mut link).await.0, [(IN_SYNC, BATCHES)]);
+    while read(&mut link).await.1 <= window_batches {}
+    for _ in 0..10 {
+        link.append(IN_SYNC);
+        while !read(&mut link).await.0.contains(&(IN_SYNC, 1)) {}
     }
+    assert!(
+        backlog_batches < window_batches * 3 / 2,
+        "{backlog_batches}"
+    );
 }
 
 #[tokio::test]
