@@ -40,6 +40,8 @@ enum Task {
         #[arg(long)]
         system: bool,
     },
+    /// Test the core and each main feature, in a few minutes and without other tools
+    Test,
     /// Check everything that has to hold before a change lands
     Verify(verify::Args),
     /// Format, apply clippy's suggestions, regenerate the protocol code
@@ -103,6 +105,7 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     let result = match Cli::parse().task {
+        Task::Test => return verify::run_core_tests(),
         Task::Verify(args) => return verify::run(&args),
         Task::Sim { args } => return sim(&args),
         Task::Setup { system } => setup::run_shown(system),
@@ -170,7 +173,7 @@ fn fix() -> Result<(), String> {
     ];
     let (mut product, mut sim) = (cargo(clippy), cargo(clippy));
     product.args(process::PACKAGES);
-    sim.args(["-p", "chronik-sim"]);
+    sim.args(["-p", "chronik-sim", "--features=sim"]);
     for mut command in [product, sim, cargo(["fmt", "--all"])] {
         process::run_logged(&mut command, &log, Duration::from_secs(1200))
             .map_err(|reason| format!("{}\n{reason}", process::tail(&log, 60)))?;

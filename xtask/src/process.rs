@@ -295,7 +295,7 @@ pub(crate) fn tail(log: &Path, lines: usize) -> String {
     all[all.len().saturating_sub(lines)..].join("\n")
 }
 
-/// Every package but the simulator, which turns on a feature that the product must be built without.
+/// Every package but the simulator, which is empty without its feature.
 /// One selection for all commands: another would unify other features, and compile everything again.
 pub(crate) const PACKAGES: [&str; 3] = ["--workspace", "--exclude", "chronik-sim"];
 
@@ -322,7 +322,12 @@ pub(crate) fn build_tested() -> Command {
 pub(crate) fn on_simulator(cargo: Command) -> Command {
     let mut command = with_clippy(cargo);
     command.env("CLIPPY_ARGS", "--no-deps");
-    command.args(["--locked", "--profile=sim", "--package=chronik-sim"]);
+    command.args([
+        "--locked",
+        "--profile=sim",
+        "--package=chronik-sim",
+        "--features=sim",
+    ]);
     command
 }
 

@@ -8,12 +8,13 @@
 //! Writes nothing outside `target/`; `cargo xtask fix` is the command that edits.
 
 mod changed;
+mod core_tests;
 mod messages;
 mod stages;
 
 use crate::process::{create_dir, tail, target};
 use stages::{QUICK, Run, STAGES, Stage};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::process::ExitCode;
 use std::sync::OnceLock;
@@ -29,7 +30,7 @@ struct Counts {
 
 impl Counts {
     /// Adds up a log's `test result:` lines (of cargo, and of the client suites, which print the same)
-    /// and its `skipped suite` lines.
+    /// and its `skipped suite` lines. Cargo counts a test that prints `skipped test` as passed.
     fn read(log: &str) -> Self {
         let mut counts = Self::default();
         for line in log.lines() {
@@ -52,6 +53,12 @@ impl Counts {
                 }
             }
         }
+        let skipped: BTreeSet<_> = log
+            .lines()
+            .filter_map(|line| Some(line.strip_prefix("skipped test ")?.split_once(": ")?.0))
+            .collect();
+        counts.passed = counts.passed.saturating_sub(skipped.len() as u64);
+        counts.skipped += skipped.len() as u64;
         counts
     }
 
@@ -74,7 +81,7 @@ impl std::fmt::Display for Counts {
 }
 
 /// What `verify` was asked for.
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub(crate) struct Args {
     /// Run this stage alone; may be given several times
     #[arg(long, value_name = "STAGE")]
@@ -100,7 +107,15 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> ExitCode {
-    let stages = if args.quick { QUICK } else { STAGES };
+    run_stages(if args.quick { QUICK } else { STAGES }, args)
+}
+
+/// `cargo xtask test`.
+pub(crate) fn run_core_tests() -> ExitCode {
+    run_stages(core_tests::STAGES, &Args::default())
+}
+
+fn run_stages(stages: &[Stage], args: &Args) -> ExitCode {
     if args.list {
         for stage in stages {
             let when = match (stage.is_long, args.quick) {
@@ -249,6 +264,15 @@ mod tests {
             test result: FAILED. 3 passed; 0 failed; 0 ignored; 0 measured; 7 filtered out\n";
         let counts = Counts::read(log);
         assert_eq!(counts.to_string(), "29 passed, 1 failed, 3 skipped");
+    }
+
+    #[test]
+    fn a_skipped_test_counts_once_and_not_as_passed() {
+        let log = "skipped test a::b: no kcat\nskipped test a::b: no strace\ntest result: ok. 3 passed; 0 failed\n";
+        assert_eq!(
+            Counts::read(log).to_string(),
+            "2 passed, 0 failed, 1 skipped"
+        );
     }
 
     #[test]

@@ -11,6 +11,8 @@
 //! [`steered`] nodes do what a test says.
 //! Absent: threads, sendfile, HTTP and TLS.
 
+#![cfg(feature = "sim")]
+
 #[allow(unexpected_cfgs, reason = "tokio's, which Cargo has not heard of")]
 mod guards {
     #[cfg(not(tokio_unstable))]

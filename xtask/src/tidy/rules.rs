@@ -96,9 +96,6 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
                 check.reads_no_environment();
             }
         }
-        if file.path.starts_with(".ci/") || file.path.starts_with("tests/cluster/") {
-            check.builds_no_workspace();
-        }
     }
     findings
 }
@@ -376,15 +373,6 @@ impl Check<'_> {
             );
         }
         self.findings.dedup();
-    }
-
-    fn builds_no_workspace(&mut self) {
-        let flag = |line: &str| line.contains("cargo") && line.contains("--workspace");
-        self.find_lines(
-            &self.file.text,
-            flag,
-            "--workspace would build the product with the simulator's feature",
-        );
     }
 }
 

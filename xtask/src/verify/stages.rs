@@ -44,7 +44,7 @@ const TIDY: Stage = Stage {
 };
 
 /// A cold build of the simulator gets the CPU only after that of the node.
-const BUILD_MINUTES_MAX: u64 = 45;
+pub(super) const BUILD_MINUTES_MAX: u64 = 45;
 
 /// Downloads overlap the builds. No build runs beside the process tests: they use session timeouts of
 /// two seconds, which a sync behind a linker's writes can exceed. The simulation writes
@@ -312,9 +312,17 @@ pub(super) const STAGES: &[Stage] = &[
         run: |run| on_platform(run, platforms::test_arm64),
     },
     Stage {
+        name: "msrv",
+        about: "the binary type-checks with the Rust of `rust-version`",
+        after: &["setup", "arm64"],
+        is_long: true,
+        minutes_max: BUILD_MINUTES_MAX,
+        run: oldest_rust,
+    },
+    Stage {
         name: "outages",
         about: "real clients beside one node with a sick network or disk, with and without TLS",
-        after: &["setup", "build", "matrix", "macos", "arm64"],
+        after: &["setup", "build", "matrix", "macos", "arm64", "msrv"],
         is_long: true,
         minutes_max: 45,
         run: |run| with_clients(run, || chaos::run_outages(&run.log, run.deadline)),
@@ -527,6 +535,27 @@ fn on_platform(run: &Run, check: fn(&Path, Duration) -> Result<(), String>) -> R
             &format!("skipped suite platforms: {program} is not installed"),
         ),
     }
+}
+
+fn oldest_rust(run: &Run) -> Result<(), String> {
+    const VERSION: &str = env!("CARGO_PKG_RUST_VERSION");
+    let rustup = |args: &[&str]| {
+        let mut rustup = command("rustup");
+        rustup.args(["run", VERSION, "cargo"]).args(args);
+        rustup
+    };
+    if !crate::process::succeeds(&mut rustup(&["--version"])) {
+        return append(
+            &run.log,
+            &format!("skipped suite msrv: it needs `rustup toolchain install {VERSION}`"),
+        );
+    }
+    run.cargo(rustup(&[
+        "check",
+        "--locked",
+        "--package=chronik",
+        "--target-dir=target/msrv",
+    ]))
 }
 
 fn measure(run: &Run) -> Result<(), String> {

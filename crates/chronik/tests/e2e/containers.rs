@@ -7,7 +7,7 @@ use chronik_client::Connection;
 use chronik_protocol::Codec;
 use chronik_testkit::Launcher;
 
-use crate::filesystem::{is_root, run, skip};
+use crate::filesystem::{can_mount, run, skip};
 use crate::node::{BINARY, Node, data_dir};
 use crate::wire::{batch, create_topic, fetch_request, produce, produce_request, read_all};
 
@@ -145,7 +145,7 @@ fn files_of_the_system_do_not_make_an_empty_data_directory_foreign() {
 
 #[test]
 fn a_data_directory_on_overlayfs_is_warned_about() {
-    if !is_root("overlayfs", "mount a filesystem") {
+    if !can_mount("overlayfs") {
         return;
     }
     let dir = data_dir();

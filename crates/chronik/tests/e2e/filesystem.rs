@@ -1,11 +1,12 @@
 //! A small filesystem of a test's own, in a file: it can be full, read-only, stand still, or lose its
 //! power.
 //!
-//! Mounting needs root. Without it, and outside of CI, tests that need it say so by name and pass.
+//! A test is skipped, with its reason, if this user cannot mount.
 
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::LazyLock;
 
 use crate::node::data_dir;
 
@@ -26,7 +27,7 @@ fn unhurried() -> &'static str {
     }
 }
 
-/// Whether this test can do what only root may; what that is, and that it cannot, is said by name.
+/// Whether this user is root; if not, the test is skipped.
 pub(crate) fn is_root(test: &str, may: &str) -> bool {
     let is_root = rustix::process::getuid().is_root();
     if !is_root {
@@ -35,10 +36,37 @@ pub(crate) fn is_root(test: &str, may: &str) -> bool {
     is_root
 }
 
-/// Says by name that a test cannot run on this machine, and why. In CI every test can.
+/// Whether this user can mount, which root in an ordinary container cannot; if not, the test is skipped.
+pub(crate) fn can_mount(test: &str) -> bool {
+    static CAN_MOUNT: LazyLock<bool> = LazyLock::new(|| {
+        let dir = data_dir();
+        let succeeds =
+            |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
+        succeeds(
+            Command::new("mount")
+                .args(["-t", "tmpfs", "none"])
+                .arg(dir.path()),
+        ) && succeeds(Command::new("umount").arg("-l").arg(dir.path()))
+            && succeeds(Command::new("losetup").arg("--find"))
+    });
+    if !*CAN_MOUNT {
+        skip(test, "this user cannot mount a filesystem on a loop device");
+    }
+    *CAN_MOUNT
+}
+
+/// Reports a test that cannot run on this machine, for `cargo xtask verify` to count. In CI that is a failure.
 pub(crate) fn skip(test: &str, why: &str) {
     assert!(std::env::var_os("CI").is_none(), "{test}: {why}");
-    eprintln!("skipped {test}: {why}");
+    let thread = std::thread::current();
+    let name = thread
+        .name()
+        .filter(|name| name.contains("::"))
+        .unwrap_or(test);
+    // The test harness captures `eprintln!`, but not a direct write.
+    std::io::stderr()
+        .write_all(format!("\nskipped test {name}: {why}\n").as_bytes())
+        .unwrap();
 }
 
 /// Whether a program is installed; if not, the test is skipped by name.
@@ -116,7 +144,7 @@ impl Filesystem {
     }
 
     fn in_memory(test: &str, kind: &str, options: &str) -> Option<Self> {
-        if !is_root(test, "mount a filesystem") {
+        if !can_mount(test) {
             return None;
         }
         let filesystem = Self { dir: data_dir() };
@@ -139,7 +167,7 @@ impl Filesystem {
             Kind::Xfs => ("xfs", "mkfs.xfs", &["-q", "--unsupported"]),
             Kind::Exfat => ("exfat-fuse", "mkfs.exfat", &[]),
         };
-        if !is_root(test, "mount a filesystem") || !has_program(test, mkfs) {
+        if !can_mount(test) || !has_program(test, mkfs) {
             return None;
         }
         let filesystem = Self { dir: data_dir() };

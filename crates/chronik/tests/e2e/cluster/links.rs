@@ -5,12 +5,12 @@
 
 use chronik_testkit::Network;
 
-use crate::filesystem::is_root;
+use crate::filesystem::skip;
 
 /// Runs a test that cuts links.
 pub(super) fn with_links(name: &str, test: impl AsyncFnOnce(Network) + Send + 'static) {
-    if !is_root(name, "make networks") {
-        return;
+    if let Err(error) = std::thread::spawn(Network::isolate_thread).join().unwrap() {
+        return skip(name, &format!("cannot make a network namespace: {error}"));
     }
     let thread = std::thread::spawn(|| {
         Network::isolate_thread().unwrap();

@@ -1,0 +1,98 @@
+//! The stages of `cargo xtask test`: the tests of the core, and each main feature once on real processes.
+//!
+//! They link the libraries that `cargo b` has built, and need neither root nor another program.
+//! Absent: most unit tests, which would compile their crates a second time. The gate runs them.
+
+use std::process::Command;
+
+use super::stages::{BUILD_MINUTES_MAX, Run, Stage, all, for_tests};
+use crate::process::{cargo, output};
+
+pub(super) const STAGES: &[Stage] = &[
+    Stage {
+        name: "build",
+        about: "the tests compile",
+        after: &[],
+        is_long: false,
+        minutes_max: BUILD_MINUTES_MAX,
+        run: build,
+    },
+    Stage {
+        name: "core",
+        about: "the log, replication, the coordinators and the protocol",
+        after: &["build"],
+        is_long: false,
+        minutes_max: 15,
+        run: |run| {
+            all([
+                run.cargo(tests(INTEGRATION_TESTS)),
+                run.cargo(tests(UNIT_TESTS)),
+            ])
+        },
+    },
+    Stage {
+        name: "features",
+        about: "each main feature, on real processes",
+        after: &["build"],
+        is_long: false,
+        minutes_max: 15,
+        run: features,
+    },
+];
+
+const INTEGRATION_TESTS: &[&str] = &[
+    "--test=it",
+    "-pchronik-log",
+    "-pchronik-replication",
+    "-pchronik-coordinator",
+    "-pchronik-protocol",
+];
+const UNIT_TESTS: &[&str] = &["--lib", "-pchronik-replication"];
+const END_TO_END: &[&str] = &["--test=e2e"];
+
+/// Filters for the end-to-end tests.
+const FEATURES: &[&str] = &[
+    "acls::a_revoked_right_ends_a_parked_fetch",
+    "backup::tiering::evicted_records_are_found_by_offset_and_time",
+    "backup::topics_return_with_their_settings",
+    "cluster::scenarios::s09_",
+    "cluster::scenarios::s10_",
+    "compact::the_last_value_of_every_key_is_read",
+    "console::without_a_login_the_console_is_guarded",
+    "groups::consumer_protocol::a_member_follows_its_topics",
+    "groups::offsets_and_members_survive_a_kill",
+    "groups::share::only_unfinished_records_are_delivered_again",
+    "groups::streams::a_topology_gets_its_internal_topics",
+    "kill::acknowledged_records_survive_kill_nine",
+    "migrate::follow::offsets_follow_until_the_promotion",
+    "readme::readmes_commands_work_as_written",
+    "registry::the_registry_creates_and_protects_its_topic",
+    "sample::a_directory_of_disk_format_1",
+    "sample::a_directory_of_release_0_5_0",
+    "sasl::each_mechanism_logs_in",
+    "tables::removal::a_trim_and_the_deletion_of_the_topic",
+    "tls::records_cross_a_tls_listener_unchanged",
+    "transactions::consumers_read_only_committed_transactions",
+];
+
+fn tests(options: &[&str]) -> Command {
+    let mut command = for_tests(cargo(["t", "--locked", "--no-fail-fast"]));
+    command.args(options);
+    command
+}
+
+fn build(run: &Run) -> Result<(), String> {
+    println!("building the tests; the logs are in target/verify");
+    run.cargo(tests(
+        &[INTEGRATION_TESTS, END_TO_END, &["--no-run"]].concat(),
+    ))?;
+    run.cargo(tests(&[UNIT_TESTS, &["--no-run"]].concat()))
+}
+
+fn features(run: &Run) -> Result<(), String> {
+    let names = output(&mut tests(&[END_TO_END, &["--", "--list"]].concat()))?;
+    if let Some(filter) = FEATURES.iter().find(|filter| !names.contains(**filter)) {
+        return Err(format!("no end-to-end test matches {filter}"));
+    }
+    run.cargo(tests(&[END_TO_END, &["--"], FEATURES].concat()))
+}
