@@ -1,29 +1,29 @@
-//! How a partition's leader and ISR follow from who is alive.
+//! Leader election: computes a partition's leader, ISR and eligible leader replicas (ELR, KIP-966).
 //!
 //! ```text
 //! leader: keep it if it is in the ISR and active
 //!         else the first replica, in assignment order, in the ISR and active
 //!         else, if the ISR is empty, the first in the ELR and active: ISR becomes [it]
-//!         else, if the ELR is empty too, who led last, if active: unclean
+//!         else, if the ELR is empty too, the last leader, if active: unclean
 //!         else, if unclean election is enabled, the first active replica that has been in sync since it
 //!         was added: unclean
 //!         else, if an operator asks for it, one that was just added and may hold nothing: unclean
 //!         else none
-//!         (whoever asks for the preferred leader gets the first replica, if it is in the ISR and
+//!         (a preferred election chooses the first replica, if it is in the ISR and
 //!         active)
-//!         Within the ISR or ELR, a broker in maintenance comes after the others, and one with a
-//!         faulty or full disk last, also if it leads
+//!         Within the ISR or ELR, the order is: healthy, in maintenance, stepped aside, full disk.
+//!         This applies to the current leader too
 //!         From level 16 on, a partition with an empty ISR waits, and its replicas' log ends decide
 //!         (`log_ends/choice.rs`)
-//! unclean: ISR becomes [it], and the leader epoch is noted: committed records may be missing. The note
-//!         goes when all replicas are in sync: then nobody holds anything else
+//! unclean: ISR becomes [it], and `unclean_epoch` is set, because committed records may be missing. It is
+//!         cleared when all replicas are in sync, and so none has diverging records
 //! ELR:    empty if the ISR is at least min ISR, by the replicas before or after, or the election was
-//!         unclean, else (old ISR ∪ old ELR) without the new ISR and without whoever has lost data or is
-//!         no replica any more
+//!         unclean, else (old ISR ∪ old ELR) without the new ISR and without brokers that have lost data or
+//!         are no longer replicas
 //! ```
-//! A reassignment that may end does so before a leader is chosen (`reassignment.rs`).
-//! Keeps I3 (the leader epoch rises whenever the leader is set, and when a replica goes) and I5 (no
-//! inactive broker leads or is in an ISR: the caller takes it out of the target ISR).
+//! A reassignment that can complete does so before a leader is chosen (`reassignment.rs`). Keeps I3: the leader epoch
+//! rises whenever the leader is set or a replica is removed. Keeps I5: no inactive broker leads or is in an ISR,
+//! because the caller removes it from the target ISR.
 
 use chronik_types::NodeId;
 use chronik_variants::BrokenVariant;
@@ -31,21 +31,20 @@ use chronik_variants::BrokenVariant;
 use crate::durability::effective_min_isr;
 use crate::record::PartitionRegistration;
 
-/// What decides about one partition besides its state.
+/// The inputs of an election, besides the partition's registration.
 pub(crate) struct Election<'a> {
-    /// Who may lead and be in sync.
+    /// Whether a broker may lead and be in an ISR.
     pub(crate) is_active: &'a dyn Fn(NodeId) -> bool,
     /// `min.insync.replicas` of the topic, where it is set.
     pub(crate) min_isr: Option<i32>,
-    /// Who may lead without all that was committed.
     pub(crate) unclean: Unclean,
-    /// Whose disks are full.
+    /// The brokers with a full disk.
     pub(crate) full: Vec<NodeId>,
     /// The brokers that have stepped aside.
     pub(crate) faulty: Vec<NodeId>,
     /// The brokers in maintenance mode.
     pub(crate) maintenance: Vec<NodeId>,
-    /// Who has lost data since it was in the ISR or ELR.
+    /// A broker that has lost data since it was in the ISR or ELR.
     pub(crate) lost: Option<(NodeId, Loss)>,
     pub(crate) pick: Pick,
 }
@@ -53,36 +52,37 @@ pub(crate) struct Election<'a> {
 /// Which replica leads when the ISR is empty and an election is possible.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Pick {
-    /// The first one that may.
+    /// The first eligible one.
     First,
-    /// None yet, unless there is only one log to compare. A recovery has given up the logs of `lost_voters`.
+    /// None until the log end offsets are collected, unless there is only one candidate. A quorum recovery has given up
+    /// the logs of `lost_voters`.
     AfterLogEnds { lost_voters: Vec<NodeId> },
-    /// The one that the log ends have shown.
+    /// The one that was chosen by the log end offsets.
     Chosen(NodeId),
 }
 
-/// Which replicas may be elected uncleanly, where nobody has everything.
+/// Which replicas may be elected if none has all committed records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Unclean {
     /// None.
     Off,
     /// Those that have been in sync since they were added: `unclean.leader.election.enable`.
     Enabled,
-    /// Any, as an operator asks.
+    /// Any, for an operator's ElectLeaders request.
     Asked,
 }
 
 /// What a broker has lost of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Loss {
-    /// Some of the newest records, perhaps.
+    /// Possibly its newest records.
     Tail,
-    /// Everything.
+    /// Possibly its whole log.
     Everything,
 }
 
 impl Election<'_> {
-    /// The state with `target_isr`, or `None` if it is the state that is.
+    /// The registration with `target_isr`; `None` if nothing changes.
     pub(crate) fn change(
         &self,
         before: &PartitionRegistration,
@@ -93,8 +93,8 @@ impl Election<'_> {
         self.settle(before, after)
     }
 
-    /// What follows from the replicas and the ISR of `after`, which is otherwise as `before`; `None` if
-    /// that is the state that is. A reassignment ends if it may.
+    /// Completes `after`, which differs from `before` only in its replicas and ISR: ends a finished reassignment, and
+    /// sets the leader, the ELR and the epochs. `None` if nothing changes.
     pub(crate) fn settle(
         &self,
         before: &PartitionRegistration,
@@ -108,8 +108,9 @@ impl Election<'_> {
         }
         let mut is_unclean = false;
         if after.isr.is_empty() {
-            let held = |node: &NodeId| self.held(before, *node) && (self.is_active)(*node);
-            let mut leader = self.first(after.replicas.iter().copied(), held);
+            let has_all_committed =
+                |node: &NodeId| self.has_all_committed(before, *node) && (self.is_active)(*node);
+            let mut leader = self.first(after.replicas.iter().copied(), has_all_committed);
             if leader.is_none() {
                 leader = self.elect_uncleanly(before, &after);
                 is_unclean = leader.is_some();
@@ -127,7 +128,8 @@ impl Election<'_> {
             is_unclean &= leader.is_some();
             after.isr.extend(leader);
         }
-        let has_left = |node: &NodeId| self.held(before, *node) && !after.isr.contains(node);
+        let has_left =
+            |node: &NodeId| self.has_all_committed(before, *node) && !after.isr.contains(node);
         after.elr = after.replicas.iter().copied().filter(has_left).collect();
         after.complete_reassignment(self.min_isr);
         let in_order = || after.replicas.iter().copied();
@@ -146,7 +148,7 @@ impl Election<'_> {
         let needed = |state: &PartitionRegistration| {
             effective_min_isr(self.min_isr, state.replication_factor())
         };
-        // A leader hears of its new ISR before it hears that more are needed from now on.
+        // The leader learns of its new ISR before it learns of a higher effective `min.insync.replicas`.
         let may_commit = after.isr.len() >= needed(before).min(needed(&after));
         if is_unclean || may_commit {
             after.elr.clear();
@@ -171,7 +173,7 @@ impl Election<'_> {
         Some(after)
     }
 
-    /// The first of these that may lead; if possible one with room on its disk, and not in maintenance.
+    /// The first eligible node, preferring healthy brokers outside maintenance mode.
     fn first(
         &self,
         nodes: impl Iterator<Item = NodeId>,
@@ -181,7 +183,7 @@ impl Election<'_> {
         able.min_by_key(|node| self.reluctance(*node))
     }
 
-    /// Orders the brokers that could lead; the least leads.
+    /// A sort key for candidates. The lowest is elected.
     pub(crate) fn reluctance(&self, node: NodeId) -> impl Ord + use<> {
         (
             self.full.contains(&node),
@@ -191,12 +193,12 @@ impl Election<'_> {
     }
 
     /// Whether a replica has everything that was committed.
-    fn held(&self, state: &PartitionRegistration, node: NodeId) -> bool {
+    fn has_all_committed(&self, state: &PartitionRegistration, node: NodeId) -> bool {
         let is_lost = self.lost.is_some_and(|(lost, _)| lost == node);
         (state.isr.contains(&node) || state.elr.contains(&node)) && !is_lost
     }
 
-    /// Who has the most of what there is left, as far as that is known.
+    /// The last leader, which probably has the longest log, unless it has lost that log.
     fn last_leader(&self, state: &PartitionRegistration) -> Option<NodeId> {
         let only = match state.replicas[..] {
             [node] => Some(node),
@@ -212,9 +214,12 @@ impl Election<'_> {
         before: &PartitionRegistration,
         after: &PartitionRegistration,
     ) -> Option<NodeId> {
-        let may_return = before.replicas.iter().any(|node| self.held(before, *node));
-        let is_there = |node: &NodeId| after.replicas.contains(node) && (self.is_active)(*node);
-        let last = self.last_leader(before).filter(is_there);
+        let may_return = before
+            .replicas
+            .iter()
+            .any(|node| self.has_all_committed(before, *node));
+        let is_available = |node: &NodeId| after.replicas.contains(node) && (self.is_active)(*node);
+        let last = self.last_leader(before).filter(is_available);
         if last.is_some() && !may_return {
             return last;
         }
@@ -230,8 +235,7 @@ impl Election<'_> {
         }
     }
 
-    /// The state with the first replica as its leader, if that may lead and does not; with any
-    /// leader, if there was none.
+    /// A preferred leader election. A partition without a leader gets any eligible one. `None` if nothing changes.
     pub(crate) fn prefer(&self, before: &PartitionRegistration) -> Option<PartitionRegistration> {
         if before.leader.is_none() {
             return self.change(before, &before.isr);

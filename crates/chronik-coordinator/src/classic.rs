@@ -4,15 +4,14 @@
 //!          first member joins              all joined, or rebalance timeout
 //!   Empty ──────────────────► PreparingRebalance ──────────────────► CompletingRebalance
 //!     ▲                        │     ▲   ▲                              │      │
-//!     └── nobody left ─────────┘     │   └── joins, leaves, timeouts ───┘      │ leader syncs,
-//!                                    │                                         │ its record is in
+//!     └── no members ──────────┘     │   └── joins, leaves, timeouts ───┘      │ leader syncs,
+//!                                    │                                         │ assignment stored
 //!                                    └────── joins, leaves, timeouts ── Stable ◄┘
 //! ```
 //!
-//! Kafka's `Dead` is a group that is not in the shard. Keeps I10: a generation begins with all
-//! members that joined, in one protocol; whoever is not in it is refused before anything is done.
-//! Stored metadata is applied by [`ClassicGroup::apply`] alone, on load and when a record was appended.
-//! Absent: which groups there are, and when the shell appends.
+//! Kafka's `Dead` is a group that is not in the shard. Keeps I10: a generation has one protocol and all members that
+//! have joined, and a request from outside it changes nothing. Only [`ClassicGroup::apply`] applies stored metadata, on
+//! load and after an append. Absent: the set of groups, and appending.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -51,10 +50,10 @@ pub(crate) use leave::left;
 
 /// The type of group, as ListGroups names it.
 pub(crate) const GROUP_TYPE: &str = "classic";
-/// The protocol type of consumers, whose metadata Kafka looks into.
+/// The protocol type of consumers, whose subscriptions the coordinator decodes.
 pub(crate) const CONSUMER: &str = "consumer";
-/// The most of a client's own words in an event, in bytes.
-const WORDS_MAX: usize = 256;
+/// The most bytes of a client's reason in an event.
+const REASON_BYTES_MAX: usize = 256;
 
 /// The state of a classic group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -76,18 +75,18 @@ impl From<ClassicState> for GroupState {
     }
 }
 
-/// An id that was given out and not used yet.
+/// A member id that was returned with MEMBER_ID_REQUIRED, and has not joined yet.
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     ends: Instant,
     charged: usize,
 }
 
-/// How the joining phase ends.
+/// The deadline of the join phase.
 #[derive(Clone, Copy, Debug)]
 struct JoinPhase {
     ends: Instant,
-    /// Of a rebalance that began with an empty group: how much longer it may be extended.
+    /// For the initial rebalance of an empty group: how much longer it may be extended.
     initial: Option<Duration>,
 }
 
@@ -95,7 +94,7 @@ struct JoinPhase {
 pub(crate) struct ClassicGroup {
     pub(crate) id: Str,
     pub(crate) state: ClassicState,
-    /// Since when; none of a group that the log of an old Kafka tells of.
+    /// When the state last changed. Old versions of Kafka's record do not have it.
     pub(crate) state_since: Option<Timestamp>,
     /// Whether the log holds its metadata.
     pub(crate) stored: bool,
@@ -114,9 +113,9 @@ pub(crate) struct ClassicGroup {
     /// Members of the generation that have not synced.
     unsynced: BTreeSet<Str>,
     join_phase: Option<JoinPhase>,
-    /// Whether somebody joined since the initial delay was set.
+    /// Whether a member has joined since the initial delay was set.
     new_member_added: bool,
-    /// When those of `unsynced` are removed.
+    /// When the members in `unsynced` are removed.
     sync_ends: Option<Instant>,
     /// The topics that consumers subscribe to, if they could be read.
     subscribed: Option<BTreeSet<Str>>,
@@ -148,7 +147,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether nothing is left of it.
+    /// Whether the group has neither members nor stored metadata.
     pub(crate) fn is_gone(&self) -> bool {
         !self.stored
             && self.members.is_empty()
@@ -174,7 +173,7 @@ impl ClassicGroup {
         each.sum()
     }
 
-    /// What the log has to hold of the group, with these assignments instead of the members' own.
+    /// The group's record, optionally with new assignments.
     pub(crate) fn to_value(
         &self,
         assignments: Option<&BTreeMap<Str, Bytes>>,
@@ -197,16 +196,16 @@ impl ClassicGroup {
         }
     }
 
-    /// Gathers the record of the group.
-    fn store(&self, sh: &mut Shared, value: &GroupMetadataValue) {
+    /// Adds the group's record to the current decision.
+    fn store(&self, shared: &mut Shared, value: &GroupMetadataValue) {
         let key = GroupMetadataKey {
             group: self.id.clone(),
         };
-        sh.record(encoding::group(&key, Some(value)));
+        shared.record(encoding::group(&key, Some(value)));
     }
 
-    /// Takes over what the log says. Members that it names and we have keep what only we know.
-    pub(crate) fn apply(&mut self, sh: &mut Shared, value: &GroupMetadataValue) {
+    /// Applies a group record. Existing members keep the state that is not stored (`renew.rs`).
+    pub(crate) fn apply(&mut self, shared: &mut Shared, value: &GroupMetadataValue) {
         self.stored = true;
         self.generation = value.generation;
         self.protocol_type = not_empty(value.protocol_type.detached());
@@ -216,15 +215,15 @@ impl ClassicGroup {
         let named: BTreeSet<&Str> = value.members.iter().map(|m| &m.member_id).collect_btree();
         let unnamed = self.members.keys().filter(|id| !named.contains(id));
         for id in unnamed.cloned().collect::<Vec<_>>() {
-            self.drop_member(sh, &id);
+            self.drop_member(shared, &id);
         }
         for record in &value.members {
             if self.members.contains_key(&record.member_id) {
                 self.renew(record);
             } else {
-                self.insert(sh, Member::from_record(record, self.protocol.as_ref()));
+                self.insert(shared, Member::from_record(record, self.protocol.as_ref()));
             }
-            self.charge(sh, &record.member_id);
+            self.charge(shared, &record.member_id);
         }
         // An admin client may write to the log, so a record need not be consistent.
         let leader = value
@@ -241,9 +240,9 @@ impl ClassicGroup {
         self.subscribed = self.subscriptions();
     }
 
-    /// The log says that the group is deleted; its offsets have tombstones of their own.
-    pub(crate) fn forget(&mut self, sh: &mut Shared) {
-        self.drop_everyone(sh);
+    /// Applies the group's tombstone. Its offsets have their own.
+    pub(crate) fn forget(&mut self, shared: &mut Shared) {
+        self.drop_all_members(shared);
         let events = std::mem::take(&mut self.events);
         *self = Self {
             events,
@@ -251,41 +250,41 @@ impl ClassicGroup {
         };
     }
 
-    /// Removes all members and pending ids, with what they hold.
-    pub(crate) fn drop_everyone(&mut self, sh: &mut Shared) {
+    /// Removes all members and pending ids, and releases their memory.
+    pub(crate) fn drop_all_members(&mut self, shared: &mut Shared) {
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
-            self.drop_member(sh, &id);
+            self.drop_member(shared, &id);
         }
         for id in self.pending.keys().cloned().collect::<Vec<_>>() {
-            self.drop_pending(sh, &id);
+            self.drop_pending(shared, &id);
         }
     }
 
-    /// Sessions begin anew when the log has been read.
-    pub(crate) fn loaded(&mut self, sh: &mut Shared, now: Now) {
+    /// Starts a full session for each member after the shard has loaded.
+    pub(crate) fn loaded(&mut self, shared: &mut Shared, now: Now) {
         for member in self.members.values_mut() {
             member.session_ends = now.instant + member.session_timeout;
-            sh.arm(
+            shared.arm(
                 &self.id,
                 Kind::Session(member.id.clone()),
                 member.session_ends,
             );
         }
-        if self.members.len() > sh.settings.group_size_max {
-            self.prepare_rebalance(sh, now, "the group is larger than group.max.size");
+        if self.members.len() > shared.settings.group_size_max {
+            self.prepare_rebalance(shared, now, "the group is larger than group.max.size");
         }
         // A group that was converted from the consumer protocol is stored without a leader.
         if self.state == ClassicState::Stable && self.leader.is_none() {
-            self.prepare_rebalance(sh, now, "the group has no leader");
+            self.prepare_rebalance(shared, now, "the group has no leader");
         }
     }
 
-    pub(crate) fn timer_is_due(&mut self, sh: &mut Shared, now: Now, kind: Kind) {
+    pub(crate) fn timer_is_due(&mut self, shared: &mut Shared, now: Now, kind: Kind) {
         match kind {
-            Kind::Join => self.join_is_due(sh, now),
-            Kind::Sync => self.sync_is_due(sh, now),
-            Kind::Session(member) => self.session_is_due(sh, now, &member),
-            Kind::Pending(member) => self.pending_is_due(sh, now, &member),
+            Kind::Join => self.on_join_timer(shared, now),
+            Kind::Sync => self.on_sync_timer(shared, now),
+            Kind::Session(member) => self.on_session_timer(shared, now, &member),
+            Kind::Pending(member) => self.on_pending_timer(shared, now, &member),
             Kind::Rebalance(_) | Kind::Downgrade | Kind::Assign | Kind::Expiry => {}
         }
     }
@@ -295,11 +294,12 @@ impl ClassicGroup {
         self.state_since = Some(now.wall);
     }
 
-    fn event(&mut self, sh: &mut Shared, now: Now, what: String) {
-        self.events.push(sh, now, (&self.id, self.generation), what);
+    fn event(&mut self, shared: &mut Shared, now: Now, what: String) {
+        self.events
+            .push(shared, now, (&self.id, self.generation), what);
     }
 
-    /// Whether a member of this id, and of this instance if it is static, is in the group.
+    /// Checks that the member exists and, if it is static, that it has not been replaced.
     fn check_member(&self, id: &str, instance: Option<&Str>) -> Result<(), ErrorCode> {
         if let Some(instance) = instance {
             let known = self.statics.get(instance);
@@ -323,7 +323,7 @@ impl ClassicGroup {
         }
     }
 
-    fn insert(&mut self, sh: &mut Shared, member: Member) {
+    fn insert(&mut self, shared: &mut Shared, member: Member) {
         let id = member.id.clone();
         for protocol in &member.protocols {
             *self.supported.entry(protocol.name.clone()).or_default() += 1;
@@ -334,12 +334,12 @@ impl ClassicGroup {
         self.joining += usize::from(member.join.is_some());
         self.leader.get_or_insert_with(|| id.clone());
         self.members.insert(id.clone(), member);
-        sh.charge.change(0, MEMBER_EXTRA);
-        self.charge(sh, &id);
+        shared.charge.change(0, MEMBER_EXTRA);
+        self.charge(shared, &id);
     }
 
-    /// Takes a member out with all that it holds. Its parked requests are the caller's.
-    fn take(&mut self, sh: &mut Shared, id: &str) -> Option<Member> {
+    /// Removes a member and releases its memory. The caller responds to its parked requests.
+    fn take(&mut self, shared: &mut Shared, id: &str) -> Option<Member> {
         let member = self.members.remove(id)?;
         for protocol in &member.protocols {
             release(&mut self.supported, &protocol.name);
@@ -354,45 +354,44 @@ impl ClassicGroup {
         if self.leader.as_deref() == Some(id) {
             self.leader = self.members.keys().next().cloned();
         }
-        sh.hold(member.charged, 0);
-        sh.charge.change(MEMBER_EXTRA, 0);
-        sh.disarm(&self.id, Kind::Session(member.id.clone()));
+        shared.hold(member.charged, 0);
+        shared.charge.change(MEMBER_EXTRA, 0);
+        shared.disarm(&self.id, Kind::Session(member.id.clone()));
         Some(member)
     }
 
     /// Removes a member. Its parked requests get `UNKNOWN_MEMBER_ID`.
-    fn drop_member(&mut self, sh: &mut Shared, id: &str) -> Option<Member> {
-        let member = self.take(sh, id)?;
+    fn drop_member(&mut self, shared: &mut Shared, id: &str) -> Option<Member> {
+        let member = self.take(shared, id)?;
         let unknown = ErrorCode::UnknownMemberId;
-        answer_join(sh, member.join, join_error(unknown, None));
-        answer_sync(sh, member.sync, sync_error(unknown), After::Now);
+        answer_join(shared, member.join, join_error(unknown, None));
+        answer_sync(shared, member.sync, sync_error(unknown), After::Now);
         Some(member)
     }
 
-    fn drop_pending(&mut self, sh: &mut Shared, id: &str) -> bool {
+    fn drop_pending(&mut self, shared: &mut Shared, id: &str) -> bool {
         let Some((id, pending)) = self.pending.remove_entry(id) else {
             return false;
         };
-        sh.hold(pending.charged, 0);
-        sh.charge.change(MEMBER_EXTRA, 0);
-        sh.disarm(&self.id, Kind::Pending(id));
+        shared.hold(pending.charged, 0);
+        shared.charge.change(MEMBER_EXTRA, 0);
+        shared.disarm(&self.id, Kind::Pending(id));
         true
     }
 
-    /// Charges what a member holds now.
-    fn charge(&mut self, sh: &mut Shared, id: &str) {
+    /// Updates the memory charged for a member.
+    fn charge(&mut self, shared: &mut Shared, id: &str) {
         if let Some(member) = self.members.get_mut(id) {
             let weight = member.weight();
-            sh.hold(member.charged, weight);
+            shared.hold(member.charged, weight);
             member.charged = weight;
         }
     }
 
-    /// A member was heard of.
-    fn heard_of(&mut self, sh: &mut Shared, now: Now, id: &str) {
+    fn renew_session(&mut self, shared: &mut Shared, now: Now, id: &str) {
         if let Some(member) = self.members.get_mut(id) {
             member.session_ends = now.instant + member.session_timeout;
-            sh.arm(
+            shared.arm(
                 &self.id,
                 Kind::Session(member.id.clone()),
                 member.session_ends,
@@ -400,7 +399,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Forgets whom to answer; the member goes on waiting.
+    /// Drops a parked request's ticket. The member still counts as waiting.
     pub(crate) fn cancel(&mut self, member: &str, ticket: Ticket) {
         let Some(member) = self.members.get_mut(member) else {
             return;
@@ -412,17 +411,17 @@ impl ClassicGroup {
         }
     }
 
-    /// Answers everybody who waits, and forgets that they do.
-    pub(crate) fn turn_away(&mut self, sh: &mut Shared, error: ErrorCode) {
+    /// Fails all parked JoinGroup and SyncGroup requests.
+    pub(crate) fn fail_parked(&mut self, shared: &mut Shared, error: ErrorCode) {
         self.joining = 0;
         for member in self.members.values_mut() {
             let reply = join_error(error, Some(&member.id));
-            answer_join(sh, member.join.take(), reply);
-            answer_sync(sh, member.sync.take(), sync_error(error), After::Now);
+            answer_join(shared, member.join.take(), reply);
+            answer_sync(shared, member.sync.take(), sync_error(error), After::Now);
         }
     }
 
-    /// What the members of a consumer group subscribe to; none if that cannot be known.
+    /// The topics that the members subscribe to; `None` if their metadata cannot be decoded.
     fn subscriptions(&self) -> Option<BTreeSet<Str>> {
         let protocol_type = self.protocol_type.as_ref()?;
         if self.members.is_empty() {
@@ -455,7 +454,7 @@ impl ClassicGroup {
         self.protocol_type.as_ref().is_some_and(|t| *t == *CONSUMER)
     }
 
-    /// The record that makes a new group known.
+    /// The first record of a new group.
     pub(crate) fn first_record(id: &Str, now: Now) -> (GroupMetadataKey, GroupMetadataValue) {
         let value = GroupMetadataValue {
             protocol: None,
@@ -506,19 +505,26 @@ pub(crate) fn sync_error(error: ErrorCode) -> SyncGroupResponse {
     }
 }
 
-fn answer_join(sh: &mut Shared, parked: Option<Parked>, reply: JoinGroupResponse) {
+fn answer_join(shared: &mut Shared, parked: Option<Parked>, reply: JoinGroupResponse) {
     if let Some(ticket) = parked.and_then(|parked| parked.ticket) {
-        sh.answer(ticket, Reply::JoinGroup(reply), After::Now);
+        shared.answer(ticket, Reply::JoinGroup(reply), After::Now);
     }
 }
 
-fn answer_sync(sh: &mut Shared, parked: Option<Parked>, reply: SyncGroupResponse, after: After) {
+fn answer_sync(
+    shared: &mut Shared,
+    parked: Option<Parked>,
+    reply: SyncGroupResponse,
+    after: After,
+) {
     if let Some(ticket) = parked.and_then(|parked| parked.ticket) {
-        sh.answer(ticket, Reply::SyncGroup(reply), after);
+        shared.answer(ticket, Reply::SyncGroup(reply), after);
     }
 }
 
-/// A client's own words, bounded.
-pub(crate) fn words(text: Option<&Str>) -> &str {
-    text.map_or("not provided", |text| truncated(text.as_str(), WORDS_MAX))
+/// A client's reason, shortened for an event.
+pub(crate) fn client_reason(text: Option<&Str>) -> &str {
+    text.map_or("not provided", |text| {
+        truncated(text.as_str(), REASON_BYTES_MAX)
+    })
 }

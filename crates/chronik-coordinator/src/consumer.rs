@@ -120,8 +120,8 @@ impl GroupType for Consumers {
         }
     }
 
-    fn schedule(group: &ConsumerGroup, sh: &mut Shared, now: Now) {
-        group.schedule_downgrade(sh, now);
+    fn schedule(group: &ConsumerGroup, shared: &mut Shared, now: Now) {
+        group.schedule_downgrade(shared, now);
     }
 
     fn check_invariants(&self, state: &State) {
@@ -137,7 +137,7 @@ impl ConsumerGroup {
 
     pub(crate) fn timer_is_due(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         kind: Kind,
     ) -> Option<Outcome> {
@@ -150,12 +150,12 @@ impl ConsumerGroup {
                 id,
                 "did not revoke its partitions within the rebalance timeout",
             ),
-            Kind::Downgrade => return self.downgrade(sh, now),
+            Kind::Downgrade => return self.downgrade(shared, now),
             Kind::Join | Kind::Sync | Kind::Pending(_) | Kind::Assign | Kind::Expiry => {
                 return None;
             }
         };
-        let (_, mut outcome) = self.draft(sh, now, |draft| {
+        let (_, mut outcome) = self.draft(shared, now, |draft| {
             draft.remove_member(id, reason);
             draft.advance_epoch();
             Ok(())
@@ -167,18 +167,18 @@ impl ConsumerGroup {
     /// Completes a decision whose records were appended, or were not.
     pub(crate) fn finish(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         mut outcome: Outcome,
         appended: Result<(), AppendFailed>,
     ) {
         match appended {
-            Ok(()) if outcome.extra.is_conversion => self.start_timers(sh, now),
+            Ok(()) if outcome.extra.is_conversion => self.start_timers(shared, now),
             // A group that is too large to convert serves its classic members as it is.
             Err(AppendFailed::TooLarge) if outcome.extra.is_conversion => outcome.retry = None,
             Ok(()) | Err(_) => {}
         }
-        self.conclude(sh, now, &outcome, appended.is_ok());
+        self.conclude(shared, now, &outcome, appended.is_ok());
         if appended.is_err() {
             return;
         }
@@ -190,8 +190,8 @@ impl ConsumerGroup {
             soft.matched.insert(pattern.clone(), (now.instant, version));
         }
         if outcome.has_records {
-            sh.schedule_retention_check(&self.id, now);
-            self.schedule_downgrade(sh, now);
+            shared.schedule_retention_check(&self.id, now);
+            self.schedule_downgrade(shared, now);
         }
     }
 

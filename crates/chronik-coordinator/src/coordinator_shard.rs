@@ -1,10 +1,8 @@
-//! What a coordinator's state machine is to the shell that runs it, whatever it coordinates.
+//! The interface between a coordinator's state machine and the server task that runs it (the shell).
 //!
-//! The crate's documentation draws in which order it is called. Keeps I9: [`finish`] replays the
-//! records of a decision only once they were appended, so the state holds nothing that the next
-//! coordinator will not find in the log.
-//! Absent: a way out other than records and answers: whoever does a coordinator's work elsewhere asks
-//! what there is to do, and is answered when there is something.
+//! The crate's documentation shows the order of the calls. Keeps I9: [`finish`] replays a decision's records only after
+//! their append, so the state has nothing that is not in the log. The only outputs are records and responses. Other
+//! work, such as writing markers, is fetched with a request that is parked until there is some.
 //!
 //! [`finish`]: CoordinatorShard::finish
 
@@ -21,20 +19,20 @@ use crate::encoding::ReplayError;
 
 /// The state of one partition of the topic in which a coordinator keeps its records.
 pub trait CoordinatorShard: Sized + Send + 'static {
-    /// What the operator set, and what the shards of a node share.
+    /// The configuration, and the resources that a node's shards share.
     type Settings: Clone + Send + Sync + 'static;
-    /// What it is asked.
+    /// The requests that it handles.
     type Request: Send + 'static;
-    /// What it answers.
+    /// Its responses.
     type Reply: Send + 'static;
-    /// What it keeps in a decision until the outcome of the append is known.
+    /// The state of a decision whose append is pending.
     type FollowUp;
 
-    /// An empty shard: [`Self::replay`] every record of the log, then say [`Self::loaded`].
+    /// An empty shard. Call [`Self::replay`] for every record of the log, and then [`Self::loaded`].
     fn new(settings: Self::Settings) -> Self;
 
-    /// Takes over one record of the log. A record that cannot be read changes nothing and is no
-    /// reason to stop: log and count it.
+    /// Applies one record of the log. An unreadable record changes nothing; the caller logs it, counts it and
+    /// continues.
     fn replay(&mut self, key: Option<&Bytes>, value: Option<&Bytes>) -> Result<(), ReplayError>;
 
     /// Replays a record of a transactional batch. A state machine that writes none ignores it.
@@ -58,8 +56,8 @@ pub trait CoordinatorShard: Sized + Send + 'static {
     /// The log has been read, and requests may come.
     fn loaded(&mut self, now: Now);
 
-    /// Decides a request. [`Self::finish`] has to follow, with the ticket's answer or later. Only
-    /// what the log does not say may change already, such as who waits.
+    /// Decides a request; [`Self::finish`] must follow. The response comes from that call or a later one. Until then
+    /// only state outside the log may change, such as the parked requests.
     fn handle(
         &mut self,
         now: Now,
@@ -67,14 +65,13 @@ pub trait CoordinatorShard: Sized + Send + 'static {
         ticket: Ticket,
     ) -> Decision<Self::FollowUp>;
 
-    /// When [`Self::due`] has something to do, at the earliest; perhaps it then has not.
+    /// When to call [`Self::due`] next. This may be earlier than necessary.
     fn next_deadline(&self) -> Option<Instant>;
 
-    /// Does what is due at `now`, one thing at a time: call it, and `finish`, until it is `None`.
+    /// Runs one expired timer. Call it and `finish` until it returns `None`.
     fn due(&mut self, now: Now) -> Option<Decision<Self::FollowUp>>;
 
-    /// The outcome of appending a decision's records; `Ok` if there were none. Gives the answers
-    /// that there are now, in the order in which they may be sent.
+    /// Takes the outcome of a decision's append, or `Ok` if it had no records. Returns the ready responses in order.
     #[must_use = "clients are waiting for these responses"]
     fn finish(
         &mut self,
@@ -87,18 +84,17 @@ pub trait CoordinatorShard: Sized + Send + 'static {
     /// this between [`Self::loaded`] and the first request. Calls may arrive out of order.
     fn metadata_changed(&mut self, _now: Now, _metadata: Arc<dyn ClusterMetadata>) {}
 
-    /// Topics are deleted. The records that take away what the state says of them come from
-    /// [`Self::due`]. A state that says nothing of topics has nothing to do.
+    /// Topics were deleted. [`Self::due`] later returns the tombstones for any state about them.
     fn topics_deleted(&mut self, _now: Now, _topics: &[(Str, TopicId)]) {}
 
-    /// The same for all topics but the `known` ones: whoever coordinated before may not have lived to
-    /// carry out their deletion. Only with metadata that is at least as new as everything in the log.
+    /// Treats all topics but the `known` ones as deleted, because the previous coordinator may have failed before it
+    /// cleaned up. The metadata must be at least as new as the log.
     fn unknown_topics(&mut self, _known: impl Fn(TopicId) -> bool) {}
 
-    /// Whether the node can afford to hold this state while another one serves it.
+    /// Whether a follower has the memory to keep this state.
     fn may_stay_warm(&self) -> bool;
 
-    /// The shell no longer coordinates: gives the answers to everybody who waits.
+    /// This node is no longer the coordinator. Returns the responses to all parked requests.
     #[must_use = "clients are waiting for these responses"]
     fn unload(self) -> Vec<Answer<Self::Reply>>;
 

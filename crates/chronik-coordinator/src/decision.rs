@@ -11,7 +11,7 @@ use crate::encoding::Record;
 pub struct Decision<F> {
     /// To append, in order, all or none.
     pub records: Vec<Record>,
-    /// The shard's own, until the outcome is known.
+    /// The state that the shard needs to finish the decision.
     pub follow_up: F,
 }
 
@@ -26,10 +26,10 @@ pub enum BatchKind {
     Marker(TransactionMarker),
 }
 
-/// Why an append failed, as far as clients are told.
+/// Why an append failed, in as much detail as the error codes need.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AppendFailed {
-    /// The topic that keeps the state is not there.
+    /// The coordinator's topic does not exist.
     UnknownTopicOrPartition,
     /// Fewer in-sync replicas than `min.insync.replicas`.
     NotEnoughReplicas,
@@ -48,7 +48,7 @@ pub enum AppendFailed {
 }
 
 impl AppendFailed {
-    /// What clients are told, unless they committed offsets.
+    /// The error code for all requests but offset commits.
     pub const fn coordinator_error(self) -> ErrorCode {
         match self {
             Self::UnknownTopicOrPartition | Self::NotEnoughReplicas | Self::TimedOut => {
@@ -72,7 +72,7 @@ impl AppendFailed {
         }
     }
 
-    /// What those who commit are told.
+    /// The error code for an offset commit.
     pub const fn commit_error(self) -> ErrorCode {
         match self {
             Self::TooLarge => ErrorCode::InvalidCommitOffsetSize,
@@ -87,26 +87,26 @@ impl AppendFailed {
     }
 }
 
-/// A request that waits for its answer. The shell chooses numbers that do not repeat.
+/// Identifies a pending request. The shell never reuses a number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Ticket(pub u64);
 
-/// From when on an answer may be sent.
+/// When a response may be sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum After {
     /// At once.
     Now,
-    /// Once everything that was appended to the log so far is committed: the answer tells of it.
-    AfterAppended,
+    /// Once all records appended so far are committed, because the response depends on them.
+    Commit,
 }
 
 /// An answer to a request. A ticket is answered exactly once, unless it was cancelled.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Answer<R> {
-    /// Whom.
+    /// The request.
     pub ticket: Ticket,
-    /// What.
+    /// Its response.
     pub reply: R,
-    /// When.
+    /// When to send it.
     pub after: After,
 }

@@ -86,10 +86,10 @@ pub(crate) trait GroupType: Debug + Default + Sized + 'static {
     ) -> Option<i32>;
 
     /// Drops what a replayed record makes obsolete.
-    fn forget(&mut self, sh: &mut Shared, change: &Change<Self>);
+    fn forget(&mut self, shared: &mut Shared, change: &Change<Self>);
 
     /// Arms the group's own timer, if the state needs it.
-    fn schedule(group: &Membership<Self>, sh: &mut Shared, now: Now);
+    fn schedule(group: &Membership<Self>, shared: &mut Shared, now: Now);
 
     /// Panics unless it agrees with the state.
     fn check_invariants(&self, state: &State<Self>);
@@ -156,23 +156,23 @@ impl<T: GroupType> Membership<T> {
     }
 
     /// Applies a record of the log.
-    pub(crate) fn replay(&mut self, sh: &mut Shared, change: Change<T>) {
+    pub(crate) fn replay(&mut self, shared: &mut Shared, change: Change<T>) {
         if let Change::Member(id, None) = &change {
-            sh.disarm(&self.id, Kind::Session(id.clone()));
-            sh.disarm(&self.id, Kind::Rebalance(id.clone()));
+            shared.disarm(&self.id, Kind::Session(id.clone()));
+            shared.disarm(&self.id, Kind::Rebalance(id.clone()));
         }
-        self.soft.forget(sh, &change);
+        self.soft.forget(shared, &change);
         let before = self.state.bytes;
         self.state.apply(change);
-        sh.hold(before, self.state.bytes);
+        shared.hold(before, self.state.bytes);
     }
 
     /// Drops all members, with their memory and timers.
-    pub(crate) fn clear(&mut self, sh: &mut Shared) {
+    pub(crate) fn clear(&mut self, shared: &mut Shared) {
         for tombstone in self.state.tombstones() {
-            self.replay(sh, tombstone);
+            self.replay(shared, tombstone);
         }
-        sh.disarm(&self.id, Kind::Assign);
+        shared.disarm(&self.id, Kind::Assign);
     }
 
     pub(crate) fn tombstones(&self) -> Vec<Result<Record, EncodeError>> {
@@ -181,29 +181,34 @@ impl<T: GroupType> Membership<T> {
     }
 
     /// Gives every member a whole session, after a load or a conversion.
-    pub(crate) fn start_timers(&self, sh: &mut Shared, now: Now) {
+    pub(crate) fn start_timers(&self, shared: &mut Shared, now: Now) {
         // A log with a corrupt range may have an assignment without its member. It times out too.
         for id in self.state.member_ids() {
-            self.restart_session(sh, now, id);
+            self.restart_session(shared, now, id);
             if !self.state.is_classic(id) && !self.state.current(id).revoking.is_empty() {
-                self.start_rebalance_timer(sh, now, id);
+                self.start_rebalance_timer(shared, now, id);
             }
         }
-        T::schedule(self, sh, now);
+        T::schedule(self, shared, now);
     }
 
-    pub(crate) fn restart_session(&self, sh: &mut Shared, now: Now, id: &Str) {
+    pub(crate) fn restart_session(&self, shared: &mut Shared, now: Now, id: &Str) {
         let own = self.state.members.get(id).and_then(T::classic_session);
-        let of_group = || sh.cluster.timing(self.protocol, &self.id).session_timeout;
+        let of_group = || {
+            shared
+                .cluster
+                .timing(self.protocol, &self.id)
+                .session_timeout
+        };
         let ends = now.instant + own.unwrap_or_else(of_group);
-        sh.rearm(&self.id, Kind::Session(id.clone()), ends);
+        shared.rearm(&self.id, Kind::Session(id.clone()), ends);
     }
 
     /// A timer that already runs is not postponed.
-    pub(crate) fn start_rebalance_timer(&self, sh: &mut Shared, now: Now, id: &Str) {
+    pub(crate) fn start_rebalance_timer(&self, shared: &mut Shared, now: Now, id: &Str) {
         if let Some((id, member)) = self.state.members.get_key_value(id) {
             let ends = now.instant + T::rebalance_timeout(member);
-            sh.arm(&self.id, Kind::Rebalance(id.clone()), ends);
+            shared.arm(&self.id, Kind::Rebalance(id.clone()), ends);
         }
     }
 
@@ -211,7 +216,7 @@ impl<T: GroupType> Membership<T> {
     /// Returns the stored id of the outcome's member.
     pub(crate) fn conclude(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         outcome: &Outcome<T::Outcome>,
         is_appended: bool,
@@ -219,26 +224,26 @@ impl<T: GroupType> Membership<T> {
         let member = outcome.member.as_ref();
         let member = member.and_then(|id| Some(self.state.members.get_key_value(id)?.0.clone()));
         if let Some(id) = &member {
-            self.restart_session(sh, now, id);
+            self.restart_session(shared, now, id);
         }
         if !is_appended {
             if let Some(kind) = outcome.retry.clone() {
-                sh.arm(&self.id, kind, now.instant + RETRY);
+                shared.arm(&self.id, kind, now.instant + RETRY);
             }
             return member;
         }
         if let Some(id) = &member {
             if outcome.rebalance_timer != RebalanceTimer::Keep {
-                sh.disarm(&self.id, Kind::Rebalance(id.clone()));
+                shared.disarm(&self.id, Kind::Rebalance(id.clone()));
             }
             if outcome.rebalance_timer == RebalanceTimer::Restart {
-                self.start_rebalance_timer(sh, now, id);
+                self.start_rebalance_timer(shared, now, id);
             }
         }
         self.is_rebalancing = outcome.is_rebalancing.unwrap_or(self.is_rebalancing);
         for event in &outcome.events {
             self.events
-                .push(sh, now, (&self.id, self.state.epoch()), event.clone());
+                .push(shared, now, (&self.id, self.state.epoch()), event.clone());
         }
         member
     }
@@ -266,12 +271,12 @@ impl<T: GroupType> Membership<T> {
     }
 
     /// Panics if an invariant does not hold.
-    pub(crate) fn check_invariants(&self, sh: &Shared) {
+    pub(crate) fn check_invariants(&self, shared: &Shared) {
         self.state.check_invariants();
         self.soft.check_invariants(&self.state);
         for id in self.state.members.keys() {
             let (group, kind) = (self.id.clone(), Kind::Session(id.clone()));
-            let has_session = sh.deadlines.is_armed(&Timer { group, kind });
+            let has_session = shared.deadlines.is_armed(&Timer { group, kind });
             assert!(has_session, "{}: member {id} has no session", self.id);
         }
     }

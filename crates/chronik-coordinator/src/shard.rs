@@ -1,9 +1,8 @@
 //! `GroupShard`: all groups of one partition of `__consumer_offsets`.
 //!
-//! Keeps I9: what is committed changes only in `replay`, and the records of a decision are replayed
-//! only once they were appended; if the append failed, those who asked are told, and an assignment
-//! that could not be stored is taken back. I10 is kept by each group.
-//! Absent: the log itself, and the high watermark that some answers wait for.
+//! Keeps I9: stored state changes only in `replay`, and a decision's records are replayed only after their append. If
+//! the append fails, the request gets an error, and an assignment is discarded. Each group keeps I10. Absent: the log,
+//! and the high watermark that some responses wait for.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -52,7 +51,7 @@ mod step;
 mod streams;
 mod transactions;
 
-/// Numbers of a shard, for metrics.
+/// A shard's counts, for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Facts {
     /// Groups in `Empty`.
@@ -83,19 +82,19 @@ pub struct Facts {
     pub held_bytes: usize,
 }
 
-/// Offsets of a deleted topic that still have to go.
+/// A job that deletes a group's offsets for a deleted topic.
 #[derive(Debug)]
 struct Expunge {
     group: Str,
     topic: Str,
     topic_id: TopicId,
-    /// Of those that do not tell their topic's id: if they were committed later they are of
-    /// another topic of that name. None if it is not known when; then they stay.
+    /// For offsets without a topic id: one committed after this time belongs to a new topic of the same name. If the
+    /// time is unknown, they are all kept.
     deleted_at: Option<Timestamp>,
 }
 
 impl Expunge {
-    fn is_of_it(&self, committed: &Committed) -> bool {
+    fn matches(&self, committed: &Committed) -> bool {
         match committed.topic_id {
             Some(id) => id == self.topic_id,
             None => self
@@ -112,7 +111,7 @@ pub struct GroupShard {
     names: Names,
     shared: Shared,
     offsets: usize,
-    /// Where the group of the last replayed offset stands: the next is often of the same.
+    /// The index of the last replayed offset's group. Consecutive records often have the same group.
     last: usize,
     expunge: VecDeque<Expunge>,
     /// Jobs whose tombstones would also remove a pending offset of a newer topic of the same name.
@@ -220,7 +219,7 @@ impl CoordinatorShard for GroupShard {
     fn next_deadline(&self) -> Option<Instant> {
         let expunge = (!self.expunge.is_empty()).then_some(self.expunge_at);
         let deadline = self.shared.deadlines.next();
-        // Nothing is left gathered between calls, but what would be must not be forgotten.
+        // No records should be pending between calls. If any are, they are due at once.
         let gathered = (!self.shared.records.is_empty()).then_some(Instant::default());
         [expunge, deadline, gathered].into_iter().flatten().min()
     }
@@ -233,23 +232,25 @@ impl CoordinatorShard for GroupShard {
             let Some(group) = self.groups.get_mut(&id) else {
                 continue;
             };
-            let sh = &mut self.shared;
+            let shared = &mut self.shared;
             let step = match (&mut group.kind, kind) {
                 (_, Kind::Expiry) => {
-                    group.expiry_is_due(sh, now);
+                    group.expiry_is_due(shared, now);
                     Step::Expire { group: id.clone() }
                 }
                 (GroupKind::Classic(group), kind) => {
-                    group.timer_is_due(sh, now, kind);
+                    group.timer_is_due(shared, now, kind);
                     Step::Nothing
                 }
-                (GroupKind::Consumer(group), kind) => group.timer_is_due(sh, now, kind).into(),
-                (GroupKind::Share(group), kind) => group.members.timer_is_due(sh, now, kind).into(),
-                (GroupKind::Streams(group), kind) => group.timer_is_due(sh, now, kind).into(),
+                (GroupKind::Consumer(group), kind) => group.timer_is_due(shared, now, kind).into(),
+                (GroupKind::Share(group), kind) => {
+                    group.members.timer_is_due(shared, now, kind).into()
+                }
+                (GroupKind::Streams(group), kind) => group.timer_is_due(shared, now, kind).into(),
             };
             self.remove_if_gone(&id);
-            let sh = &self.shared;
-            if !sh.records.is_empty() || !sh.answers.is_empty() || sh.unwritable {
+            let shared = &self.shared;
+            if !shared.records.is_empty() || !shared.answers.is_empty() || shared.unwritable {
                 return Some(self.decision(step));
             }
         }
@@ -273,7 +274,7 @@ impl CoordinatorShard for GroupShard {
             true => Err(AppendFailed::TooLarge),
             false => appended,
         };
-        // A takeover changes who is in the group, which the record then finds done.
+        // Replace a static member first, so that the replay of its record finds the new member.
         if let Step::Replace(replacement) = &step
             && let Some(group) = self
                 .groups
@@ -307,7 +308,7 @@ impl CoordinatorShard for GroupShard {
         }
         self.step(now, step, appended);
         let mut followed = std::mem::take(&mut self.shared.answers);
-        wait_for(&records, &mut followed);
+        hold_until_committed(&records, &mut followed);
         answers.append(&mut followed);
         answers
     }
@@ -330,7 +331,7 @@ impl CoordinatorShard for GroupShard {
         self.expunge_unknown(known);
     }
 
-    /// Offsets go by the topic's id, or if they do not tell one by when they were committed.
+    /// Matches offsets by topic id, or by commit time if they have none.
     fn topics_deleted(&mut self, now: Now, topics: &[(Str, TopicId)]) {
         for group in self.groups.values() {
             let pending = self.shared.pending_offsets.keys_of(&group.id);
@@ -387,14 +388,14 @@ impl CoordinatorShard for GroupShard {
 
     fn unload(mut self) -> Vec<Answer<Reply>> {
         for group in self.groups.values_mut().filter_map(Group::classic) {
-            group.turn_away(&mut self.shared, ErrorCode::NotCoordinator);
+            group.fail_parked(&mut self.shared, ErrorCode::NotCoordinator);
         }
         std::mem::take(&mut self.shared.answers)
     }
 }
 
 impl GroupShard {
-    /// The client of a ticket has gone. Its member stays as it is, but nobody is answered.
+    /// A parked request's client has disconnected. Its member stays in the group, and gets no response.
     pub fn cancel(&mut self, ticket: Ticket) {
         if let Some((group, member)) = self.shared.parked.remove(&ticket)
             && let Some(group) = self.groups.get_mut(&group).and_then(Group::classic)
@@ -403,7 +404,7 @@ impl GroupShard {
         }
     }
 
-    /// Numbers for metrics. Looks at every group.
+    /// Counts for metrics. Reads every group.
     pub fn facts(&self) -> Facts {
         let mut facts = Facts {
             offsets: self.offsets,
@@ -462,7 +463,7 @@ impl GroupShard {
         groups.map(|group| (&group.id, group.state(), group.members()))
     }
 
-    /// A group as plain data, with so many of its committed offsets at most.
+    /// A snapshot of a group, with at most `offsets_max` of its committed offsets.
     pub fn group(&self, id: &str, offsets_max: usize) -> Option<GroupView> {
         let group = self.groups.get(id)?;
         Some(group.view(&self.shared, offsets_max))
@@ -473,7 +474,7 @@ impl GroupShard {
         Some(self.groups.get(id)?.reading(&self.shared, offsets_max))
     }
 
-    /// What there is to log since the last call.
+    /// The events to log since the last call.
     pub fn take_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.shared.notices)
     }
@@ -503,11 +504,11 @@ impl GroupShard {
         group.into_iter().flat_map(|group| group.events().iter())
     }
 
-    /// What this call has gathered.
+    /// Turns the pending records and responses into a decision.
     fn decision(&mut self, step: Step) -> Decision<FollowUp> {
         let (records, unwritable) = self.shared.take_records();
         let mut answers = std::mem::take(&mut self.shared.answers);
-        wait_for(&records, &mut answers);
+        hold_until_committed(&records, &mut answers);
         let follow_up = FollowUp {
             answers,
             step,
@@ -516,7 +517,7 @@ impl GroupShard {
         Decision { records, follow_up }
     }
 
-    /// What follows from an append.
+    /// Continues a request after its append.
     fn step(&mut self, now: Now, step: Step, appended: Result<(), AppendFailed>) {
         match step {
             Step::Nothing | Step::Replace(_) => {}
@@ -543,7 +544,7 @@ impl GroupShard {
                 }
                 let code = appended.map_or_else(AppendFailed::marker_error, |()| ErrorCode::None);
                 let reply = Reply::WriteMarker(code);
-                self.shared.answer(ticket, reply, After::AfterAppended);
+                self.shared.answer(ticket, reply, After::Commit);
             }
             Step::DeleteOffsets { ticket, response } => {
                 self.finish_delete_offsets(ticket, response, appended);
@@ -566,7 +567,7 @@ impl GroupShard {
         }
     }
 
-    /// Applies a record. Returns the id of a group of which nothing may be left.
+    /// Applies a record. Returns the group's id if the group may now be removed.
     fn apply(
         &mut self,
         key: Option<&Bytes>,
@@ -642,7 +643,7 @@ impl GroupShard {
         }
     }
 
-    /// The place of a group, which is made if it is not there.
+    /// Returns a group's index, and creates the group if necessary.
     fn group_or_new(&mut self, id: &Str) -> usize {
         if let Some((last, _)) = self.groups.get_index(self.last)
             && last.as_bytes() == id.as_bytes()
@@ -660,7 +661,7 @@ impl GroupShard {
         self.last
     }
 
-    /// Forgets a group of which nothing is left, unless a record about it is to be appended.
+    /// Removes a group that has no state left, unless records are waiting to be appended.
     fn remove_if_gone(&mut self, id: &Str) {
         let is_gone = self.groups.get(id).is_some_and(Group::is_gone);
         if is_gone && self.shared.records.is_empty() && !self.shared.pending_offsets.has_group(id) {
@@ -676,11 +677,11 @@ impl GroupShard {
     }
 }
 
-/// What is said about records waits for them.
-fn wait_for(records: &[Record], answers: &mut [Answer<Reply>]) {
+/// Holds these responses until the records are committed.
+fn hold_until_committed(records: &[Record], answers: &mut [Answer<Reply>]) {
     if !records.is_empty() {
         for answer in answers {
-            answer.after = After::AfterAppended;
+            answer.after = After::Commit;
         }
     }
 }

@@ -77,7 +77,12 @@ impl ShareGroup {
         }
     }
 
-    pub(crate) fn replay(&mut self, sh: &mut Shared, partition: Partition, value: Option<Stored>) {
+    pub(crate) fn replay(
+        &mut self,
+        shared: &mut Shared,
+        partition: Partition,
+        value: Option<Stored>,
+    ) {
         let after = value.as_ref().map_or(0, Stored::weight);
         let old = match value {
             Some(value) => self.states.insert(partition, value),
@@ -85,14 +90,16 @@ impl ShareGroup {
         };
         let before = old.as_ref().map_or(0, Stored::weight);
         self.state_bytes = self.state_bytes - before + after;
-        sh.charge.change(before, after);
+        shared.charge.change(before, after);
     }
 
     /// Drops all members and states, with their memory and timers.
-    pub(crate) fn clear(&mut self, sh: &mut Shared) {
-        self.members.clear(sh);
+    pub(crate) fn clear(&mut self, shared: &mut Shared) {
+        self.members.clear(shared);
         self.states.clear();
-        sh.charge.change(std::mem::take(&mut self.state_bytes), 0);
+        shared
+            .charge
+            .change(std::mem::take(&mut self.state_bytes), 0);
     }
 
     pub(crate) fn is_stored(&self) -> bool {
@@ -116,7 +123,7 @@ impl ShareGroup {
     /// Decides an operation of a partition's leader, and gathers its record.
     pub(crate) fn operate(
         &self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         partition: Partition,
         operation: ShareOperation,
@@ -136,7 +143,7 @@ impl ShareGroup {
                 if BrokenVariant::ShareRangesLost.is_active() {
                     loaded.ranges.clear();
                 }
-                self.store(sh, now, partition, loaded.clone());
+                self.store(shared, now, partition, loaded.clone());
                 Ok(Some(loaded))
             }
             (
@@ -146,25 +153,25 @@ impl ShareGroup {
                 },
                 None,
             ) => {
-                let name = sh.cluster.topic_name(partition.topic);
+                let name = shared.cluster.topic_name(partition.topic);
                 if !name.is_some_and(|name| self.members.is_subscribed_to(name)) {
                     return Err(ErrorCode::UnknownTopicOrPartition);
                 }
                 let owner = ShareOwner::first(now.wall).successor(leader_epoch.get());
-                let initial = self.initial_partitions(sh, partition.topic);
+                let initial = self.initial_partitions(shared, partition.topic);
                 let is_added = initial.is_some_and(|count| partition.index >= count);
                 let loaded =
                     ShareSnapshot::at(owner, if is_added { Offset::new(0) } else { start });
-                if !sh.charge.fits_known(256) {
+                if !shared.charge.fits_known(256) {
                     return Err(ErrorCode::GroupMaxSizeReached);
                 }
-                self.store(sh, now, partition, loaded.clone());
+                self.store(shared, now, partition, loaded.clone());
                 Ok(Some(loaded))
             }
             (ShareOperation::Write(snapshot), Some(stored)) if snapshot.owner == stored.owner => {
                 // Otherwise a later snapshot has overtaken it, and contains its changes.
                 if snapshot.sequence.wrapping_sub(stored.sequence) > 0 {
-                    self.store(sh, now, partition, snapshot);
+                    self.store(shared, now, partition, snapshot);
                 }
                 Ok(None)
             }
@@ -174,62 +181,62 @@ impl ShareGroup {
     }
 
     /// Gathers the record that makes `start` the next offset to deliver.
-    pub(crate) fn reset(&self, sh: &mut Shared, now: Now, partition: Partition, start: Offset) {
+    pub(crate) fn reset(&self, shared: &mut Shared, now: Now, partition: Partition, start: Offset) {
         let stored = self.states.get(&partition).map(|it| it.snapshot.owner);
         // The leader epoch stays, so that a replaced leader cannot become the owner.
         let owner = stored.map(|it| it.successor(it.leader_epoch));
         let owner = owner.unwrap_or_else(|| ShareOwner::first(now.wall));
-        self.store(sh, now, partition, ShareSnapshot::at(owner, start));
+        self.store(shared, now, partition, ShareSnapshot::at(owner, start));
     }
 
     /// Gathers the tombstones of all states of these topics, and returns what they were.
-    pub(crate) fn delete(&self, sh: &mut Shared, topics: &[TopicId]) -> Vec<ShareOffset> {
+    pub(crate) fn delete(&self, shared: &mut Shared, topics: &[TopicId]) -> Vec<ShareOffset> {
         let deleted = self
             .stored_offsets()
             .filter(|it| topics.binary_search(&it.topic).is_ok());
         let deleted: Vec<ShareOffset> = deleted.collect();
         for offset in &deleted {
             let (topic, index) = (offset.topic, offset.partition.get());
-            sh.record(record::write(&self.id, Partition { topic, index }, None));
+            shared.record(record::write(&self.id, Partition { topic, index }, None));
         }
         deleted
     }
 
-    fn store(&self, sh: &mut Shared, now: Now, partition: Partition, snapshot: ShareSnapshot) {
+    fn store(&self, shared: &mut Shared, now: Now, partition: Partition, snapshot: ShareSnapshot) {
         let own = self.states.get(&partition);
         let known = own.and_then(|it| it.initial_partitions);
-        let known = known.or_else(|| self.initial_partitions(sh, partition.topic));
+        let known = known.or_else(|| self.initial_partitions(shared, partition.topic));
         // The leader may know of more partitions than this node.
         let current =
-            || partition_count(sh, partition.topic).max(partition.index.saturating_add(1));
-        let has_level = sh.cluster.has_level(ChronikVersion::ShareState);
+            || partition_count(shared, partition.topic).max(partition.index.saturating_add(1));
+        let has_level = shared.cluster.has_level(ChronikVersion::ShareState);
         let value = Stored {
             snapshot,
             written_at: now.wall,
             initial_partitions: known.or_else(|| has_level.then(current)),
         };
-        sh.record(record::write(&self.id, partition, Some(&value)));
+        shared.record(record::write(&self.id, partition, Some(&value)));
     }
 
     /// How many partitions a topic had when the group began to read it; `None` if it has not begun.
-    fn initial_partitions(&self, sh: &Shared, topic: TopicId) -> Option<i32> {
+    fn initial_partitions(&self, shared: &Shared, topic: TopicId) -> Option<i32> {
         let at = |index| Partition { topic, index };
         let mut states = self.states.range(at(0)..=at(i32::MAX));
         let (last, _) = states.clone().next_back()?;
         let stored = states.find_map(|(_, it)| it.initial_partitions);
         // The states are older than the level, so the group has had time to fetch from each partition.
-        let has_level = sh.cluster.has_level(ChronikVersion::ShareState);
+        let has_level = shared.cluster.has_level(ChronikVersion::ShareState);
         stored.or_else(|| has_level.then(|| last.index.saturating_add(1)))
     }
 
     /// The stored offsets, and those of added partitions from which no member has fetched yet.
-    pub(crate) fn offsets(&self, sh: &Shared) -> Vec<ShareOffset> {
+    pub(crate) fn offsets(&self, shared: &Shared) -> Vec<ShareOffset> {
         let mut offsets: Vec<_> = self.stored_offsets().collect();
         let mut topics: Vec<_> = offsets.iter().map(|it| it.topic).collect();
         topics.dedup();
         for topic in topics {
-            let initial = self.initial_partitions(sh, topic).unwrap_or(i32::MAX);
-            let added = initial..partition_count(sh, topic);
+            let initial = self.initial_partitions(shared, topic).unwrap_or(i32::MAX);
+            let added = initial..partition_count(shared, topic);
             let unread =
                 added.filter(|&index| !self.states.contains_key(&Partition { topic, index }));
             offsets.extend(unread.map(|index| ShareOffset {
@@ -260,15 +267,16 @@ impl ShareGroup {
 
     /// The tombstones of the states of deleted topics, or of all states once the group has been empty
     /// and unchanged for `offsets.retention.minutes`.
-    pub(crate) fn expired(&self, sh: &Shared, now: Now) -> Vec<Result<Record, EncodeError>> {
+    pub(crate) fn expired(&self, shared: &Shared, now: Now) -> Vec<Result<Record, EncodeError>> {
         let last_use = self.last_use();
         let is_old = |at: Timestamp| {
             let age = now.wall.as_millis().saturating_sub(at.as_millis());
-            u128::try_from(age).is_ok_and(|age| age >= sh.settings.offsets_retention.as_millis())
+            u128::try_from(age)
+                .is_ok_and(|age| age >= shared.settings.offsets_retention.as_millis())
         };
         let is_expired = self.members.members() == 0 && last_use.is_some_and(is_old);
-        let has_metadata = sh.cluster.version() > 0;
-        let is_deleted = |topic| has_metadata && sh.cluster.topic_name(topic).is_none();
+        let has_metadata = shared.cluster.version() > 0;
+        let is_deleted = |topic| has_metadata && shared.cluster.topic_name(topic).is_none();
         let expired = self
             .states
             .keys()
@@ -280,8 +288,8 @@ impl ShareGroup {
 }
 
 /// 0 for a topic that this node does not know.
-fn partition_count(sh: &Shared, topic: TopicId) -> i32 {
-    let name = sh.cluster.topic_name(topic);
-    let count = name.and_then(|name| sh.cluster.topic(name));
+fn partition_count(shared: &Shared, topic: TopicId) -> i32 {
+    let name = shared.cluster.topic_name(topic);
+    let count = name.and_then(|name| shared.cluster.topic(name));
     count.map_or(0, |(_, count)| i32::try_from(count).unwrap_or(i32::MAX))
 }

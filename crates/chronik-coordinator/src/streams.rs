@@ -118,17 +118,17 @@ impl GroupType for Streams {
         (*role == Role::Active).then_some(*since)
     }
 
-    fn forget(&mut self, sh: &mut Shared, change: &Change) {
+    fn forget(&mut self, shared: &mut Shared, change: &Change) {
         match change {
-            Change::Member(id, None) => drop(self.reports.remove(sh, id)),
+            Change::Member(id, None) => drop(self.reports.remove(shared, id)),
             Change::Extra(..) => self.layout = None,
             _ => {}
         }
     }
 
-    fn schedule(group: &StreamsGroup, sh: &mut Shared, now: Now) {
+    fn schedule(group: &StreamsGroup, shared: &mut Shared, now: Now) {
         if group.state.is_target_stale() {
-            sh.arm(&group.id, Kind::Assign, group.assignment_time(sh, now));
+            shared.arm(&group.id, Kind::Assign, group.assignment_time(shared, now));
         }
     }
 
@@ -143,18 +143,18 @@ impl StreamsGroup {
     }
 
     /// The layout of the stored topology with the current metadata.
-    fn layout(&mut self, sh: &Shared) -> Arc<Layout> {
-        let version = sh.cluster.version();
+    fn layout(&mut self, shared: &Shared) -> Arc<Layout> {
+        let version = shared.cluster.version();
         let cached = self.soft.layout.take().filter(|(of, _)| *of == version);
-        let compute = || Arc::new(Layout::of(self.state.topology(), &*sh.cluster));
+        let compute = || Arc::new(Layout::of(self.state.topology(), &*shared.cluster));
         let layout = cached.map_or_else(compute, |(_, layout)| layout);
         self.soft.layout = Some((version, Arc::clone(&layout)));
         layout
     }
 
-    pub(crate) fn timer_is_due(&mut self, sh: &mut Shared, now: Now, kind: Kind) -> Outcome {
-        let layout = self.layout(sh);
-        let (result, mut outcome) = self.draft(sh, now, |draft| {
+    pub(crate) fn timer_is_due(&mut self, shared: &mut Shared, now: Now, kind: Kind) -> Outcome {
+        let layout = self.layout(shared);
+        let (result, mut outcome) = self.draft(shared, now, |draft| {
             match &kind {
                 Kind::Session(id) => draft.remove_member(id, "timed out", &layout),
                 Kind::Rebalance(id) => {
@@ -168,7 +168,7 @@ impl StreamsGroup {
         });
         match result {
             Ok(()) => outcome.retry = Some(kind),
-            Err(_) => sh.arm(&self.id, kind, now.instant + RETRY),
+            Err(_) => shared.arm(&self.id, kind, now.instant + RETRY),
         }
         outcome
     }
@@ -176,22 +176,22 @@ impl StreamsGroup {
     /// Completes a decision whose records were appended, or were not.
     pub(crate) fn finish(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         outcome: &Outcome,
         is_appended: bool,
     ) {
-        let member = self.conclude(sh, now, outcome, is_appended);
+        let member = self.conclude(shared, now, outcome, is_appended);
         if !is_appended {
             return;
         }
         let soft = &mut self.soft;
         let beat = outcome.extra.heartbeat.as_ref().map(|(_, beat)| beat);
         if let Some((id, beat)) = member.as_ref().zip(beat) {
-            soft.reports.update(sh, id, beat);
+            soft.reports.update(shared, id, beat);
         }
         if outcome.extra.is_first {
-            soft.assigns_from = now.instant + sh.cluster.streams_config(&self.id).initial_delay;
+            soft.assigns_from = now.instant + shared.cluster.streams_config(&self.id).initial_delay;
         }
         if let Some(beat) = beat.filter(|beat| beat.requests_shutdown()) {
             soft.shutdown_by
@@ -200,8 +200,8 @@ impl StreamsGroup {
         if (self.state.members.keys()).all(|id| self.state.is_stopped(id)) {
             soft.shutdown_by = None;
         }
-        Streams::schedule(self, sh, now);
-        sh.schedule_retention_check(&self.id, now);
+        Streams::schedule(self, shared, now);
+        shared.schedule_retention_check(&self.id, now);
     }
 
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {

@@ -1,18 +1,20 @@
-//! The log of one partition: segments, indexes, epochs, producers, and its place in the journal.
+//! The log of one partition: segments, indexes, leader epochs, producer state, and its journal state.
 //!
-//! A struct behind a short synchronous lock. Invariants, checked by `State::check_invariants`:
-//! log start <= durable end <= log end; segments are ordered and the last one is appended to;
-//! operation numbers given out under the lock enter the queue in their order.
-//! Keeps I1 (the durable end moves only after a sync) and I7 (with [`crate::producers`]).
-//! Absent: high watermark and replication, which the callers keep.
+//! A struct behind a short synchronous lock. `State::check_invariants` checks that log start <= durable end <= log end.
+//! Segments are ordered, and the last one is active. Each change gets an operation number under the lock, and enters
+//! the journal's queue in that order. Keeps I1 (the durable end moves only after a sync) and I7 (with
+//! [`crate::producers`]). Absent: the high watermark and replication.
 //!
-//! - `append`: leaders' and followers' batches. - `read`: ranges. - `time`: by timestamp.
-//! - `change`: truncate, reset, log start, class, delete. - `checkpoint`: syncing and covering.
-//! - `recover`: from the files and the journal. - `retention`: what may go. - `compact`: the last
-//!   record of each key stays.
-//! - `verifier`: checks batches. - `damage`: corrupt ranges and their repair. - `scrub`, `index_builder`:
-//!   checks a whole segment and rebuilds its indexes.
-//! - `gaps`: missing segments. - `owner`: whose a directory is.
+//! - `append`: appends on leaders and followers.
+//! - `read`, `time`: reads by offset, and lookups by timestamp.
+//! - `change`: truncation, reset, log start offset, durability and deletion.
+//! - `checkpoint`: syncs segments, so that their journal records can be dropped.
+//! - `recover`: recovery from the files and the journal.
+//! - `retention`, `compact`: the two cleanup policies.
+//! - `verifier`, `scrub`, `index_builder`: check batches and segments, and rebuild indexes.
+//! - `damage`: corrupt ranges and their repair.
+//! - `gaps`: missing segments.
+//! - `owner`: the topic id of a directory.
 //! - `snapshots`: when the producer state is written, and which of its files stay.
 //! - `old_log`: what a replica keeps while it is rebuilt.
 //! - `state`: everything behind the lock.
@@ -90,17 +92,17 @@ pub(crate) type Shared = SharedState<PartitionLog>;
 /// An operation of a log in the journal's queue.
 pub(crate) type Entry = queue::Entry<PartitionLog>;
 
-/// Says whose a partition's directory is, in Kafka's format.
+/// Holds the topic id of a partition's directory, in Kafka's format.
 pub(crate) const OWNER_FILE: &str = "partition.metadata";
 
-/// Which partition a log is of.
+/// Identifies a log's partition.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct PartitionKey {
     /// The topic's name, which also names the directory.
     pub topic: TopicName,
-    /// The topic's identity.
+    /// The topic id.
     pub topic_id: TopicId,
-    /// The partition's number.
+    /// The partition index.
     pub partition: PartitionId,
 }
 
@@ -115,14 +117,14 @@ impl PartitionKey {
     }
 }
 
-/// The three positions everybody asks for.
+/// A consistent snapshot of a log's offsets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogOffsets {
     /// The first offset that may be read.
     pub log_start: Offset,
-    /// Exclusive: everything below keeps its class's promise on this node.
+    /// The exclusive end of the synced records; in `quorum-memory`, the log end offset.
     pub durable_end: Offset,
-    /// Exclusive: where the next record goes.
+    /// The offset of the next record.
     pub log_end: Offset,
 }
 
@@ -166,7 +168,7 @@ impl PartitionLog {
         self.state.lock()
     }
 
-    /// Which partition it is of.
+    /// The log's partition.
     #[must_use]
     pub fn key(&self) -> &PartitionKey {
         &self.key
@@ -200,7 +202,7 @@ impl PartitionLog {
     pub async fn durable(&self, upto: Offset) {
         loop {
             let offsets = self.offsets();
-            // A truncation may take away what was waited for.
+            // A truncation may remove the awaited records.
             if offsets.durable_end >= upto.min(offsets.log_end) || self.is_deleted() {
                 return;
             }
@@ -208,7 +210,7 @@ impl PartitionLog {
         }
     }
 
-    /// The durability class in force.
+    /// The log's current durability.
     #[must_use]
     pub fn durability(&self) -> Durability {
         self.lock().class
@@ -245,8 +247,8 @@ impl PartitionLog {
         self.shared.journal.queue.wait_for_journal_space().await;
     }
 
-    /// Whether the node's journal is short of room until the housekeeper has ended a checkpoint or prepared
-    /// a file. All appends stop when it is full, so those that can wait should.
+    /// Whether the journal is nearly full while the housekeeper finishes a checkpoint or prepares a file. All appends
+    /// stop when it is full, so those that can wait should.
     #[must_use]
     pub fn is_journal_short_of_room(&self) -> bool {
         self.shared.housekeeper.is_busy() && self.shared.journal.files.is_short_of_room()
@@ -353,7 +355,7 @@ impl PartitionLog {
         offset >= state.log_end || first.is_some_and(|mark| mark.0 <= offset)
     }
 
-    /// What a checkpoint record says now.
+    /// The log's current state as a journal record.
     pub(crate) fn state_record(&self) -> Record {
         let state = self.lock();
         Record::State(self.journal_state(&state))
@@ -385,8 +387,7 @@ impl PartitionLog {
         }
     }
 
-    /// A record of this log is durable in the journal file `sequence`: does what had to wait for
-    /// that. Returns the durable end if it moved forward.
+    /// Applies a record that is now durable in the journal file `sequence`. Returns the durable end if it has advanced.
     pub(crate) fn journaled(
         self: &Arc<Self>,
         operation: u64,
@@ -472,7 +473,7 @@ impl PartitionLog {
         })
     }
 
-    /// Queues the record that says the log exists.
+    /// Queues the record of the log's creation.
     pub(crate) fn enqueue_create(self: &Arc<Self>) -> bool {
         let class = self.durability();
         let name = self.key.topic.clone();
@@ -481,7 +482,7 @@ impl PartitionLog {
 }
 
 impl State {
-    /// Changes whenever what a reader has found may be there no more.
+    /// Changes with every truncation or compaction, which invalidate a reader's file position.
     fn generations(&self) -> (u64, u64) {
         (self.changes.generation, self.changes.rewrites)
     }
@@ -497,8 +498,8 @@ impl State {
             .checked_sub(1)
     }
 
-    /// Whether a segment that ends where `next` begins lies wholly below the recovery point, as
-    /// it is and as a restart would find it, and below the producer snapshot that a restart would load.
+    /// Whether the segment that ends at `next` is below the current recovery point, the journaled one, and the producer
+    /// snapshot that a restart would load.
     fn is_below_recovery_point(&self, next: Offset) -> bool {
         let below = |segment: Option<Offset>| segment.is_some_and(|segment| next <= segment);
         below(self.checkpoints.recovery_point.segment)

@@ -1,18 +1,18 @@
-//! What a producer waits for, and why it is refused when too few replicas are in sync.
+//! A producer's `acks`, and the error when the ISR is too small for them.
 
 /// How many in-sync replicas a produce with acks=all needs, at least 1: the effective
 /// `min.insync.replicas`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct MinIsr(pub usize);
 
-/// What a producer waits for.
+/// The `acks` of a produce request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Acks {
-    /// Nothing; there is no reply.
+    /// `acks=0`: there is no response.
     None,
-    /// The leader's own log, durable as its class says.
+    /// `acks=1`: the leader's log has the records, with the topic's durability.
     Leader,
-    /// Every in-sync replica.
+    /// `acks=all`: every in-sync replica has them.
     All,
 }
 
@@ -31,11 +31,11 @@ impl Acks {
 /// Why nothing was appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AppendRefused {
-    /// Fewer in-sync replicas than `min.insync.replicas` asks for.
+    /// The ISR is smaller than `min.insync.replicas`.
     NotEnoughReplicas {
-        /// In sync now.
+        /// The size of the ISR.
         in_sync: usize,
-        /// Asked for.
+        /// The effective `min.insync.replicas`.
         required: MinIsr,
     },
 }

@@ -7,19 +7,19 @@
 //! Ready ─── committed data missing ───────────► Ahead: likewise
 //! ```
 //!
-//! The log is read afresh at every call ([`FollowerLog`]), so nothing here can disagree with it. An
-//! answer counts only if the log still ends where it did when it was asked for.
+//! Every call gets the log's current offsets ([`FollowerLog`]), so this state cannot disagree with the log. A response
+//! is ignored unless the log still ends at the request's fetch offset.
 //!
-//! Keeps I2: what this node knows to be committed is truncated only after an unclean election.
-//! Absent: the log, the network, fetch sessions.
+//! Keeps I2: records below the high watermark are truncated only after an unclean election. Absent: the log, the
+//! network, fetch sessions.
 
 use std::time::Duration;
 
 use chronik_types::{ErrorCode, Instant, LeaderEpoch, Offset};
 use chronik_variants::BrokenVariant;
 
-/// The pause after an answer that cannot be used. Short (Kafka's `replica.fetch.backoff.ms` is a
-/// second): after an election the leader may learn of it last, and commits nothing while we pause.
+/// The longest backoff after an error. It is shorter than Kafka's `replica.fetch.backoff.ms` of a second: a new leader
+/// may be the last to learn of its election, and commits nothing while its followers pause.
 const PAUSE: Duration = Duration::from_millis(25);
 /// The first pause in a leader epoch, which doubles from there: the leader usually applies the same
 /// metadata a moment later.
@@ -28,37 +28,36 @@ const FIRST_PAUSE: Duration = Duration::from_millis(1);
 /// The follower's own log at one moment.
 #[derive(Clone, Copy)]
 pub struct FollowerLog<'a> {
-    /// The first offset that may be read.
+    /// The log start offset.
     pub log_start: Offset,
-    /// Exclusive: what is really synced; `None` where the log does not know.
+    /// The exclusive end of the synced records; `None` in `quorum-memory`.
     pub durable_end: Option<Offset>,
-    /// Exclusive: where the next record goes.
+    /// The log end offset.
     pub log_end: Offset,
     /// The epoch of the last record, not of an epoch that began without one.
     pub last_epoch: Option<LeaderEpoch>,
-    /// The largest epoch not above the one asked for, and its end, as OffsetForLeaderEpoch answers.
+    /// Returns the largest epoch not above the given one, and its end offset, as OffsetForLeaderEpoch does.
     pub epoch_end: &'a dyn Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
 }
 
-/// What to ask the leader for: the fields of a follower's Fetch.
+/// The fields of a follower's fetch for one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FetchPosition {
-    /// The epoch in which it is followed.
+    /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The follower's log end.
     pub fetch_offset: Offset,
-    /// The epoch of the record before; `None` if there is none.
+    /// The epoch of the follower's last record, if it has any.
     pub last_fetched_epoch: Option<LeaderEpoch>,
     /// Where the follower's log starts.
     pub log_start: Offset,
-    /// Exclusive end of what is synced.
+    /// The exclusive end of the synced records.
     pub durable_offset: Option<Offset>,
-    /// What the follower knows to be committed: a leader that knows more answers at once, so that
-    /// an answer that was lost or ignored is made up for.
+    /// The follower's high watermark. A leader with a higher one sends it, which replaces a lost or ignored response.
     pub high_watermark: Offset,
 }
 
-/// Where the leader's log parts from ours (KIP-595).
+/// Where the leader's log diverges from the follower's (KIP-595).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Diverging {
     /// The leader's largest epoch not above the last fetched one.
@@ -67,60 +66,59 @@ pub struct Diverging {
     pub end_offset: Offset,
 }
 
-/// What the leader answered, without the records.
+/// The leader's response for one partition, without the records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FetchAnswer {
     /// `ErrorCode::None` if there is no error.
     pub error: ErrorCode,
-    /// Set if the logs part below the fetch offset.
+    /// Set if the logs diverge below the fetch offset.
     pub diverging: Option<Diverging>,
-    /// The leader's, where the answer has it.
+    /// The leader's high watermark.
     pub high_watermark: Option<Offset>,
-    /// The leader's, where the answer has it: needed with OFFSET_OUT_OF_RANGE too.
+    /// The leader's log start offset, which OFFSET_OUT_OF_RANGE also needs.
     pub log_start: Option<Offset>,
     /// Whether it carries records.
     pub has_records: bool,
 }
 
-/// Positions that moved because the leader's did. The log's start moves first: what lies below it
-/// must not be served as committed.
+/// Offsets that follow the leader's. Apply the log start offset first: records below it must not be served as
+/// committed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Progress {
-    /// What may be served here and is kept in the checkpoint.
+    /// The new high watermark, for consumers and the checkpoint.
     pub high_watermark: Offset,
-    /// Move the log's start here if it is lower.
+    /// The new log start offset.
     pub log_start: Offset,
 }
 
-/// The one thing to do after an answer.
+/// What the caller must do after a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
 pub enum FollowerEffect {
-    /// Nothing; ask [`Follower::next_fetch`] again.
+    /// Call [`Follower::next_fetch`] again.
     None,
-    /// The positions moved; nothing is to be appended.
+    /// Apply these offsets. There are no records.
     Advance(Progress),
-    /// Append the records up to the first batch with a leader epoch above this one (a leader that
-    /// lost its place while it answered may have sent its successor's), then
-    /// [`Follower::on_changed`].
+    /// Append the records, then call [`Follower::on_changed`]. Stop at the first batch of a later epoch: a leader that
+    /// was replaced during its read may have sent its successor's batches.
     Append {
         /// The epoch in which they were fetched.
         epoch_max: LeaderEpoch,
     },
     /// Truncate the log to here, then [`Follower::on_changed`].
     TruncateTo(Offset),
-    /// Remove the whole log and go on here, then [`Follower::on_changed`].
+    /// Delete the whole log and restart it at this offset, then call [`Follower::on_changed`].
     ResetTo(Offset),
-    /// Ask again at this time.
+    /// Fetch again at this time.
     Pause(Instant),
-    /// This epoch is over: follow or lead as the next registration says.
+    /// The leader epoch is fenced. Wait for the next registration.
     AwaitMetadata,
-    /// The leader lacks what this node knows to be committed, and no unclean election explains it.
-    /// Nothing was changed: report it, and leave the log as it is for people to look at.
+    /// The leader lacks committed records, and there was no unclean election. Log an error, and keep the log for the
+    /// operator.
     CommittedDataMissing {
-        /// Where the log would have been cut.
+        /// Where the log would have been truncated.
         truncate_to: Offset,
-        /// What is committed here.
+        /// The follower's high watermark.
         high_watermark: Offset,
     },
 }
@@ -130,13 +128,13 @@ pub enum FollowerEffect {
 pub struct Follower {
     leader_epoch: LeaderEpoch,
     unclean_epoch: Option<LeaderEpoch>,
-    /// Exclusive. Never decreases but by a truncation that an unclean election explains.
+    /// Decreases only by a truncation after an unclean election, or by a rebuild.
     high_watermark: Offset,
-    /// The leader's positions in its newest answer.
+    /// The leader's offsets in its latest response.
     leader_high_watermark: Offset,
     leader_log_start: Offset,
     activity: Activity,
-    /// The pause after the next answer that cannot be used.
+    /// The pause after the next error.
     backoff: Duration,
 }
 
@@ -150,13 +148,12 @@ enum Activity {
 }
 
 impl Follower {
-    /// Follows: call it when the metadata names another node as leader, or nobody, under a leader
-    /// epoch that is not followed yet; a newer partition epoch alone changes nothing here. A change
-    /// of the log that was asked for earlier must be finished.
+    /// Becomes a follower in a new leader epoch, which may have no leader. A new partition epoch alone needs no call.
+    /// Any earlier change of the log must have finished.
     ///
-    /// `unclean_epoch` is the newest leader epoch that began with an unclean election, if there was
-    /// one; `known` is what this node knows to be committed, as for [`crate::Leader::new`]. It is zero for a
-    /// replica that has not been in sync since it was added: what it has may be of an earlier time.
+    /// `unclean_epoch` is the latest leader epoch that began with an unclean election. `known` is the high watermark,
+    /// as for [`crate::Leader::new`]. Pass zero for a replica that a reassignment is adding: its log may be left from
+    /// an earlier assignment.
     pub fn new(
         leader_epoch: LeaderEpoch,
         unclean_epoch: Option<LeaderEpoch>,
@@ -173,18 +170,17 @@ impl Follower {
         }
     }
 
-    /// The epoch followed.
+    /// The leader epoch.
     pub const fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
 
-    /// Exclusive end of what this node knows to be committed.
+    /// The exclusive end of the records that this node knows to be committed.
     pub const fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// Whether the leader lacks what this node knows to be committed: see
-    /// [`FollowerEffect::CommittedDataMissing`]. Nothing changes the log meanwhile.
+    /// Whether the log is frozen after [`FollowerEffect::CommittedDataMissing`].
     pub fn is_ahead(&self) -> bool {
         self.activity == Activity::Ahead
     }
@@ -207,9 +203,9 @@ impl Follower {
         self.leader_high_watermark = Offset::ZERO;
     }
 
-    /// What to fetch next; `None` while the log is being changed, during a pause, and when only
-    /// newer metadata helps. Ask after every effect, after a pause, and when something has become
-    /// durable: the leader commits by that, so a fetch that is parked there is no reason to wait.
+    /// The next fetch; `None` while the log is changing, during a pause, and while new metadata is needed. Call it
+    /// after every effect, pause and sync. The leader commits by the synced offset, so send it even if a fetch is
+    /// parked.
     pub fn next_fetch(&self, now: Instant, log: &FollowerLog<'_>) -> Option<FetchPosition> {
         let may_fetch = match self.activity {
             Activity::Ready => true,
@@ -229,23 +225,23 @@ impl Follower {
         })
     }
 
-    /// The leader answered what was `asked`. No answer is one too: say NETWORK_EXCEPTION.
+    /// Handles the leader's response to `request`. Pass NETWORK_EXCEPTION if there was none.
     pub fn on_answer(
         &mut self,
         now: Instant,
-        asked: &FetchPosition,
+        request: &FetchPosition,
         answer: &FetchAnswer,
         log: &FollowerLog<'_>,
     ) -> FollowerEffect {
-        let is_current = asked.leader_epoch == self.leader_epoch
-            && asked.fetch_offset == log.log_end
-            && asked.last_fetched_epoch == log.last_epoch;
+        let is_current = request.leader_epoch == self.leader_epoch
+            && request.fetch_offset == log.log_end
+            && request.last_fetched_epoch == log.last_epoch;
         let is_awaited = matches!(self.activity, Activity::Ready | Activity::Paused(_));
         if !is_current || !is_awaited {
             return FollowerEffect::None;
         }
         let committed = self.high_watermark;
-        let effect = self.handle_answer(now, answer, log);
+        let effect = self.handle_response(now, answer, log);
         self.check_effect(effect, committed, log);
         effect
     }
@@ -280,7 +276,7 @@ impl Follower {
         );
     }
 
-    fn handle_answer(
+    fn handle_response(
         &mut self,
         now: Instant,
         answer: &FetchAnswer,
@@ -288,7 +284,7 @@ impl Follower {
     ) -> FollowerEffect {
         self.activity = Activity::Ready;
         match (answer.error, answer.diverging) {
-            (ErrorCode::None, Some(diverging)) => self.part(now, diverging, log),
+            (ErrorCode::None, Some(diverging)) => self.truncate_diverging(now, diverging, log),
             (ErrorCode::None, None) => {
                 let high_watermark = answer.high_watermark.unwrap_or(Offset::ZERO);
                 self.leader_high_watermark = self.leader_high_watermark.max(high_watermark);
@@ -302,7 +298,7 @@ impl Follower {
                 self.advance(log)
                     .map_or(FollowerEffect::None, FollowerEffect::Advance)
             }
-            (ErrorCode::OffsetOutOfRange, _) => self.leave_range(now, answer.log_start, log),
+            (ErrorCode::OffsetOutOfRange, _) => self.on_out_of_range(now, answer.log_start, log),
             (ErrorCode::FencedLeaderEpoch, _) => {
                 self.activity = Activity::Stale;
                 FollowerEffect::AwaitMetadata
@@ -311,15 +307,14 @@ impl Follower {
         }
     }
 
-    /// What was asked for is done: the records are in the log, or it is truncated or reset. Also to be
-    /// told before [`Self::on_failed`] if records cannot be appended: where the leader's log starts and
-    /// what is committed holds without them.
+    /// The append, truncation or reset has finished. After a failed append, call it before [`Self::on_failed`]: the
+    /// leader's log start offset and high watermark still apply.
     pub fn on_changed(&mut self, log: &FollowerLog<'_>) -> Option<Progress> {
         self.activity = Activity::Ready;
         self.advance(log)
     }
 
-    /// The log could not be changed. Returns when to go on.
+    /// The log could not be changed. Returns when to fetch again.
     pub fn on_failed(&mut self, now: Instant) -> Instant {
         self.activity = Activity::Paused(now + PAUSE);
         now + PAUSE
@@ -349,9 +344,9 @@ impl Follower {
         })
     }
 
-    /// Cuts off what the leader does not have. An epoch that is not known here ends where the
-    /// largest smaller one does; the next fetch then finds out whether that was enough.
-    fn part(
+    /// Truncates the diverging records. An epoch that this log lacks ends where the next smaller one does, and the next
+    /// fetch shows whether more must go.
+    fn truncate_diverging(
         &mut self,
         now: Instant,
         diverging: Diverging,
@@ -360,7 +355,7 @@ impl Follower {
         let own_end = (log.epoch_end)(diverging.epoch).map_or(log.log_end, |(_, end)| end);
         let to = diverging.end_offset.min(own_end);
         if to >= log.log_end {
-            // No leader says so; taking it for an answer would ask the same for ever.
+            // A correct leader never sends this. Without a pause, the same fetch would repeat in a busy loop.
             return self.pause(now);
         }
         if to < log.log_start {
@@ -369,9 +364,9 @@ impl Follower {
         self.change(FollowerEffect::TruncateTo(to), to, log)
     }
 
-    /// Our log end is not in the leader's log: with records, it is below the leader's start (above
-    /// its end the logs diverge); without, nothing is lost by starting where the leader does.
-    fn leave_range(
+    /// Handles OFFSET_OUT_OF_RANGE. A log with records ends below the leader's log start offset, because a longer log
+    /// is reported as diverging. An empty log loses nothing by restarting at that offset.
+    fn on_out_of_range(
         &mut self,
         now: Instant,
         leader_start: Option<Offset>,
@@ -379,8 +374,8 @@ impl Follower {
     ) -> FollowerEffect {
         match leader_start {
             Some(start) if start > log.log_end => {
-                // Only what is committed is ever deleted. That counts once the log has begun anew: what
-                // it holds until then was never compared.
+                // The leader deletes only committed records. The high watermark advances only after the reset, because
+                // the old records were never compared with the leader's.
                 self.leader_high_watermark = self.leader_high_watermark.max(start);
                 self.change(FollowerEffect::ResetTo(start), start, log)
             }
@@ -398,15 +393,14 @@ impl Follower {
         log: &FollowerLog<'_>,
     ) -> FollowerEffect {
         if log.last_epoch.is_none() {
-            // Nothing is cut: all of it was deleted. After an unclean election other records may come to
-            // lie where the committed ones were.
+            // The log is empty, so nothing is lost. After an unclean election, new records may reuse committed offsets.
             if self.unclean_epoch.is_some() {
                 self.high_watermark = self.high_watermark.min(to);
             }
             self.activity = Activity::Changing;
             return effect;
         }
-        if to < self.high_watermark && !self.is_explained(log) {
+        if to < self.high_watermark && !self.predates_unclean_election(log) {
             self.activity = Activity::Ahead;
             return FollowerEffect::CommittedDataMissing {
                 truncate_to: to,
@@ -418,8 +412,8 @@ impl Follower {
         effect
     }
 
-    /// Whether everything committed here is older than an unclean election, which may have lost it.
-    fn is_explained(&self, log: &FollowerLog<'_>) -> bool {
+    /// Whether all committed records here are older than an unclean election, which may have lost them.
+    fn predates_unclean_election(&self, log: &FollowerLog<'_>) -> bool {
         let Some(unclean) = self.unclean_epoch else {
             return false;
         };

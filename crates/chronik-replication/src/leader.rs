@@ -1,9 +1,9 @@
 //! The leader's side of one partition, for one leader epoch.
 //!
 //! ```text
-//! metadata: you lead epoch e ──► Leader::new
+//! this node leads epoch e ─────► Leader::new
 //! append ──► check_append ──► Ok, append, on_append | refused: too few in sync
-//! journal window durable ──► on_local_durable ─┐
+//! the journal has synced ──► on_local_durable ─┐
 //! follower fetches ────────► on_fetch ─────────┼─► high watermark = min over the maximal ISR
 //! newer partition epoch ───► on_registration ──┤
 //! time, brokers change ────► check ────────────┼─► ISR proposal ──► controller ──► on_answer
@@ -11,11 +11,11 @@
 //! own log is damaged ──────► resign ───────────┘
 //! ```
 //!
-//! What the shell does with [`LeaderEffects`], whichever method gave them: release who waits for
-//! the high watermark, and send the proposal to the controller.
+//! The caller applies the returned [`LeaderEffects`]: it completes the requests that wait for the high watermark, and
+//! sends the proposal to the controller.
 //!
-//! Keeps I2, I3 and I6. The ISR itself is the controller's: this side only proposes, one proposal
-//! at a time (`leader/isr.rs`). Absent: the log, the network, the clock.
+//! Keeps I2, I3 and I6. Only the controller changes the ISR; the leader proposes one change at a time
+//! (`leader/isr.rs`). The maximal ISR is the ISR plus the proposed members. Absent: the log, the network, the clock.
 
 mod isr;
 mod removal;
@@ -38,7 +38,7 @@ pub use removal::{Absences, RemovalReview};
 use replica::Replica;
 pub use succession::LongerLog;
 
-/// A request that names another leader epoch than ours.
+/// A request's leader epoch differs from the leader's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EpochRefused {
     /// Older than ours: the client must refresh its metadata.
@@ -50,7 +50,7 @@ pub enum EpochRefused {
 /// Settings that a leader follows; they may change while it leads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaderSettings {
-    /// What counts as held: what is durable on a replica, or what it has fetched.
+    /// Whether a replica counts with its synced offset or with its fetch offset.
     pub durability: Durability,
     /// The effective `min.insync.replicas`.
     pub min_isr: MinIsr,
@@ -61,31 +61,31 @@ pub struct LeaderSettings {
 /// Where the leader's own log ends. Both are exclusive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaderLog {
-    /// What is on this node's stable storage (or, in `quorum-memory`, in its log).
+    /// The end of the synced records; in `quorum-memory`, the log end offset.
     pub durable_end: Offset,
-    /// Where the next record goes.
+    /// The log end offset.
     pub log_end: Offset,
 }
 
-/// What a follower's fetch says about the follower.
+/// The state that a follower reports in a fetch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FollowerFetch {
-    /// Who fetches.
+    /// The follower.
     pub node: NodeId,
-    /// In which of its lives.
+    /// The follower's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// Exclusive end of its log.
+    /// The follower's log end offset.
     pub fetch_offset: Offset,
-    /// Exclusive end of what is synced there, if it said so. In `quorum-memory` it says so only while
-    /// it has a backlog to sync ([`crate::BacklogSync`]), and then says zero.
+    /// The exclusive end of the follower's synced records. In `quorum-memory` this is `None`, or zero while the
+    /// follower has a backlog to sync ([`crate::BacklogSync`]).
     pub durable_offset: Option<Offset>,
-    /// Where its log starts.
+    /// The follower's log start offset.
     pub log_start: Offset,
     /// How far it has compacted.
     pub cleanup: CleanupReport,
 }
 
-/// How far a follower has come, as its leader knows.
+/// A follower's lag, as its leader knows it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FollowerProgress {
     /// The offsets that it lacks; `None` until it has fetched in this leader epoch.
@@ -102,19 +102,19 @@ pub struct FollowerProgress {
 /// Why a follower's fetch is not served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FetchRefused {
-    /// No replica of this partition: UNKNOWN_LEADER_EPOCH, one of the two is behind.
+    /// The node is not a replica, so its metadata or the leader's is outdated: UNKNOWN_LEADER_EPOCH.
     NotReplica,
-    /// From an earlier life of a node that has fetched in a later one: NOT_LEADER_OR_FOLLOWER.
+    /// The node has already fetched with a newer broker epoch: NOT_LEADER_OR_FOLLOWER.
     StaleBrokerEpoch,
     /// Beyond the leader's log end: OFFSET_OUT_OF_RANGE.
     BeyondEnd,
 }
 
-/// What follows from an event.
+/// The effects of an event, for the caller to apply.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[must_use]
 pub struct LeaderEffects {
-    /// The high watermark, if it moved: release who waits for it.
+    /// The new high watermark, if it has advanced.
     pub high_watermark: Option<Offset>,
     /// To be sent to the controller as AlterPartition; its outcome goes to [`Leader::on_answer`].
     pub proposal: Option<IsrProposal>,
@@ -125,19 +125,19 @@ pub struct LeaderEffects {
 pub struct Leader {
     node: NodeId,
     epoch: LeaderEpoch,
-    /// Where the log ended when this epoch began: the true high watermark was not above it.
+    /// The log end offset at the start of this epoch. No earlier leader's high watermark was above it.
     epoch_start: Offset,
     partition_epoch: PartitionEpoch,
     settings: LeaderSettings,
-    /// As the controller has it, with this node.
+    /// The committed ISR, including this node.
     isr: Vec<NodeId>,
-    /// As the controller has it.
+    /// The committed ELR.
     elr: Vec<NodeId>,
     /// A proposal whose outcome is not known.
     pending: Option<Pending>,
-    /// No proposal is sent before.
-    quiet_until: Option<Instant>,
-    /// Nothing is appended or committed before, because a follower is to take over.
+    /// No proposal is sent before this time.
+    backoff_until: Option<Instant>,
+    /// Appends and commits are suspended until this time, so that a follower can take over.
     yields_until: Option<Instant>,
     /// Exclusive. Never decreases.
     high_watermark: Offset,
@@ -149,15 +149,13 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Takes over: call it when the metadata names this node as leader under a leader epoch that it
-    /// does not lead yet, and only in a registration made after this process registered.
-    /// Truncations asked for by [`crate::Follower`] must be finished, and the log must have noted
-    /// the epoch's start before the first fetch or append.
+    /// Becomes the leader in a new leader epoch. The registration must be newer than this process's broker
+    /// registration. Truncations requested by [`crate::Follower`] must have finished, and the log must record the
+    /// epoch's start before the first fetch or append.
     ///
-    /// `known` is a position this node knows to be committed: what [`crate::Follower`] had or the
-    /// checkpoint says, and never below the log's start: only what is committed is deleted. With no
-    /// other in-sync replica everything durable is committed at once, if one is enough; otherwise
-    /// the high watermark waits for the followers.
+    /// `known` is this node's last high watermark, from [`crate::Follower`] or the checkpoint. It is at least the log
+    /// start offset, because only committed records are deleted. If this node alone is in sync and
+    /// `min.insync.replicas` is 1, all durable records are committed at once.
     pub fn new(
         now: Instant,
         node: NodeId,
@@ -175,7 +173,7 @@ impl Leader {
             isr: registration.isr.clone(),
             elr: registration.elr.clone(),
             pending: None,
-            quiet_until: None,
+            backoff_until: None,
             yields_until: None,
             high_watermark: known.min(log.durable_end),
             log,
@@ -188,44 +186,44 @@ impl Leader {
         leader
     }
 
-    /// The node that leads: this one.
+    /// This node's id.
     pub const fn node(&self) -> NodeId {
         self.node
     }
 
-    /// The epoch led.
+    /// The leader epoch.
     pub const fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// The newest state of the partition that it leads by.
+    /// The partition epoch of the latest registration.
     pub const fn partition_epoch(&self) -> PartitionEpoch {
         self.partition_epoch
     }
 
-    /// Exclusive end of what is committed.
+    /// The exclusive end of the committed records.
     pub const fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// Whether the high watermark has come to where this epoch began. Before, an earlier leader may
-    /// have told a later one.
+    /// Whether the high watermark has reached the start of this epoch. Until then, clients may have seen a higher one
+    /// from the previous leader.
     pub const fn has_caught_up(&self) -> bool {
         self.high_watermark.get() >= self.epoch_start.get()
     }
 
-    /// The ISR as the controller has it, with this node.
+    /// The committed ISR, including this node.
     pub fn isr(&self) -> &[NodeId] {
         &self.isr
     }
 
-    /// Whether another replica has everything committed, too: one in sync, or one that may be away.
+    /// Whether the ISR or the ELR has another replica.
     pub fn has_other_complete_replica(&self) -> bool {
         self.isr.len() > 1 || !self.elr.is_empty()
     }
 
-    /// Whether the controller may take `node` to hold everything committed: it is in the maximal ISR or
-    /// the ELR (I6).
+    /// Whether the controller may assume that `node` has all committed records: it is in the maximal ISR or the ELR
+    /// (I6).
     pub fn counts_on(&self, node: NodeId) -> bool {
         self.may_be_in_sync(node) || self.elr.contains(&node)
     }
@@ -236,7 +234,7 @@ impl Leader {
         self.may_be_in_sync(node) || self.followers.iter().any(is_awaited)
     }
 
-    /// How far a follower has come; `None` if the node is not one.
+    /// A follower's lag; `None` if the node is not a follower.
     pub fn follower_progress(&self, node: NodeId) -> Option<FollowerProgress> {
         let follower = self.followers.iter().find(|f| f.node == node)?;
         let position = follower.position(self.settings.durability);
@@ -264,13 +262,12 @@ impl Leader {
         self.high_watermark < self.log.log_end
     }
 
-    /// Exclusive end of what is durable on this node.
+    /// The exclusive end of the records that are durable on this node.
     pub const fn local_durable(&self) -> Offset {
         self.log.durable_end
     }
 
-    /// Checks a client's or follower's idea of the epoch; a client without one skips the check, a
-    /// follower always has one.
+    /// Validates a request's current leader epoch. Clients may omit it; followers always send it.
     pub fn check_epoch(&self, current: Option<LeaderEpoch>) -> Result<(), EpochRefused> {
         match current {
             _ if BrokenVariant::NoLeaderEpochCheck.is_active() => Ok(()),
@@ -289,7 +286,7 @@ impl Leader {
         Ok(())
     }
 
-    /// The log has grown to `log_end`; to be told under the lock under which it grew.
+    /// Records the new log end offset. The caller must still hold the lock of the append.
     pub fn on_append(&mut self, now: Instant, log_end: Offset) {
         if log_end > self.log.log_end {
             self.log.log_end = log_end;
@@ -306,10 +303,8 @@ impl Leader {
         self.advance()
     }
 
-    /// A follower fetches, or reports only what is durable: call it for every partition that the
-    /// request names, before reading, after [`Self::check_epoch`] and only if the follower's log
-    /// does not diverge (else what it holds below its fetch offset is not this log).
-    /// `own_log_start` is where this node's log starts.
+    /// Records a follower's offsets. Call it for every partition in a fetch, after [`Self::check_epoch`] and before
+    /// reading. The follower's log must not diverge, or its fetch offset would count records that are not the leader's.
     pub fn on_fetch(
         &mut self,
         now: Instant,
@@ -330,7 +325,7 @@ impl Leader {
             .broker_epoch
             .is_some_and(|known| known < fetch.broker_epoch)
         {
-            // What its earlier life held may be lost.
+            // The follower has restarted, and may have lost records.
             *follower = Replica::new(fetch.node, now, log_end, false);
         }
         follower.on_fetch(now, fetch, log_end, durability);
@@ -338,9 +333,8 @@ impl Leader {
         Ok(self.check(now, brokers))
     }
 
-    /// The metadata has a newer state of this partition under the same leader epoch. One that is
-    /// not newer changes nothing, and one of another leader epoch is for a new [`Leader`] or
-    /// [`crate::Follower`].
+    /// Applies a newer partition epoch within the same leader epoch, and ignores any other registration. A new leader
+    /// epoch needs a new [`Leader`] or [`crate::Follower`].
     pub fn on_registration(
         &mut self,
         now: Instant,
@@ -354,32 +348,32 @@ impl Leader {
             self.isr.clone_from(&registration.isr);
             self.elr.clone_from(&registration.elr);
             self.pending = None;
-            self.quiet_until = None;
+            self.backoff_until = None;
             self.set_replicas(now, &registration.replicas);
         }
         self.check(now, brokers)
     }
 
-    /// The settings that go with a registration: [`Self::on_registration`] comes next, and nothing is
-    /// committed by them with the in-sync replicas of before.
-    pub fn keep_settings(&mut self, settings: LeaderSettings) {
+    /// Stores settings without advancing the high watermark. Call it before [`Self::on_registration`], so that the new
+    /// settings never commit records with the old ISR.
+    pub fn stage_settings(&mut self, settings: LeaderSettings) {
         self.settings = settings;
-        // A follower may have got another class first. On an idle partition it says nothing again, and
-        // would lag for ever by what it said then (I12).
+        // A follower may have applied the new durability first. On an idle partition it does not report again, and
+        // would count as lagging for ever (I12).
         for follower in &mut self.followers {
-            follower.complete_if_at(self.log.log_end, settings.durability);
+            follower.mark_if_caught_up(self.log.log_end, settings.durability);
         }
     }
 
-    /// The topic's settings changed. Returns the high watermark if it moved; [`Self::check`] says
-    /// who is in sync by the new ones.
+    /// Applies new settings, and returns the high watermark if it has advanced. The next [`Self::check`] updates the
+    /// ISR.
     pub fn on_settings(&mut self, settings: LeaderSettings) -> Option<Offset> {
-        self.keep_settings(settings);
+        self.stage_settings(settings);
         self.advance()
     }
 
-    /// Up to where all live replicas have deleted records: what DeleteRecords waits for, to be
-    /// asked again after a follower's fetch.
+    /// The lowest log start offset of all live replicas, for which DeleteRecords waits. A follower's fetch can raise
+    /// it.
     pub fn low_watermark(&self, own_log_start: Offset, brokers: Brokers<'_>) -> Offset {
         let live = self.followers.iter().filter(|f| brokers(f.node).is_some());
         live.filter(|f| !f.is_empty())
@@ -398,8 +392,8 @@ impl Leader {
         }
     }
 
-    /// Moves the high watermark to what all of the maximal ISR hold. Below the minimal ISR it
-    /// stays: that is why replicas in the ELR hold everything committed.
+    /// Advances the high watermark to the lowest offset of the maximal ISR and the followers that are about to join. It
+    /// stays while the ISR is below `min.insync.replicas`, which is why the ELR has all committed records.
     fn advance(&mut self) -> Option<Offset> {
         if self.isr.len() < self.settings.min_isr.0 || self.yields_until.is_some() {
             return None;

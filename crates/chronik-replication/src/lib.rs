@@ -1,5 +1,4 @@
-//! One partition's replica state: who leads, who is in sync, how far data is committed, what a
-//! follower fetches and where it truncates.
+//! One partition's replica state: its leader, its ISR, its high watermark, and where a follower fetches and truncates.
 //!
 //! ```text
 //! metadata: this node leads epoch e ──► Leader      another node leads ──► Follower
@@ -10,9 +9,9 @@
 //!                                                           └─► Leader::on_registration
 //! ```
 //!
-//! Pure: it says what is to be done, and callers do it: no logs, sockets or clocks here. One
-//! replica is either [`Leader`] or [`Follower`], and a new one is made for every leader epoch. What
-//! the shell around them tells, under the partition's lock:
+//! This crate has no logs, sockets or clocks: it returns effects, which the server applies. A replica is a [`Leader`]
+//! or a [`Follower`], and gets a new one in every leader epoch. The server makes these calls under the partition's
+//! lock:
 //!
 //! | when | [`Leader`] | [`Follower`] |
 //! |---|---|---|

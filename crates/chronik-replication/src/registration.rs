@@ -1,22 +1,21 @@
-//! What the metadata says about a partition, as far as its replicas need it.
+//! The part of a partition's metadata that its replicas need.
 
 use chronik_types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch};
 
-/// A partition's registration: one state of the metadata log, never a guess.
+/// A partition's state as committed in the metadata log. It never includes a proposed change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Registration {
     /// Raised whenever the leader is set.
     pub leader_epoch: LeaderEpoch,
     /// Raised at every change.
     pub partition_epoch: PartitionEpoch,
-    /// Where the partition is stored.
+    /// The assigned replicas.
     pub replicas: Vec<NodeId>,
-    /// Who holds everything that is committed.
+    /// The in-sync replicas, which have all committed records.
     pub isr: Vec<NodeId>,
-    /// Who held everything that is committed when it left the ISR, and still does.
+    /// The eligible leader replicas (KIP-966): they have left the ISR, and still have all committed records.
     pub elr: Vec<NodeId>,
 }
 
-/// Under which incarnation this node's metadata image has a broker that may be in sync; `None` for
-/// one that is unknown, fenced or shutting down.
+/// Returns the broker epoch of a broker that may join the ISR; `None` if it is unknown, fenced or shutting down.
 pub type Brokers<'a> = &'a dyn Fn(NodeId) -> Option<BrokerEpoch>;

@@ -94,7 +94,7 @@ use crate::services::Services;
 use crate::share::ShareConnection;
 use crate::telemetry::clients::{ClientActivity, ClientRequest};
 
-/// Every API that clients are served, by key.
+/// The APIs for clients, ordered by key.
 pub(crate) const TABLE: &[Api] = &[
     Api::of::<produce::Produce>(),
     Api::of::<fetch::Fetch>(),
@@ -202,11 +202,10 @@ pub(crate) type PendingAnswer = BoxFuture<'static, Result<Answer, Refused>>;
 
 /// Handles one API.
 pub(crate) trait Handler: 'static {
-    /// The request.
     type Request: Request<Response: Send + ThrottleTime> + Send;
     /// The versions served, which are the ones advertised.
     const VERSIONS: RangeInclusive<i16>;
-    /// What the client needs from the ACLs.
+    /// The ACLs that the request requires.
     const ACCESS: Access<Self::Request>;
     /// Whether a request may start while earlier responses on its connection are still pending.
     const IS_PIPELINED: bool = false;
@@ -256,13 +255,13 @@ impl<R> From<R> for Completed<R> {
     }
 }
 
-/// What handlers may know about the connection a request came on.
+/// The state of a request's connection.
 #[derive(Debug)]
 pub(crate) struct ConnectionInfo {
     /// Speeds up the authorization of repeated requests.
     pub(crate) allowed_topics: Mutex<AllowedTopics>,
     pub(crate) last_fetch: LastFetch,
-    /// Set once the node has been cut off.
+    /// Set once the node has lost contact with the controller, and steers clients to other brokers.
     pub(crate) steering: Mutex<Option<Box<steering::Steering>>>,
     /// The name of the listener it came in on.
     pub(crate) listener: Arc<str>,
@@ -326,9 +325,9 @@ impl RequestMemory {
     }
 }
 
-/// What goes back to the client.
+/// The outcome of a request, for the connection to send.
 pub(crate) enum Answer {
-    /// These bytes; the reservation is released once they are sent.
+    /// A response. Its reservation is released once it is sent.
     Reply {
         reply: Reply,
         held: Option<Reservation>,
@@ -453,7 +452,7 @@ pub(crate) async fn admit(
         if !node.wait_for_acls(&principal).await {
             return Err(Refused::NoCluster);
         }
-        // A right that was revoked through another node must not change anything here.
+        // An ACL that was deleted through another node must not authorize a change here.
         if api.needs.is_administrative(api_key) && !has_current_acls(&node).await {
             return Err(Refused::StaleAcls);
         }

@@ -53,14 +53,15 @@ pub(crate) async fn append_batch(
     }
     let instant = node.env.clock.now();
     let earlier_error = sequenced.and_then(|b| node.refusals.batches.error_before(&b, instant));
-    // With state, the log checks the order: the earlier batch may have reached another leader.
+    // If the log has the producer's state, it checks the sequence itself: the earlier batch may have reached another
+    // leader.
     if let (Some(code), Some(batch)) = (earlier_error, sequenced)
         && !partition.has_producer(batch.producer_id())
     {
         return Err(Rejected::EarlierBatchRefused(code));
     }
     node.cold_reads.note_write(instant);
-    // Another producer may have been faster by a moment.
+    // A producer's first batch also counts as the log's first if another producer wrote just before it.
     let is_first = sequenced
         .zip(partition.first_written.get())
         .is_some_and(|(batch, at)| {

@@ -1,14 +1,12 @@
-//! The runtime of coordinators: which partitions of a coordinator's topic this node serves, and the
-//! way to them.
+//! The coordinator runtime: loads and unloads shards, and routes requests to them.
 //!
-//! A shard is one partition of that topic with the state that its log says. Leading the partition
-//! makes this node the coordinator of what is in it: a task loads the log, then owns the state
-//! (`shard`), through every leader epoch until another node leads. While one does, its state is kept up
-//! to date beside the replica (`warm`). Keeps I9: who does not lead answers NOT_COORDINATOR, who is still
-//! loading says so.
+//! A shard is the state of one partition of a coordinator's topic, and the partition's leader is its coordinator. A
+//! task loads the log, and then owns the state (`shard`) until another node leads. Followers keep a copy of the state
+//! current (`warm`). Keeps I9: other nodes return NOT_COORDINATOR, and a loading shard returns
+//! COORDINATOR_LOAD_IN_PROGRESS.
 //!
-//! What it coordinates is the state machine's to know (`served_shard`); `groups` has that of groups.
-//! A state machine may write transactional batches and markers, and replays them in the order of the log.
+//! The runtime is generic over the state machine (`served_shard`); `groups` adapts the group coordinator. A state
+//! machine may write transactional batches and markers, and replays them in the order of the log.
 
 pub(crate) mod client_reason;
 mod groups;
@@ -47,8 +45,8 @@ use warm::Warm;
 /// Requests that wait for one shard's task; more wait in their connections.
 const QUEUE_MAX: usize = 1024;
 
-/// How long a request waits for a shard to load: a start takes less, and its clients need not
-/// come again. After this they are told that it loads.
+/// How long a request waits for a shard before it gets COORDINATOR_LOAD_IN_PROGRESS. Most loads are faster, so their
+/// clients need no retry.
 const LOAD_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The shards of one coordinator that this node serves.
@@ -58,7 +56,7 @@ struct CoordinatorRuntime<S: ServedShard> {
     settings: S::Settings,
     replicas: Arc<ReplicaManager>,
     shards: RwLock<BTreeMap<PartitionId, Arc<Shard<S>>>>,
-    /// Of partitions that others lead.
+    /// The state of the partitions that this node follows.
     warm: Mutex<BTreeMap<PartitionId, Warm<S>>>,
     /// The latest metadata for a state machine that reads it; a new shard gets it first.
     metadata: Mutex<Option<Arc<dyn ClusterMetadata>>>,
@@ -66,7 +64,7 @@ struct CoordinatorRuntime<S: ServedShard> {
     serving_since: Arc<OnceLock<chronik_types::Instant>>,
 }
 
-/// A shard's task, seen from outside. The task ends when this is dropped.
+/// The handle of a shard's task. The task ends when this is dropped.
 struct Shard<S: ServedShard> {
     topic: TopicId,
     /// The leader epoch in which this node began to lead.
@@ -76,12 +74,12 @@ struct Shard<S: ServedShard> {
     loaded: watch::Receiver<Option<LoadFacts>>,
 }
 
-/// How the loading of a shard went.
+/// The statistics of a shard's load.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct LoadFacts {
     /// Records that could not be read.
     unreadable: u64,
-    /// Parts of the log that were passed over.
+    /// Corrupt ranges that were skipped.
     damaged: u64,
     took: Duration,
 }
@@ -100,7 +98,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         }
     }
 
-    /// The partition that keeps what has this name: a group's id, or whatever is coordinated.
+    /// The partition for a coordinator key, such as a group id.
     fn place(&self, image: &MetadataImage, name: &str) -> Result<PartitionId, ErrorCode> {
         let topic = image.topic(S::TOPIC);
         let topic = topic.ok_or(ErrorCode::NotCoordinator)?;
@@ -108,8 +106,8 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         Ok(partition_of(name, partitions))
     }
 
-    /// Asks one shard. The code says that this node is not, or not yet, the coordinator, or that
-    /// what the answer tells was not committed in time.
+    /// Sends a request to a shard. Fails if this node is not the coordinator, is still loading, or cannot commit in
+    /// time.
     async fn ask(
         &self,
         partition: PartitionId,
@@ -128,12 +126,12 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         guard: Option<VerificationGuard>,
     ) -> Result<S::Reply, ErrorCode> {
         let (reply, answer) = oneshot::channel();
-        let asked = Command::Ask(Box::new(request), reply, memory, guard);
+        let asked = Command::Request(Box::new(request), reply, memory, guard);
         self.send(partition, asked).await?;
         answer.await.unwrap_or(Err(ErrorCode::NotCoordinator))
     }
 
-    /// What `look` finds in the state of a shard, which is not waited for while it loads.
+    /// Runs `look` on a shard's state. Fails at once if the shard is loading.
     async fn look<T: Send + 'static>(
         &self,
         partition: PartitionId,
@@ -141,10 +139,10 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
     ) -> Result<T, ErrorCode> {
         let (reply, answer) = oneshot::channel();
         let look = move |shard: &S| {
-            // Whoever asked may have gone.
+            // The caller may have stopped waiting.
             let _ = reply.send(look(shard));
         };
-        self.send_now(partition, Command::Look(Box::new(look)))
+        self.send_now(partition, Command::Inspect(Box::new(look)))
             .await?;
         answer.await.map_err(|_| ErrorCode::NotCoordinator)
     }
@@ -154,7 +152,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         self.lock_read().keys().copied().collect()
     }
 
-    /// How the loading of the shards went that have been loaded.
+    /// The statistics of all loaded shards.
     fn load_facts(&self) -> Vec<LoadFacts> {
         let shards = self.lock_read();
         shards
@@ -196,8 +194,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         self.warm.lock()
     }
 
-    /// Carries out what changed, after the partitions themselves have. Called in the order of the
-    /// metadata log.
+    /// Applies a metadata delta, after the replica manager has. Called in the order of the metadata log.
     fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
         let mut deleted: Vec<(Str, TopicId)> = Vec::new();
         for (id, change) in &delta.topics {
@@ -225,7 +222,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
             .topic_by_id(topic)
             .and_then(|topic| topic.partition(partition));
         let held = self.replicas.get(topic, partition);
-        // What an earlier life led is not led yet.
+        // A leadership from before this process registered does not count.
         let since = held.as_ref().ok().and_then(|held| held.led_since());
         let mut shards = self.shards.write();
         let served = shards
@@ -234,12 +231,11 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         if served.is_some() && served == since.map(|since| (topic, since)) {
             return;
         }
-        // What was served before another node led ends here: its task sees that nobody can ask it.
+        // Dropping the handle closes the old shard's queue, which ends its task.
         shards.remove(&partition);
         let mut warm = self.lock_warm();
         let Ok(held) = held else {
-            // It is not held here, or its log could not be opened, which is reported where it was
-            // tried.
+            // This node has no replica, or the replica manager has logged why it cannot open the log.
             warm.remove(&partition);
             return;
         };
@@ -255,7 +251,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         };
         let warm = warm.remove(&partition).filter(|warm| warm.follows(topic));
         let (commands, queue) = mpsc::channel(QUEUE_MAX);
-        // Before any request; a new queue has room.
+        // Queued before any request. The new queue is empty, so this cannot fail.
         if let Some(metadata) = self.metadata.lock().clone() {
             let _ = commands.try_send(Command::Metadata(metadata));
         }

@@ -1,7 +1,7 @@
 //! Brokers: registration, fencing, unfencing, shutdown, full disks, removal.
 //!
-//! Keeps I5 and I3: a new life of a broker begins fenced, and everything it led gets another
-//! leader epoch before it can lead again, because it may have come back with a shorter log.
+//! Keeps I5 and I3. A restarted broker registers as fenced, and its partitions get a new leader epoch before it can
+//! lead again, because its logs may have become shorter.
 
 use std::collections::BTreeSet;
 
@@ -96,7 +96,7 @@ fn same_facts(before: &BrokerRegistration, request: &RegisterBroker) -> bool {
         && before.features == request.features
 }
 
-/// A directory belongs to one node: any other that has it, has a copy.
+/// Refuses a directory id that another node has registered, which means a copied directory.
 fn check_directory(image: &MetadataImage, request: &RegisterBroker) -> ItemResult<()> {
     let is_taken = |broker: &&BrokerRegistration| {
         broker.node != request.node && broker.directory_id == request.directory_id
@@ -134,8 +134,8 @@ fn check_features(image: &MetadataImage, request: &RegisterBroker) -> ItemResult
     Ok(())
 }
 
-/// Takes the broker out of what it led and was in sync for. Where its data is not what it was, it
-/// also leaves the ELR.
+/// Removes a restarted broker from its leaderships and ISRs, and from the ELRs of partitions whose data it may have
+/// lost.
 fn end_previous_broker_epoch(
     image: &MetadataImage,
     departed: &BTreeSet<NodeId>,
@@ -144,25 +144,25 @@ fn end_previous_broker_epoch(
     records: &mut Vec<MetadataRecord>,
 ) {
     let same_directory = before.is_some_and(|before| before.directory_id == request.directory_id);
-    // One that was removed and comes back: its directory was forgotten with it.
+    // A removed broker that returns has no registered directory to compare with.
     let returns = before.is_none() && request.directory_state != DirectoryState::Lost;
     let is_last = before.map(|before| before.broker_epoch) == request.previous_broker_epoch;
     let unsynced: BTreeSet<_> = request.unsynced.iter().collect_btree();
     let loss = |topic: &TopicImage, id: PartitionId, state: &PartitionRegistration| {
-        // Where nobody else has the partition, whatever is there is the best there is.
+        // A sole replica stays electable, because there is no better copy.
         let worst = if state.copies() == 1 && (same_directory || returns) {
             Loss::Tail
         } else {
             Loss::Everything
         };
         match request.directory_state {
-            // Another directory may be an old one, whatever it says of itself.
+            // Another directory may be an outdated one, whatever state it reports.
             _ if !same_directory || request.damaged.contains(&(topic.id, id)) => Some(worst),
             DirectoryState::Clean if is_last => None,
-            // An old copy of a directory says of itself that it was stopped cleanly, too. As the last leader it
-            // would be elected, and a replica that returns later would be truncated to it.
+            // An old copy of a directory also reports a clean shutdown. As the last leader it would be elected, and a
+            // replica that returns later would be truncated to it.
             DirectoryState::Clean => Some(worst),
-            // The topic may have been of the other class when its last records were written.
+            // The topic may have been `quorum-memory` when its last records were written.
             DirectoryState::Intact => {
                 let in_memory = image.durability(&topic.name) == Durability::QuorumMemory;
                 (in_memory || unsynced.contains(&(topic.id, id))).then_some(Loss::Tail)
@@ -173,7 +173,7 @@ fn end_previous_broker_epoch(
     withdraw(image, departed, request.node, &loss, records);
 }
 
-/// Partition changes for a broker that may not lead and be in sync any more, nor those that have departed with it.
+/// Removes a broker, and those that have departed with it, from all leaderships and ISRs.
 fn withdraw(
     image: &MetadataImage,
     departed: &BTreeSet<NodeId>,
@@ -224,7 +224,8 @@ pub(super) fn update_status(
     match request.status {
         WantedStatus::Unfenced => {
             if shutting_down {
-                // It asked for this before it began to leave; its next life may lead again.
+                // The request is from before the controlled shutdown began. The broker can be unfenced after its
+                // restart.
                 return Err(ApiError::new(
                     ErrorCode::InvalidRequest,
                     format!("Broker {node} is shutting down."),
@@ -309,7 +310,7 @@ fn update_health(
     let is_active = |node| image.is_active(node);
     for topic in image.topics() {
         let mut rules = election(image, &topic.name, &is_active, None);
-        // The image is the one before.
+        // The image does not have this broker's new status yet.
         rules.full.retain(|other| *other != node);
         rules.full.extend(full.then_some(node));
         rules.faulty.retain(|other| *other != node);
@@ -345,7 +346,7 @@ fn push_status(node: NodeId, fenced: bool, shutting_down: bool, records: &mut Ve
     });
 }
 
-/// A broker that has become active leads what nobody leads and it may.
+/// Elects leaders for the leaderless partitions of a broker that has become active.
 fn elect_leaderless(image: &MetadataImage, node: NodeId, records: &mut Vec<MetadataRecord>) {
     let is_active = |other| other == node || image.is_active(other);
     for topic in image.topics() {

@@ -1,6 +1,6 @@
-//! Elections that somebody asks for: an operator, or the balance of leaders.
+//! Elections on request: ElectLeaders, and the automatic leader rebalance.
 //!
-//! Everything else that elects does so because a broker came or went.
+//! Elections after a broker's failure or return are in `brokers.rs`.
 
 use std::collections::BTreeSet;
 
@@ -23,8 +23,7 @@ use crate::response::{BalancedLeaders, PartitionResults};
 /// The most leaderships one decision moves, as in Kafka.
 pub(super) const MOVED_AT_ONCE: usize = 1000;
 
-/// Elects as an operator asks. Where he names no partitions, those that need no election are not in
-/// the answer.
+/// Handles ElectLeaders. If the request names no partitions, the response omits those that need no election.
 pub(super) fn elect(
     image: &MetadataImage,
     request: &ElectLeaders,
@@ -57,7 +56,7 @@ struct Elections<'a> {
     image: &'a MetadataImage,
     kind: ElectionType,
     log_ends: Option<&'a LogEnds>,
-    /// Whoever asks twice is answered twice, and changes once.
+    /// A partition that is named twice is changed only once.
     changed: BTreeSet<(&'a str, PartitionId)>,
     records: &'a mut Vec<MetadataRecord>,
 }
@@ -82,7 +81,7 @@ impl<'a> Elections<'a> {
     fn named(&mut self, name: &str, id: PartitionId) -> ItemResult<()> {
         let unknown = |what: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, what);
         let topic = self.image.topic(name).ok_or_else(|| {
-            // What cannot be a name is not repeated for every partition asked for.
+            // An oversized name is shortened, because the message is repeated for every partition.
             let name: String = name.chars().take(249).collect();
             unknown(format!("No such topic as {name}"))
         })?;
@@ -155,7 +154,7 @@ impl<'a> Elections<'a> {
         Ok(())
     }
 
-    /// The running replica with the most records, if the logs decide. Of equal ones it is the first.
+    /// The running replica with the longest log, if log ends were collected. The first replica wins a tie.
     fn longest_replica(
         &self,
         topic: &TopicImage,
@@ -177,12 +176,12 @@ impl<'a> Elections<'a> {
     }
 }
 
-/// What changed configurations mean for partitions: who is in the ELR depends on
-/// `min.insync.replicas`, and a partition without a leader may have one once unclean election is on.
+/// Updates partitions after a configuration change: the ELR depends on `min.insync.replicas`, and enabling unclean
+/// election may give a partition a leader.
 ///
-/// Where more replicas are needed from now on, the partition epoch rises in any case. A leader that has
-/// not heard of it commits with fewer, and what it proposes meanwhile is refused: else those that it
-/// leaves out would be in the ELR without what it commits.
+/// A higher `min.insync.replicas` always raises the partition epoch. That refuses the proposals of a leader that still
+/// commits with the old value. Otherwise the replicas that it removes would enter the ELR without all committed
+/// records.
 pub(super) fn reconsider(image: &MetadataImage, records: &mut Vec<MetadataRecord>) {
     const NAMES: &[&str] = &["min.insync.replicas", "unclean.leader.election.enable"];
     let resources: BTreeSet<_> = records
@@ -230,7 +229,7 @@ pub(super) fn reconsider(image: &MetadataImage, records: &mut Vec<MetadataRecord
     records.extend(changes);
 }
 
-/// Gives brokers back everything that they are to lead and can.
+/// Moves leaderships back to their preferred replicas.
 pub(super) fn balance(image: &MetadataImage, records: &mut Vec<MetadataRecord>) -> BalancedLeaders {
     let is_active = |node| image.is_active(node);
     let mut answer = BalancedLeaders::default();

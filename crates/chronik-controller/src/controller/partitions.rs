@@ -1,4 +1,4 @@
-//! Partitions: adding some to a topic, and a leader's proposal of in-sync replicas.
+//! CreatePartitions and AlterPartition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -79,7 +79,7 @@ fn create_one(
         ));
     }
     if topic.name.is_internal() {
-        // I9: a group's partition follows from their number.
+        // I9: a group's coordinator depends on the number of partitions.
         return Err(ApiError::new(
             ErrorCode::InvalidPartitions,
             format!(
@@ -156,7 +156,7 @@ pub(super) fn alter(
     for (id, items) in &request.topics {
         let mut asked = BTreeSet::new();
         let mut answer = |item: &AlterPartitionItem| {
-            // A second proposal rests on a state that the first has replaced.
+            // A second proposal for the partition is based on the epoch that the first has replaced.
             let result = if asked.insert(item.partition) {
                 alter_one(image, request.node, *id, item, records)
             } else {
@@ -184,7 +184,7 @@ pub(super) fn may_follow(
     !is_spared || state.isr.contains(&node) || state.isr.len() < image.min_isr(&topic.name, state)
 }
 
-/// Kafka's order of checks, so that a stale leader and a stale controller are told apart.
+/// The checks are in Kafka's order, which distinguishes a stale leader from a stale controller.
 fn alter_one(
     image: &MetadataImage,
     sender: NodeId,
@@ -233,7 +233,7 @@ fn alter_one(
     let mut isr: Vec<_> = item.isr.iter().map(|(node, _)| *node).collect();
     drop_spared_followers(image, topic, &mut isr, before);
     let is_active = |node| image.is_active(node);
-    // Kafka's leaders never leave themselves out. Here one does whose log is damaged.
+    // Unlike in Kafka, a leader may propose an ISR without itself. It does so when its log is damaged.
     let lost = (!proposed.contains(&sender)).then_some((sender, Loss::Everything));
     let rules = election(image, &topic.name, &is_active, lost);
     match rules.change(before, &isr) {

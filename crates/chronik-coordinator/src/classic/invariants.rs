@@ -5,7 +5,7 @@ use crate::group::shared::Shared;
 
 impl ClassicGroup {
     /// Panics if an invariant of the group does not hold. Gives what its members hold, in bytes.
-    pub(crate) fn check_invariants(&self, sh: &Shared) -> usize {
+    pub(crate) fn check_invariants(&self, shared: &Shared) -> usize {
         let id = &self.id;
         let joining = self.members.values().filter(|m| m.join.is_some()).count();
         assert_eq!(
@@ -32,7 +32,7 @@ impl ClassicGroup {
             for ticket in [member.join, member.sync].into_iter().flatten() {
                 if let Some(ticket) = ticket.ticket {
                     let place = (id.clone(), name.clone());
-                    assert_eq!(sh.parked.get(&ticket), Some(&place), "{id}: {ticket:?}");
+                    assert_eq!(shared.parked.get(&ticket), Some(&place), "{id}: {ticket:?}");
                 }
             }
         }

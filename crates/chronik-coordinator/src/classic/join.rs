@@ -1,8 +1,8 @@
-//! JoinGroup: who may join, as whom, and when that begins a rebalance.
+//! JoinGroup: admits members, assigns their ids, and starts rebalances.
 //!
-//! A dynamic member without an id is given one first if its client can join with it (KIP-394).
-//! A static member (KIP-345) is known by its instance: a new process takes over the instance under
-//! a new id, and in a stable group without a rebalance as long as the chosen protocol stays.
+//! A dynamic member without an id first gets MEMBER_ID_REQUIRED, if its client supports that (KIP-394). A static member
+//! (KIP-345) is identified by its instance id, and a restarted one replaces the old member under a new member id. In a
+//! stable group that needs no rebalance, unless the selected protocol changes.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use chronik_protocol::generated::join_group_response::JoinGroupResponseMember;
 use chronik_types::ErrorCode;
 
 use super::{
-    ClassicGroup, ClassicState, Pending, answer_join, answer_sync, join_error, sync_error, words,
+    ClassicGroup, ClassicState, Pending, answer_join, answer_sync, client_reason, join_error,
+    sync_error,
 };
 use crate::classic::member::{
     MEMBER_EXTRA, Member, Parked, detached, join_weight, new_id, pending_weight,
@@ -25,10 +26,10 @@ use crate::group::reply::Reply;
 use crate::group::request::{JoinGroup, PROTOCOLS_MAX, Protocol, truncated};
 use crate::group::shared::Shared;
 
-/// How long a member's first JoinGroup may wait: without an id it can send no heartbeat.
+/// A new member's session timeout until its first JoinGroup completes. It cannot send heartbeats before that.
 const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// A static member that takes over its instance in a stable group, once that is stored.
+/// The replacement of a static member in a stable group, which takes effect once it is stored.
 #[derive(Debug)]
 pub(crate) struct Replacement {
     pub(crate) join: JoinGroup,
@@ -38,39 +39,39 @@ pub(crate) struct Replacement {
 }
 
 impl ClassicGroup {
-    /// A member joins. Gives a takeover that has to be stored first; the record is gathered.
+    /// Handles JoinGroup. Returns a replacement if its record, now in the decision, must be stored first.
     pub(crate) fn join(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         join: JoinGroup,
         ticket: Ticket,
     ) -> Option<Replacement> {
-        if let Err(error) = self.admit(sh, now, &join) {
-            // A full group forgets whom it refuses.
+        if let Err(error) = self.admit(shared, now, &join) {
+            // A full group removes the member that it refuses, so the response has no member id.
             let member = join.member.as_ref();
             let member = member.filter(|_| error != ErrorCode::GroupMaxSizeReached);
             let refused = join_error(error, member);
-            sh.answer(ticket, Reply::JoinGroup(refused), After::Now);
+            shared.answer(ticket, Reply::JoinGroup(refused), After::Now);
             return None;
         }
         match join.member.clone() {
-            None => self.join_as_new(sh, now, join, ticket),
+            None => self.join_as_new(shared, now, join, ticket),
             Some(id) => {
-                if let Err(error) = self.join_as(sh, now, &id, join, ticket) {
+                if let Err(error) = self.join_as(shared, now, &id, join, ticket) {
                     let refused = join_error(error, Some(&id));
-                    sh.answer(ticket, Reply::JoinGroup(refused), After::Now);
+                    shared.answer(ticket, Reply::JoinGroup(refused), After::Now);
                 }
                 None
             }
         }
     }
 
-    /// Whether there is room, and a protocol in common.
-    fn admit(&mut self, sh: &mut Shared, now: Now, join: &JoinGroup) -> Result<(), ErrorCode> {
+    /// Checks the group's size and memory limits, and that all members have a protocol in common.
+    fn admit(&mut self, shared: &mut Shared, now: Now, join: &JoinGroup) -> Result<(), ErrorCode> {
         let known = join.member.as_ref().and_then(|id| self.members.get(id));
         let (charged, is_joining) = known.map_or((0, false), |m| (m.charged, m.join.is_some()));
-        let max = sh.settings.group_size_max;
+        let max = shared.settings.group_size_max;
         let has_room = match self.state {
             ClassicState::Empty => true,
             ClassicState::PreparingRebalance => is_joining || self.joining < max,
@@ -81,24 +82,26 @@ impl ClassicGroup {
         let full = Err(ErrorCode::GroupMaxSizeReached);
         if !has_room {
             if let Some(id) = &join.member
-                && self.drop_member(sh, id).is_some()
+                && self.drop_member(shared, id).is_some()
             {
                 self.event(
-                    sh,
+                    shared,
                     now,
                     format!("member {id} removed: the group has reached group.max.size"),
                 );
-                self.maybe_complete_join(sh, now);
+                self.maybe_complete_join(shared, now);
             }
             return full;
         }
         let weight = join_weight(join);
-        if weight > charged && sh.held_bytes + (weight - charged) > sh.settings.held_bytes_max {
+        if weight > charged
+            && shared.held_bytes + (weight - charged) > shared.settings.held_bytes_max
+        {
             return full;
         }
         let fits = match known {
-            Some(_) => weight <= charged || sh.charge.fits_known(weight - charged),
-            None => sh.charge.fits(weight + MEMBER_EXTRA),
+            Some(_) => weight <= charged || shared.charge.fits_known(weight - charged),
+            None => shared.charge.fits(weight + MEMBER_EXTRA),
         };
         if !fits {
             return full;
@@ -125,7 +128,7 @@ impl ClassicGroup {
 
     fn join_as_new(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         join: JoinGroup,
         ticket: Ticket,
@@ -133,34 +136,34 @@ impl ClassicGroup {
         let id = new_id(&join);
         let known = join.instance.as_ref().and_then(|i| self.statics.get(i));
         if let Some(old) = known.cloned() {
-            return self.take_over(sh, now, old, id, join, ticket);
+            return self.take_over(shared, now, old, id, join, ticket);
         }
         if join.requires_known_member_id && join.instance.is_none() {
-            let reply = self.give_id(sh, now, &join, id);
-            sh.answer(ticket, Reply::JoinGroup(reply), After::Now);
+            let reply = self.assign_member_id(shared, now, &join, id);
+            shared.answer(ticket, Reply::JoinGroup(reply), After::Now);
         } else {
-            self.add(sh, now, id, &join, ticket);
+            self.add(shared, now, id, &join, ticket);
         }
         None
     }
 
-    fn give_id(
+    fn assign_member_id(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         join: &JoinGroup,
         id: Str,
     ) -> JoinGroupResponse {
-        if self.pending.len() >= sh.settings.pending_members_max {
+        if self.pending.len() >= shared.settings.pending_members_max {
             return join_error(ErrorCode::GroupMaxSizeReached, None);
         }
         let pending = Pending {
             ends: now.instant + join.session_timeout,
             charged: pending_weight(&id),
         };
-        sh.hold(0, pending.charged);
-        sh.charge.change(0, MEMBER_EXTRA);
-        sh.arm(&self.id, Kind::Pending(id.clone()), pending.ends);
+        shared.hold(0, pending.charged);
+        shared.charge.change(0, MEMBER_EXTRA);
+        shared.arm(&self.id, Kind::Pending(id.clone()), pending.ends);
         let reply = join_error(ErrorCode::MemberIdRequired, Some(&id));
         self.pending.insert(id, pending);
         reply
@@ -169,7 +172,7 @@ impl ClassicGroup {
     /// A member that has an id joins.
     fn join_as(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         id: &Str,
         join: JoinGroup,
@@ -180,7 +183,7 @@ impl ClassicGroup {
                 // Ids are given out to dynamic members only.
                 return Err(ErrorCode::UnknownServerError);
             }
-            self.add(sh, now, id.detached(), &join, ticket);
+            self.add(shared, now, id.detached(), &join, ticket);
             return Ok(());
         }
         self.check_member(id, join.instance.as_ref())?;
@@ -189,19 +192,19 @@ impl ClassicGroup {
         match self.state {
             ClassicState::Empty => Err(ErrorCode::UnknownMemberId),
             ClassicState::CompletingRebalance if same => {
-                let reply = self.joined(id, is_leader);
-                sh.answer(ticket, Reply::JoinGroup(reply), After::AfterAppended);
+                let reply = self.join_response(id, is_leader);
+                shared.answer(ticket, Reply::JoinGroup(reply), After::Commit);
                 Ok(())
             }
             ClassicState::Stable if same && !is_leader => {
-                let reply = self.joined(id, false);
-                sh.answer(ticket, Reply::JoinGroup(reply), After::AfterAppended);
+                let reply = self.join_response(id, false);
+                shared.answer(ticket, Reply::JoinGroup(reply), After::Commit);
                 Ok(())
             }
             ClassicState::PreparingRebalance
             | ClassicState::CompletingRebalance
             | ClassicState::Stable => {
-                self.update(sh, id, &join, ticket);
+                self.update(shared, id, &join, ticket);
                 let why = if is_leader && same {
                     "the leader rejoined"
                 } else if same {
@@ -209,16 +212,16 @@ impl ClassicGroup {
                 } else {
                     "the member's metadata changed"
                 };
-                let reason = format!("{why}: member {id}; client reason: {}", words_of(&join));
-                self.rebalance_or_complete(sh, now, &reason);
+                let reason = format!("{why}: member {id}; client reason: {}", join_reason(&join));
+                self.rebalance_or_complete(shared, now, &reason);
                 Ok(())
             }
         }
     }
 
-    /// A member becomes one of the group.
-    fn add(&mut self, sh: &mut Shared, now: Now, id: Str, join: &JoinGroup, ticket: Ticket) {
-        self.drop_pending(sh, &id);
+    /// Adds a new member, and parks its JoinGroup.
+    fn add(&mut self, shared: &mut Shared, now: Now, id: Str, join: &JoinGroup, ticket: Ticket) {
+        self.drop_pending(shared, &id);
         if self.is_initial() {
             self.new_member_added = true;
         }
@@ -226,37 +229,37 @@ impl ClassicGroup {
             self.protocol_type = Some(join.protocol_type.detached());
         }
         let mut member = Member::from_join(id.clone(), join);
-        member.join = Some(park(sh, &self.id, &id, ticket));
+        member.join = Some(park(shared, &self.id, &id, ticket));
         member.is_new = true;
         member.session_ends = now.instant + NEW_MEMBER_JOIN_TIMEOUT;
-        sh.arm(&self.id, Kind::Session(id.clone()), member.session_ends);
-        self.insert(sh, member);
+        shared.arm(&self.id, Kind::Session(id.clone()), member.session_ends);
+        self.insert(shared, member);
         let host = truncated(&join.client.host, 64);
         let client = truncated(&join.client.id, 256);
         self.event(
-            sh,
+            shared,
             now,
             format!("member {id} (client {client} at {host}) joined"),
         );
-        let reason = format!("new member {id}; client reason: {}", words_of(join));
-        self.rebalance_or_complete(sh, now, &reason);
+        let reason = format!("new member {id}; client reason: {}", join_reason(join));
+        self.rebalance_or_complete(shared, now, &reason);
     }
 
-    /// A member that joins again may say something new, and waits.
-    fn update(&mut self, sh: &mut Shared, id: &Str, join: &JoinGroup, ticket: Ticket) {
-        let parked = park(sh, &self.id, id, ticket);
-        self.set_protocols(sh, id, join);
+    /// Updates a rejoining member's protocols and timeouts, and parks its JoinGroup.
+    fn update(&mut self, shared: &mut Shared, id: &Str, join: &JoinGroup, ticket: Ticket) {
+        let parked = park(shared, &self.id, id, ticket);
+        self.set_protocols(shared, id, join);
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
         let earlier = member.join.replace(parked);
         self.joining += usize::from(earlier.is_none());
-        // Its client has given up on the earlier request, or it would not ask again.
+        // A second JoinGroup means that the client has abandoned the first.
         let reply = join_error(ErrorCode::RebalanceInProgress, Some(id));
-        answer_join(sh, earlier, reply);
+        answer_join(shared, earlier, reply);
     }
 
-    fn set_protocols(&mut self, sh: &mut Shared, id: &Str, join: &JoinGroup) {
+    fn set_protocols(&mut self, shared: &mut Shared, id: &Str, join: &JoinGroup) {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
@@ -269,13 +272,13 @@ impl ClassicGroup {
         for protocol in &member.protocols {
             *self.supported.entry(protocol.name.clone()).or_default() += 1;
         }
-        self.charge(sh, id);
+        self.charge(shared, id);
     }
 
-    /// A new process of a static member.
+    /// Handles the JoinGroup of a restarted static member.
     fn take_over(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         old: Str,
         new: Str,
@@ -285,7 +288,7 @@ impl ClassicGroup {
         let chosen = self.select_protocol(Some((&old, &join.protocols)));
         if self.state == ClassicState::Stable && chosen == self.protocol {
             let value = self.value_with(&old, &new, &join);
-            self.store(sh, &value);
+            self.store(shared, &value);
             return Some(Replacement {
                 join,
                 ticket,
@@ -293,17 +296,17 @@ impl ClassicGroup {
                 new,
             });
         }
-        self.replace(sh, now, &old, &new, &join);
-        self.update(sh, &new, &join, ticket);
+        self.replace(shared, now, &old, &new, &join);
+        self.update(shared, &new, &join, ticket);
         let reason = format!(
             "static member {new} rejoined with its group.instance.id; client reason: {}",
-            words_of(&join)
+            join_reason(&join)
         );
-        self.rebalance_or_complete(sh, now, &reason);
+        self.rebalance_or_complete(shared, now, &reason);
         None
     }
 
-    /// What the log holds once `new` has taken the place of `old`.
+    /// The group's record with `old` replaced by `new`.
     fn value_with(&self, old: &Str, new: &Str, join: &JoinGroup) -> GroupMetadataValue {
         let mut value = self.to_value(None);
         if self.leader.as_ref() == Some(old) {
@@ -318,31 +321,35 @@ impl ClassicGroup {
     }
 
     /// `new` takes the place of `old`, whose requests are fenced.
-    fn replace(&mut self, sh: &mut Shared, now: Now, old: &Str, new: &Str, join: &JoinGroup) {
+    fn replace(&mut self, shared: &mut Shared, now: Now, old: &Str, new: &Str, join: &JoinGroup) {
         let was_leader = self.leader.as_ref() == Some(old);
         let was_unsynced = self.unsynced.contains(old);
-        let Some(before) = self.take(sh, old) else {
+        let Some(before) = self.take(shared, old) else {
             return;
         };
         let fenced = ErrorCode::FencedInstanceId;
-        answer_join(sh, before.join, join_error(fenced, Some(old)));
-        answer_sync(sh, before.sync, sync_error(fenced), After::Now);
+        answer_join(shared, before.join, join_error(fenced, Some(old)));
+        answer_sync(shared, before.sync, sync_error(fenced), After::Now);
         // In a stable group the record that follows brings the assignment.
-        self.insert(sh, Member::from_join(new.clone(), join));
+        self.insert(shared, Member::from_join(new.clone(), join));
         if was_leader {
             self.leader = Some(new.clone());
         }
         if was_unsynced {
             self.unsynced.insert(new.clone());
         }
-        self.heard_of(sh, now, new);
-        self.event(sh, now, format!("static member {old} replaced by {new}"));
+        self.renew_session(shared, now, new);
+        self.event(
+            shared,
+            now,
+            format!("static member {old} replaced by {new}"),
+        );
     }
 
-    /// The takeover is stored, or is not.
+    /// Continues a replacement after its append has succeeded or failed.
     pub(crate) fn finish_replacement(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         replacement: &Replacement,
         stored: Result<(), AppendFailed>,
@@ -355,27 +362,27 @@ impl ClassicGroup {
         } = replacement;
         if let Err(failed) = stored {
             let refused = join_error(failed.coordinator_error(), None);
-            sh.answer(*ticket, Reply::JoinGroup(refused), After::Now);
+            shared.answer(*ticket, Reply::JoinGroup(refused), After::Now);
             return;
         }
         let leader_before = self.leader.clone();
-        self.replace(sh, now, old, new, join);
+        self.replace(shared, now, old, new, join);
         let is_leader = self.leader.as_ref() == Some(new);
         let skip = join.skip_assignment_allowed && is_leader;
-        let mut reply = self.joined(new, skip);
+        let mut reply = self.join_response(new, skip);
         reply.skip_assignment = skip;
         if is_leader && !skip {
-            // An assignment of a leader that cannot be told to skip it would not reach anybody:
-            // it is shown the old leader, and takes itself for a follower.
+            // Before v9 a leader cannot skip the assignment, which a stable group would not distribute. It gets the old
+            // leader's id, and so acts as a follower.
             reply.leader = leader_before.unwrap_or_default();
         }
-        sh.answer(*ticket, Reply::JoinGroup(reply), After::AfterAppended);
+        shared.answer(*ticket, Reply::JoinGroup(reply), After::Commit);
     }
 
-    /// The generation, as a member is told; with its members for whoever assigns.
-    pub(super) fn joined(&self, id: &Str, with_members: bool) -> JoinGroupResponse {
+    /// The JoinGroup response. Only the leader's lists the members.
+    pub(super) fn join_response(&self, id: &Str, with_members: bool) -> JoinGroupResponse {
         let protocol = self.protocol.clone().unwrap_or_default();
-        // Not looked at for a follower: a generation of n members would cost n squared.
+        // Listing them for every member would make a rebalance quadratic.
         let members = with_members.then(|| self.members.values());
         JoinGroupResponse {
             generation_id: self.generation,
@@ -397,14 +404,16 @@ impl ClassicGroup {
     }
 }
 
-/// Notes that a request waits in a member.
-pub(super) fn park(sh: &mut Shared, group: &Str, member: &Str, ticket: Ticket) -> Parked {
-    sh.parked.insert(ticket, (group.clone(), member.clone()));
+/// Parks a member's request.
+pub(super) fn park(shared: &mut Shared, group: &Str, member: &Str, ticket: Ticket) -> Parked {
+    shared
+        .parked
+        .insert(ticket, (group.clone(), member.clone()));
     Parked {
         ticket: Some(ticket),
     }
 }
 
-fn words_of(join: &JoinGroup) -> &str {
-    words(join.reason.as_ref())
+fn join_reason(join: &JoinGroup) -> &str {
+    client_reason(join.reason.as_ref())
 }

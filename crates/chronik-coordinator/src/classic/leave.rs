@@ -1,27 +1,27 @@
-//! How members go: by their own word, by an administrator's, or by silence.
+//! Removes members: by LeaveGroup, from the member or an admin client, and by session timeout.
 
 use chronik_protocol::Str;
 use chronik_protocol::generated::LeaveGroupResponse;
 use chronik_protocol::generated::leave_group_response::MemberResponse;
 use chronik_types::ErrorCode;
 
-use super::{ClassicGroup, words};
+use super::{ClassicGroup, client_reason};
 use crate::clock::Now;
 use crate::deadlines::Kind;
 use crate::group::request::{LeaveGroup, Leaver};
 use crate::group::shared::Shared;
 
 impl ClassicGroup {
-    /// Each leaver is judged for itself; the group rebalances once.
+    /// Each member gets its own result, and the group rebalances once.
     pub(crate) fn leave(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         leave: &LeaveGroup,
     ) -> LeaveGroupResponse {
         let mut gone = Vec::new();
         let each = leave.members.iter().map(|leaver| {
-            let result = self.leave_one(sh, now, leaver);
+            let result = self.leave_one(shared, now, leaver);
             let (error, id) = match result {
                 Ok(id) => (ErrorCode::None, id),
                 Err(error) => (error, None),
@@ -32,10 +32,10 @@ impl ClassicGroup {
         let members = each.collect();
         if !gone.is_empty() {
             let reason = format!("members left: {}", gone.join(", "));
-            self.rebalance_or_complete(sh, now, super::truncated(&reason, 1024));
+            self.rebalance_or_complete(shared, now, super::truncated(&reason, 1024));
         } else {
-            // A pending id may have been the last one to wait for.
-            self.maybe_complete_join(sh, now);
+            // The join phase may have been waiting only for a pending id.
+            self.maybe_complete_join(shared, now);
         }
         LeaveGroupResponse {
             members,
@@ -43,10 +43,10 @@ impl ClassicGroup {
         }
     }
 
-    /// Gives the id of the member that left; none if it was only an id that had been given out.
+    /// Returns the id of the removed member; `None` for a pending id.
     fn leave_one(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         leaver: &Leaver,
     ) -> Result<Option<String>, ErrorCode> {
@@ -56,7 +56,7 @@ impl ClassicGroup {
                 if instance.is_some() {
                     return Err(ErrorCode::UnknownServerError);
                 }
-                self.drop_pending(sh, id);
+                self.drop_pending(shared, id);
                 return Ok(None);
             }
             (Some(id), _) => {
@@ -69,22 +69,23 @@ impl ClassicGroup {
             }
             (None, None) => return Err(ErrorCode::UnknownMemberId),
         };
-        self.drop_member(sh, &id);
-        let reason = words(leaver.reason.as_ref());
+        self.drop_member(shared, &id);
+        let reason = client_reason(leaver.reason.as_ref());
         self.event(
-            sh,
+            shared,
             now,
             format!("member {id} left; client reason: {reason}"),
         );
         Ok(Some(id.as_str().to_owned()))
     }
 
-    /// A session may have ended.
-    pub(crate) fn session_is_due(&mut self, sh: &mut Shared, now: Now, id: &Str) {
+    /// Removes the member if its session has expired.
+    pub(crate) fn on_session_timer(&mut self, shared: &mut Shared, now: Now, id: &Str) {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
-        // Who waits for us is not silent, but for a first JoinGroup, whose client may be gone.
+        // A member with a pending JoinGroup or SyncGroup does not time out. The exception is its first JoinGroup, whose
+        // client may be gone.
         if member.is_parked() && !member.is_new {
             member.session_ends = member
                 .session_ends
@@ -92,37 +93,37 @@ impl ClassicGroup {
         }
         let ends = member.session_ends;
         if ends > now.instant {
-            sh.arm(&self.id, Kind::Session(id.clone()), ends);
+            shared.arm(&self.id, Kind::Session(id.clone()), ends);
             return;
         }
-        self.drop_member(sh, id);
-        self.event(sh, now, format!("member {id} timed out"));
-        self.rebalance_or_complete(sh, now, &format!("member {id} timed out"));
+        self.drop_member(shared, id);
+        self.event(shared, now, format!("member {id} timed out"));
+        self.rebalance_or_complete(shared, now, &format!("member {id} timed out"));
     }
 
-    /// An id that was given out may have stayed unused for too long.
-    pub(crate) fn pending_is_due(&mut self, sh: &mut Shared, now: Now, id: &Str) {
+    /// Removes a pending id if it has expired.
+    pub(crate) fn on_pending_timer(&mut self, shared: &mut Shared, now: Now, id: &Str) {
         match self.pending.get(id) {
             None => {}
             Some(pending) if pending.ends > now.instant => {
-                sh.arm(&self.id, Kind::Pending(id.clone()), pending.ends);
+                shared.arm(&self.id, Kind::Pending(id.clone()), pending.ends);
             }
             Some(_) => {
-                self.drop_pending(sh, id);
+                self.drop_pending(shared, id);
                 self.event(
-                    sh,
+                    shared,
                     now,
                     format!(
                         "pending member {id} removed: it did not join with its assigned id in time"
                     ),
                 );
-                self.maybe_complete_join(sh, now);
+                self.maybe_complete_join(shared, now);
             }
         }
     }
 }
 
-/// The answer about one leaver.
+/// One member's result in the response.
 pub(crate) fn left(leaver: &Leaver, error: ErrorCode) -> MemberResponse {
     MemberResponse {
         member_id: leaver.member.clone().unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! One member of a group: what it can do, what it was given, and what it waits for.
+//! A member of a classic group: its protocols, its assignment and its parked requests.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,15 +11,15 @@ use chronik_types::{Instant, Uuid};
 use crate::decision::Ticket;
 use crate::group::request::{Client, JoinGroup, Protocol, as_millis, millis, truncated};
 
-/// What a member costs beside its texts, in bytes.
+/// A member's size in bytes, without its strings.
 const OVERHEAD: usize = 256;
-/// What it costs in the maps of its group and among the deadlines, in bytes.
+/// The bytes of a member's entries in the group's maps and timers.
 pub(crate) const MEMBER_EXTRA: usize = 768;
 /// The most of a client id that becomes part of a member id, in bytes: ids are stored as strings
 /// of at most 32,767.
 const CLIENT_ID_IN_MEMBER_ID_MAX: usize = 1024;
 
-/// A request that waits. Without a ticket its client has gone; the member still counts as waiting.
+/// A parked request. It has no ticket if its client has disconnected; the member still counts as waiting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Parked {
     pub(crate) ticket: Option<Ticket>,
@@ -34,20 +34,20 @@ pub(crate) struct Member {
     pub(crate) rebalance_timeout: Duration,
     pub(crate) protocols: Vec<Protocol>,
     pub(crate) assignment: Bytes,
-    /// Its JoinGroup that waits for the generation.
+    /// Parked until the join phase ends.
     pub(crate) join: Option<Parked>,
-    /// Its SyncGroup that waits for the leader's.
+    /// Parked until the leader's assignment is stored.
     pub(crate) sync: Option<Parked>,
     /// Whether it waits in its first JoinGroup: without an id it could send no heartbeat.
     pub(crate) is_new: bool,
-    /// When it is gone unless it is heard of.
+    /// When its session expires.
     pub(crate) session_ends: Instant,
-    /// What it holds, as charged.
+    /// The bytes charged to the memory budget.
     pub(crate) charged: usize,
 }
 
 impl Member {
-    /// A member that joins, with memory of its own.
+    /// Copies from the request, so that its frame can be freed.
     pub(crate) fn from_join(id: Str, join: &JoinGroup) -> Self {
         Self {
             id,
@@ -68,7 +68,7 @@ impl Member {
         }
     }
 
-    /// A member that the log tells of. It is known to support the chosen protocol only.
+    /// A member from the log, which stores only the selected protocol.
     pub(crate) fn from_record(record: &MemberMetadata, protocol: Option<&Str>) -> Self {
         let (session_timeout, rebalance_timeout) = timeouts(record);
         let protocols = protocol.map(|name| Protocol {
@@ -113,12 +113,12 @@ impl Member {
         found.map_or_else(Bytes::new, |p| p.metadata.clone())
     }
 
-    /// Whether it waits for the leader or the generation.
+    /// Whether it has a pending JoinGroup or SyncGroup.
     pub(crate) fn is_parked(&self) -> bool {
         self.join.is_some() || self.sync.is_some()
     }
 
-    /// What it holds, in bytes.
+    /// Its size in bytes.
     pub(crate) fn weight(&self) -> usize {
         let instance = self.instance.as_ref().map_or(0, Str::len);
         OVERHEAD
@@ -141,7 +141,7 @@ pub(crate) fn timeouts(record: &MemberMetadata) -> (Duration, Duration) {
     (session, rebalance)
 }
 
-/// What a member that joins will hold, in bytes.
+/// The size in bytes of the member that this request adds.
 pub(crate) fn join_weight(join: &JoinGroup) -> usize {
     let instance = join.instance.as_ref().map_or(0, Str::len);
     OVERHEAD
@@ -152,7 +152,7 @@ pub(crate) fn join_weight(join: &JoinGroup) -> usize {
         + protocols_weight(&join.protocols)
 }
 
-/// What an id that was given out holds until its member joins, in bytes.
+/// The size in bytes of a pending id.
 pub(crate) fn pending_weight(id: &Str) -> usize {
     OVERHEAD + id.len()
 }
@@ -163,7 +163,7 @@ pub(crate) fn protocols_weight(protocols: &[Protocol]) -> usize {
         .sum()
 }
 
-/// A copy with memory of its own, so that the request's frame can be freed. A name counts once.
+/// Copies the protocols without duplicate names, so that the request's frame can be freed.
 pub(crate) fn detached(protocols: &[Protocol]) -> Vec<Protocol> {
     let mut names = BTreeSet::new();
     let each = protocols.iter().filter(|p| names.insert(p.name.clone()));

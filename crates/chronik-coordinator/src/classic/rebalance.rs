@@ -1,4 +1,4 @@
-//! The joining phase: how a rebalance begins, whom it waits for, and how a generation begins.
+//! The join phase of a rebalance: waits for the members, and starts the next generation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,68 +14,68 @@ use crate::decision::After;
 use crate::group::request::Protocol;
 use crate::group::shared::Shared;
 
-/// The least to wait for static members of which none has joined.
-const NOBODY_JOINED_WAIT: Duration = Duration::from_secs(1);
+/// The shortest wait when only static members are left and none has joined.
+const STATIC_JOIN_WAIT_MIN: Duration = Duration::from_secs(1);
 
 impl ClassicGroup {
-    /// Whether a rebalance of a group that was empty still gathers members.
+    /// Whether the group is in `group.initial.rebalance.delay.ms`.
     pub(super) fn is_initial(&self) -> bool {
         self.join_phase.is_some_and(|phase| phase.initial.is_some())
     }
 
-    /// Something changed: begin a rebalance, or see whether the one under way is complete.
-    pub(super) fn rebalance_or_complete(&mut self, sh: &mut Shared, now: Now, reason: &str) {
+    /// After a membership change, starts a rebalance or checks whether the running one can complete.
+    pub(super) fn rebalance_or_complete(&mut self, shared: &mut Shared, now: Now, reason: &str) {
         match self.state {
-            ClassicState::PreparingRebalance => self.maybe_complete_join(sh, now),
+            ClassicState::PreparingRebalance => self.maybe_complete_join(shared, now),
             ClassicState::Empty | ClassicState::CompletingRebalance | ClassicState::Stable => {
-                self.prepare_rebalance(sh, now, reason);
+                self.prepare_rebalance(shared, now, reason);
             }
         }
     }
 
-    pub(super) fn prepare_rebalance(&mut self, sh: &mut Shared, now: Now, reason: &str) {
+    pub(super) fn prepare_rebalance(&mut self, shared: &mut Shared, now: Now, reason: &str) {
         if self.state == ClassicState::CompletingRebalance {
-            self.reset_assignments(sh, now, ErrorCode::RebalanceInProgress);
+            self.reset_assignments(shared, now, ErrorCode::RebalanceInProgress);
         }
         self.unsynced.clear();
         self.sync_ends = None;
         let was_empty = self.state == ClassicState::Empty;
         self.set_state(ClassicState::PreparingRebalance, now);
-        self.event(sh, now, format!("{REBALANCE_STARTED}{reason}"));
+        self.event(shared, now, format!("{REBALANCE_STARTED}{reason}"));
         if was_empty {
-            let delay = sh.settings.initial_rebalance_delay;
+            let delay = shared.settings.initial_rebalance_delay;
             let left = self.rebalance_timeout().saturating_sub(delay);
-            self.wait_for_joins(sh, now, delay, Some(left));
+            self.wait_for_joins(shared, now, delay, Some(left));
         } else {
-            self.complete_or_wait(sh, now);
+            self.complete_or_wait(shared, now);
         }
     }
 
     fn wait_for_joins(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         wait: Duration,
         initial: Option<Duration>,
     ) {
         let ends = now.instant + wait;
         self.join_phase = Some(JoinPhase { ends, initial });
-        sh.disarm(&self.id, Kind::Join);
-        sh.arm(&self.id, Kind::Join, ends);
+        shared.disarm(&self.id, Kind::Join);
+        shared.arm(&self.id, Kind::Join, ends);
     }
 
-    fn complete_or_wait(&mut self, sh: &mut Shared, now: Now) {
+    fn complete_or_wait(&mut self, shared: &mut Shared, now: Now) {
         if self.has_all_joined() {
-            self.complete_join(sh, now);
+            self.complete_join(shared, now);
         } else {
-            self.wait_for_joins(sh, now, self.rebalance_timeout(), None);
+            self.wait_for_joins(shared, now, self.rebalance_timeout(), None);
         }
     }
 
-    pub(super) fn maybe_complete_join(&mut self, sh: &mut Shared, now: Now) {
+    pub(super) fn maybe_complete_join(&mut self, shared: &mut Shared, now: Now) {
         let gathers = self.state == ClassicState::PreparingRebalance && !self.is_initial();
         if gathers && self.has_all_joined() {
-            self.complete_join(sh, now);
+            self.complete_join(shared, now);
         }
     }
 
@@ -83,78 +83,78 @@ impl ClassicGroup {
         self.joining == self.members.len() && self.pending.is_empty()
     }
 
-    /// How long to wait for members: the longest that one of them asks for.
+    /// The longest rebalance timeout of all members.
     fn rebalance_timeout(&self) -> Duration {
         let timeouts = self.members.values().map(|m| m.rebalance_timeout);
         timeouts.max().unwrap_or_default()
     }
 
-    /// The joining phase may be over.
-    pub(crate) fn join_is_due(&mut self, sh: &mut Shared, now: Now) {
+    /// Handles the join phase's timer.
+    pub(crate) fn on_join_timer(&mut self, shared: &mut Shared, now: Now) {
         let Some(phase) = self.join_phase else {
             return;
         };
         if phase.ends > now.instant {
-            sh.arm(&self.id, Kind::Join, phase.ends);
+            shared.arm(&self.id, Kind::Join, phase.ends);
             return;
         }
         match phase.initial {
             Some(left) if self.new_member_added => {
                 self.new_member_added = false;
-                let delay = sh.settings.initial_rebalance_delay.min(left);
-                self.wait_for_joins(sh, now, delay, Some(left.saturating_sub(delay)));
+                let delay = shared.settings.initial_rebalance_delay.min(left);
+                self.wait_for_joins(shared, now, delay, Some(left.saturating_sub(delay)));
             }
-            _ => self.complete_join(sh, now),
+            _ => self.complete_join(shared, now),
         }
     }
 
-    /// Those who have not joined again are out; the others are the next generation.
-    fn complete_join(&mut self, sh: &mut Shared, now: Now) {
+    /// Removes the dynamic members that have not rejoined, and starts the next generation.
+    fn complete_join(&mut self, shared: &mut Shared, now: Now) {
         self.join_phase = None;
         self.new_member_added = false;
-        sh.disarm(&self.id, Kind::Join);
+        shared.disarm(&self.id, Kind::Join);
         let missing = self.members.values().filter(|m| m.join.is_none());
         let missing = missing.filter(|m| m.instance.is_none());
         for id in missing.map(|m| m.id.clone()).collect::<Vec<_>>() {
-            self.drop_member(sh, &id);
+            self.drop_member(shared, &id);
             self.event(
-                sh,
+                shared,
                 now,
                 format!("member {id} removed: it did not rejoin within the rebalance timeout"),
             );
         }
         if !self.members.is_empty() && !self.elect_leader() {
-            // Only static members are left, and none has joined: their sessions decide. They may
-            // have asked for no time at all.
-            let wait = self.rebalance_timeout().max(NOBODY_JOINED_WAIT);
-            self.wait_for_joins(sh, now, wait, None);
+            // Only static members are left, and none has joined. Wait until they join or their sessions expire. Their
+            // rebalance timeout may be zero.
+            let wait = self.rebalance_timeout().max(STATIC_JOIN_WAIT_MIN);
+            self.wait_for_joins(shared, now, wait, None);
             return;
         }
-        // A generation is never negative: below zero means none at all.
+        // Wraps to zero, because a negative generation means none.
         self.generation = self.generation.checked_add(1).unwrap_or(0);
         if self.members.is_empty() {
-            self.become_empty(sh, now);
+            self.become_empty(shared, now);
         } else {
-            self.begin_generation(sh, now);
+            self.begin_generation(shared, now);
         }
-        sh.schedule_retention_check(&self.id, now);
+        shared.schedule_retention_check(&self.id, now);
     }
 
-    fn become_empty(&mut self, sh: &mut Shared, now: Now) {
+    fn become_empty(&mut self, shared: &mut Shared, now: Now) {
         self.protocol = None;
         self.leader = None;
         self.subscribed = self.subscriptions();
         self.set_state(ClassicState::Empty, now);
-        self.event(sh, now, "the group is empty".to_owned());
-        self.store(sh, &self.to_value(None));
+        self.event(shared, now, "the group is empty".to_owned());
+        self.store(shared, &self.to_value(None));
     }
 
-    fn begin_generation(&mut self, sh: &mut Shared, now: Now) {
+    fn begin_generation(&mut self, shared: &mut Shared, now: Now) {
         self.protocol = self.select_protocol(None);
         self.subscribed = self.subscriptions();
         self.set_state(ClassicState::CompletingRebalance, now);
         self.event(
-            sh,
+            shared,
             now,
             format!("new generation with {} members", self.members.len()),
         );
@@ -167,17 +167,17 @@ impl ClassicGroup {
                 m.join.take()
             });
             if waits.is_some() {
-                let reply = self.joined(&id, is_leader);
-                answer_join(sh, waits, reply);
+                let reply = self.join_response(&id, is_leader);
+                answer_join(shared, waits, reply);
             }
-            self.heard_of(sh, now, &id);
+            self.renew_session(shared, now, &id);
         }
         let ends = now.instant + self.rebalance_timeout();
         self.sync_ends = Some(ends);
-        sh.arm(&self.id, Kind::Sync, ends);
+        shared.arm(&self.id, Kind::Sync, ends);
     }
 
-    /// The leader stays if it has joined, otherwise another that has becomes it.
+    /// Keeps the leader if it has rejoined, or else picks a member that has. Returns false if none has.
     fn elect_leader(&mut self) -> bool {
         let joined = |id: &Str| self.members.get(id).is_some_and(|m| m.join.is_some());
         if self.leader.as_ref().is_some_and(joined) {
@@ -192,7 +192,7 @@ impl ClassicGroup {
         found
     }
 
-    /// The protocol that all support and most prefer; `instead` stands for a member's own list.
+    /// The protocol that all members support and most prefer. `instead` overrides one member's list.
     pub(super) fn select_protocol(&self, instead: Option<(&Str, &[Protocol])>) -> Option<Str> {
         let of = |id: &Str| match instead {
             Some((other, protocols)) if other == id => Some(protocols),
@@ -212,7 +212,7 @@ impl ClassicGroup {
             let then = now + usize::from(with.contains(&p.name));
             then - usize::from(without.contains(&p.name)) == all
         };
-        // Of equals the one that the leader likes best.
+        // The leader's preference breaks a tie.
         let first = self.leader.as_ref();
         let first = first.or_else(|| self.members.keys().next())?;
         let mut candidates: Vec<&Str> = Vec::new();
@@ -235,18 +235,18 @@ impl ClassicGroup {
         Some(candidates[winner].clone())
     }
 
-    /// Takes all assignments back and tells those who wait for one.
-    pub(super) fn reset_assignments(&mut self, sh: &mut Shared, now: Now, error: ErrorCode) {
+    /// Clears all assignments, and fails the parked SyncGroup requests.
+    pub(super) fn reset_assignments(&mut self, shared: &mut Shared, now: Now, error: ErrorCode) {
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
             let Some(member) = self.members.get_mut(&id) else {
                 continue;
             };
             member.assignment = Bytes::new();
             let waits = member.sync.take();
-            self.charge(sh, &id);
+            self.charge(shared, &id);
             if waits.is_some() {
-                answer_sync(sh, waits, sync_error(error), After::Now);
-                self.heard_of(sh, now, &id);
+                answer_sync(shared, waits, sync_error(error), After::Now);
+                self.renew_session(shared, now, &id);
             }
         }
     }

@@ -1,8 +1,7 @@
-//! A member that is there already, told of by the log once more.
+//! Applies a group record to a member that already exists.
 //!
-//! While a log is read the last record of a member wins. When a record comes back that was just
-//! appended it says what the member is, and the member keeps what only it knows: the protocols
-//! that were not chosen, its session, its requests that wait.
+//! During a load, a member's last record wins. When a record is replayed right after its append, the member keeps the
+//! state that is not stored: its other protocols, its session and its parked requests.
 
 use bytes::Bytes;
 use chronik_protocol::Str;
@@ -13,7 +12,7 @@ use crate::classic::member::timeouts;
 use crate::group::request::Protocol;
 
 impl ClassicGroup {
-    /// Takes over what the log says of a member. The caller charges what it holds then.
+    /// The caller updates the member's memory charge afterwards.
     pub(super) fn renew(&mut self, record: &MemberMetadata) {
         self.renew_protocols(record);
         self.renew_instance(record);
@@ -32,7 +31,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A subscription that the member does not have is newer than all that is known of it.
+    /// If the record has another subscription than the member, it is newer, and replaces all of the member's protocols.
     fn renew_protocols(&mut self, record: &MemberMetadata) {
         let Some(chosen) = &self.protocol else { return };
         let Some(member) = self.members.get_mut(&record.member_id) else {

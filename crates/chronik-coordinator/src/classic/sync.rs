@@ -1,4 +1,4 @@
-//! SyncGroup and Heartbeat: how a generation gets its assignment, and stays alive.
+//! SyncGroup and Heartbeat: distributes a generation's assignment, and renews sessions.
 
 use std::collections::BTreeMap;
 
@@ -16,20 +16,19 @@ use crate::group::request::{Heartbeat, SyncGroup};
 use crate::group::shared::Shared;
 
 impl ClassicGroup {
-    /// A member syncs. True if it is the leader, whose assignment has to be stored first; the
-    /// record is gathered.
+    /// Handles SyncGroup. Returns true for the leader, whose assignment, now in the decision, must be stored first.
     pub(crate) fn sync(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         sync: &SyncGroup,
         ticket: Ticket,
     ) -> bool {
         let refused = match self.check_sync(sync) {
             Ok(()) => match self.state {
-                ClassicState::CompletingRebalance => return self.park_sync(sh, sync, ticket),
+                ClassicState::CompletingRebalance => return self.park_sync(shared, sync, ticket),
                 ClassicState::Stable => {
-                    self.answer_stable(sh, now, sync, ticket);
+                    self.answer_stable(shared, now, sync, ticket);
                     return false;
                 }
                 ClassicState::Empty => ErrorCode::UnknownMemberId,
@@ -38,7 +37,7 @@ impl ClassicGroup {
             Err(error) => error,
         };
         let reply = Reply::SyncGroup(sync_error(refused));
-        sh.answer(ticket, reply, After::Now);
+        shared.answer(ticket, reply, After::Now);
         false
     }
 
@@ -54,14 +53,14 @@ impl ClassicGroup {
         Ok(())
     }
 
-    fn park_sync(&mut self, sh: &mut Shared, sync: &SyncGroup, ticket: Ticket) -> bool {
-        let parked = park(sh, &self.id, &sync.member, ticket);
+    fn park_sync(&mut self, shared: &mut Shared, sync: &SyncGroup, ticket: Ticket) -> bool {
+        let parked = park(shared, &self.id, &sync.member, ticket);
         let Some(member) = self.members.get_mut(&sync.member) else {
             return false;
         };
         let earlier = member.sync.replace(parked);
         let again = sync_error(ErrorCode::RebalanceInProgress);
-        answer_sync(sh, earlier, again, After::Now);
+        answer_sync(shared, earlier, again, After::Now);
         self.unsynced.remove(&sync.member);
         if self.leader.as_ref() != Some(&sync.member) {
             return false;
@@ -74,32 +73,34 @@ impl ClassicGroup {
             of_members.map(|(_, assignment)| assignment.len()).sum()
         };
         let bytes = bytes(&assignments);
-        if sh.held_bytes + bytes > sh.settings.held_bytes_max || !sh.charge.fits_known(bytes) {
-            sh.refuse_records();
+        if shared.held_bytes + bytes > shared.settings.held_bytes_max
+            || !shared.charge.fits_known(bytes)
+        {
+            shared.refuse_records();
         } else {
             let value = self.to_value(Some(&assignments));
-            self.store(sh, &value);
+            self.store(shared, &value);
         }
         true
     }
 
-    fn answer_stable(&mut self, sh: &mut Shared, now: Now, sync: &SyncGroup, ticket: Ticket) {
+    fn answer_stable(&mut self, shared: &mut Shared, now: Now, sync: &SyncGroup, ticket: Ticket) {
         self.unsynced.remove(&sync.member);
-        self.all_synced();
-        self.heard_of(sh, now, &sync.member);
+        self.clear_sync_deadline_if_done();
+        self.renew_session(shared, now, &sync.member);
         let member = self.members.get(&sync.member);
         let assignment = member.map(|m| m.assignment.clone()).unwrap_or_default();
-        let reply = Reply::SyncGroup(self.assigned(assignment));
-        sh.answer(ticket, reply, After::AfterAppended);
+        let reply = Reply::SyncGroup(self.sync_response(assignment));
+        shared.answer(ticket, reply, After::Commit);
     }
 
-    fn all_synced(&mut self) {
+    fn clear_sync_deadline_if_done(&mut self) {
         if self.unsynced.is_empty() {
             self.sync_ends = None;
         }
     }
 
-    fn assigned(&self, assignment: Bytes) -> SyncGroupResponse {
+    fn sync_response(&self, assignment: Bytes) -> SyncGroupResponse {
         SyncGroupResponse {
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol.clone(),
@@ -108,22 +109,22 @@ impl ClassicGroup {
         }
     }
 
-    /// The leader's assignment is stored, or is not: then the group tries again.
+    /// Distributes the stored assignment, or starts another rebalance if its append has failed.
     pub(crate) fn finish_sync(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         stored: Result<(), AppendFailed>,
     ) {
         if let Err(failed) = stored {
-            self.reset_assignments(sh, now, failed.coordinator_error());
+            self.reset_assignments(shared, now, failed.coordinator_error());
             let error = failed.coordinator_error();
             let reason = format!("the assignment could not be stored: {error}");
-            self.prepare_rebalance(sh, now, &reason);
+            self.prepare_rebalance(shared, now, &reason);
             return;
         }
         self.event(
-            sh,
+            shared,
             now,
             "stable: the leader's assignment is stored".to_owned(),
         );
@@ -133,20 +134,20 @@ impl ClassicGroup {
             };
             let (waits, assignment) = (member.sync.take(), member.assignment.clone());
             if waits.is_some() {
-                let reply = self.assigned(assignment);
-                answer_sync(sh, waits, reply, After::AfterAppended);
-                self.heard_of(sh, now, &id);
+                let reply = self.sync_response(assignment);
+                answer_sync(shared, waits, reply, After::Commit);
+                self.renew_session(shared, now, &id);
             }
         }
-        self.all_synced();
+        self.clear_sync_deadline_if_done();
     }
 
-    /// Some members may not have synced in time.
-    pub(crate) fn sync_is_due(&mut self, sh: &mut Shared, now: Now) {
+    /// Removes the members that have not sent SyncGroup in time.
+    pub(crate) fn on_sync_timer(&mut self, shared: &mut Shared, now: Now) {
         match self.sync_ends {
             None => return,
             Some(ends) if ends > now.instant => {
-                sh.arm(&self.id, Kind::Sync, ends);
+                shared.arm(&self.id, Kind::Sync, ends);
                 return;
             }
             Some(_) => self.sync_ends = None,
@@ -156,21 +157,20 @@ impl ClassicGroup {
             return;
         }
         for id in &late {
-            self.drop_member(sh, id);
+            self.drop_member(shared, id);
             self.event(
-                sh,
+                shared,
                 now,
                 format!("member {id} removed: it did not send SyncGroup in time"),
             );
         }
         let reason = format!("{} members did not send SyncGroup in time", late.len());
-        self.rebalance_or_complete(sh, now, &reason);
+        self.rebalance_or_complete(shared, now, &reason);
     }
 
-    /// A member says that it lives.
     pub(crate) fn heartbeat(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         heartbeat: &Heartbeat,
     ) -> HeartbeatResponse {
@@ -181,12 +181,12 @@ impl ClassicGroup {
             (Err(error), _) => error,
             (Ok(()), ClassicState::Empty) => ErrorCode::UnknownMemberId,
             (Ok(()), ClassicState::PreparingRebalance) => {
-                self.heard_of(sh, now, &heartbeat.member);
+                self.renew_session(shared, now, &heartbeat.member);
                 ErrorCode::RebalanceInProgress
             }
             // Between its JoinGroup and the end of its SyncGroup a member is in the generation.
             (Ok(()), ClassicState::CompletingRebalance | ClassicState::Stable) => {
-                self.heard_of(sh, now, &heartbeat.member);
+                self.renew_session(shared, now, &heartbeat.member);
                 ErrorCode::None
             }
         };

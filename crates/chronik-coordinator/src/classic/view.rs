@@ -76,7 +76,7 @@ impl ClassicGroup {
     /// are no members. A commit keeps the member's session.
     pub(crate) fn check_commit(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         commit: &OffsetCommit,
     ) -> Result<(), ErrorCode> {
@@ -87,7 +87,7 @@ impl ClassicGroup {
         match self.state {
             ClassicState::CompletingRebalance => Err(ErrorCode::RebalanceInProgress),
             ClassicState::Empty | ClassicState::PreparingRebalance | ClassicState::Stable => {
-                self.heard_of(sh, now, commit.member.as_deref().unwrap_or_default());
+                self.renew_session(shared, now, commit.member.as_deref().unwrap_or_default());
                 Ok(())
             }
         }

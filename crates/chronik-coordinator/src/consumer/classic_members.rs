@@ -20,7 +20,7 @@ use super::state::{Change, State};
 use super::{ConsumerGroup, Outcome};
 use crate::assignor::by_topic;
 use crate::classic::member::{detached, new_id};
-use crate::classic::{CONSUMER, join_error, left, subscription, sync_error, words};
+use crate::classic::{CONSUMER, client_reason, join_error, left, subscription, sync_error};
 use crate::clock::Now;
 use crate::cluster::ClusterMetadata;
 use crate::deadlines::Kind;
@@ -36,12 +36,12 @@ use crate::membership::RebalanceTimer;
 impl ConsumerGroup {
     pub(crate) fn classic_join(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         join: &JoinGroup,
         ticket: Ticket,
     ) -> Outcome {
-        let (response, mut outcome) = self.draft(sh, now, |draft| draft.classic_join(join));
+        let (response, mut outcome) = self.draft(shared, now, |draft| draft.classic_join(join));
         let response = response.unwrap_or_else(|it| join_error(it.code, join.member.as_ref()));
         outcome.extra.response = Some((ticket, Reply::JoinGroup(response)));
         outcome
@@ -49,7 +49,7 @@ impl ConsumerGroup {
 
     pub(crate) fn classic_sync(
         &self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         sync: &SyncGroup,
     ) -> SyncGroupResponse {
@@ -64,23 +64,23 @@ impl ConsumerGroup {
         {
             return sync_error(ErrorCode::InconsistentGroupProtocol);
         }
-        self.restart_session(sh, now, id);
+        self.restart_session(shared, now, id);
         let current = self.state.current(id);
         if current.epoch < self.state.assignment_epoch() && current.revoking.is_empty() {
             return sync_error(ErrorCode::RebalanceInProgress);
         }
-        sh.disarm(&self.id, Kind::Rebalance(id.clone()));
+        shared.disarm(&self.id, Kind::Rebalance(id.clone()));
         SyncGroupResponse {
             protocol_type: Some(CONSUMER.into()),
             protocol_name: (protocol.or_else(|| Some(&classic.protocols.first()?.name))).cloned(),
-            assignment: self.state.encode_assignment(&*sh.cluster, id),
+            assignment: self.state.encode_assignment(&*shared.cluster, id),
             ..SyncGroupResponse::default()
         }
     }
 
     pub(crate) fn classic_heartbeat(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         beat: &Heartbeat,
     ) -> ErrorCode {
@@ -89,11 +89,11 @@ impl ConsumerGroup {
             Ok((id, _)) => id.clone(),
             Err(error) => return error,
         };
-        self.restart_session(sh, now, &id);
-        let have_topics_changed = self.have_topics_changed(&*sh.cluster);
+        self.restart_session(shared, now, &id);
+        let have_topics_changed = self.have_topics_changed(&*shared.cluster);
         let current = self.state.current(&id);
         // A member that rejoins before the next assignment would revoke its partitions for nothing.
-        let interval = sh
+        let interval = shared
             .cluster
             .timing(GroupProtocol::Consumer, &self.id)
             .assignment_interval;
@@ -103,7 +103,7 @@ impl ConsumerGroup {
             || !current.revoking.is_empty()
             || self.state.can_stop_waiting(&id)
         {
-            self.start_rebalance_timer(sh, now, &id);
+            self.start_rebalance_timer(shared, now, &id);
             return ErrorCode::RebalanceInProgress;
         }
         ErrorCode::None
@@ -122,12 +122,12 @@ impl ConsumerGroup {
     /// Admin clients remove members of either protocol with LeaveGroup.
     pub(crate) fn classic_leave(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         leave: &LeaveGroup,
         ticket: Ticket,
     ) -> Outcome {
-        let (members, mut outcome) = self.draft(sh, now, |draft| {
+        let (members, mut outcome) = self.draft(shared, now, |draft| {
             let members = leave.members.iter().map(|leaver| {
                 let error = draft.classic_leave(leaver).err();
                 left(leaver, error.unwrap_or(ErrorCode::None))
@@ -162,7 +162,7 @@ impl Draft<'_> {
             _ => {}
         }
         self.admit(&id, join.instance.as_ref(), true)?;
-        let owned = owned_partitions(&*self.sh.cluster, &subscription);
+        let owned = owned_partitions(&*self.shared.cluster, &subscription);
         let member = Member {
             instance: join.instance.clone(),
             client: join.client.clone(),
@@ -176,7 +176,10 @@ impl Draft<'_> {
         self.update_member(&id, member);
         self.advance_epoch();
         self.update_target();
-        if let Some(next) = self.state.reconcile(&*self.sh.cluster, &id, Some(&owned)) {
+        if let Some(next) = self
+            .state
+            .reconcile(&*self.shared.cluster, &id, Some(&owned))
+        {
             self.write(Change::Current(id.clone(), Some(next)));
         }
         self.outcome.member = Some(id.clone());
@@ -198,7 +201,7 @@ impl Draft<'_> {
         id: &Str,
         join: &JoinGroup,
     ) -> Option<(Str, ConsumerProtocolSubscription)> {
-        let settings = &self.sh.settings;
+        let settings = &self.shared.settings;
         let may_join = settings.may_upgrade || settings.may_downgrade || self.state.is_classic(id);
         if !may_join || join.protocol_type != *CONSUMER || join.protocols.len() > PROTOCOLS_MAX {
             return None;
@@ -215,7 +218,7 @@ impl Draft<'_> {
         let id = id.or_else(|| self.state.static_member(instance?));
         let id = id.cloned().ok_or(ErrorCode::UnknownMemberId)?;
         self.state.check_member(&id, instance)?;
-        let reason = words(leaver.reason.as_ref());
+        let reason = client_reason(leaver.reason.as_ref());
         self.remove_member(&id, &format!("left; client reason: {reason}"));
         Ok(())
     }

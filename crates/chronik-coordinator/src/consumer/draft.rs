@@ -35,8 +35,8 @@ impl Draft<'_> {
             self.replace(&old, id);
         } else if !self.state.members.contains_key(id) {
             self.check_capacity(match self.protocol == GroupProtocol::Share {
-                true => self.sh.settings.share_group_size_max,
-                false => self.sh.settings.consumer_group_size_max,
+                true => self.shared.settings.share_group_size_max,
+                false => self.shared.settings.consumer_group_size_max,
             })?;
         } else if self.state.current(id).epoch < 0 {
             let current = self.state.current(id).released(0);
@@ -126,9 +126,9 @@ impl Draft<'_> {
 
     /// Starts a new group epoch if the members, their subscriptions or the subscribed topics changed.
     pub(super) fn advance_epoch(&mut self) {
-        let version = Some(self.sh.cluster.version());
+        let version = Some(self.shared.cluster.version());
         if self.reason.is_some() || self.soft.topics_checked != version {
-            let hash = self.state.topics_hash(&*self.sh.cluster);
+            let hash = self.state.topics_hash(&*self.shared.cluster);
             self.outcome.extra.topics_checked = version;
             self.advance_epoch_with(hash, "a subscribed topic was created, deleted or expanded");
         }

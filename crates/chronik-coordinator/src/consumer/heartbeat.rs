@@ -30,16 +30,16 @@ impl ConsumerGroup {
     /// Decides a heartbeat. If it is the first of this group, `replaced` is the classic group of the same id.
     pub(crate) fn heartbeat(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         beat: &ConsumerHeartbeat,
         replaced: Option<&ClassicGroup>,
         ticket: Ticket,
     ) -> Outcome {
-        let (reply, mut outcome) = match self.pattern_to_match(sh, now, beat) {
+        let (reply, mut outcome) = match self.pattern_to_match(shared, now, beat) {
             Some(reply) => (reply, Outcome::default()),
             None => {
-                let (response, mut outcome) = self.draft(sh, now, |draft| {
+                let (response, mut outcome) = self.draft(shared, now, |draft| {
                     if let Some(group) = replaced {
                         draft.upgrade(group)?;
                     }
@@ -63,7 +63,7 @@ impl ConsumerGroup {
     /// The request to the shell to match the member's regular expression, if that is due.
     fn pattern_to_match(
         &mut self,
-        sh: &Shared,
+        shared: &Shared,
         now: Now,
         beat: &ConsumerHeartbeat,
     ) -> Option<Reply> {
@@ -81,7 +81,7 @@ impl ConsumerGroup {
         };
         let last = self.soft.matched.get(&pattern).copied();
         let is_due = last.is_none_or(|(at, version)| {
-            let is_outdated = version < sh.cluster.version();
+            let is_outdated = version < shared.cluster.version();
             let interval = if is_outdated {
                 MATCH_INTERVAL_MIN
             } else {
@@ -129,10 +129,10 @@ impl Draft<'_> {
         let mut has_changed = false;
         let next = match self.protocol == GroupProtocol::Share {
             _ if missed_response => None,
-            true => self.state.adopt_target(&*self.sh.cluster, id),
+            true => self.state.adopt_target(&*self.shared.cluster, id),
             false => self
                 .state
-                .reconcile(&*self.sh.cluster, id, beat.owned.as_deref()),
+                .reconcile(&*self.shared.cluster, id, beat.owned.as_deref()),
         };
         if let Some(next) = next {
             has_changed = next.assigned != self.state.current(id).assigned;
@@ -141,7 +141,10 @@ impl Draft<'_> {
         self.outcome.member = Some(id.clone());
         let current = self.state.current(id);
         let sends_assignment = beat.is_full() || missed_response || has_changed;
-        let timing = self.sh.cluster.timing(self.protocol, &self.outcome.group);
+        let timing = self
+            .shared
+            .cluster
+            .timing(self.protocol, &self.outcome.group);
         Ok(Response {
             member_id: Some(id.clone()),
             member_epoch: current.epoch,
@@ -178,7 +181,7 @@ fn owns_subset(current: &Current, beat: &ConsumerHeartbeat) -> bool {
 
 fn updated(mut member: Member, beat: &ConsumerHeartbeat) -> Member {
     if beat.is_join() {
-        // A join is complete, so a restarted instance does not inherit its old subscription.
+        // A join carries the member's full metadata, so a restarted instance does not inherit its old subscription.
         member = Member {
             instance: member.instance,
             ..Member::default()

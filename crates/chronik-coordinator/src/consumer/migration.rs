@@ -28,7 +28,7 @@ impl Draft<'_> {
     /// Replaces a classic group with this one, which is new.
     pub(super) fn upgrade(&mut self, group: &ClassicGroup) -> Result<(), Refusal> {
         if group.stored {
-            self.sh.record(group.tombstone());
+            self.shared.record(group.tombstone());
         }
         if group.members().len() > 0 {
             self.import(group).map_err(|why| {
@@ -42,13 +42,13 @@ impl Draft<'_> {
     }
 
     fn import(&mut self, group: &ClassicGroup) -> Result<(), &'static str> {
-        if !self.sh.settings.may_upgrade {
+        if !self.shared.settings.may_upgrade {
             return Err("online upgrade is disabled");
         }
         if !group.is_of_consumers() {
             return Err("the group does not use the consumer embedded protocol");
         }
-        if group.members().len() > self.sh.settings.consumer_group_size_max {
+        if group.members().len() > self.shared.settings.consumer_group_size_max {
             return Err("the group size exceeds the consumer group maximum size");
         }
         let (epoch, at) = (group.generation.max(1), Timestamp::from_millis(0));
@@ -74,7 +74,7 @@ impl Draft<'_> {
             self.write(Change::Target(id.clone(), Some(target)));
             self.write(Change::Current(id.clone(), Some(current)));
         }
-        if self.sh.unwritable {
+        if self.shared.unwritable {
             return Err("its members do not fit into one batch of __consumer_offsets");
         }
         self.outcome.extra.is_conversion = true;
@@ -93,7 +93,7 @@ impl Draft<'_> {
         let chosen = chosen.or_else(|| member.protocols.first());
         let subscribed = chosen.and_then(|protocol| subscription(protocol.metadata.clone()));
         let (_, subscribed) = subscribed.ok_or(MALFORMED)?;
-        let owned = owned_partitions(&*self.sh.cluster, &subscribed);
+        let owned = owned_partitions(&*self.shared.cluster, &subscribed);
         let member = Member {
             instance: member.instance.clone(),
             client: member.client.clone(),
@@ -120,7 +120,7 @@ impl Draft<'_> {
             return Err("an unsupported custom assignor is in use: an assignment has user data");
         }
         let topics = assignment.assigned_partitions.into_iter();
-        let cluster = &self.sh.cluster;
+        let cluster = &self.shared.cluster;
         let topics = topics.filter_map(|it| Some((cluster.topic(&it.topic)?.0, it.partitions)));
         Ok(topics.collect())
     }
@@ -138,17 +138,17 @@ fn take(taken: &mut Partitions, topics: &ByTopic, epoch: i32) -> Held {
 }
 
 impl ConsumerGroup {
-    pub(super) fn schedule_downgrade(&self, sh: &mut Shared, now: Now) {
-        if self.downgrade_generation(sh).is_some() {
-            sh.arm(&self.id, Kind::Downgrade, now.instant);
+    pub(super) fn schedule_downgrade(&self, shared: &mut Shared, now: Now) {
+        if self.downgrade_generation(shared).is_some() {
+            shared.arm(&self.id, Kind::Downgrade, now.instant);
         }
     }
 
     /// The generation of the classic group, if the group can become one now.
-    fn downgrade_generation(&self, sh: &Shared) -> Option<i32> {
-        if !sh.settings.may_downgrade
+    fn downgrade_generation(&self, shared: &Shared) -> Option<i32> {
+        if !shared.settings.may_downgrade
             || !self.state.has_only_classic_members()
-            || self.members() > sh.settings.group_size_max
+            || self.members() > shared.settings.group_size_max
         {
             return None;
         }
@@ -159,12 +159,12 @@ impl ConsumerGroup {
     }
 
     /// Gathers the records that make this a classic group.
-    pub(super) fn downgrade(&self, sh: &mut Shared, now: Now) -> Option<Outcome> {
-        let generation = self.downgrade_generation(sh)?;
+    pub(super) fn downgrade(&self, shared: &mut Shared, now: Now) -> Option<Outcome> {
+        let generation = self.downgrade_generation(shared)?;
         let first = self.state.members.values().next()?.classic.as_ref()?;
         let protocol = self.state.common_protocol(&first.protocols)?;
         let members = self.state.members.iter();
-        let members = members.map(|(id, member)| self.export(sh, id, member, protocol));
+        let members = members.map(|(id, member)| self.export(shared, id, member, protocol));
         let value = GroupMetadataValue {
             protocol_type: CONSUMER.into(),
             generation,
@@ -175,10 +175,10 @@ impl ConsumerGroup {
             members: members.collect::<Option<_>>()?,
         };
         for tombstone in self.tombstones() {
-            sh.record(tombstone);
+            shared.record(tombstone);
         }
         let group = self.id.clone();
-        sh.record(encoding::group(&GroupMetadataKey { group }, Some(&value)));
+        shared.record(encoding::group(&GroupMetadataKey { group }, Some(&value)));
         let mut outcome = Outcome {
             group: self.id.clone(),
             events: vec!["the group was converted to the classic protocol".to_owned()],
@@ -191,7 +191,7 @@ impl ConsumerGroup {
 
     fn export(
         &self,
-        sh: &Shared,
+        shared: &Shared,
         id: &Str,
         member: &Member,
         protocol: &Str,
@@ -205,7 +205,7 @@ impl ConsumerGroup {
             rebalance_timeout: as_millis(member.rebalance_timeout),
             session_timeout: as_millis(classic.session_timeout),
             subscription: classic.protocol(protocol)?.metadata.clone(),
-            assignment: self.state.encode_assignment(&*sh.cluster, id),
+            assignment: self.state.encode_assignment(&*shared.cluster, id),
         })
     }
 }

@@ -19,19 +19,22 @@ impl Draft<'_> {
         if !self.state.is_target_stale() || !self.may_assign() {
             return;
         }
-        let assignor = self.state.assignor(&self.sh.settings.assignors);
+        let assignor = self.state.assignor(&self.shared.settings.assignors);
         let assign = |input: &Input<'_>| match self.protocol == GroupProtocol::Share {
             true => simple::assign(input),
             false => assignor.assign(input),
         };
-        let changed = self.state.assign(&assign, &*self.sh.cluster);
+        let changed = self.state.assign(&assign, &*self.shared.cluster);
         if self.write_targets(changed) {
             self.write_target_epoch();
         }
     }
 
     fn may_assign(&self) -> bool {
-        let timing = self.sh.cluster.timing(self.protocol, &self.outcome.group);
+        let timing = self
+            .shared
+            .cluster
+            .timing(self.protocol, &self.outcome.group);
         self.state
             .may_assign(self.now.wall, timing.assignment_interval)
     }

@@ -11,7 +11,7 @@ use crate::cluster::ClusterMetadata;
 use crate::group::shared::Shared;
 
 impl ConsumerGroup {
-    pub(crate) fn describe(&self, sh: &Shared) -> DescribedGroup {
+    pub(crate) fn describe(&self, shared: &Shared) -> DescribedGroup {
         let members = self.state.members.iter().map(|(id, member)| {
             let current = self.state.current(id);
             // A member still reads the partitions that it is revoking (KAFKA-20431).
@@ -25,8 +25,8 @@ impl ConsumerGroup {
                 client_host: member.client.host.clone(),
                 subscribed_topic_names: member.topics.to_vec(),
                 subscribed_topic_regex: Some(member.pattern.clone().unwrap_or_default()),
-                assignment: assignment(&*sh.cluster, &held),
-                target_assignment: assignment(&*sh.cluster, self.state.target(id)),
+                assignment: assignment(&*shared.cluster, &held),
+                target_assignment: assignment(&*shared.cluster, self.state.target(id)),
                 member_type: i8::from(member.classic.is_none()),
             }
         });
@@ -37,7 +37,11 @@ impl ConsumerGroup {
             assignment_epoch: self.state.assignment_epoch(),
             assignor_name: match self.protocol == GroupProtocol::Share {
                 true => "simple".into(),
-                false => self.state.assignor(&sh.settings.assignors).name().into(),
+                false => self
+                    .state
+                    .assignor(&shared.settings.assignors)
+                    .name()
+                    .into(),
             },
             members: members.collect(),
             ..DescribedGroup::default()

@@ -67,13 +67,13 @@ pub(crate) struct Events(VecDeque<GroupEvent>);
 impl Events {
     pub(crate) fn push(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         (group, generation): (&Str, i32),
         what: String,
     ) {
         if let Some(reason) = what.strip_prefix(REBALANCE_STARTED) {
-            sh.notify(Notice::Rebalance {
+            shared.notify(Notice::Rebalance {
                 group: group.clone(),
                 generation,
                 reason: truncated(reason, EVENT_MAX).to_owned(),
@@ -82,14 +82,14 @@ impl Events {
         if self.0.len() == EVENTS_MAX
             && let Some(oldest) = self.0.remove(self.first_to_evict())
         {
-            sh.charge.change(oldest.weight(), 0);
+            shared.charge.change(oldest.weight(), 0);
         }
         let event = GroupEvent {
             at: now.wall,
             generation,
             what: truncated(&what, EVENT_MAX).to_owned(),
         };
-        sh.charge.change(0, event.weight());
+        shared.charge.change(0, event.weight());
         self.0.push_back(event);
     }
 

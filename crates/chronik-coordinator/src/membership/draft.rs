@@ -1,7 +1,7 @@
 //! A decision in progress, and the steps that all types of groups share.
 //!
-//! Each write gathers a record and changes the state at once, so that the next step sees it. At the
-//! end all changes are undone: the state follows only records that were appended (I9).
+//! Each write adds a record and changes the state at once, so that the next step sees it. At the end all changes are
+//! undone: the state follows only records that were appended (I9).
 
 use chronik_protocol::Str;
 use chronik_types::{ErrorCode, GroupProtocol};
@@ -21,7 +21,7 @@ pub(crate) struct Draft<'a, T: GroupType> {
     format: Format<T>,
     pub(crate) state: &'a mut State<T>,
     pub(crate) soft: &'a T,
-    pub(crate) sh: &'a mut Shared,
+    pub(crate) shared: &'a mut Shared,
     pub(crate) now: Now,
     pub(crate) outcome: Outcome<T::Outcome>,
     /// The first reason for a new group epoch.
@@ -35,7 +35,7 @@ impl<T: GroupType> Membership<T> {
     /// Runs `decide` on a draft. After an error no records are left.
     pub(crate) fn draft<R>(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         decide: impl FnOnce(&mut Draft<'_, T>) -> Result<R, Refusal>,
     ) -> (Result<R, Refusal>, Outcome<T::Outcome>) {
@@ -49,7 +49,7 @@ impl<T: GroupType> Membership<T> {
             format: self.format,
             state: &mut self.state,
             soft: &self.soft,
-            sh,
+            shared,
             now,
             outcome: of_group(),
             reason: None,
@@ -64,7 +64,7 @@ impl<T: GroupType> Membership<T> {
         let outcome = draft.roll_back();
         assert_eq!(self.state.bytes, bytes, "a draft is undone completely");
         if result.is_err() {
-            sh.take_records();
+            shared.take_records();
             return (result, of_group());
         }
         (result, outcome)
@@ -73,8 +73,9 @@ impl<T: GroupType> Membership<T> {
 
 impl<T: GroupType> Draft<'_, T> {
     pub(crate) fn write(&mut self, change: Change<T>) {
-        if !self.sh.unwritable {
-            self.sh.record((self.format)(&self.outcome.group, &change));
+        if !self.shared.unwritable {
+            self.shared
+                .record((self.format)(&self.outcome.group, &change));
         }
         self.undo.push(self.state.apply(change));
     }
@@ -97,7 +98,7 @@ impl<T: GroupType> Draft<'_, T> {
     fn check_memory(&self, before: usize, is_new_group: bool) -> Result<(), Refusal> {
         let growth = self.state.bytes.saturating_sub(before);
         let own = usize::from(is_new_group) * group_weight(&self.outcome.group);
-        self.sh
+        self.shared
             .check_growth(growth, self.has_new_member.then_some(own))
     }
 
@@ -215,7 +216,7 @@ impl<T: GroupType> Draft<'_, T> {
     /// what is free.
     pub(crate) fn write_targets(&mut self, targets: Vec<(Str, T::Target)>) -> bool {
         for (written, (id, target)) in targets.into_iter().enumerate() {
-            if written > 0 && self.sh.is_batch_half_full() {
+            if written > 0 && self.shared.is_batch_half_full() {
                 return false;
             }
             self.write(Change::Target(id, Some(target)));

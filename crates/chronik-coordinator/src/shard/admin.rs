@@ -62,17 +62,17 @@ impl GroupShard {
     ) -> (Vec<PartitionId>, Vec<PartitionId>) {
         let pending = &self.shared.pending_offsets;
         let committed = group.offsets.of(&job.topic);
-        let committed = committed.filter(|(_, offset)| job.is_of_it(offset));
+        let committed = committed.filter(|(_, offset)| job.matches(offset));
         let keys = pending.keys_of(&job.group).filter(|key| {
-            key.topic == job.topic && pending.of_key(key).any(|offset| job.is_of_it(offset))
+            key.topic == job.topic && pending.of_key(key).any(|offset| job.matches(offset))
         });
         let found = committed.map(|(partition, _)| partition);
         let found: BTreeSet<_> = found.chain(keys.map(|key| key.partition)).collect_btree();
         found.into_iter().partition(|partition| {
             let key = OffsetKey::new(&job.group, &job.topic, *partition);
             let committed = group.offsets.get(&job.topic, *partition);
-            committed.is_none_or(|offset| job.is_of_it(&offset))
-                && pending.of_key(&key).all(|offset| job.is_of_it(offset))
+            committed.is_none_or(|offset| job.matches(&offset))
+                && pending.of_key(&key).all(|offset| job.matches(offset))
         })
     }
 
@@ -125,7 +125,7 @@ impl GroupShard {
             None => not_found(id, "not found"),
         });
         let reply = Reply::DescribeGroups(groups.collect());
-        self.shared.answer(ticket, reply, After::AfterAppended);
+        self.shared.answer(ticket, reply, After::Commit);
         Step::Nothing
     }
 
@@ -134,7 +134,7 @@ impl GroupShard {
             .iter()
             .map(|id| self.groups.get(id)?.describe_as_consumers(&self.shared));
         let reply = Reply::DescribeAnyGroups(groups.collect());
-        self.shared.answer(ticket, reply, After::AfterAppended);
+        self.shared.answer(ticket, reply, After::Commit);
         Step::Nothing
     }
 
@@ -155,7 +155,7 @@ impl GroupShard {
             .values()
             .filter(|group| types.contains(&group.group_type()) && states.contains(&group.state()));
         let reply = Reply::ListGroups(groups.map(Group::list).collect());
-        self.shared.answer(ticket, reply, After::AfterAppended);
+        self.shared.answer(ticket, reply, After::Commit);
         Step::Nothing
     }
 
@@ -215,6 +215,6 @@ impl GroupShard {
             }
         }
         let reply = Reply::DeleteGroups(results);
-        self.shared.answer(ticket, reply, After::AfterAppended);
+        self.shared.answer(ticket, reply, After::Commit);
     }
 }

@@ -1,4 +1,5 @@
-//! JoinGroup, SyncGroup, Heartbeat, LeaveGroup: which group, and what has to be stored first.
+//! Validates JoinGroup, SyncGroup, Heartbeat and LeaveGroup, and passes them to their group. A new group is stored
+//! first.
 
 use chronik_protocol::generated::{
     HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse,
@@ -17,7 +18,7 @@ use crate::group::group_weight;
 use crate::group::reply::Reply;
 use crate::group::request::{Heartbeat, JoinGroup, LeaveGroup, PROTOCOLS_MAX, SyncGroup};
 
-/// A group keeps its protocol type without members, and is charged a flat rate for such things (I14).
+/// An empty group keeps its protocol type but is charged a fixed size, so the type needs a limit (I14).
 const PROTOCOL_TYPE_BYTES_MAX: usize = 255;
 
 impl GroupShard {
@@ -100,7 +101,7 @@ impl GroupShard {
         self.shared.answer(ticket, reply, After::Now);
     }
 
-    /// The group exists, or could not be made.
+    /// Continues a JoinGroup after the record of its new group was appended, or has failed.
     pub(super) fn finish_join(
         &mut self,
         now: Now,
@@ -132,7 +133,7 @@ impl GroupShard {
                 }
                 GroupKind::Consumer(group) => {
                     let reply = Reply::SyncGroup(group.classic_sync(&mut self.shared, now, sync));
-                    self.shared.answer(ticket, reply, After::AfterAppended);
+                    self.shared.answer(ticket, reply, After::Commit);
                 }
                 GroupKind::Share(_) | GroupKind::Streams(_) => {
                     return self.refuse_sync(ticket, ErrorCode::UnknownMemberId);

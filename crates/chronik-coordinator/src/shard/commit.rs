@@ -187,7 +187,7 @@ impl GroupShard {
             }
         }
         let reply = Reply::OffsetCommit(response);
-        self.shared.answer(ticket, reply, After::AfterAppended);
+        self.shared.answer(ticket, reply, After::Commit);
     }
 
     pub(super) fn fetch(&mut self, fetch: OffsetFetch, ticket: Ticket) -> Step {
@@ -220,7 +220,7 @@ impl GroupShard {
             error_code: error.code(),
         };
         let reply = Reply::OffsetFetch(reply);
-        self.shared.answer(ticket, reply, After::AfterAppended);
+        self.shared.answer(ticket, reply, After::Commit);
         Step::Nothing
     }
 
@@ -300,7 +300,7 @@ impl GroupShard {
             response.error_code = failed.coordinator_error().code();
         }
         let reply = Reply::OffsetDelete(response);
-        self.shared.answer(ticket, reply, After::AfterAppended);
+        self.shared.answer(ticket, reply, After::Commit);
     }
 }
 

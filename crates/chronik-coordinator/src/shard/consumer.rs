@@ -28,13 +28,13 @@ impl GroupShard {
     ) -> Step {
         if let Err(refusal) = self.check_heartbeat(beat) {
             let reply = Reply::ConsumerHeartbeat(refusal.into());
-            self.shared.answer(ticket, reply, After::AfterAppended);
+            self.shared.answer(ticket, reply, After::Commit);
             return Step::Nothing;
         }
-        let sh = &mut self.shared;
+        let shared = &mut self.shared;
         let group = self.groups.get_mut(&beat.group);
         if let Some(group) = group.and_then(|group| group.members_of(beat.protocol)) {
-            return group.heartbeat(sh, now, beat, None, ticket).into();
+            return group.heartbeat(shared, now, beat, None, ticket).into();
         }
         // The group comes into being when its records are replayed.
         let mut group = match beat.protocol == GroupProtocol::Share {
@@ -43,7 +43,7 @@ impl GroupShard {
         };
         let replaced = self.groups.get_mut(&beat.group).and_then(Group::classic);
         group
-            .heartbeat(sh, now, beat, replaced.as_deref(), ticket)
+            .heartbeat(shared, now, beat, replaced.as_deref(), ticket)
             .into()
     }
 
@@ -78,7 +78,7 @@ impl GroupShard {
         if outcome.extra.is_conversion
             && let Some(group) = self.groups.get_mut(&outcome.group).and_then(Group::classic)
         {
-            group.turn_away(&mut self.shared, ErrorCode::RebalanceInProgress);
+            group.fail_parked(&mut self.shared, ErrorCode::RebalanceInProgress);
         }
     }
 
@@ -88,29 +88,29 @@ impl GroupShard {
         mut outcome: Outcome,
         appended: Result<(), AppendFailed>,
     ) {
-        let sh = &mut self.shared;
+        let shared = &mut self.shared;
         if let Some((ticket, reply)) = outcome.extra.response.take() {
             let (reply, after) = match (appended, reply) {
                 (Ok(()), reply @ Reply::MatchPattern { .. }) => (reply, After::Now),
-                (Ok(()), reply) => (reply, After::AfterAppended),
+                (Ok(()), reply) => (reply, After::Commit),
                 (Err(failed), reply) => (failure(&reply, failed), After::Now),
             };
-            sh.answer(ticket, reply, after);
+            shared.answer(ticket, reply, after);
         }
         match self
             .groups
             .get_mut(&outcome.group)
             .map(|group| &mut group.kind)
         {
-            Some(GroupKind::Consumer(group)) => group.finish(sh, now, outcome, appended),
-            Some(GroupKind::Share(group)) => group.members.finish(sh, now, outcome, appended),
+            Some(GroupKind::Consumer(group)) => group.finish(shared, now, outcome, appended),
+            Some(GroupKind::Share(group)) => group.members.finish(shared, now, outcome, appended),
             Some(GroupKind::Classic(group)) if outcome.extra.is_conversion && appended.is_ok() => {
                 for event in outcome.events {
                     group
                         .events
-                        .push(sh, now, (&group.id, group.generation), event);
+                        .push(shared, now, (&group.id, group.generation), event);
                 }
-                group.loaded(sh, now);
+                group.loaded(shared, now);
             }
             Some(GroupKind::Classic(_) | GroupKind::Streams(_)) | None => {}
         }
@@ -139,7 +139,7 @@ impl GroupShard {
                 },
             );
         let reply = Reply::DescribeConsumerGroups(groups.collect());
-        self.shared.answer(ticket, reply, After::AfterAppended);
+        self.shared.answer(ticket, reply, After::Commit);
         Step::Nothing
     }
 }

@@ -93,30 +93,31 @@ impl Group {
     }
 
     /// Starts the timers of members whose timeouts come from the metadata.
-    pub(crate) fn start_timers(&self, sh: &mut Shared, now: Now) {
+    pub(crate) fn start_timers(&self, shared: &mut Shared, now: Now) {
         match &self.kind {
             GroupKind::Classic(_) => {}
-            GroupKind::Consumer(group) => group.start_timers(sh, now),
-            GroupKind::Share(group) => group.members.start_timers(sh, now),
-            GroupKind::Streams(group) => group.start_timers(sh, now),
+            GroupKind::Consumer(group) => group.start_timers(shared, now),
+            GroupKind::Share(group) => group.members.start_timers(shared, now),
+            GroupKind::Streams(group) => group.start_timers(shared, now),
         }
     }
 
     /// Starts the timers once the log has been read.
-    pub(crate) fn loaded(&mut self, sh: &mut Shared, now: Now) {
+    pub(crate) fn loaded(&mut self, shared: &mut Shared, now: Now) {
         if let Some(group) = self.classic() {
-            group.loaded(sh, now);
+            group.loaded(shared, now);
         }
-        self.start_timers(sh, now);
-        let interval = sh.settings.offsets_retention_check_interval;
-        let wait = now.grace(interval) + self.share_of(sh, interval.min(FIRST_EXPIRY_CHECK_MAX));
-        sh.arm(&self.id, Kind::Expiry, now.instant + wait);
+        self.start_timers(shared, now);
+        let interval = shared.settings.offsets_retention_check_interval;
+        let wait =
+            now.grace(interval) + self.share_of(shared, interval.min(FIRST_EXPIRY_CHECK_MAX));
+        shared.arm(&self.id, Kind::Expiry, now.instant + wait);
     }
 
     /// A fraction of the interval that depends on the group's id, which spreads periodic work.
-    fn share_of(&self, sh: &Shared, interval: Duration) -> Duration {
+    fn share_of(&self, shared: &Shared, interval: Duration) -> Duration {
         const PARTS: u32 = 1 << 16;
-        let hash = Seeded(sh.settings.hash_seed).hash_one(self.id.as_bytes());
+        let hash = Seeded(shared.settings.hash_seed).hash_one(self.id.as_bytes());
         let part = u32::try_from(hash % u64::from(PARTS)).unwrap_or(0);
         interval / PARTS * part
     }
@@ -197,7 +198,7 @@ impl Group {
 
     pub(crate) fn check_commit(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         commit: &OffsetCommit,
         is_transactional: bool,
@@ -206,7 +207,7 @@ impl Group {
             GroupKind::Classic(group) if is_transactional => {
                 group.check_transactional_commit(commit)
             }
-            GroupKind::Classic(group) => group.check_commit(sh, now, commit),
+            GroupKind::Classic(group) => group.check_commit(shared, now, commit),
             GroupKind::Consumer(group) => group.check_commit(commit, is_transactional),
             GroupKind::Share(_) => Err(ErrorCode::GroupIdNotFound),
             GroupKind::Streams(group) => group.check_commit(commit, is_transactional),
@@ -248,24 +249,24 @@ impl Group {
     }
 
     /// Panics if an invariant does not hold. Returns the bytes that count against `held_bytes_max`.
-    pub(crate) fn check_invariants(&self, sh: &Shared) -> usize {
+    pub(crate) fn check_invariants(&self, shared: &Shared) -> usize {
         let expiry = Timer {
             group: self.id.clone(),
             kind: Kind::Expiry,
         };
         assert!(
-            self.state() != GroupState::Empty || sh.deadlines.is_armed(&expiry),
+            self.state() != GroupState::Empty || shared.deadlines.is_armed(&expiry),
             "{}: an empty group has no expiry check",
             self.id
         );
         match &self.kind {
-            GroupKind::Classic(group) => group.check_invariants(sh),
+            GroupKind::Classic(group) => group.check_invariants(shared),
             GroupKind::Consumer(members) | GroupKind::Share(ShareGroup { members, .. }) => {
-                members.check_invariants(sh);
+                members.check_invariants(shared);
                 members.weight()
             }
             GroupKind::Streams(group) => {
-                group.check_invariants(sh);
+                group.check_invariants(shared);
                 group.weight()
             }
         }

@@ -27,7 +27,7 @@ impl GroupShard {
         ticket: Ticket,
     ) -> Step {
         let has_room = self.groups.len() < self.shared.settings.groups_max;
-        let sh = &mut self.shared;
+        let shared = &mut self.shared;
         let group = match self.groups.get(&id).map(|group| &group.kind) {
             Some(GroupKind::Share(group)) => Ok(Some(group)),
             Some(_) => Err(not_found(format!("Group {id} is not a share group."))),
@@ -39,32 +39,32 @@ impl GroupShard {
             ShareRequest::Operate(operations) => {
                 Reply::ShareResults(group.and_then(existing).map(|group: &ShareGroup| {
                     let results = operations.into_iter().map(|(topic, index, operation)| {
-                        group.operate(sh, now, partition(topic, index), operation)
+                        group.operate(shared, now, partition(topic, index), operation)
                     });
                     results.collect()
                 }))
             }
             ShareRequest::Describe => {
-                let offsets = group.ok().flatten().map(|group| group.offsets(sh));
+                let offsets = group.ok().flatten().map(|group| group.offsets(shared));
                 Reply::ShareOffsets(Ok(offsets.unwrap_or_default()))
             }
             ShareRequest::Reset(offsets) => Reply::ShareOffsets(group.and_then(|group| {
                 let bytes = group_weight(&id) + 256 * offsets.len();
                 let fits = match group {
-                    Some(_) => sh.charge.fits_known(bytes),
-                    None => has_room && sh.charge.fits(bytes),
+                    Some(_) => shared.charge.fits_known(bytes),
+                    None => has_room && shared.charge.fits(bytes),
                 };
                 if !fits {
                     let message = "The coordinator's memory for groups is used up.";
                     return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
                 }
                 let new = ShareGroup::new(&id, Events::default());
-                reset(group.unwrap_or(&new), sh, now, &offsets)
+                reset(group.unwrap_or(&new), shared, now, &offsets)
             })),
             ShareRequest::Delete(mut topics) => {
                 topics.sort_unstable();
                 let group = group.and_then(existing).and_then(empty);
-                Reply::ShareOffsets(group.map(|group| group.delete(sh, &topics)))
+                Reply::ShareOffsets(group.map(|group| group.delete(shared, &topics)))
             }
         };
         Step::Share(id, ticket, Box::new(reply))
@@ -86,19 +86,19 @@ impl GroupShard {
         if let Some(group) = self.groups.get(&group) {
             self.shared.schedule_retention_check(&group.id, now);
         }
-        self.shared.answer(ticket, reply, After::AfterAppended);
+        self.shared.answer(ticket, reply, After::Commit);
     }
 }
 
 fn reset(
     group: &ShareGroup,
-    sh: &mut Shared,
+    shared: &mut Shared,
     now: Now,
     offsets: &[(TopicId, PartitionId, Offset)],
 ) -> Result<Vec<ShareOffset>, Refusal> {
     let group = empty(group)?;
     for (topic, index, start) in offsets {
-        group.reset(sh, now, partition(*topic, *index), *start);
+        group.reset(shared, now, partition(*topic, *index), *start);
     }
     Ok(Vec::new())
 }

@@ -31,7 +31,7 @@ impl GroupShard {
             Err(refusal) => {
                 self.shared.take_records();
                 let reply = Reply::StreamsHeartbeat(Box::new(refusal.into()), Vec::new());
-                self.shared.answer(ticket, reply, After::AfterAppended);
+                self.shared.answer(ticket, reply, After::Commit);
                 Step::Nothing
             }
         }
@@ -42,9 +42,9 @@ impl GroupShard {
         now: Now,
         beat: &StreamsHeartbeat,
     ) -> Result<Outcome, Refusal> {
-        let (sh, id) = (&mut self.shared, beat.group());
+        let (shared, id) = (&mut self.shared, beat.group());
         if let Some(group) = self.groups.get_mut(id).and_then(Group::streams) {
-            return group.heartbeat(sh, now, beat);
+            return group.heartbeat(shared, now, beat);
         }
         let not_found = |message: String| Err(Refusal::new(ErrorCode::GroupIdNotFound, message));
         match self.groups.get(id) {
@@ -55,18 +55,18 @@ impl GroupShard {
                     && group.is_idle() =>
             {
                 for tombstone in group.tombstones().into_iter().filter(|_| group.is_stored()) {
-                    sh.record(tombstone);
+                    shared.record(tombstone);
                 }
             }
             Some(_) => return not_found(format!("Group {id} is not a streams group.")),
             None if !beat.is_join() => return not_found(format!("Streams group {id} not found.")),
-            None if self.groups.len() >= sh.settings.groups_max => {
+            None if self.groups.len() >= shared.settings.groups_max => {
                 return Err(Refusal::too_many_groups());
             }
             None => {}
         }
         // The group comes into being when its records are replayed.
-        StreamsGroup::new(id, Events::default()).heartbeat(sh, now, beat)
+        StreamsGroup::new(id, Events::default()).heartbeat(shared, now, beat)
     }
 
     pub(super) fn finish_streams(
@@ -75,10 +75,10 @@ impl GroupShard {
         outcome: &Outcome,
         appended: Result<(), AppendFailed>,
     ) {
-        let sh = &mut self.shared;
+        let shared = &mut self.shared;
         let mut group = self.groups.get_mut(&outcome.group).and_then(Group::streams);
         if let Some(group) = &mut group {
-            group.finish(sh, now, outcome, appended.is_ok());
+            group.finish(shared, now, outcome, appended.is_ok());
         }
         let Some((ticket, beat)) = &outcome.extra.heartbeat else {
             return;
@@ -86,11 +86,11 @@ impl GroupShard {
         let ((response, missing), after) = match appended {
             Ok(()) => {
                 let group = group.expect("a heartbeat that succeeds leaves its group stored");
-                (group.respond(sh, now, beat, outcome), After::AfterAppended)
+                (group.respond(shared, now, beat, outcome), After::Commit)
             }
             Err(failed) => ((Refusal::of_append(failed).into(), Vec::new()), After::Now),
         };
-        sh.answer(
+        shared.answer(
             *ticket,
             Reply::StreamsHeartbeat(Box::new(response), missing),
             after,
@@ -112,7 +112,7 @@ impl GroupShard {
             None => not_found(id, "not found"),
         });
         let reply = Reply::DescribeStreamsGroups(groups.collect());
-        self.shared.answer(ticket, reply, After::AfterAppended);
+        self.shared.answer(ticket, reply, After::Commit);
         Step::Nothing
     }
 }

@@ -20,12 +20,12 @@ impl StreamsGroup {
     /// Gathers the records of a heartbeat. After an error there are none.
     pub(crate) fn heartbeat(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         now: Now,
         beat: &StreamsHeartbeat,
     ) -> Result<Outcome, Refusal> {
-        let (id, layout) = (beat.member(), self.layout(sh));
-        let (result, mut outcome) = self.draft(sh, now, |draft| {
+        let (id, layout) = (beat.member(), self.layout(shared));
+        let (result, mut outcome) = self.draft(shared, now, |draft| {
             if !beat.is_join() {
                 draft.check_member(id, beat.request.instance_id.as_ref())?;
             }
@@ -51,7 +51,7 @@ impl Draft<'_> {
             false => id.clone(),
         };
         let topology = self.new_topology(beat, &old)?;
-        let new_layout = topology.map(|it| Layout::of(Some(it), &*self.sh.cluster));
+        let new_layout = topology.map(|it| Layout::of(Some(it), &*self.shared.cluster));
         let layout = new_layout.as_ref().unwrap_or(layout);
         if let Some(Problem::Invalid(message)) = &layout.problem {
             return Err(Refusal::new(ErrorCode::StreamsInvalidTopology, message));
@@ -122,7 +122,9 @@ impl Draft<'_> {
                 );
                 return Err(Refusal::new(ErrorCode::UnreleasedInstanceId, message));
             }
-            None if !is_known => self.check_capacity(self.sh.settings.streams_group_size_max)?,
+            None if !is_known => {
+                self.check_capacity(self.shared.settings.streams_group_size_max)?
+            }
             None => {}
         }
         Ok(id.clone())

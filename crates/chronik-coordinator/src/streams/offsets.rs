@@ -55,29 +55,29 @@ impl Reports {
     }
 
     /// Keeps what a heartbeat reports, if that fits into the memory for members (I14).
-    pub(super) fn update(&mut self, sh: &mut Shared, member: &Str, beat: &StreamsHeartbeat) {
+    pub(super) fn update(&mut self, shared: &mut Shared, member: &Str, beat: &StreamsHeartbeat) {
         if beat.is_join() {
-            self.remove(sh, member);
+            self.remove(shared, member);
         }
         if beat.offsets.is_none() && beat.end_offsets.is_none() {
             return;
         }
-        let before = self.remove(sh, member);
+        let before = self.remove(shared, member);
         let report = Report {
             offsets: beat.offsets.clone().unwrap_or(before.offsets),
             end_offsets: beat.end_offsets.clone().unwrap_or(before.end_offsets),
         };
-        if sh.check_growth(report.weight(), Some(0)).is_ok() {
-            sh.hold(0, report.weight());
+        if shared.check_growth(report.weight(), Some(0)).is_ok() {
+            shared.hold(0, report.weight());
             self.bytes += report.weight();
             self.members.insert(member.clone(), report);
         }
     }
 
-    pub(super) fn remove(&mut self, sh: &mut Shared, member: &Str) -> Report {
+    pub(super) fn remove(&mut self, shared: &mut Shared, member: &Str) -> Report {
         let report = self.members.remove(member);
         let weight = report.as_ref().map_or(0, Report::weight);
-        sh.hold(weight, 0);
+        shared.hold(weight, 0);
         self.bytes -= weight;
         report.unwrap_or_default()
     }

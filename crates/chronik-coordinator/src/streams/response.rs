@@ -49,7 +49,7 @@ impl StreamsGroup {
     /// status is the last.
     pub(crate) fn respond(
         &mut self,
-        sh: &Shared,
+        shared: &Shared,
         now: Now,
         beat: &StreamsHeartbeat,
         outcome: &Outcome,
@@ -64,14 +64,14 @@ impl StreamsGroup {
         if sent_epoch < 0 {
             return (response, Vec::new());
         }
-        let layout = self.layout(sh);
+        let layout = self.layout(shared);
         let current = self.state.current(id);
-        let timing = sh.cluster.timing(GroupProtocol::Streams, &self.id);
+        let timing = shared.cluster.timing(GroupProtocol::Streams, &self.id);
         response.member_epoch = current.epoch;
         response.heartbeat_interval_ms = as_millis(timing.heartbeat_interval);
         response.task_offset_interval_ms = TASK_OFFSET_INTERVAL_MS;
         response.acceptable_recovery_lag = ACCEPTABLE_RECOVERY_LAG;
-        response.status = Some(self.statuses(sh, now, beat, &layout));
+        response.status = Some(self.statuses(shared, now, beat, &layout));
         // A member that reports other tasks may have missed a response that left its epoch as it was.
         let owns_others = beat.owned.as_ref().is_some_and(|owned| {
             let assigned = current
@@ -94,7 +94,7 @@ impl StreamsGroup {
 
     fn statuses(
         &self,
-        sh: &Shared,
+        shared: &Shared,
         now: Now,
         beat: &StreamsHeartbeat,
         layout: &Layout,
@@ -111,7 +111,7 @@ impl StreamsGroup {
             );
             all.push((STALE_TOPOLOGY, text));
         }
-        if self.state.is_target_stale() && self.assignment_time(sh, now) > now.instant {
+        if self.state.is_target_stale() && self.assignment_time(shared, now) > now.instant {
             let cause = match self.soft.assigns_from > now.instant {
                 true => "initial rebalance delay",
                 false => "assignment interval",
@@ -127,7 +127,7 @@ impl StreamsGroup {
             );
             all.push((SHUTDOWN_APPLICATION, text));
         }
-        let mut tags = sh.cluster.streams_config(&self.id).rack_tags;
+        let mut tags = shared.cluster.streams_config(&self.id).rack_tags;
         tags.retain(|key| {
             member.is_some_and(|it| it.client_tags.iter().all(|tag| tag.key != *key))
         });

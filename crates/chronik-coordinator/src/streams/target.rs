@@ -16,8 +16,8 @@ use crate::group::shared::Shared;
 
 impl StreamsGroup {
     /// When the initial delay and `streams.assignment.interval.ms` allow the next assignment.
-    pub(super) fn assignment_time(&self, sh: &Shared, now: Now) -> Instant {
-        let timing = sh.cluster.timing(GroupProtocol::Streams, &self.id);
+    pub(super) fn assignment_time(&self, shared: &Shared, now: Now) -> Instant {
+        let timing = shared.cluster.timing(GroupProtocol::Streams, &self.id);
         let wait = self.state.target_epoch.map_or(Duration::ZERO, |target| {
             // The wall clock of another coordinator may have been ahead.
             let elapsed = now.wall.as_millis().abs_diff(target.at.as_millis());
@@ -32,7 +32,7 @@ impl StreamsGroup {
 impl Draft<'_> {
     /// Starts a new group epoch if there is a reason for one or the tasks have changed.
     pub(super) fn advance_epoch(&mut self, layout: &Layout) {
-        let config = self.sh.cluster.streams_config(&self.outcome.group);
+        let config = self.shared.cluster.streams_config(&self.outcome.group);
         // It is stored. A coordinator that computes it differently causes one rebalance.
         let hash = Seeded(0).hash_one((&layout.tasks, config.standby_replicas, &config.rack_tags));
         let topology = self.state.topology().filter(|_| layout.problem.is_none());
@@ -49,7 +49,7 @@ impl Draft<'_> {
             return Ok(());
         }
         // Without metadata all topics would seem to be missing.
-        if self.sh.cluster.version() == 0 {
+        if self.shared.cluster.version() == 0 {
             return Err(ErrorCode::CoordinatorLoadInProgress.into());
         }
         let state = &*self.state;
@@ -58,7 +58,7 @@ impl Draft<'_> {
             previous: state.target(id),
             offsets: &self.soft.reports.of(id).offsets,
         });
-        let config = self.sh.cluster.streams_config(&self.outcome.group);
+        let config = self.shared.cluster.streams_config(&self.outcome.group);
         let targets = assignor::assign(&layout.tasks, &members.collect::<Vec<_>>(), &config);
         let targets = state.members.keys().cloned().zip(targets);
         let changed = targets.filter(|(id, target)| state.targets.get(id) != Some(target));

@@ -20,8 +20,8 @@ use crate::group::shared::Shared;
 const ASSIGNOR: &str = "sticky";
 
 impl StreamsGroup {
-    pub(crate) fn describe(&mut self, sh: &Shared) -> DescribedGroup {
-        let layout = self.layout(sh);
+    pub(crate) fn describe(&mut self, shared: &Shared) -> DescribedGroup {
+        let layout = self.layout(shared);
         let members = self.state.members.iter().map(|(id, member)| {
             let current = self.state.current(id);
             let held: Tasks = current
@@ -76,9 +76,9 @@ impl StreamsGroup {
     }
 
     /// Each member is assigned the source partitions of its active tasks.
-    pub(crate) fn describe_as_consumers(&self, sh: &Shared) -> consumers::DescribedGroup {
+    pub(crate) fn describe_as_consumers(&self, shared: &Shared) -> consumers::DescribedGroup {
         let sources = self.sources_by_subtopology();
-        let count = |topic: &Str| sh.cluster.topic(topic).map(|(_, count)| count);
+        let count = |topic: &Str| shared.cluster.topic(topic).map(|(_, count)| count);
         let members = self.state.members.iter().map(|(id, member)| {
             let current = self.state.current(id);
             let topics = source_partitions(&sources, &current.assigned, Role::Active, count);
@@ -86,7 +86,7 @@ impl StreamsGroup {
                 topics
                     .into_iter()
                     .map(|(topic_name, partitions)| consumers::TopicPartitions {
-                        topic_id: sh
+                        topic_id: shared
                             .cluster
                             .topic(&topic_name)
                             .map_or(Uuid::ZERO, |(id, _)| id.get()),

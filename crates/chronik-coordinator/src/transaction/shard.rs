@@ -214,7 +214,7 @@ impl CoordinatorShard for TransactionShard {
                 None => Reply::Failed(ErrorCode::TransactionalIdNotFound),
             },
         };
-        FollowUp::answering(ticket, reply, After::AfterAppended).into_decision()
+        FollowUp::answering(ticket, reply, After::Commit).into_decision()
     }
 
     fn next_deadline(&self) -> Option<Instant> {

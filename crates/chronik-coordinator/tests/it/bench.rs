@@ -512,7 +512,7 @@ impl Bench {
             result,
             version: TransactionVersion::V1,
         }));
-        assert_eq!(self.after(ticket), After::AfterAppended);
+        assert_eq!(self.after(ticket), After::Commit);
         match self.reply(ticket) {
             Reply::WriteMarker(code) => code,
             other => panic!("{other:?}"),
@@ -531,7 +531,7 @@ impl Bench {
             topics: None,
             require_stable,
         }));
-        assert_eq!(self.after(ticket), After::AfterAppended);
+        assert_eq!(self.after(ticket), After::Commit);
         let Reply::OffsetFetch(reply) = self.reply(ticket) else {
             panic!("another reply");
         };

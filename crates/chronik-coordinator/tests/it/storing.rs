@@ -173,9 +173,9 @@ fn an_offset_that_expires_is_of_version_1_and_a_topic_id_is_kept() {
 fn what_tells_of_the_log_waits_for_the_log() {
     let mut bench = Bench::new();
     let ticket = bench.ask(Request::OffsetCommit(commit("orders", 0, 1)));
-    assert_eq!(bench.after(ticket), After::AfterAppended);
+    assert_eq!(bench.after(ticket), After::Commit);
     let ticket = bench.ask(Request::DescribeGroups(vec!["g".into()]));
-    assert_eq!(bench.after(ticket), After::AfterAppended);
+    assert_eq!(bench.after(ticket), After::Commit);
     let refused = OffsetCommit {
         generation: Some(3),
         ..commit("orders", 0, 1)
@@ -187,12 +187,12 @@ fn what_tells_of_the_log_waits_for_the_log() {
         group: "new".into(),
         ..consumer("c")
     });
-    assert_eq!(bench.after(ticket), After::AfterAppended);
+    assert_eq!(bench.after(ticket), After::Commit);
     let (id, ticket) = bench.join_with_id(consumer("c"));
     bench.pass(seconds(3));
     assert_eq!(bench.after(ticket), After::Now);
     let ticket = bench.send_sync(&id, 1, &[(&id, "A")]);
-    assert_eq!(bench.after(ticket), After::AfterAppended);
+    assert_eq!(bench.after(ticket), After::Commit);
     // The last member leaves: that the group is empty is a record.
     let last = Leaver {
         member: Some(id),
@@ -203,7 +203,7 @@ fn what_tells_of_the_log_waits_for_the_log() {
         group: "g".into(),
         members: vec![last],
     }));
-    assert_eq!(bench.after(ticket), After::AfterAppended);
+    assert_eq!(bench.after(ticket), After::Commit);
 }
 
 #[test]

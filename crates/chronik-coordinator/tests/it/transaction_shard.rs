@@ -187,7 +187,7 @@ impl Coordinator {
         let ticket = self.submit(Request::TakeMarkers { after });
         let response = self.others.pop_if(|answer| answer.ticket == ticket);
         let prepared = response.map(|response| {
-            assert_eq!(response.after, chronik_coordinator::After::AfterAppended);
+            assert_eq!(response.after, chronik_coordinator::After::Commit);
             match response.reply {
                 Reply::Markers(mut transactions) => transactions.remove(0),
                 other => panic!("{other:?}"),

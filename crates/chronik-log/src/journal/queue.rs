@@ -1,8 +1,8 @@
-//! Where operations gather while the previous window is being synced.
+//! The queue of operations for the next group commit.
 //!
-//! Entries of one partition are pushed under that partition's lock, so their order here is the
-//! order of their operation numbers. Lock order: partition, then queue. Absent: any limit that
-//! refuses. Callers wait for room ([`Queue::has_room`]) before they take bytes from a client.
+//! A partition's entries are pushed under its lock, so they are in the order of their operation numbers. Lock order:
+//! partition, then queue. A push never fails for lack of space: callers wait for [`Queue::has_room`] before they accept
+//! bytes from a client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,19 +19,19 @@ pub(crate) struct Entry<L> {
     /// 0 for records without a number.
     pub(crate) operation: u64,
     pub(crate) record: Record,
-    /// Told once the record is durable and what follows from it was done.
+    /// Notified once the record is durable and applied.
     pub(crate) done: Option<oneshot::Sender<()>>,
     /// Counts every entry ever queued; set by [`Queue::push`].
     pub(crate) index: u64,
 }
 
-/// What the writer finds.
+/// The writer's next job.
 pub(crate) enum Next<L> {
     /// The entries; none after [`Queue::wake_writer`].
     Window(Vec<Entry<L>>),
-    /// A checkpoint begins: whoever asked waits for the next file, or for the sender to go.
+    /// A checkpoint requests the next file. Dropping a sender refuses its request.
     Switch(Vec<oneshot::Sender<()>>),
-    /// Nothing came within the given time.
+    /// The timeout has passed.
     Idle,
     /// Closed and empty.
     Closed,
@@ -43,8 +43,8 @@ struct Inner<L> {
     next_file: Vec<oneshot::Sender<()>>,
     queued: u64,
     bytes: u64,
-    /// The writer has no file to go on in.
-    pressed: bool,
+    /// Whether the writer is waiting for a free file.
+    has_backpressure: bool,
     /// The writer has work that is not in the queue.
     is_woken: bool,
     closed: bool,
@@ -55,7 +55,7 @@ struct Inner<L> {
 /// The value of [`Inner::wanted`] outside [`Queue::gather`].
 const ANY: (usize, u64) = (1, u64::MAX);
 
-/// The operations waiting for the next window.
+/// The operations that wait for the next group commit.
 #[derive(Debug)]
 pub(crate) struct Queue<L> {
     inner: Mutex<Inner<L>>,
@@ -74,7 +74,7 @@ impl<L> Queue<L> {
                 next_file: Vec::new(),
                 queued: 0,
                 bytes: 0,
-                pressed: false,
+                has_backpressure: false,
                 is_woken: false,
                 closed: false,
                 wanted: ANY,
@@ -109,7 +109,7 @@ impl<L> Queue<L> {
         true
     }
 
-    /// The next window: whatever is here, or the first thing to come.
+    /// Takes all queued entries, or waits for the first one.
     pub(crate) async fn next(&self, idle: Option<Duration>) -> Next<L> {
         loop {
             {
@@ -159,13 +159,13 @@ impl<L> Queue<L> {
         self.lock().entries.len()
     }
 
-    /// Makes [`Self::next`] return a window, even an empty one.
+    /// Makes [`Self::next`] return, even without entries.
     pub(crate) fn wake_writer(&self) {
         self.lock().is_woken = true;
         self.work.notify_one();
     }
 
-    /// Drops what is here and refuses more: the writer is gone.
+    /// Drops all entries and closes the queue, after the writer has ended.
     pub(crate) fn abandon(&self) {
         let entries = {
             let mut inner = self.lock();
@@ -176,8 +176,7 @@ impl<L> Queue<L> {
         drop(entries);
     }
 
-    /// Asks the writer to go on in the next file, if there is one. The receiver ends once it has
-    /// done so, or with an error if it could not.
+    /// Requests a switch to the next file. The receiver gets an error if there is none.
     pub(crate) fn ask_for_next_file(&self) -> oneshot::Receiver<()> {
         let (sender, done) = oneshot::channel();
         {
@@ -190,12 +189,12 @@ impl<L> Queue<L> {
         done
     }
 
-    /// Called by the writer while it waits for a file itself: nobody may wait for it then.
+    /// Fails the requests for a switch. A writer that waits for a file must not block the checkpoint that frees one.
     pub(crate) fn refuse_next_file(&self) {
         self.lock().next_file.clear();
     }
 
-    /// Takes what is here without waiting.
+    /// Takes all queued entries without waiting.
     pub(crate) fn take(&self) -> Vec<Entry<L>> {
         std::mem::take(&mut self.lock().entries)
     }
@@ -205,7 +204,7 @@ impl<L> Queue<L> {
         self.work.notified().await;
     }
 
-    /// Called by the writer: entries below `durable` are durable, `bytes` left the window.
+    /// Called by the writer: the entries below `durable` are durable, and `bytes` are no longer pending.
     pub(crate) fn written(&self, durable: u64, bytes: u64) {
         {
             let mut inner = self.lock();
@@ -220,23 +219,22 @@ impl<L> Queue<L> {
     }
 
     /// Called by the writer when it waits for a file, and when it goes on.
-    pub(crate) fn set_backpressure(&self, pressed: bool) {
-        self.lock().pressed = pressed;
-        if !pressed {
+    pub(crate) fn set_backpressure(&self, has_backpressure: bool) {
+        self.lock().has_backpressure = has_backpressure;
+        if !has_backpressure {
             self.space_freed.notify_waiters();
         }
     }
 
     pub(crate) fn has_room(&self) -> bool {
         let inner = self.lock();
-        !inner.pressed && inner.bytes <= self.pending_bytes_max
+        !inner.has_backpressure && inner.bytes <= self.pending_bytes_max
     }
 
     pub(crate) fn pending_bytes(&self) -> u64 {
         self.lock().bytes
     }
 
-    /// Waits until there is room.
     pub(crate) async fn wait_for_journal_space(&self) {
         loop {
             let changed = self.space_freed.notified();
@@ -260,7 +258,7 @@ impl<L> Queue<L> {
             .await;
     }
 
-    /// Refuses further entries; the writer ends once it has written what is here.
+    /// Refuses further entries. The writer ends once it has written the queued ones.
     pub(crate) fn close(&self) {
         self.lock().closed = true;
         self.work.notify_one();

@@ -1,4 +1,5 @@
-//! Appending: place, check the producer, write to the segment, queue for the journal.
+//! An append: checks the producer's sequence, assigns offsets, writes the segment, and queues the batch for the
+//! journal.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +20,7 @@ use crate::journal::record::Record;
 use crate::producers::{Producers, Relation, VerificationGuard};
 use crate::transactions::ControlRecord;
 
-/// Bytes of log between two marks of what is recent.
+/// The distance in bytes between the marks that [`PartitionLog::is_recent`] uses.
 const RECENT_STEP: u64 = 256 << 10;
 
 /// A batch to append by the partition's leader.
@@ -27,10 +28,10 @@ const RECENT_STEP: u64 = 256 << 10;
 pub struct AppendAsLeader {
     /// Wall-clock time of the append.
     pub now: Timestamp,
-    /// The epoch in which we lead.
+    /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Exactly one batch of format v2, validated. What is stored has another base offset and
-    /// leader epoch, and with `LogAppendTime` another timestamp.
+    /// One validated batch of format v2. The append sets its base offset and leader epoch, and with `LogAppendTime` its
+    /// timestamp.
     pub batch: Bytes,
 }
 
@@ -41,31 +42,31 @@ pub struct Appended {
     pub base_offset: Offset,
     /// Offset of its last record. Durable once the durable end is greater.
     pub last_offset: Offset,
-    /// How large it is.
+    /// The size of the batch.
     pub bytes: usize,
-    /// The broker's timestamp, if the topic takes it.
+    /// The broker's timestamp, with `LogAppendTime`.
     pub log_append_time: Option<Timestamp>,
-    /// The log's start.
+    /// The log start offset.
     pub log_start: Offset,
-    /// Whether it was there already; its answer waits for the same durability.
+    /// Whether this is a retry of a stored batch. Its response waits for the same durability.
     pub duplicate: bool,
 }
 
-/// What a directory says of its owner.
+/// The topic id in a directory's `partition.metadata`.
 #[derive(Debug)]
 pub(super) enum DirOwner {
-    /// It is this log's.
+    /// The id of this log's topic.
     Own,
-    /// Another topic's.
+    /// The id of another topic.
     Another,
-    /// The file is there and says nothing.
+    /// The file has no readable id.
     Torn,
     /// There is no such file.
     Unmarked,
 }
 
 impl DirOwner {
-    /// Whether this log may do with the directory what it likes.
+    /// Whether this log may change or delete the directory.
     pub(super) fn is_ours(&self) -> bool {
         match self {
             Self::Own | Self::Torn => true,
@@ -77,9 +78,9 @@ impl DirOwner {
 impl PartitionLog {
     /// Appends a client's (or coordinator's) batch at the end of the log.
     ///
-    /// Nothing is awaited: the batch is in the page cache and in the journal's next window. It is
-    /// durable when the durable end has passed its last offset; with `quorum-memory` that is at
-    /// once, and the listener is not told. After an error nothing of the batch is in the log.
+    /// Does not wait: the batch is in the page cache, and queued for the next group commit. It is durable when the
+    /// durable end has passed its last offset. With `quorum-memory` that is at once, and the listener is not called.
+    /// After an error, no part of the batch is in the log.
     pub fn append(self: &Arc<Self>, append: AppendAsLeader) -> Result<Appended, AppendError> {
         self.append_verified(append, None)
     }
@@ -153,8 +154,8 @@ impl PartitionLog {
         })
     }
 
-    /// Appends consecutive batches exactly as a leader has them; they must start at our end (or
-    /// beyond it, where the leader's log was compacted). Returns the new log end.
+    /// Appends the leader's batches unchanged, and returns the new log end offset. They must start at the log end
+    /// offset, or beyond it if the leader's log was compacted.
     pub fn append_as_follower(
         self: &Arc<Self>,
         now: Timestamp,
@@ -245,8 +246,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Files with unsynced bytes stay open, and a checkpoint needs descriptors to end that: beyond
-    /// `open_files_max` an append opens none, as if there were no room.
+    /// Fails an append that would open a file beyond `open_files_max`. Files with unsynced bytes stay open, and the
+    /// checkpoint that closes them needs descriptors too.
     fn check_descriptors(&self, state: &mut State) -> Result<(), AppendError> {
         let shared = &*self.shared;
         let is_open = state.active().is_some_and(|active| active.is_open());
@@ -259,8 +260,8 @@ impl PartitionLog {
         Err(AppendError::Storage(error))
     }
 
-    /// Writes whole batches to the active segment, rolling first where that is due, and takes
-    /// note of them. After an error the log is as it was.
+    /// Writes and indexes whole batches in the active segment, after rolling it if that is due. An error leaves the log
+    /// unchanged.
     pub(super) fn write_batches(
         &self,
         state: &mut State,
@@ -280,7 +281,7 @@ impl PartitionLog {
         let shared = &*self.shared;
         let interval = state.config.index_interval_bytes;
         let active = state.active().expect("rolling has made a segment");
-        // Its file appears now, maybe long after the segment began.
+        // The first write creates the file, which may be long after the roll.
         let appears = active.size == 0;
         active.write(shared, batches)?;
         active.written_at = now.as_millis();
@@ -291,7 +292,7 @@ impl PartitionLog {
                 .tail
                 .push(&shared.tail_cache, &header, [head, records]);
             if let Err(error) = active.note(shared, &header, interval) {
-                // The batches are whole; only an index entry is missing, and it is derived.
+                // The batches are complete, and the index can be rebuilt from them.
                 tracing::warn!(event = "index_entry_missing", log = self.dir_name, %error, "cannot write an index entry");
             }
             let control = ControlRecord::parse(&header, records);
@@ -355,10 +356,10 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// A directory of our name from before: what is left of a creation that never became durable
-    /// goes; what says it is another topic's is kept for the operator, as Kafka does.
+    /// Clears an existing directory of this name. The remains of a creation that never became durable are deleted. A
+    /// directory with another topic id is kept as a stray, as in Kafka.
     fn set_leftover_aside(&self) -> Result<(), FileError> {
-        // A file without an owner was torn by the crash; so was a directory without any file.
+        // A crash can leave a `partition.metadata` without an id, or an empty directory.
         let is_empty = || {
             self.shared
                 .env
@@ -383,7 +384,6 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Whose the partition's directory is, by its `partition.metadata`.
     pub(super) fn dir_owner(&self) -> Result<DirOwner, FileError> {
         let path = self.dir.join(OWNER_FILE);
         let Some(file) = open_if_there(&*self.shared.env.disk, &path, OpenMode::Read)? else {
@@ -420,8 +420,8 @@ impl PartitionLog {
             }
         };
         if due {
-            // A gap that the leader's compaction has left belongs to the segment behind it, if its index
-            // reaches that far: the log may start in that gap, or be cut there.
+            // The new segment includes a gap from the leader's compaction, if its index can span it. The log may later
+            // start or be truncated within that gap.
             let reach = last.last_offset().get() - state.log_end.get();
             let base = match i32::try_from(reach) {
                 Ok(_) => state.log_end,
@@ -474,7 +474,7 @@ impl PartitionLog {
 
     pub(super) fn check_open(&self, state: &State) -> Result<(), AppendError> {
         match state.gate {
-            // What the last checkpoint does not see would be called safe all the same.
+            // The final checkpoint would miss this append, and still mark the shutdown as clean.
             Gate::Open if self.shared.is_closing.load(Ordering::Relaxed) => {
                 Err(AppendError::Closed)
             }

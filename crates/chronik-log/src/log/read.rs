@@ -1,9 +1,8 @@
-//! Reading ranges of whole batches. The lock is held only to find the segment; the file is read
-//! without it, and again if a truncation or a compaction came between.
+//! Reads ranges of whole batches. The lock is held only to find the segment. A read is repeated if a truncation or a
+//! compaction has overlapped with it.
 //!
-//! Whoever reads on where a read ended is found by a mark instead of the index: one `pread` for a
-//! consumer that catches up. A read that may wait for the disk asks for what comes next as well.
-//! Much that is in memory need not be read at all: see `region` and `tail`.
+//! The log remembers where recent reads ended (marks), so a sequential reader needs one `pread` and no index lookup. A
+//! blocking read also starts read-ahead. `region` and `tail` avoid the read for records that are in memory.
 //!
 //! Compaction leaves empty batches, from which followers learn leader epochs and producer state.
 //! Reads for consumers omit them, because kafka-go fails on two in a row. Only an empty batch at
@@ -28,8 +27,8 @@ use crate::error::{FileError, ReadError};
 use crate::index::{OffsetEntry, WrittenPart};
 
 /// The least that is read at once while looking for the first batch.
-const LOOK_BYTES: u64 = 16 << 10;
-/// Readers of one log whose places are remembered.
+const SCAN_BYTES_MIN: u64 = 16 << 10;
+/// How many readers' file positions a log remembers.
 const MARKS_MAX: usize = 8;
 
 /// A range of a log.
@@ -73,7 +72,7 @@ pub(super) struct Mark {
     generations: (u64, u64),
 }
 
-/// What is known under the lock about where to look.
+/// The segment and position for a read, found under the lock.
 struct ReadPosition {
     file: Arc<dyn File>,
     path: PathBuf,
@@ -90,15 +89,15 @@ struct ReadPosition {
 
 /// Where in the file the search begins.
 enum Start {
-    /// The batch with the offset asked for begins here.
+    /// The batch with the requested offset starts at this position.
     At(u64),
-    /// It lies behind this position.
+    /// The batch is at or after this position.
     Behind(u64),
-    /// The index's file knows.
+    /// The position must be looked up in the index file.
     Indexed(WrittenPart<OffsetEntry>),
 }
 
-/// What a read asks for.
+/// The limits of a read.
 #[derive(Clone, Copy)]
 struct Wanted {
     bytes_max: usize,
@@ -138,7 +137,7 @@ impl From<FileError> for Missed {
     }
 }
 
-/// A range, and the position behind it.
+/// The batches, and the file position after them.
 type Found = (LogRead, u64);
 
 impl PartitionLog {
@@ -236,9 +235,8 @@ impl PartitionLog {
         }
     }
 
-    /// Where to read on behind a place at which no batch can be read: the next offset that an index
-    /// entry or a segment's name tells without it, or the log's end. What lies there may be damaged
-    /// too. May wait for the disk.
+    /// The offset at which to resume after a corrupt batch: that of the next index entry or segment, or the log end
+    /// offset. The batch there may be corrupt too. May wait for the disk.
     pub fn next_indexed(&self, damaged: Offset) -> Result<Offset, ReadError> {
         let state = self.lock();
         let Some(at) = state.segment_of(damaged) else {
@@ -257,11 +255,12 @@ impl PartitionLog {
 
     fn read_wanted(&self, mut from: Offset, wanted: Wanted) -> Result<LogRead, Missed> {
         loop {
-            let Some(place) = self.find(from, wanted.upto)? else {
+            let Some(segment) = self.find(from, wanted.upto)? else {
                 return Ok(LogRead::nothing(from));
             };
-            let (base, generations, next_base) = (place.base, place.generations, place.next_base);
-            let read = self.read_segment(place, from, wanted);
+            let (base, generations, next_base) =
+                (segment.base, segment.generations, segment.next_base);
+            let read = self.read_segment(segment, from, wanted);
             {
                 let mut state = self.lock();
                 if state.generations() != generations {
@@ -334,50 +333,50 @@ impl PartitionLog {
     /// `None` if the segment has no record at or after `from`.
     fn read_segment(
         &self,
-        place: ReadPosition,
+        segment: ReadPosition,
         from: Offset,
         wanted: Wanted,
     ) -> Result<Option<Found>, Missed> {
         let Wanted {
             bytes_max, upto, ..
         } = wanted;
-        let mut want = (bytes_max as u64).saturating_add(LOOK_BYTES);
-        let mut position = match &place.start {
+        let mut want = (bytes_max as u64).saturating_add(SCAN_BYTES_MIN);
+        let mut position = match &segment.start {
             Start::At(position) => {
-                want = (bytes_max.saturating_add(HEADER_BYTES) as u64).max(LOOK_BYTES);
+                want = (bytes_max.saturating_add(HEADER_BYTES) as u64).max(SCAN_BYTES_MIN);
                 *position
             }
             Start::Behind(position) => *position,
             Start::Indexed(_) if !wanted.may_wait => return Err(Missed::NotResident),
             Start::Indexed(index) => {
-                let relative = from.get() - place.base.get();
+                let relative = from.get() - segment.base.get();
                 let disk = &*self.shared.env.disk;
                 let entry = index.last_where(disk, |e| i64::from(e.relative) <= relative)?;
                 let scan = SegmentScan {
-                    file: Arc::clone(&place.file),
-                    path: place.path.clone(),
-                    size: place.size,
+                    file: Arc::clone(&segment.file),
+                    path: segment.path.clone(),
+                    size: segment.size,
                 };
-                let position = scan.position_of(place.base, entry)?;
+                let position = scan.position_of(segment.base, entry)?;
                 // With a known corrupt range, the batch may be what is wrong rather than the entry.
                 if entry.is_some() && position == 0 && self.lock().findings.is_empty() {
-                    self.request_scrub(place.base);
+                    self.request_scrub(segment.base);
                 }
                 position
             }
         };
-        let mut reached = match place.start {
+        let mut reached = match segment.start {
             Start::At(_) => Some(from),
             Start::Behind(_) | Start::Indexed(_) => None,
         };
-        while position < place.size {
-            let mut bytes = place.read(position, want, wanted.may_wait)?;
+        while position < segment.size {
+            let mut bytes = segment.read(position, want, wanted.may_wait)?;
             let mut at = 0;
             let first = loop {
                 match Header::parse(&bytes[at..]) {
                     // No CRC covers the base offset, and a lower one would have the batch skipped.
                     Some(header) if Some(header.base_offset) < reached => {
-                        return Err(place.corrupt(position + at as u64));
+                        return Err(segment.corrupt(position + at as u64));
                     }
                     Some(header) if wanted.starts_by(&header, from) => break Some(header),
                     Some(header) => {
@@ -388,30 +387,30 @@ impl PartitionLog {
                         }
                     }
                     None if bytes.len() - at < HEADER_BYTES => break None,
-                    None => return Err(place.corrupt(position + at as u64)),
+                    None => return Err(segment.corrupt(position + at as u64)),
                 }
             };
             let Some(first) = first else {
                 if at == 0 {
-                    return Err(place.corrupt(position));
+                    return Err(segment.corrupt(position));
                 }
                 position += at as u64;
-                if position > place.size {
-                    return Err(place.corrupt(position - at as u64));
+                if position > segment.size {
+                    return Err(segment.corrupt(position - at as u64));
                 }
                 continue;
             };
             position += at as u64;
-            // Taken at its word, a damaged header would hide all that follows.
-            if first.next_offset() > place.end || first.size as u64 > place.size - position {
-                return Err(place.corrupt(position));
+            // A corrupt header must not be trusted, or it would hide all later batches.
+            if first.next_offset() > segment.end || first.size as u64 > segment.size - position {
+                return Err(segment.corrupt(position));
             }
             if first.next_offset() > upto || (first.size > bytes_max && !wanted.at_least_one) {
                 return Ok(Some((LogRead::nothing(from), position)));
             }
             if bytes.len() - at < first.size {
                 let want = first.size.max(bytes_max).saturating_add(HEADER_BYTES) as u64;
-                bytes = place.read(position, want, wanted.may_wait)?;
+                bytes = segment.read(position, want, wanted.may_wait)?;
                 at = 0;
             }
             let read = whole_batches(bytes.slice(at..), first.size.max(bytes_max), from, upto);
@@ -419,18 +418,18 @@ impl PartitionLog {
             if read.batches.is_empty()
                 || following.is_some_and(|next| next.base_offset < read.next_offset)
             {
-                return Err(place.corrupt(position));
+                return Err(segment.corrupt(position));
             }
             position += read.batches.len() as u64;
             if wanted.may_wait {
-                // Whoever reads from the disk reads on: the next part shall be there by then.
-                let ahead = (read.batches.len() as u64).min(place.size - position);
-                place.file.will_need(position, ahead);
+                // Read ahead, because a reader from the disk is usually sequential.
+                let ahead = (read.batches.len() as u64).min(segment.size - position);
+                segment.file.will_need(position, ahead);
             }
             return Ok(Some((read, position)));
         }
-        if place.must_reach_end && reached < Some(place.end) {
-            return Err(place.corrupt(position));
+        if segment.must_reach_end && reached < Some(segment.end) {
+            return Err(segment.corrupt(position));
         }
         Ok(None)
     }
@@ -450,7 +449,7 @@ impl ReadPosition {
             .read_resident(&mut bytes, position)
             .map_err(failed)?
         {
-            // All of it lies within the file: some kernels say 0 for a page that is not there.
+            // The range is inside the file, so a short read means a missing page. Some kernels return 0 for that.
             Some(read) if read == want => Ok(bytes.into()),
             Some(_) | None => Err(Missed::NotResident),
         }
@@ -463,7 +462,7 @@ impl ReadPosition {
 }
 
 impl State {
-    /// Remembers where a read ended instead of where it began, or of a read that did not go on.
+    /// Replaces the mark at which this read began, or else the oldest one.
     fn mark(&mut self, from: Offset, mark: Mark) {
         self.marks
             .retain(|old| old.next != from && old.next != mark.next);

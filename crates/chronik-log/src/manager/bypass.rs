@@ -37,7 +37,7 @@ pub(super) struct Bypass {
     checkpoint: Option<Arc<AtomicBool>>,
     /// When it began, until its appends are durable.
     began: Option<Instant>,
-    /// While the next one waits for more appends, and until when.
+    /// Set while the next checkpoint waits for more appends, with its deadline.
     waiting: Option<(Waiting, Instant)>,
 }
 
@@ -187,14 +187,14 @@ impl Bypass {
         durable
     }
 
-    /// When [`Self::plan`] is to be called at the latest.
+    /// The deadline for the next [`Self::plan`].
     pub(super) fn due(&self) -> Option<Instant> {
         let has_others = || self.logs.values().any(|parked| parked.tried == 0);
         let waited = self.waiting.map(|(_, due)| due);
         waited.or_else(|| self.stalls_at().filter(|_| has_others()))
     }
 
-    /// From when the logs that are not in the checkpoint under way use the journal.
+    /// When the logs that wait behind the running checkpoint return to the journal.
     fn stalls_at(&self) -> Option<Instant> {
         self.checkpoint
             .as_ref()
@@ -202,7 +202,7 @@ impl Bypass {
             .map(|began| began + PATIENCE_WITH_CHECKPOINT)
     }
 
-    /// When the last checkpoint began; once for each.
+    /// Takes the start time of the last checkpoint.
     pub(super) fn take_began(&mut self) -> Option<Instant> {
         self.began.take()
     }
@@ -219,7 +219,7 @@ impl Bypass {
     }
 }
 
-/// What entries take in the journal, at most.
+/// An upper bound for the entries' size in the journal.
 pub(super) fn bytes_of<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> u64 {
     let sizes = entries.into_iter();
     sizes

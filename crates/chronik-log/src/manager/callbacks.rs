@@ -7,14 +7,14 @@ use chronik_types::Offset;
 
 use crate::log::{PartitionLog, ReplicaStanding};
 
-/// Told after each window of the journal.
+/// Called after each group commit.
 pub trait DurableListener: std::fmt::Debug + Send + Sync {
     /// These logs' durable ends have moved forward to the given offsets (exclusive). Called on
     /// the journal's task, without locks: it must not block.
     fn on_durable(&self, advanced: &[(Arc<PartitionLog>, Offset)]);
 }
 
-/// Knows up to where a log's records are final.
+/// Supplies a log's high watermark and compaction limit.
 pub trait StableOffsets: std::fmt::Debug + Send + Sync {
     /// The high watermark (exclusive), from which the log derives its last stable offset;
     /// `None` while this node does not know it. Compaction stays below. Called without locks.

@@ -1,18 +1,19 @@
-//! The task that owns the journal: takes the window that gathered during the previous sync,
-//! writes it as frames, syncs once, moves durable positions and tells the listener.
+//! The journal writer, which does the group commit. It takes the entries that were queued during the previous sync,
+//! writes them as frames, syncs once, advances the logs' durable ends, and calls the listener.
 //!
 //! ```text
 //! wait ─ work ─► fits? ─ yes ─► commit (write + one fdatasync) ─► apply ─► listener ─► wait
 //!   │                  └ no ──► next file (state of all partitions first), or wait for one or a checkpoint
-//!   └─ idle for a while after a window ─► one empty frame that covers it ─► wait
+//!   └─ idle for a while after a commit ─► one empty frame that records it as durable ─► wait
 //! ```
 //!
-//! Keeps I1: nothing is durable before its sync. Truncations, resets and deletions touch files
-//! only in `apply`, after their record is durable. A failed write or sync ends the process.
-//! The last part of the last free file is kept for checkpoint records, because only they can
-//! free another one. An append that fits no file is not journaled: it is durable once a checkpoint
-//! covers it, so a batch of any size needs no space but its own. Large appends take that path on
-//! purpose (`bypass`), from a size that `chooser` sets, which may also let a small window wait for more appends.
+//! Keeps I1: nothing is durable before its sync. Truncations, resets and deletions touch files only in `apply`, after
+//! their record is durable. A failed write or sync ends the process.
+//!
+//! The end of the last free file is reserved for checkpoint records, because only they can free another file. An append
+//! that fits into no file is not journaled. It is durable once a checkpoint has synced its segment, so a batch of any
+//! size needs no extra space. Large appends take that path on purpose (`bypass`). `chooser` sets the size for that, and
+//! may let a small commit wait for more appends.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -49,17 +50,17 @@ pub(super) struct Writer {
     /// In the file of `position`.
     mark: JournalMark,
     mark_file: Arc<MarkFile>,
-    /// Frames below are durable.
+    /// Frames with a lower sequence number are durable.
     durable_frames: u64,
-    /// Whether the last window has no frame after it yet.
-    cover_owed: bool,
+    /// Whether no later frame records the last commit as durable yet.
+    needs_cover: bool,
     /// Every partition whose creation is in the journal.
     logs: BTreeMap<LogId, Arc<PartitionLog>>,
     /// Deleted partitions whose directory may still be there.
     deleting: BTreeMap<String, (LogId, TopicName)>,
     /// Entries taken from the queue and not yet written.
     held: VecDeque<Entry>,
-    /// One more than the greatest queue index that is done with; older entries may still be held.
+    /// One more than the greatest completed queue index. Older entries may still be held.
     taken: u64,
     bypass: Bypass,
     chooser: Chooser,
@@ -105,7 +106,7 @@ impl Writer {
             catalog_bytes,
             durable_frames: position.frame_sequence,
             position,
-            cover_owed: true,
+            needs_cover: true,
             logs,
             deleting,
             held: VecDeque::new(),
@@ -129,20 +130,20 @@ impl Writer {
 
     async fn serve(&mut self) -> Result<(), FileError> {
         loop {
-            let idle = self.cover_owed.then_some(self.shared.options.idle_cover);
+            let idle = self.needs_cover.then_some(self.shared.options.idle_cover);
             let due = self
                 .bypass
                 .due()
                 .map(|due| due.since(self.shared.env.clock.now()));
             match self.shared.journal.queue.next(due.or(idle)).await {
-                Next::Idle if due.is_some() => self.write_window(Vec::new()).await?,
-                Next::Window(entries) => self.write_window(entries).await?,
+                Next::Idle if due.is_some() => self.group_commit(Vec::new()).await?,
+                Next::Window(entries) => self.group_commit(entries).await?,
                 Next::Switch(asked) => {
                     if self.position.at * 4 > self.shared.options.checkpoint_bytes {
                         self.rotate(Switch::ForRecord(0)).await?;
                     }
                     for done in asked {
-                        // Whoever asked may have gone.
+                        // The caller may have stopped waiting.
                         let _ = done.send(());
                     }
                 }
@@ -150,7 +151,7 @@ impl Writer {
                 Next::Closed => {
                     self.bypass.release_all(&mut self.held);
                     self.write_held().await?;
-                    if self.cover_owed {
+                    if self.needs_cover {
                         self.cover().await?;
                     }
                     self.mark_file.store().await;
@@ -160,7 +161,7 @@ impl Writer {
         }
     }
 
-    async fn write_window(&mut self, mut entries: Vec<Entry>) -> Result<(), FileError> {
+    async fn group_commit(&mut self, mut entries: Vec<Entry>) -> Result<(), FileError> {
         let (clock, queue) = (&self.shared.env.clock, &self.shared.journal.queue);
         let is_append = |entry: &Entry| matches!(entry.record, Record::Append { .. });
         let mut began = clock.now();
@@ -193,11 +194,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes everything that is held, as many commits as files make necessary.
+    /// Writes all held entries, in several commits if they span files.
     async fn write_held(&mut self) -> Result<(), FileError> {
         let mut blocked = None;
         // Whether the housekeeper was woken since anything changed.
-        let mut has_asked = false;
+        let mut has_woken = false;
         while let Some(front) = self.held.front().map(|entry| entry.index) {
             if !self.advance().await? {
                 if blocked.is_none() {
@@ -205,10 +206,10 @@ impl Writer {
                     let waits = &self.shared.stats.journal_waits;
                     waits.fetch_add(1, Ordering::Relaxed);
                 }
-                has_asked = self.wait_for_housekeeper(has_asked).await;
+                has_woken = self.wait_for_housekeeper(has_woken).await;
                 continue;
             }
-            has_asked = false;
+            has_woken = false;
             let has_moved = self.held.front().is_none_or(|entry| entry.index != front);
             if has_moved && blocked.take().is_some() {
                 self.shared.journal.files.set_writer_blocked(false);
@@ -250,11 +251,11 @@ impl Writer {
 
     /// Waits for a file, or for the records of a checkpoint, which arrive through the queue. Returns
     /// false if nothing happened in time, so that the housekeeper is to be woken again.
-    async fn wait_for_housekeeper(&mut self, has_asked: bool) -> bool {
+    async fn wait_for_housekeeper(&mut self, has_woken: bool) -> bool {
         let shared = &*self.shared;
         shared.journal.files.set_writer_blocked(true);
         shared.journal.queue.set_backpressure(true);
-        if !has_asked {
+        if !has_woken {
             shared.housekeeper.wake();
         }
         shared.journal.queue.refuse_next_file();
@@ -283,8 +284,8 @@ impl Writer {
         Ok(count > 0)
     }
 
-    /// Drops the operations of a log that is out of use, none of which was acknowledged. All of them
-    /// go, because a gap in their numbers would be taken for corruption.
+    /// Drops the unacknowledged operations of a deleted or offline log. It drops all of them, because recovery treats a
+    /// gap in their numbers as corruption.
     fn discard_operations(&mut self, log: &Arc<PartitionLog>) {
         self.bypass
             .route(self.shared.journal.queue.take(), &mut self.held);
@@ -316,7 +317,7 @@ impl Writer {
 
     /// Takes from the front what still fits into the current file.
     fn choose(&mut self) -> Vec<Entry> {
-        // One block stays for the frame that covers the last window.
+        // One block is reserved for the frame of `cover`.
         let reserve = if self.shared.journal.files.has_next() {
             FRAME_ALIGN
         } else {
@@ -333,7 +334,7 @@ impl Writer {
         self.held.drain(..count).collect()
     }
 
-    /// Takes checkpoint records of known partitions from wherever they are.
+    /// Takes the checkpoint records of known partitions, out of order.
     fn choose_states(&mut self) -> Vec<Entry> {
         let mut fit = self.fit_below(FRAME_ALIGN);
         let (mut chosen, mut rest) = (Vec::new(), VecDeque::new());
@@ -353,7 +354,7 @@ impl Writer {
         matches!(entry.record, Record::State(_)) && is_known(&self.logs, &entry.log)
     }
 
-    /// Writes and syncs entries that fit, then lets their consequences happen.
+    /// Writes and syncs the entries, and then applies them.
     async fn commit(&mut self, mut entries: Vec<Entry>) -> Result<(), FileError> {
         let began = self.shared.env.clock.now();
         let mut frames = Frames::new(&self.position, self.durable_frames, self.frame_max());
@@ -375,7 +376,7 @@ impl Writer {
         self.complete(bypassed)
     }
 
-    /// Tells the chooser of a commit that has just ended.
+    /// Reports a finished commit to the chooser.
     fn measure(&mut self, way: Way, began: Option<Instant>, entries: &[Entry]) {
         let (now, bytes) = (self.shared.env.clock.now(), bytes_of(entries));
         let bytes_min = self.chooser.bytes_min().filter(|min| bytes >= *min);
@@ -414,7 +415,8 @@ impl Writer {
             .written(durable.unwrap_or(self.taken), bytes);
     }
 
-    /// After the sync: durable positions, deferred file changes, the listener, the waiters.
+    /// After the sync: advances durable ends, makes the deferred file changes, and notifies the listener and the
+    /// waiters.
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), FileError> {
         let mut advanced: BTreeMap<LogId, (Arc<PartitionLog>, Offset)> = BTreeMap::new();
         let mut waiters = Vec::new();
@@ -457,33 +459,33 @@ impl Writer {
             self.callbacks.notify_listener(&advanced);
         }
         for waiter in waiters {
-            // Whoever asked may have gone.
+            // The caller may have stopped waiting.
             let _ = waiter.send(());
         }
         Ok(())
     }
 
-    /// One empty frame whose "durable up to" covers the last window.
+    /// Writes an empty frame that records the last commit as durable, so that recovery can distinguish corruption there
+    /// from a torn write.
     async fn cover(&mut self) -> Result<(), FileError> {
-        self.cover_owed = false;
+        self.needs_cover = false;
         if self.position.at + FRAME_ALIGN > self.position.file.bytes {
             return Ok(());
         }
         let mut frames = Frames::new(&self.position, self.durable_frames, self.frame_max());
         frames.close_frame(true);
         self.write(frames, 0).await?;
-        self.cover_owed = false;
+        self.needs_cover = false;
         Ok(())
     }
 
-    /// Goes on in the next file, beginning with the state of every partition. False if there is
-    /// no such file.
+    /// Switches to the next file, and writes every partition's state first. Returns false if no file is available.
     async fn rotate(&mut self, switch: Switch) -> Result<bool, FileError> {
         /// The largest record that is not an append.
         const SMALL_RECORD_BYTES: usize = 512;
         self.forget_deleted();
-        // A partition that has come back since is no longer being deleted: the operations of its
-        // new life may stand in older files.
+        // A partition that was created again must get no delete record, because its new operations may be in older
+        // files.
         let mut catalog = Vec::new();
         let deleting = self.deleting.values();
         for (id, name) in deleting.filter(|(id, _)| !self.logs.contains_key(id)) {
@@ -576,7 +578,7 @@ impl Writer {
             self.mark.next_frame = next_sequence;
             self.mark_file.set(self.mark.numbers());
         }
-        self.cover_owed = true;
+        self.needs_cover = true;
         let took = self.shared.env.clock.now().since(started);
         self.shared.stats.window(bytes, frames.records, took);
         self.shared.housekeeper.note_journaled(bytes);
@@ -616,7 +618,7 @@ fn state_bytes(log: &PartitionLog) -> usize {
     log.state_record().encoded_bytes_max()
 }
 
-/// Breaks the circle from the queue over its entries' logs back to the queue; writes nothing.
+/// Breaks the reference cycle between the queue and its entries' logs. Writes nothing.
 impl Drop for Writer {
     fn drop(&mut self) {
         self.shared.journal.queue.abandon();

@@ -1,10 +1,8 @@
-//! When the leader was last heard, and when each member last had everything.
+//! The time of the last contact with the leader, and when each member was last caught up.
 //!
-//! openraft says how far a member is and when it last answered. A member that is behind now was
-//! caught up when the leader's log ended where the member is by now: the watcher remembers one such
-//! point for each. So a member that keeps up while much is written counts as caught up a moment ago,
-//! and one that stopped does not.
-//! Absent: any timer; whoever looks hands in the time.
+//! openraft reports a member's matched index and its last response. For each member, the watcher also remembers the
+//! leader's log end at one earlier time. A member that reaches it counts as caught up at that time. So one that keeps
+//! up under load was always caught up recently, unlike one that has stopped. Absent: timers; callers pass the time.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +13,11 @@ use crate::types::Member;
 /// What the watcher notes and [`super::RaftNode::metrics`] reads.
 #[derive(Debug, Default)]
 pub(super) struct Contact {
-    /// When a leader last spoke to this node, or as the leader a quorum answered it.
+    /// The last message from a leader or, on the leader, the last response of a quorum.
     leader: Option<Instant>,
     /// The other node that last spoke as the leader, and when.
     other: Option<(Member, Instant)>,
-    /// Of this node's own leadership; empty while it does not lead.
+    /// Empty unless this node is the leader.
     members: BTreeMap<Member, Track>,
 }
 
@@ -27,11 +25,11 @@ pub(super) struct Contact {
 #[derive(Clone, Copy, Debug)]
 struct Track {
     caught_up: Option<Instant>,
-    /// Where the leader's log ended at some time. Whoever has that was caught up then.
+    /// A time, and the leader's log end then. A member that reaches it was caught up at that time.
     goal: (Instant, Option<u64>),
 }
 
-/// A member as openraft tells of it.
+/// A member's progress, as openraft reports it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sight {
     /// The last entry it is known to have.
@@ -60,8 +58,7 @@ impl Contact {
         self.leader
     }
 
-    /// The leader looks at its members; `last` is the last entry of its own log. Who is not among
-    /// them is forgotten.
+    /// Updates the members on the leader, and forgets those not listed. `last` is the leader's last entry.
     pub(super) fn look(
         &mut self,
         now: Instant,
@@ -80,7 +77,6 @@ impl Contact {
             .collect_btree();
     }
 
-    /// This node does not lead: what it knew of the others is old.
     pub(super) fn lost_leadership(&mut self) {
         self.members.clear();
     }
@@ -94,7 +90,7 @@ impl Track {
     fn after(self, now: Instant, last: Option<u64>, sight: Sight) -> Self {
         let reached = |end: Option<u64>| sight.matched.is_some() && sight.matched >= end;
         let seen = if reached(last) {
-            // As long as it answers, it lacks nothing.
+            // It has the whole log, as of its last response.
             sight.heard
         } else if reached(self.goal.1) {
             // Never later than it was heard.

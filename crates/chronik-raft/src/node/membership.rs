@@ -1,7 +1,7 @@
-//! Who belongs to the quorum: members come as learners, and voters are replaced.
+//! Changes the quorum's members, and starts an early election after the leader's connection has closed.
 //!
-//! A change of voters has two steps, and the second runs in the caller: whoever leads looks at
-//! [`super::QuorumState::unfinished`] and finishes what an earlier leader began.
+//! A change of voters has two steps (joint consensus). A new leader checks [`super::QuorumState::unfinished`], and
+//! completes a change that its predecessor began.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,10 +13,10 @@ use openraft::ChangeMembers;
 use super::RaftNode;
 use crate::types::{Address, Member};
 
-/// The lease is over then, by everybody's clock.
+/// Added to the leader's lease, so that it has expired on every node.
 const LEASE_MARGIN: Duration = Duration::from_millis(10);
 
-/// Why the members stay as they are, or an unknown number of steps was made.
+/// A membership change has failed, possibly after some of its steps.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MembershipError(String);
 
@@ -45,7 +45,7 @@ impl RaftNode {
             if self.metrics().members.iter().any(|m| m.member == member) {
                 return Ok(());
             }
-            // A lone voter had nobody to tell that it is there.
+            // A sole voter runs without ticks, because it sends no heartbeats.
             self.inner.raft.runtime_config().tick(true);
             let added = self.inner.raft.add_learner(member, address, false);
             refused(self.seeded(added).await)
@@ -74,9 +74,8 @@ impl RaftNode {
         })
     }
 
-    /// The connection on which the leader said that it is there has ended. Once its lease is over
-    /// this node asks whether others miss it too, without waiting for the election timeout. A leader
-    /// that is alive is not disturbed.
+    /// The leader's heartbeat connection has closed. If the leadership is unchanged when its lease expires, this voter
+    /// starts a pre-vote without waiting for the election timeout. That does not disturb a live leader.
     pub fn leader_lost(&self, leader: Member) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let before = *self.inner.leadership.borrow();
@@ -89,14 +88,14 @@ impl RaftNode {
                 return;
             }
             let lease = self.inner.timing.election_max + LEASE_MARGIN;
-            // Between the lost connection's followers, so that their votes do not split.
+            // The voters start their elections this far apart, so that the vote does not split.
             let stagger = self.inner.timing.election_min / 2;
             let clock = &self.inner.env.clock;
             clock
                 .sleep_until(clock.now() + lease + stagger * rank)
                 .await;
             if *self.inner.leadership.borrow() == before {
-                // A stopped core is the watcher's to notice.
+                // The watcher reports a stopped core.
                 let _ = self.seeded(self.inner.raft.trigger().elect(true)).await;
             }
         })

@@ -1,10 +1,9 @@
-//! A leader that no majority answers in time makes way.
+//! A Raft leader without timely responses from a majority lets the others elect a new one.
 //!
-//! It decides nothing, and its heartbeats would keep the others from electing one who can: for ever, if
-//! it is merely further from them than a heartbeat lasts. So it falls silent for an election's time, again
-//! and again. But only while another voter is there: openraft's `quorum_loss_probe_interval` is silent also
-//! while all are down, and they could come back with old copies of their disks and elect unnoticed.
-//! Keeps I12.
+//! It cannot commit, but its heartbeats would prevent an election. That would last for ever if its round trip exceeds
+//! the heartbeat timeout. So it repeatedly stops its heartbeats for the time of an election, but only while another
+//! voter is reachable. openraft's `quorum_loss_probe_interval` also stops them while all others are down; those could
+//! return with old copies of their disks, and elect a leader unnoticed. Keeps I12.
 
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver as _;
@@ -16,10 +15,9 @@ use super::Raft;
 use crate::network::Network;
 use crate::types::TypeConfig;
 
-/// For how many leases a leader goes on without answers before it looks for voters, and after it has
-/// found one.
+/// The leases without a majority's response before the leader probes the voters, and again after it has found one.
 const PATIENCE: u32 = 2;
-/// For how many it is silent then: that of its last heartbeat, the longest election timeout, the election.
+/// The leases without heartbeats: one each for the last heartbeat, the longest election timeout and the election.
 const SILENCE: u32 = 3;
 
 type Metrics = RaftMetrics<TypeConfig>;
@@ -27,9 +25,10 @@ type Metrics = RaftMetrics<TypeConfig>;
 /// Ends with the core.
 pub(super) async fn make_way(network: Network, raft: Raft) {
     let lease = network.timing.election_max;
-    let mut told_in = None;
+    let mut logged_term = None;
     while let Some((term, answered)) = until(&raft, leads_others).await {
-        let news = |now: &Metrics| (leads_others(now) != Some((term, answered))).then_some(());
+        let has_changed =
+            |now: &Metrics| (leads_others(now) != Some((term, answered))).then_some(());
         let is_late = async {
             sleep(lease * PATIENCE).await;
             let is_there = is_any_voter_there(&network, &raft).await;
@@ -38,7 +37,7 @@ pub(super) async fn make_way(network: Network, raft: Raft) {
         };
         tokio::select! {
             biased;
-            news = until(&raft, news) => match news {
+            has_changed = until(&raft, has_changed) => match has_changed {
                 Some(()) => continue,
                 None => return,
             },
@@ -46,12 +45,12 @@ pub(super) async fn make_way(network: Network, raft: Raft) {
                 continue;
             },
         }
-        if told_in.replace(term) != Some(term) {
+        if logged_term.replace(term) != Some(term) {
             tracing::info!(event = "leader_unanswered", term, within = ?network.timing.heartbeat, "a majority of the voters did not respond to this quorum leader in time; pausing heartbeats so that they can elect a new leader");
         }
         raft.runtime_config().heartbeat(false);
-        // Whether another leads by then or not.
-        let _ = timeout(lease * SILENCE, until(&raft, news)).await;
+        // Heartbeats resume whether or not another node was elected.
+        let _ = timeout(lease * SILENCE, until(&raft, has_changed)).await;
         raft.runtime_config().heartbeat(true);
     }
 }
@@ -64,14 +63,14 @@ async fn is_any_voter_there(network: &Network, raft: &Raft) -> bool {
     join_all(asked).await.contains(&true)
 }
 
-/// The term, and when a majority last answered. A sole voter needs nobody, and no timer.
+/// The term and the time of a majority's last response, if this node leads other voters.
 fn leads_others(now: &Metrics) -> Option<(u64, Option<InstantOf<TypeConfig>>)> {
     let has_others = now.membership_config.voter_ids().nth(1).is_some();
     let answered = now.last_quorum_acked.as_deref().copied();
     (now.state == ServerState::Leader && has_others).then_some((now.current_term, answered))
 }
 
-/// What `look` finds, as soon as it does; nothing once the core has ended.
+/// Waits until `look` returns a value; `None` once the core has ended.
 async fn until<T>(raft: &Raft, look: impl Fn(&Metrics) -> Option<T>) -> Option<T> {
     let mut metrics = raft.metrics();
     loop {

@@ -1,5 +1,5 @@
-//! Watches openraft: who leads, who keeps up, when a snapshot is due, and whether its core is still
-//! there.
+//! Watches openraft: publishes the leadership, tracks the members' progress, triggers snapshots, and detects a stopped
+//! core.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -88,7 +88,7 @@ async fn watch_core(
     options.env.exit.fatal(code, &reason).await;
 }
 
-/// Whom a leader hears, and who of them has everything.
+/// On the leader, records each member's last response and progress.
 fn note_contact(
     contact: &Mutex<Contact>,
     clock: &Clock,

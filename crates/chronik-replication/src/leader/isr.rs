@@ -1,4 +1,4 @@
-//! Who should be in sync, and the proposal that says so to the controller.
+//! Shrinks and expands the ISR, by proposals to the controller (AlterPartition).
 //!
 //! ```text
 //!            a follower reached the high watermark, or lags too long;
@@ -11,8 +11,8 @@
 //!    unknown: the same proposal again, after a pause ◄──────────────────────┘
 //! ```
 //!
-//! While the outcome is unknown, both the old and the proposed members count for the high watermark
-//! (the maximal ISR), so that it is right whichever of them the controller has (I6).
+//! While the outcome is unknown, the high watermark waits for both the old and the proposed members (the maximal ISR).
+//! It is then correct whether or not the controller has committed the change (I6).
 
 use std::time::Duration;
 
@@ -23,22 +23,22 @@ use super::replica::Replica;
 use super::{Leader, LeaderEffects};
 use crate::registration::{Brokers, Registration};
 
-/// How long the high watermark waits for a follower outside the ISR that has stopped to follow
-/// closely. A live one needs a round trip and a sync.
+/// The high watermark waits for a follower outside the ISR that was caught up this recently. A healthy follower needs
+/// only a round trip and a sync.
 const JOIN_WAIT: Duration = Duration::from_secs(1);
 
-/// The pause before a proposal that came to nothing is made again.
+/// The backoff after a failed proposal.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// An ISR that the controller is to write (AlterPartition).
+/// The ISR that a leader requests with AlterPartition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct IsrProposal {
     /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The state it was computed on.
+    /// The partition epoch that the proposal is based on.
     pub partition_epoch: PartitionEpoch,
-    /// The members, with the incarnation that fetched; `None` for the leader itself and for members
-    /// that have not fetched yet. Without the leader, one of them is to lead.
+    /// The members with the broker epochs of their fetches; `None` for the leader and for members that have not
+    /// fetched. An ISR without the leader has the controller elect one of the members.
     pub isr: Vec<(NodeId, Option<BrokerEpoch>)>,
 }
 
@@ -50,9 +50,8 @@ pub(super) struct Pending {
 }
 
 impl Leader {
-    /// Looks at time and brokers: who lags, who may join, what is to be sent again. Call it at
-    /// [`Self::next_check`], and when a broker that holds a replica was registered, fenced or
-    /// unfenced.
+    /// Proposes to remove lagging followers and to add caught-up ones, or repeats a proposal. Call it at
+    /// [`Self::next_check`], and when a replica's broker is registered, fenced or unfenced.
     pub fn check(&mut self, now: Instant, brokers: Brokers<'_>) -> LeaderEffects {
         self.yields_until.take_if(|until| *until <= now);
         let durability = self.settings.durability;
@@ -67,7 +66,7 @@ impl Leader {
             let is_awaited = !self.may_be_in_sync(follower.node) && awaited(follower);
             self.followers[at].is_awaited = is_awaited;
         }
-        // Before the high watermark moves on: who has reached it must not lose it again.
+        // Propose first, so that the high watermark cannot pass a follower that has just reached it.
         let proposal = self.propose(now, brokers);
         LeaderEffects {
             high_watermark: self.advance(),
@@ -75,28 +74,26 @@ impl Leader {
         }
     }
 
-    /// When to call [`Self::check`] at the latest; ask again after every event. `None` as long as
-    /// only events can change anything, which is the rule for an idle partition.
+    /// The deadline of the next [`Self::check`], which every event can change. An idle partition usually has none.
     pub fn next_check(&self) -> Option<Instant> {
         let proposes = self.pending.is_none();
         let expiries = self.followers.iter().filter_map(|f| {
             if f.is_awaited {
                 f.expires(JOIN_WAIT)
             } else if proposes && self.isr.contains(&f.node) {
-                f.expires(self.settings.lag_max).max(self.quiet_until)
+                f.expires(self.settings.lag_max).max(self.backoff_until)
             } else {
                 None
             }
         });
         expiries
-            .chain(self.quiet_until)
+            .chain(self.backoff_until)
             .chain(self.yields_until)
             .min()
     }
 
-    /// This replica is damaged: proposes an ISR without it, so that another member leads. Nothing is
-    /// proposed while there is no other member, or while another proposal is on its way: as long as
-    /// this node leads, ask again.
+    /// Proposes an ISR without this damaged replica, so that another member is elected. Does nothing while there is no
+    /// other member or a proposal is pending, so repeat the call while this node leads.
     pub fn resign(&mut self) -> LeaderEffects {
         let others = self.followers.iter().filter(|f| self.isr.contains(&f.node));
         let isr: Vec<_> = others.map(|f| (f.node, f.broker_epoch)).collect();
@@ -107,16 +104,14 @@ impl Leader {
         }
     }
 
-    /// Whether a proposal of [`Self::resign`] is on its way, or was accepted: then another node's epoch
-    /// begins, and this leader is given up.
+    /// Whether a proposal of [`Self::resign`] is pending or accepted. An accepted one ends this leader epoch.
     pub fn has_resigned(&self) -> bool {
         let mut proposals = self.pending.iter().map(|pending| &pending.proposal);
         proposals.any(|proposal| proposal.isr.iter().all(|(node, _)| *node != self.node))
     }
 
-    /// The outcome of a proposal: the registration that the controller answered, or its error code.
-    /// No answer, for whatever reason, is an outcome too: say REQUEST_TIMED_OUT. The next attempt
-    /// may leave only when the one before can no longer reach the controller.
+    /// Handles the AlterPartition response. Pass REQUEST_TIMED_OUT if there was none. The caller may send the next
+    /// attempt only once the previous one can no longer take effect.
     pub fn on_answer(
         &mut self,
         now: Instant,
@@ -132,12 +127,12 @@ impl Leader {
             return LeaderEffects::default();
         };
         match code {
-            // The controller has this very state and refuses: nothing was written, nor will be.
+            // The controller has rejected the proposal in this partition epoch, so it will never be committed.
             ErrorCode::IneligibleReplica | ErrorCode::OperationNotAttempted => {
                 self.pending = None;
-                self.quiet_until = Some(now + RETRY);
+                self.backoff_until = Some(now + RETRY);
             }
-            // There is a newer state, perhaps the proposed one: the metadata will bring it.
+            // The controller has a newer registration, perhaps the proposed one. It arrives with the metadata.
             ErrorCode::FencedLeaderEpoch
             | ErrorCode::InvalidUpdateVersion
             | ErrorCode::InvalidRequest
@@ -146,7 +141,7 @@ impl Leader {
             | ErrorCode::UnknownTopicOrPartition => {}
             _ => {
                 pending.is_unsent = true;
-                self.quiet_until = Some(now + RETRY);
+                self.backoff_until = Some(now + RETRY);
             }
         }
         self.check(now, brokers)
@@ -159,16 +154,16 @@ impl Leader {
     }
 
     fn propose(&mut self, now: Instant, brokers: Brokers<'_>) -> Option<IsrProposal> {
-        if self.quiet_until.is_some_and(|until| now < until) {
+        if self.backoff_until.is_some_and(|until| now < until) {
             return None;
         }
-        self.quiet_until = None;
+        self.backoff_until = None;
         if let Some(pending) = &mut self.pending {
             let again = std::mem::take(&mut pending.is_unsent);
             return again.then(|| pending.proposal.clone());
         }
-        // Who is to join must not lag either: the high watermark has waited for a member that is
-        // taken out, which therefore holds everything below it at that moment.
+        // A joining follower must pass the lag check too. One that was just removed for its lag is at the high
+        // watermark, which has waited for it, and would otherwise rejoin at once.
         let belongs = |f: &&Replica| {
             f.is_within(self.settings.lag_max, now)
                 && (self.isr.contains(&f.node) || self.may_join(f, brokers))
@@ -206,8 +201,8 @@ impl Leader {
         proposal
     }
 
-    /// It holds everything committed, also if this leader's high watermark is still behind the true
-    /// one, and its data is that of the broker which the metadata knows.
+    /// Whether the follower has all committed records, even if this leader's high watermark is still behind its
+    /// predecessor's, and has fetched with its current broker epoch.
     fn may_join(&self, follower: &Replica, brokers: Brokers<'_>) -> bool {
         let needed = self.high_watermark.max(self.epoch_start);
         follower.position(self.settings.durability) >= Some(needed)

@@ -1,4 +1,4 @@
-//! What a leader knows about one of its followers, and since when that one lags.
+//! A leader's record of one follower: its offsets, and when it was last caught up.
 //!
 //! ```text
 //!            appended                      fetched, at the target
@@ -18,17 +18,17 @@ use crate::cleanup::CleanupReport;
 #[derive(Clone, Debug)]
 pub(super) struct Replica {
     pub(super) node: NodeId,
-    /// `None` until it has fetched in this leader epoch; so are the positions.
+    /// This and the offsets are `None` until the follower has fetched in this leader epoch.
     pub(super) broker_epoch: Option<BrokerEpoch>,
     pub(super) log_start: Option<Offset>,
     fetch_offset: Option<Offset>,
     durable_offset: Option<Offset>,
     progress: Progress,
-    /// It has deleted what the leader has. What it holds below the leader's start may be of another
-    /// history: there are no epochs left to compare it with.
+    /// Whether its log start offset has reached the leader's. Records below that could diverge unnoticed, because the
+    /// leader has no epochs for them.
     pub(super) is_comparable: bool,
-    /// Outside the ISR and about to join: the high watermark waits for it, else it would run ahead
-    /// of a follower that is always a round trip behind.
+    /// Whether the high watermark waits for this follower although it is not in the ISR. Under load it is always a
+    /// round trip behind, and could otherwise never join.
     pub(super) is_awaited: bool,
     pub(super) cleanup: CleanupReport,
     /// When it was last in the ISR or the ELR, or its log end moved; at first, when this record was made.
@@ -42,7 +42,7 @@ enum Progress {
     /// It holds the leader's whole log.
     Complete,
     Behind {
-        /// When it last held everything that the leader had at that moment.
+        /// When the follower was last caught up (Kafka's `lastCaughtUpTimeMs`).
         caught_up_at: Option<Instant>,
         /// The leader's log end at `target_at`. It stays until it is reached: a follower whose
         /// syncs take longer than its fetches would never reach a target that each fetch moves.
@@ -52,7 +52,7 @@ enum Progress {
 }
 
 impl Replica {
-    /// A follower that has not fetched yet; one that is in sync gets the whole time to do so.
+    /// A follower that has not fetched yet. If it is in the ISR, it has all of `replica.lag.time.max.ms` to do so.
     pub(super) fn new(node: NodeId, now: Instant, log_end: Offset, in_sync: bool) -> Self {
         Self {
             node,
@@ -73,8 +73,8 @@ impl Replica {
         }
     }
 
-    /// Exclusive: what counts as held in this class. In `quorum-fsync` a follower that does not say
-    /// what is durable holds nothing.
+    /// The offset that counts for the high watermark. In `quorum-fsync` there is none until the follower reports a
+    /// synced offset.
     pub(super) fn position(&self, durability: Durability) -> Option<Offset> {
         match durability {
             Durability::QuorumFsync => self.durable_offset,
@@ -89,8 +89,8 @@ impl Replica {
             && !self.is_empty()
     }
 
-    /// Whether it has no records. Its log may begin before the leader's then, if that begins inside a
-    /// batch: batches are copied whole.
+    /// Whether its log is empty. Such a log may start below the leader's log start offset if that is inside a batch,
+    /// because batches are replicated whole.
     pub(super) fn is_empty(&self) -> bool {
         self.fetch_offset.is_some() && self.fetch_offset == self.log_start
     }
@@ -108,9 +108,9 @@ impl Replica {
         if self.fetch_offset.replace(fetch.fetch_offset) != Some(fetch.fetch_offset) {
             self.active_at = now;
         }
-        // What lies above the fetch offset is not known to be the leader's.
+        // Records above the fetch offset may diverge from the leader's.
         self.durable_offset = fetch.durable_offset.map(|end| end.min(fetch.fetch_offset));
-        if self.complete_if_at(log_end, durability) {
+        if self.mark_if_caught_up(log_end, durability) {
             return;
         }
         let position = self.position(durability);
@@ -128,8 +128,8 @@ impl Replica {
         };
     }
 
-    /// Takes note if it holds the leader's whole log, and tells whether it does.
-    pub(super) fn complete_if_at(&mut self, log_end: Offset, durability: Durability) -> bool {
+    /// Marks the follower as caught up if it has reached `log_end`, and returns whether it has.
+    pub(super) fn mark_if_caught_up(&mut self, log_end: Offset, durability: Durability) -> bool {
         let is_complete = self.position(durability) >= Some(log_end);
         if is_complete {
             self.progress = Progress::Complete;
@@ -137,8 +137,7 @@ impl Replica {
         is_complete
     }
 
-    /// The leader's log has grown to `log_end`: whoever held everything did so until now, however
-    /// long ago it fetched.
+    /// A follower that had the whole log was caught up until this append, however long ago it fetched.
     pub(super) fn on_append(&mut self, now: Instant, log_end: Offset) {
         if let Progress::Complete = self.progress {
             self.progress = Progress::Behind {
@@ -149,7 +148,7 @@ impl Replica {
         }
     }
 
-    /// When it last held everything, if it is behind.
+    /// When the follower was last caught up, if it is behind now.
     pub(super) const fn caught_up_at(&self) -> Option<Instant> {
         match self.progress {
             Progress::Complete => None,
@@ -172,7 +171,7 @@ impl Replica {
         (records > 0).then_some((records, caught_up_at.unwrap_or(target_at)))
     }
 
-    /// Whether it held everything at some moment within `limit` before `now`.
+    /// Whether the follower was caught up within `limit` before `now`.
     pub(super) fn is_within(&self, limit: Duration, now: Instant) -> bool {
         match self.progress {
             Progress::Complete => true,
@@ -182,7 +181,7 @@ impl Replica {
         }
     }
 
-    /// The first moment at which [`Self::is_within`] no longer holds, if nothing is heard.
+    /// When [`Self::is_within`] becomes false, unless the follower fetches again.
     pub(super) fn expires(&self, limit: Duration) -> Option<Instant> {
         match self.progress {
             Progress::Complete => None,

@@ -1,7 +1,7 @@
 //! A leader whose disk has lost records hands the partition to a follower that still has them.
 //!
-//! Keeps I1 and I2: it does so only while the follower also has all that this leader may have committed. Absent: two
-//! logs that each have committed records of their own. The follower keeps its log then, and reports it.
+//! Keeps I1 and I2: the follower must also have every record that this leader may have committed. Absent: merging two
+//! logs that each have committed records of their own. The follower then keeps its log, and logs an error.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use chronik_variants::BrokenVariant;
 use super::{Leader, LeaderEffects};
 use crate::registration::Brokers;
 
-/// How long the leader holds still for a follower that stops fetching before it has taken over.
+/// How long appends stay suspended if the follower stops fetching before it has taken over.
 const YIELD_WAIT: Duration = Duration::from_secs(1);
 
-/// A follower whose log goes on where the leader's ends or diverges.
+/// A follower with records beyond the offset at which the leader's log ends or diverges.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LongerLog {
     /// The follower.
@@ -23,7 +23,7 @@ pub struct LongerLog {
     pub broker_epoch: BrokerEpoch,
     /// Where it would have to truncate.
     pub diverges_at: Offset,
-    /// What it knows to be committed.
+    /// The follower's high watermark.
     pub high_watermark: Offset,
 }
 
@@ -54,7 +54,7 @@ impl Leader {
         }
         self.yields_until = Some(now + YIELD_WAIT);
         let may_propose = self.pending.is_none()
-            && self.quiet_until.is_none_or(|until| until <= now)
+            && self.backoff_until.is_none_or(|until| until <= now)
             && brokers(node) == Some(broker_epoch);
         Some(LeaderEffects {
             high_watermark: None,

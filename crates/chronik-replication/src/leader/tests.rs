@@ -107,7 +107,7 @@ fn the_high_watermark_waits_for_the_slowest_in_sync_replica() {
 #[test]
 fn in_quorum_memory_a_follower_joins_only_after_it_has_synced_its_backlog() {
     let mut leader = leader(&[ME], 7, 7, 1);
-    leader.keep_settings(LeaderSettings {
+    leader.stage_settings(LeaderSettings {
         durability: Durability::QuorumMemory,
         ..settings(1)
     });

@@ -1,14 +1,12 @@
 //! Fetch: v4-v18.
 //!
-//! Behaviour: reads up to the high watermark (I2), or for `read_committed` up to the last stable
-//! offset and with the aborted transactions among the records (I8). Returns at least one
-//! batch whatever the limits (KIP-74), and parks without any payload until enough bytes, an
-//! error, or the client's own deadline; for evicted records up to half a second, as Kafka does. Broker-only use (a replica id) is refused here: else
-//! anyone could move a high watermark.
-//! Version notes: v7 sessions (KIP-227), v9 leader
-//! epoch (KIP-320), v12 diverging epochs (KIP-595), v13 topic ids (KIP-516), v16 leader hints
-//! (KIP-951). From v11 on replicas that follow serve too, and where it is set so a leader sends
-//! consumers to the one in their rack (KIP-392).
+//! Reads up to the high watermark (I2). `read_committed` reads up to the last stable offset, and also gets the aborted
+//! transactions (I8). Returns at least one batch whatever the limits (KIP-74). A fetch is parked, holding no records,
+//! until it has `min_bytes`, an error, or its timeout. For evicted records it waits up to half a second, as in Kafka. A
+//! replica id is refused, or any client could move a high watermark.
+//!
+//! Version notes: v7 sessions (KIP-227); v9 leader epoch (KIP-320); v11 fetching from a follower in the consumer's rack
+//! (KIP-392); v12 diverging epochs (KIP-595); v13 topic ids (KIP-516); v16 leader hints (KIP-951).
 
 mod read;
 mod response;
@@ -43,8 +41,7 @@ impl Handler for Fetch {
         };
         let node = &context.node;
         let clock = &node.env.clock;
-        // A parked fetch does not see its client go, so it is answered, if with nothing, no later
-        // than an idle connection would be closed.
+        // A parked fetch does not notice a disconnect, so it waits no longer than `connections.max.idle.ms`.
         let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0))
             .min(node.config.connection_idle_max.unwrap_or(Duration::MAX));
         let deadline = clock.now() + wait;
@@ -67,7 +64,7 @@ impl Handler for Fetch {
         let bytes_max = size(request.max_bytes)
             .min(node.config.fetch_bytes_max)
             .min(node.budgets.fetch_bytes_max());
-        // What is never returned at once cannot be waited for.
+        // A fetch must not wait for more bytes than one response can have.
         let min_bytes = size(request.min_bytes)
             .min(bytes_max)
             .min(allowed_bytes.unwrap_or(1));
@@ -113,7 +110,7 @@ async fn wait_and_read(
         visitor
             .refresh(min_bytes.max(live_bytes_max.map_or(0, |bytes| bytes.saturating_add(1))))
             .await;
-        // Without partitions there is nothing to wait for: so a client closes its session.
+        // A fetch without partitions returns at once. Clients close their sessions with one.
         let is_urgent =
             |visitor: &Visitor<'_>| visitor.set.is_empty() || !visitor.set.unserved().is_empty();
         let mut until = deadline;

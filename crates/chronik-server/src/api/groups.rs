@@ -1,7 +1,7 @@
 //! The APIs of group coordinators, and what they share.
 //!
-//! A handler finds the shard that keeps the group, asks it, and says the answer as the version
-//! wants it. What the answer is, `chronik-coordinator` knows.
+//! A handler finds the group's shard, sends it the request, and adapts the response to the API version.
+//! `chronik-coordinator` decides the response.
 
 pub(super) mod consumer_group_describe;
 pub(super) mod consumer_group_heartbeat;
@@ -32,7 +32,7 @@ use chronik_types::{CollectBTree, ErrorCode, GroupProtocol, PartitionId};
 
 use super::Context;
 
-/// Asks the shard of `group`, if the client has the API's operation on the group.
+/// Authorizes a request, and sends it to the group's shard.
 async fn ask(context: &Context, group: &str, request: Request) -> Result<Reply, ErrorCode> {
     context.authorize_group(group)?;
     let is_heartbeat = matches!(
@@ -51,8 +51,8 @@ async fn ask(context: &Context, group: &str, request: Request) -> Result<Reply, 
         .await
 }
 
-/// As [`ask`], for what may be parked for minutes: the shard gives back the request's room once it
-/// has taken over what it needs, and nothing here keeps the frame.
+/// As [`ask`], for a request that may be parked for minutes. Its frame and memory reservation are freed once the shard
+/// has handled it.
 async fn ask_and_park(context: Context, group: &str, request: Request) -> Result<Reply, ErrorCode> {
     context.authorize_group(group)?;
     let image = context.node.image();
@@ -106,7 +106,7 @@ pub(super) async fn check_protocol(
     }
 }
 
-/// Groups of one request by where they are kept.
+/// The groups of one request, by shard.
 #[derive(Default)]
 struct Placed {
     by_shard: BTreeMap<PartitionId, Vec<Str>>,
@@ -117,7 +117,7 @@ struct Placed {
 fn placed(context: &Context, groups: &[Str]) -> Placed {
     let image = context.node.image();
     let mut placed = Placed::default();
-    // One that is named again is answered once.
+    // A group that is named twice gets one result.
     let groups: BTreeSet<&str> = groups.iter().map(Str::as_str).collect_btree();
     for group in groups {
         let group = Str::from(group);
@@ -130,7 +130,7 @@ fn placed(context: &Context, groups: &[Str]) -> Placed {
     placed
 }
 
-/// The reply of the kind that was asked for. A shard answers no other.
+/// Unwraps a shard's response, which always has the type of its request.
 macro_rules! expect_reply {
     ($reply:expr, $kind:ident) => {
         match $reply {
@@ -146,7 +146,7 @@ fn detached(text: &Str) -> Str {
     Str::from(text.as_str())
 }
 
-/// Who asks, as groups show their members.
+/// The client id and host, as DescribeGroups shows them.
 fn client(context: &Context) -> Client {
     Client {
         id: context.client_id.as_ref().map(detached).unwrap_or_default(),

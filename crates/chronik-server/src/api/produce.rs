@@ -39,7 +39,7 @@ use verification::{Batch, Verified};
 /// The index of a topic in the request, and of a partition in that topic.
 type RequestIndex = (usize, usize);
 
-/// A write with `acks=1` that has waited for this many checks is on a disk that hangs.
+/// On a node that is cut off, a write with `acks=1` may fail after this many checks, because its disk probably hangs.
 const SYNC_CHECKS: u32 = 6;
 const CUT_OFF: &str =
     "This broker has no contact with the controller, and cannot commit to this partition.";
@@ -89,7 +89,7 @@ impl Handler for Produce {
         if !writer.refused.is_empty() && !writer.is_turned_away {
             writer.is_current = context.node.wait_for_read_barrier().await;
             writer
-                .try_again(&request.topic_data, &mut response.responses)
+                .retry_refused(&request.topic_data, &mut response.responses)
                 .await;
         }
         let Writer {
@@ -114,7 +114,7 @@ fn records_bytes(request: &ProduceRequest) -> usize {
     sizes.sum()
 }
 
-/// A partition's answer, with what it still waits for.
+/// A partition of the response whose `acks` are not met yet.
 struct Waiting {
     topic: usize,
     partition: usize,
@@ -183,7 +183,7 @@ async fn wait(
     }
 }
 
-/// Who leads a partition that this node led a moment ago.
+/// The new leader of a partition that this node no longer leads.
 fn leader_now(
     context: &Context,
     (topic, partition): (TopicId, PartitionId),
@@ -194,7 +194,7 @@ fn leader_now(
     }
 }
 
-/// Tells who leads, in versions that can.
+/// Adds the leader hint, from version 10 (KIP-951).
 fn hint(
     version: i16,
     answer: &mut PartitionProduceResponse,
@@ -220,12 +220,12 @@ struct Writer<'a> {
     /// `Ok(None)` for a request outside transactions.
     transactional_id: Result<Option<&'a str>, ErrorCode>,
     verified: Verified,
-    /// Leaders to tell the client about.
+    /// The hinted leaders, whose endpoints the response needs.
     hints: BTreeSet<NodeId>,
     waiting: Vec<Waiting>,
-    /// The refusals that a newer image may change.
+    /// The partitions whose errors may be due to outdated metadata.
     refused: Vec<RequestIndex>,
-    /// Whether this node leads what it believes to lead, as far as anybody knows.
+    /// False if this node's metadata may be outdated, so that another node may be the leader.
     is_current: bool,
     /// Whether a batch was refused because this node is cut off, which no read barrier changes.
     is_turned_away: bool,
@@ -237,10 +237,10 @@ impl Writer<'_> {
     async fn topics(&mut self, topics: &[TopicProduceData]) -> Vec<TopicProduceResponse> {
         let image = self.context.node.image();
         let found: Vec<_> = topics.iter().map(|t| self.resolve(&image, t)).collect();
-        let places = found.iter().enumerate().flat_map(|(index, found)| {
+        let request_indexes = found.iter().enumerate().flat_map(|(index, found)| {
             (0..topics[index].partition_data.len()).map(move |number| ((index, number), *found))
         });
-        let batches = self.transactional_batches(topics, places);
+        let batches = self.transactional_batches(topics, request_indexes);
         self.verify(batches).await;
         let mut responses = Vec::with_capacity(topics.len());
         for (index, (topic, found)) in topics.iter().zip(found).enumerate() {
@@ -257,17 +257,22 @@ impl Writer<'_> {
         responses
     }
 
-    /// Answers anew what was refused, by what this node knows now.
-    async fn try_again(
+    /// Retries the refused partitions with the current metadata.
+    async fn retry_refused(
         &mut self,
         topics: &[TopicProduceData],
         responses: &mut [TopicProduceResponse],
     ) {
         let image = self.context.node.image();
-        // They belong to what was refused.
+        // All hints so far are from the refused partitions.
         self.hints.clear();
         let refused: Vec<_> = (std::mem::take(&mut self.refused).into_iter())
-            .map(|place| (place, self.resolve(&image, &topics[place.0])))
+            .map(|request_index| {
+                (
+                    request_index,
+                    self.resolve(&image, &topics[request_index.0]),
+                )
+            })
             .collect();
         let batches = self.transactional_batches(topics, refused.iter().copied());
         self.verify(batches).await;
@@ -281,14 +286,14 @@ impl Writer<'_> {
     fn transactional_batches<'t, 'i>(
         &self,
         topics: &'t [TopicProduceData],
-        places: impl Iterator<Item = (RequestIndex, Result<&'i TopicImage, ErrorCode>)>,
+        request_indexes: impl Iterator<Item = (RequestIndex, Result<&'i TopicImage, ErrorCode>)>,
     ) -> Vec<Batch<'t>> {
         if !matches!(self.transactional_id, Ok(Some(_))) || self.acks.is_none() {
             return Vec::new();
         }
-        let batches = places.filter_map(|(place, found)| {
-            let data = &topics[place.0].partition_data[place.1];
-            Some((place, found.ok()?.id, data))
+        let batches = request_indexes.filter_map(|(request_index, found)| {
+            let data = &topics[request_index.0].partition_data[request_index.1];
+            Some((request_index, found.ok()?.id, data))
         });
         batches.collect()
     }
@@ -309,7 +314,7 @@ impl Writer<'_> {
         }
     }
 
-    /// The topic that is meant, if the client may write to it.
+    /// Finds the topic, and checks that the client may write to it.
     fn resolve<'i>(
         &self,
         image: &'i MetadataImage,
@@ -341,18 +346,18 @@ impl Writer<'_> {
     async fn partition(
         &mut self,
         found: Result<&TopicImage, ErrorCode>,
-        place: RequestIndex,
+        request_index: RequestIndex,
         topic: &TopicProduceData,
     ) -> PartitionProduceResponse {
         let node = &*self.context.node;
-        let data = &topic.partition_data[place.1];
+        let data = &topic.partition_data[request_index.1];
         let sequenced = data.records.as_deref().and_then(|records| {
             let named = (&*topic.name, topic.topic_id);
             SequencedBatch::of(named, PartitionId::new(data.index), records)
                 .map(|batch| batch.restartable(self.can_restart_sequences()))
         });
         let response = match found {
-            // A client without the right must not affect the producer that its batch names.
+            // An unauthorized client must not affect the producer that its batch names.
             Err(
                 code @ (ErrorCode::TopicAuthorizationFailed
                 | ErrorCode::TransactionalIdAuthorizationFailed),
@@ -363,7 +368,7 @@ impl Writer<'_> {
             Ok(found) if self.acks.is_none() => {
                 failed(data.index, illegal_acks(found, data.index), None)
             }
-            Ok(found) => self.append(found.id, place, data, sequenced).await,
+            Ok(found) => self.append(found.id, request_index, data, sequenced).await,
         };
         if let Some(batch) = sequenced
             && let Some(code) = ErrorCode::from_code(response.error_code)
@@ -372,7 +377,7 @@ impl Writer<'_> {
             node.refusals.batches.record(&batch, code, now);
         }
         if may_be_outdated(response.error_code) {
-            self.refused.push(place);
+            self.refused.push(request_index);
         }
         response
     }
@@ -464,7 +469,8 @@ impl Writer<'_> {
 
     fn rejected(&mut self, index: i32, rejected: &Rejected) -> PartitionProduceResponse {
         let Failure { code, text } = match Failure::from(rejected) {
-            // Producers give up after that one. Here it may say no more than that another node leads.
+            // Producers treat this error as fatal. With outdated metadata, the cause may only be that another node
+            // leads.
             Failure {
                 code: ErrorCode::OutOfOrderSequenceNumber,
                 ..

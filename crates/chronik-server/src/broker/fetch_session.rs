@@ -1,5 +1,5 @@
-//! Fetch sessions (KIP-227): what a client fetches again and again, so that it need not repeat it
-//! and we need not answer what has not changed.
+//! Fetch sessions (KIP-227): the broker remembers a client's partitions, so that requests and responses list only
+//! changes.
 //!
 //! ```text
 //! id 0, epoch 0 ─► full answer, new session at epoch 1      epoch -1 ─► full answer, session closed
@@ -40,11 +40,11 @@ impl std::fmt::Debug for LastFetch {
     }
 }
 
-/// What a request turned into.
+/// A request's session and its partitions.
 pub(crate) struct Begun {
-    /// The session that answers and is answered to; `None` answers with id 0.
+    /// The session id for the response; `None` is sent as 0.
     pub(crate) session: Option<i32>,
-    /// Whether only what changed is answered.
+    /// Whether the response lists only changed partitions.
     pub(crate) incremental: bool,
     pub(crate) set: OwnedMutexGuard<FetchSet>,
 }

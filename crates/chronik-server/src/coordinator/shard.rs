@@ -1,4 +1,4 @@
-//! The task that owns one shard: decide, append, answer once it is committed.
+//! The task that owns one shard: it decides, appends, and responds after the commit.
 //!
 //! ```text
 //! load ─► request or deadline ─► decide ─► append (one batch) ─► finish ─► answers
@@ -6,10 +6,9 @@
 //!              └───────────────────────────────────────────────────┘ high watermark has passed
 //! ```
 //!
-//! The append says at once whether it happened, so a decision is taken back or carried out before
-//! the next one is made, and the state never holds what the log does not. Answers that tell of
-//! what was appended wait for its commit (I9). Ends when nobody can ask any more or another node
-//! leads; whoever waits is told NOT_COORDINATOR.
+//! An append succeeds or fails at once, so each decision is applied or discarded before the next, and the state never
+//! differs from the log. Responses that depend on appended records wait for their commit (I9). The task ends when its
+//! queue is closed or another node leads; pending requests then get NOT_COORDINATOR.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -40,18 +39,18 @@ use crate::resources::request_budget::RequestReservation;
 /// How long an answer waits for its records to be committed, as Kafka's coordinator does.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Commands between two looks at the time.
+/// The most commands between two checks of the timers.
 const COMMANDS_IN_A_ROW: usize = 256;
-/// Decisions that time brings about before others are served again.
+/// The most timers that run before commands are served again.
 const DUE_IN_A_ROW: usize = 64;
 
 type Respond<R> = oneshot::Sender<Result<R, ErrorCode>>;
 
-/// What the task is asked.
+/// A message to the task.
 pub(super) enum Command<S: ServedShard> {
-    /// A client's request, with what it takes of the budget until the shard has taken it over, and
-    /// the guard of its transaction if it opens one.
-    Ask(
+    /// A client's request. Its memory reservation is held until the shard has handled it. The guard is set if it opens
+    /// a transaction.
+    Request(
         Box<S::Request>,
         Respond<S::Reply>,
         Option<RequestReservation>,
@@ -59,12 +58,11 @@ pub(super) enum Command<S: ServedShard> {
     ),
     /// Newer metadata, for a state machine that reads it.
     Metadata(Arc<dyn ClusterMetadata>),
-    /// Topics that are no more.
     TopicsDeleted(Vec<(Str, TopicId)>),
-    /// The metadata by which this node began to lead. Whoever wrote the log knew no later one.
+    /// The image in which this node became the leader. No record in the log is based on newer metadata.
     Elected(Box<MetadataImage>),
-    /// Somebody wants to see the state.
-    Look(Box<dyn FnOnce(&S) + Send>),
+    /// Runs a function on the state.
+    Inspect(Box<dyn FnOnce(&S) + Send>),
 }
 
 /// The owner of one shard's state.
@@ -96,7 +94,7 @@ impl<S: ServedShard> ShardTask<S> {
         }
     }
 
-    /// Loads, serves, and turns away who still waits.
+    /// Loads the shard, serves it, and finally fails the pending requests.
     pub(super) async fn run(
         self,
         commands: mpsc::Receiver<Command<S>>,
@@ -131,7 +129,7 @@ impl<S: ServedShard> ShardTask<S> {
             since: self.since,
             serving_since: *self.serving_since.get_or_init(|| self.env.clock.now()),
             env: self.env,
-            asked: BTreeMap::new(),
+            pending: BTreeMap::new(),
             next_ticket: 0,
             uncommitted: VecDeque::new(),
             in_a_row: 0,
@@ -143,15 +141,15 @@ impl<S: ServedShard> ShardTask<S> {
             took,
         }));
         serving.serve(commands).await;
-        serving.turn_away();
+        serving.fail_pending();
     }
 }
 
 /// Answers that wait for an append to be committed, and for all before it.
 struct Uncommitted<R> {
     committed: Committed,
-    /// When those who wait are told that it takes too long; none once they were. The append is
-    /// still there then, and what is said of it later still waits for it.
+    /// When the waiting responses time out; `None` once they have. The append is still pending then, and later
+    /// responses still wait for it.
     until: Option<Instant>,
     answers: Vec<(Respond<R>, R)>,
 }
@@ -159,20 +157,20 @@ struct Uncommitted<R> {
 struct Serving<S: ServedShard> {
     shard: S,
     partition: Arc<Partition>,
-    /// The leader epoch since which nobody else has written to the log.
+    /// The leader epoch since which only this node has written to the log.
     since: LeaderEpoch,
     serving_since: Instant,
     env: Env,
-    /// Who waits for which answer.
-    asked: BTreeMap<Ticket, Respond<S::Reply>>,
+    /// The requests that the state machine has not responded to.
+    pending: BTreeMap<Ticket, Respond<S::Reply>>,
     next_ticket: u64,
     /// In the order of the log.
     uncommitted: VecDeque<Uncommitted<S::Reply>>,
-    /// Commands since time was last looked at.
+    /// The commands since the timers were last checked.
     in_a_row: usize,
 }
 
-/// Why serving goes on or ends.
+/// What wakes the task.
 enum Event<S: ServedShard> {
     Command(Option<Command<S>>),
     Committed(Result<(), LeadershipLost>),
@@ -196,23 +194,23 @@ impl<S: ServedShard> Serving<S> {
             match self.next_event(&mut commands).await {
                 Event::Command(None) => return,
                 Event::Command(Some(command)) => {
-                    self.obey(command);
-                    // A shard that is never idle still has deadlines. What was queued before it
-                    // looks is served first: a heartbeat that waits here has come in time.
+                    self.handle_command(command);
+                    // A shard that is never idle must still run its timers. Queued commands go first, because a queued
+                    // heartbeat has arrived in time.
                     self.in_a_row += 1;
                     if self.in_a_row >= COMMANDS_IN_A_ROW {
-                        self.obey_time();
-                        self.give_up_waiting();
+                        self.run_timers();
+                        self.expire_commits();
                     }
                 }
                 Event::Committed(Ok(())) => self.release(Ok(())),
-                // The state holds what will never be committed.
+                // The state includes records that may never be committed, so it is discarded.
                 Event::Committed(Err(LeadershipLost)) => return,
-                Event::CommitTimeout => self.give_up_waiting(),
-                Event::Deadline => self.obey_time(),
+                Event::CommitTimeout => self.expire_commits(),
+                Event::Deadline => self.run_timers(),
             }
             self.shard.log_notices();
-            // Much may be due at once; others on this thread come first for a moment.
+            // Many timers may be due at once, so let other tasks run.
             tokio::task::yield_now().await;
         }
     }
@@ -231,45 +229,45 @@ impl<S: ServedShard> Serving<S> {
         }
     }
 
-    fn obey(&mut self, command: Command<S>) {
+    fn handle_command(&mut self, command: Command<S>) {
         let now = self.now();
         match command {
-            Command::Ask(request, respond, memory, guard) => {
+            Command::Request(request, respond, memory, guard) => {
                 let ticket = Ticket(self.next_ticket);
                 self.next_ticket += 1;
-                self.asked.insert(ticket, respond);
+                self.pending.insert(ticket, respond);
                 let decision = self.shard.handle(now, *request, ticket);
                 drop(memory);
-                self.carry_out(now, decision, guard);
+                self.append_and_finish(now, decision, guard);
             }
             Command::Metadata(metadata) => self.shard.metadata_changed(now, metadata),
             Command::TopicsDeleted(topics) => {
                 self.shard.topics_deleted(now, &topics);
-                self.obey_time();
+                self.run_timers();
             }
             Command::Elected(image) => {
                 self.shard
                     .unknown_topics(|id| image.topic_by_id(id).is_some());
-                self.obey_time();
+                self.run_timers();
             }
-            Command::Look(look) => look(&self.shard),
+            Command::Inspect(look) => look(&self.shard),
         }
     }
 
-    /// Does some of what is due; the rest is still due then.
-    fn obey_time(&mut self) {
+    /// Runs up to [`DUE_IN_A_ROW`] expired timers.
+    fn run_timers(&mut self) {
         self.in_a_row = 0;
         let now = self.now();
         for _ in 0..DUE_IN_A_ROW {
             match self.shard.due(now) {
-                Some(decision) => self.carry_out(now, decision, None),
+                Some(decision) => self.append_and_finish(now, decision, None),
                 None => return,
             }
         }
     }
 
-    /// Appends what was decided, and lets it happen.
-    fn carry_out(
+    /// Appends a decision's records, and passes the outcome to the state machine.
+    fn append_and_finish(
         &mut self,
         now: Now,
         decision: Decision<S::FollowUp>,
@@ -340,7 +338,7 @@ impl<S: ServedShard> Serving<S> {
         })
     }
 
-    /// Lets `write` append so many records, if no other node has led since the state was loaded.
+    /// Calls `write`, which must append exactly `records` records, if no other node has led since the state was loaded.
     fn append_with(
         &self,
         records: usize,
@@ -367,24 +365,24 @@ impl<S: ServedShard> Serving<S> {
 
     fn answer(&mut self, now: Now, answers: Vec<Answer<S::Reply>>) {
         for answer in answers {
-            let respond = self.asked.remove(&answer.ticket);
+            let respond = self.pending.remove(&answer.ticket);
             let respond = respond.expect("a coordinator responds to each request exactly once");
             match (answer.after, self.uncommitted.back_mut()) {
-                (After::AfterAppended, Some(newest)) => {
+                (After::Commit, Some(newest)) => {
                     let until = now.instant + COMMIT_TIMEOUT;
                     newest.until.get_or_insert(until);
                     newest.answers.push((respond, answer.reply));
                 }
-                (After::Now, _) | (After::AfterAppended, None) => {
-                    // Whoever asked may have gone.
+                (After::Now, _) | (After::Commit, None) => {
+                    // The caller may have stopped waiting.
                     let _ = respond.send(Ok(answer.reply));
                 }
             }
         }
     }
 
-    /// Tells those who have waited too long for a commit.
-    fn give_up_waiting(&mut self) {
+    /// Fails the responses whose commit has timed out.
+    fn expire_commits(&mut self) {
         let now = self.env.clock.now();
         for append in &mut self.uncommitted {
             if append.until.is_some_and(|until| until <= now) {
@@ -406,12 +404,12 @@ impl<S: ServedShard> Serving<S> {
         }
     }
 
-    fn turn_away(mut self) {
+    fn fail_pending(mut self) {
         while !self.uncommitted.is_empty() {
             self.release(Err(ErrorCode::NotCoordinator));
         }
         for answer in self.shard.unload() {
-            if let Some(respond) = self.asked.remove(&answer.ticket) {
+            if let Some(respond) = self.pending.remove(&answer.ticket) {
                 let _ = respond.send(Ok(answer.reply));
             }
         }
@@ -441,7 +439,6 @@ async fn until_then(clock: &chronik_io::Clock, then: Option<Instant>) {
     }
 }
 
-/// What a failed append means for those who asked.
 pub(super) fn failed(error: &ProduceError) -> AppendFailed {
     match error {
         ProduceError::Partition(PartitionError::Unknown) => AppendFailed::UnknownTopicOrPartition,

@@ -76,7 +76,7 @@ impl CoordinatorShard for Counter {
         vec![Answer {
             ticket: decision.follow_up,
             reply: appended.map(|()| self.sum),
-            after: After::AfterAppended,
+            after: After::Commit,
         }]
     }
 

@@ -64,7 +64,7 @@ impl fmt::Display for End {
 }
 
 impl End {
-    /// Whether the client did something that a working client does not do.
+    /// Whether the client has violated the protocol or a limit.
     fn is_violation(&self) -> bool {
         match self {
             Self::Read(ReadEnd::Closed | ReadEnd::Io(_))
@@ -131,7 +131,7 @@ pub(crate) async fn accept(node: Arc<Services>, listener: TcpListener, name: Arc
         {
             chronik_io::net::fix_receive_buffer(&socket, bytes);
         }
-        // A socket for both families has IPv4 addresses inside those of IPv6.
+        // A dual-stack socket reports IPv4 clients with IPv4-mapped addresses.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         node.metrics.connection_opened();
         let info = ConnectionInfo {
@@ -196,7 +196,7 @@ async fn serve(
     _permit: ConnectionPermit,
     overflow: Option<Overflow>,
 ) {
-    // Replies are written whole; waiting for more to send would only delay them.
+    // Responses are written whole, so Nagle's algorithm would only delay them.
     let _ = socket.set_nodelay(true);
     let Some((read, write)) = tls::open(&node, socket, &info).await else {
         return;
@@ -359,7 +359,7 @@ impl Connection {
         }
     }
 
-    /// Admits a request. While that takes, responses to earlier requests are still sent.
+    /// Admits a request, and meanwhile sends the responses to earlier ones.
     async fn admit(&mut self, frame: Frame) -> Result<(), End> {
         self.wait_for_slot(&frame).await;
         match self.gate(&frame) {
@@ -418,8 +418,8 @@ impl Connection {
         }
     }
 
-    /// Sends the replies still due, then ends as `end` says: the requests before a broken one
-    /// were fine and are answered.
+    /// Sends the pending responses before the connection ends, because the requests before an invalid one have taken
+    /// effect.
     async fn flush(&mut self, end: End) -> End {
         while !self.pending.is_empty() {
             let answer = self.pending.next().await;

@@ -1,4 +1,4 @@
-//! Which brokers are alive, as the active controller knows it: never in the metadata log nor on disk.
+//! The active controller's broker sessions. They are kept only in memory.
 //!
 //! ```text
 //! heartbeat ─► heard        connection closed, new controller ─► suspected ─(refused)─► gone
@@ -18,17 +18,17 @@ use chronik_settings::SessionTiming;
 use chronik_types::{BrokerEpoch, ChronikVersion, Instant, NodeId};
 use tokio::sync::Notify;
 
-/// A timer that is so late tells that this process did not run.
+/// A timer that fires this late means that this process was paused.
 pub(crate) const PAUSE: Duration = Duration::from_secs(1);
 
 /// The controller's sessions with the brokers.
 pub(crate) struct BrokerSessions {
     timing: SessionTiming,
-    /// Without a word for so long, this process has not run. At most half a session: a shorter pause,
-    /// with the time since a broker's last heartbeat, is less than a whole one.
+    /// A longer gap in activity means that this process was paused. It is at most half a session, so that an undetected
+    /// pause cannot expire a broker.
     silence_max: Duration,
     table: Mutex<Table>,
-    /// A session has ended before its time.
+    /// Notified when a session ends before its timeout.
     ended: Notify,
     suspected: Notify,
 }
@@ -37,20 +37,20 @@ pub(crate) struct BrokerSessions {
 struct Table {
     sessions: BTreeMap<NodeId, Session>,
     suspects: BTreeSet<NodeId>,
-    /// When this process last did something here.
-    ran: Option<Instant>,
+    /// When this process last updated the table.
+    active_at: Option<Instant>,
 }
 
 impl Table {
-    /// After a pause everybody has a whole session.
-    fn runs(&mut self, silence_max: Duration, now: Instant) {
-        let ran = self.ran.replace(now);
-        if ran.is_some_and(|ran| now > ran + silence_max) {
+    /// Records activity. After a pause of this process, every broker gets a full session.
+    fn note_activity(&mut self, silence_max: Duration, now: Instant) {
+        let active_at = self.active_at.replace(now);
+        if active_at.is_some_and(|active_at| now > active_at + silence_max) {
             self.restart();
         }
     }
 
-    /// Forgets all silence, but not which processes have ended.
+    /// Restarts all timeouts, except for processes that are known to have ended.
     fn restart(&mut self) {
         self.sessions.retain(|_, session| session.is_gone);
     }
@@ -96,7 +96,7 @@ impl BrokerSessions {
 
     /// Notes that the worker threads, which receive the heartbeats, are running.
     pub(crate) fn note_running(&self, now: Instant) {
-        self.lock().runs(self.silence_max, now);
+        self.lock().note_activity(self.silence_max, now);
     }
 
     /// Notes how long ago a majority of the voters last responded. A controller that is cut off
@@ -117,7 +117,7 @@ impl BrokerSessions {
     pub(crate) fn renew(&self, node: NodeId, broker_epoch: BrokerEpoch, now: Instant) {
         let mut table = self.lock();
         let before = table.sessions.get(&node);
-        // A late word of an earlier life.
+        // Ignore a late heartbeat with an older broker epoch.
         if before.is_none_or(|before| before.broker_epoch <= broker_epoch) {
             let session = Session {
                 broker_epoch,
@@ -129,8 +129,8 @@ impl BrokerSessions {
         }
     }
 
-    /// This node has become the controller, and suspects all brokers. The controller `before` it keeps
-    /// at least two fifths of a session to find the new one.
+    /// This node has become the controller, and suspects all brokers. The previous controller, `before`, keeps at least
+    /// two fifths of a session to find the new one.
     pub(crate) fn begin(
         &self,
         image: &MetadataImage,
@@ -142,7 +142,7 @@ impl BrokerSessions {
         if let Some((node, heard)) = before
             && let Some(broker) = image.broker(node)
         {
-            // It may have reported here since, if this node has led before.
+            // If this node was the controller earlier, it may have a more recent heartbeat.
             let known = known
                 .get(&node)
                 .filter(|s| s.broker_epoch == broker.broker_epoch);
@@ -159,7 +159,7 @@ impl BrokerSessions {
                 table.sessions.insert(node, session);
             }
         }
-        table.ran = Some(now);
+        table.active_at = Some(now);
         let unfenced = image.brokers().filter(|broker| !broker.fenced);
         table.suspects.extend(unfenced.map(|broker| broker.node));
         self.suspected.notify_one();
@@ -182,7 +182,7 @@ impl BrokerSessions {
         }
     }
 
-    /// A broker's process is gone: nobody listens where it did. `broker_epoch` is the life that did.
+    /// Ends the session of this broker epoch, because the broker's port refuses connections.
     pub(crate) fn gone(&self, node: NodeId, broker_epoch: BrokerEpoch, now: Instant) {
         let mut table = self.lock();
         let session = table.sessions.entry(node).or_insert(Session {
@@ -197,14 +197,14 @@ impl BrokerSessions {
         }
     }
 
-    /// The unfenced brokers whose session is over, and when to look again.
+    /// The unfenced brokers whose session has expired, and the time of the next check.
     pub(crate) fn expired(
         &self,
         image: &MetadataImage,
         now: Instant,
     ) -> (Vec<(NodeId, BrokerEpoch)>, Option<Instant>) {
         let mut table = self.lock();
-        table.runs(self.silence_max, now);
+        table.note_activity(self.silence_max, now);
         let (mut expired, mut next) = (Vec::new(), None::<Instant>);
         for broker in image.brokers().filter(|broker| !broker.fenced) {
             let fresh = Session {
@@ -253,7 +253,7 @@ impl BrokerSessions {
             })
     }
 
-    /// Returns when a session has ended before its time.
+    /// Returns when a session has ended before its timeout.
     pub(crate) async fn ended(&self) {
         self.ended.notified().await;
     }

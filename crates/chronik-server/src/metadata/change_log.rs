@@ -143,7 +143,7 @@ impl Changes {
     }
 
     /// Writes the lines.
-    pub(crate) fn tell(self, requester: Option<&Requester>) {
+    pub(crate) fn log(self, requester: Option<&Requester>) {
         if let Some(requester) = requester {
             tracing::info!(
                 event = "change_applied",
@@ -153,7 +153,7 @@ impl Changes {
                 "the controller applied a client's request"
             );
         }
-        self.first.iter().for_each(Change::tell);
+        self.first.iter().for_each(Change::log);
         if self.more > 0 {
             tracing::info!(
                 event = "more_changed",
@@ -166,7 +166,7 @@ impl Changes {
 }
 
 impl Change {
-    fn tell(&self) {
+    fn log(&self) {
         match self {
             Self::TopicCreated {
                 topic,

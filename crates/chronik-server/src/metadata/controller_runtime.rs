@@ -6,16 +6,16 @@
 //!        └───────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! Keeps I15: it starts deciding when the image has applied a barrier that it wrote itself in this
-//! term, each batch names the decision it was computed on, and after any rejection the task starts
-//! anew with a new barrier. Answers without records wait for the batch too, or for a read barrier:
-//! they may rest on a record that is not committed yet. Requests of which nothing has reached the
-//! log are decided again after the next barrier, or sent to the next leader.
-//! Brokers whose session is over are fenced from here: by a decision like any other, made on the
-//! state that the table of sessions was compared with.
-//! A controller that gets no heartbeats from most of the voters, although they respond to Raft, hands its role over
-//! instead of fencing them: Raft dials out and heartbeats dial in, so its own listener is the likely fault.
-//! Absent: what is decided (`chronik-controller`), and waiting for this node's own image.
+//! Keeps I15. The task starts deciding once its own barrier entry of this term is applied. Each batch names the
+//! decision that it is based on, and after any rejection the task restarts with a new barrier. A response without
+//! records also waits for the batch or a read barrier, because it may depend on an uncommitted record. Requests that
+//! have not reached the log are decided again after the next barrier, or sent to the next leader.
+//!
+//! The task also fences brokers whose session has expired. That is an ordinary decision, on the same image that the
+//! sessions were checked against. If most voters respond to Raft but send no heartbeats, the controller hands over its
+//! role instead. Raft dials out and heartbeats dial in, so its own listener is the likely fault.
+//!
+//! Absent: the decisions (`chronik-controller`), and waiting for this node's own image.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -38,26 +38,26 @@ use crate::metadata::controller_error::ControllerError;
 /// Requests that may wait for the controller's task.
 const QUEUE: usize = 1024;
 
-/// How long after a refused barrier the next one is tried, if this node still leads then.
+/// The backoff after a refused barrier.
 const BARRIER_RETRY: Duration = Duration::from_millis(20);
 
 /// How long a handover may take.
 const HANDOVER_MAX: Duration = Duration::from_secs(3);
-/// A controller that is elected again this soon after a handover fences after all.
+/// For this long after a handover, this node fences silent brokers instead of handing over again.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(20);
 
-/// How long dead brokers wait for news of the others, if their sessions are longer.
+/// The longest delay of a fencing while it is unknown whether other brokers have died too.
 const DEPARTURE_WAIT_MAX: Duration = Duration::from_secs(10);
 const DEPARTURE_CHECK: Duration = Duration::from_millis(10);
 
-/// A request with where its answer goes.
+/// A request and its response channel.
 pub(crate) struct Submission {
     pub(crate) request: ControllerRequest,
     pub(crate) requester: Option<Requester>,
     pub(crate) reply: oneshot::Sender<Result<(LogIndex, ControllerResponse), ControllerError>>,
 }
 
-/// The way to the controller's task.
+/// The queue of the controller's task.
 pub(crate) type ControllerQueue = mpsc::Sender<Submission>;
 
 /// Submits to this node's task and waits for its answer, with the index of the entry that carries it.
@@ -110,7 +110,7 @@ struct Runtime {
     clock: Clock,
     sessions: Arc<BrokerSessions>,
     submissions: mpsc::Receiver<Submission>,
-    /// Taken from `submissions`, and not in any entry. They outlast a term.
+    /// Received requests that are not in any entry yet. They are kept across terms.
     queued: VecDeque<Submission>,
     attempts: Attempts,
     handed_over_at: Option<Instant>,
@@ -153,8 +153,8 @@ impl Runtime {
         }
     }
 
-    /// Waits until this node leads. What is submitted meanwhile waits too, for as long as its
-    /// submitter does, until it is known that another node leads. `None` when the node ends.
+    /// Waits until this node is the Raft leader, and returns the term; `None` at shutdown. Requests wait meanwhile,
+    /// until their callers give up or another leader is known.
     async fn leadership_won(&mut self) -> Option<u64> {
         loop {
             let leadership = *self.leadership.borrow_and_update();
@@ -175,7 +175,7 @@ impl Runtime {
     async fn lead(&mut self, term: u64) -> TermEnded {
         let mut is_marked = self.raft.image().borrow().history().is_some();
         let Ok(barrier) = self.propose_barrier(term, is_marked).await else {
-            // Leadership may have gone without our having heard of it; or it is being handed over.
+            // This node may have lost the leadership without knowing it yet, or be handing it over.
             tokio::time::sleep(BARRIER_RETRY).await;
             return TermEnded;
         };
@@ -198,14 +198,14 @@ impl Runtime {
             let contact_ago = self.raft.metrics().contact_ago;
             self.sessions
                 .note_quorum_contact(contact_ago.unwrap_or_default());
-            let (expired, next_look) = self.sessions.expired(&image, self.clock.now());
+            let (expired, next_check) = self.sessions.expired(&image, self.clock.now());
             if !expired.is_empty()
                 && let Some(successor) = self.successor_if_unreachable(&image)
             {
                 return self.hand_over(successor).await;
             }
             if self.queued.is_empty() && expired.is_empty() {
-                match self.next_submission(term, next_look).await {
+                match self.next_submission(term, next_check).await {
                     Ok(Some(submission)) => self.queued.push_back(submission),
                     Ok(None) => continue,
                     Err(ended) => return ended,
@@ -235,7 +235,7 @@ impl Runtime {
                 Ok(newer) => image = newer,
                 Err(ended) => return ended,
             }
-            fenced.into_iter().for_each(Fencing::tell);
+            fenced.into_iter().for_each(Fencing::log_if_committed);
         }
     }
 
@@ -355,11 +355,11 @@ impl Runtime {
         fenced.collect()
     }
 
-    /// The next request; nothing when the sessions are to be looked at.
+    /// The next request, or `None` when the sessions are due for a check.
     async fn next_submission(
         &mut self,
         term: u64,
-        next_look: Option<Instant>,
+        next_check: Option<Instant>,
     ) -> Result<Option<Submission>, TermEnded> {
         loop {
             tokio::select! {
@@ -371,13 +371,13 @@ impl Runtime {
                 }
                 submission = self.submissions.recv() => return submission.map(Some).ok_or(TermEnded),
                 () = self.sessions.ended() => return Ok(None),
-                () = self.clock.sleep_until(next_look.unwrap_or_default()), if next_look.is_some() => return Ok(None),
+                () = self.clock.sleep_until(next_check.unwrap_or_default()), if next_check.is_some() => return Ok(None),
             }
         }
     }
 
-    /// Who asks to be unfenced is there: without a session it would be fenced again at once.
-    fn listen(&self, request: &ControllerRequest) {
+    /// A request to be unfenced counts as a heartbeat. Otherwise the broker would be fenced again at once.
+    fn renew_session_on_unfence(&self, request: &ControllerRequest) {
         if let ControllerRequest::UpdateBrokerStatus(of) = request
             && of.status == WantedStatus::Unfenced
         {
@@ -386,7 +386,7 @@ impl Runtime {
         }
     }
 
-    /// Decides as much of the queue as one entry holds, and answers it. The image afterwards.
+    /// Decides and commits as many requests as fit into one entry, responds to them, and returns the new image.
     async fn decide(
         &mut self,
         term: u64,
@@ -400,14 +400,14 @@ impl Runtime {
         let (mut decided, mut changes) = (Vec::new(), Vec::new());
         while let Some(submission) = self.queued.pop_front() {
             if submission.reply.is_closed() {
-                // Whoever asked was told that it failed.
+                // The caller has timed out, and has reported a failure.
                 continue;
             }
             if self.attempts.is_overtaken(&submission.request) {
                 refuse(submission, None);
                 continue;
             }
-            self.listen(&submission.request);
+            self.renew_session_on_unfence(&submission.request);
             let before = batch.len();
             match batch.decide(&submission.request, &mut self.random) {
                 Ok(response) => {
@@ -441,11 +441,11 @@ impl Runtime {
             Ok(applied) => {
                 tracing::trace!(target: "chronik::metadata", index = %applied.index, requests = decided.len(), "answered");
                 for (made, requester) in changes {
-                    made.tell(requester.as_ref());
+                    made.log(requester.as_ref());
                 }
                 for (Submission { reply, .. }, response) in decided {
                     let response = response.settle(assumed, applied.index);
-                    // A caller that gave up has its timeout already.
+                    // The caller may have timed out.
                     let _ = reply.send(Ok((applied.index, response)));
                 }
                 Ok(applied.image)
@@ -463,7 +463,7 @@ impl Runtime {
         }
     }
 
-    /// Forgets decisions that have not reached the log.
+    /// Queues requests again whose decisions have not reached the log.
     fn requeue(&mut self, decided: Vec<(Submission, ControllerResponse)>) -> TermEnded {
         for (submission, _) in decided.into_iter().rev() {
             self.queued.push_front(submission);
@@ -472,7 +472,7 @@ impl Runtime {
     }
 }
 
-/// A broker that this task has asked itself to fence.
+/// A queued fencing of a broker.
 struct Fencing {
     node: NodeId,
     broker_epoch: BrokerEpoch,
@@ -480,8 +480,8 @@ struct Fencing {
 }
 
 impl Fencing {
-    /// Says so once it is applied: a controller that is cut off fences nobody.
-    fn tell(mut self) {
+    /// Logs the fencing only if it was committed, which a controller without a quorum cannot do.
+    fn log_if_committed(mut self) {
         if let Ok(Ok(_)) = self.answer.try_recv() {
             let Self {
                 node, broker_epoch, ..
@@ -491,7 +491,7 @@ impl Fencing {
     }
 }
 
-/// Whether a proposal failed because this node leads no more, as at every stop of a leader.
+/// Whether a proposal failed only because the leadership has moved, as in every shutdown of a controller.
 const fn is_handed_over(error: &ProposeError) -> bool {
     match error {
         ProposeError::NotLeader { .. } | ProposeError::Refused | ProposeError::Stopped => true,

@@ -1,8 +1,8 @@
 //! Sends a broker's heartbeats to the controller.
 //!
-//! It has connections of its own and runs on a thread of its own, so that a heartbeat waits neither
-//! for a large request nor for a worker thread that applies metadata or blocks on the disk.
-//! Absent: judging the broker's health, which the caller does on the worker threads.
+//! It has its own thread and connections, so a heartbeat waits neither for a large request nor for a worker thread that
+//! applies metadata or blocks on the disk. Absent: the broker's health check, which the caller runs on the worker
+//! threads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::peer::{Channel, PeerApiKey, Peers};
 
 /// After this time without a response the connection is replaced, or earlier in a short session.
 const RESPONSE_MAX: Duration = Duration::from_secs(2);
-/// Between two attempts while the controller does not respond.
+/// The backoff while the controller does not respond.
 const RETRY: Duration = Duration::from_millis(100);
 
 /// The last time that the worker threads found the broker healthy.
@@ -41,7 +41,7 @@ pub(crate) struct HeartbeatSender {
     connections: Peers,
 }
 
-/// What became of a heartbeat; of several responses the greatest counts.
+/// The result of a heartbeat. If several voters respond, `Replaced` outranks `Delivered`, which outranks `Failed`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Outcome {
     Failed,

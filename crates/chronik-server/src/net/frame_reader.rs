@@ -21,25 +21,24 @@ use crate::resources::request_budget::{
     RequestBudget, RequestReservation, SMALL_REQUEST_BYTES, decode_bytes_max,
 };
 
-/// A frame that has begun must go on within this time.
+/// The longest pause within a frame.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
-/// Size, api key and version, which every frame has: what must be known before anything is reserved.
+/// The bytes of size, API key and version, which are read before any memory is reserved.
 const HEAD: usize = 8;
 /// A request header without a client id.
 const SMALLEST_FRAME: usize = 8;
 /// The factor by which a frame's buffer grows. Large, so that little is copied.
 const GROWTH: usize = 16;
 
-/// One request as it came.
+/// One request, not yet decoded.
 #[derive(Debug)]
 pub(crate) struct Frame {
     /// Everything after the size.
     pub(crate) bytes: Bytes,
-    /// The api key's number.
     pub(crate) api_key: i16,
     /// How many bytes of arrays decoding it may allocate.
     pub(crate) memory_max: usize,
-    /// Held until the request needs its bytes no more.
+    /// Held until the request's bytes are freed.
     pub(crate) reservation: RequestReservation,
 }
 
@@ -82,7 +81,7 @@ pub(crate) enum ReadEnd {
     Io(io::Error),
     /// The connection began with a TLS handshake, on a listener without TLS.
     Tls,
-    /// A size that no frame has.
+    /// A size that is negative, or too small for a request header.
     InvalidSize(i32),
     /// More bytes than `socket.request.max.bytes` or the memory budget allows.
     TooLarge {
@@ -134,7 +133,7 @@ pub(crate) struct FrameReader {
     clock: Clock,
     pace: SenderPace,
     body: Option<Body>,
-    /// Of the last complete frame; 0 before the first.
+    /// The size of the last complete frame; 0 before the first.
     last_size: usize,
 }
 
@@ -199,7 +198,6 @@ impl FrameReader {
         self.head_filled == 0
     }
 
-    /// The next frame.
     pub(crate) async fn next(&mut self) -> Result<Frame, ReadEnd> {
         while self.head_filled < HEAD {
             self.fill_head().await?;
@@ -261,7 +259,7 @@ impl FrameReader {
         let read = self.socket.read(&mut room);
         if self.head_filled > 0 {
             self.head_filled +=
-                in_time(read, &self.clock, self.pace, &self.connections, None).await?;
+                read_with_timeout(read, &self.clock, self.pace, &self.connections, None).await?;
             return Ok(());
         }
         self.head_filled = read.await.map_err(ReadEnd::Io)?;
@@ -282,12 +280,13 @@ impl FrameReader {
                 body.grow(arrived.max(self.last_size * 2 / GROWTH)).await;
                 self.pace = SenderPace::new(self.clock.now());
             }
-            // Disconnecting a client that holds nothing would give nothing back.
+            // Disconnecting a client without a reservation would free no memory.
             let memory = (body.reservation.held() > 0).then(|| self.budget.sender_pressure());
             let left = body.capacity - body.bytes.len();
             let mut room = (&mut body.bytes).limit(left);
             let read = self.socket.read(&mut room);
-            let count = in_time(read, &self.clock, self.pace, &self.connections, memory).await?;
+            let count =
+                read_with_timeout(read, &self.clock, self.pace, &self.connections, memory).await?;
             if count < left {
                 self.pace.received(self.clock.now(), count, body.capacity);
             }
@@ -300,7 +299,7 @@ impl FrameReader {
         i16::from_be_bytes([self.head[4], self.head[5]])
     }
 
-    /// The size that the frame claims, once it is there; refused as soon as no frame can have it.
+    /// The frame's declared size, or 0 until it has arrived. An invalid size fails at once.
     fn claimed_size(&self) -> Result<usize, ReadEnd> {
         if self.head_filled < 4 {
             return Ok(0);
@@ -346,7 +345,7 @@ impl FrameReader {
 }
 
 /// Reads at least one byte within a frame, unless the client stalls, or is overdue under pressure.
-async fn in_time(
+async fn read_with_timeout(
     read: impl Future<Output = io::Result<usize>>,
     clock: &Clock,
     pace: SenderPace,

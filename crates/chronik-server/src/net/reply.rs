@@ -1,9 +1,8 @@
-//! What is left to send of a reply: bytes in memory, and between them records that lie in files.
+//! The unsent part of a response: bytes in memory, with file regions of records between them.
 //!
-//! Records go from the page cache to the socket without a copy. Where that cannot be done, as when
-//! a client is so slow that their pages are gone, they are read and verified on a thread of the pool.
-//! With TLS they are read in chunks, together with the bytes between them, and encrypted.
-//! Absent: how long a client may take (`reply_writer`).
+//! Records go from the page cache to the socket with `sendfile`. If their pages were evicted, as for a slow client,
+//! they are read and verified on a blocking thread. With TLS they are read in chunks, together with the bytes between
+//! them, and encrypted. Absent: timeouts (`reply_writer`).
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -17,25 +16,25 @@ use chronik_protocol::Rope;
 use chronik_tls::{TlsWriter, WriteHalf};
 use tokio::io::AsyncWriteExt;
 
-/// So much of a file is offered to the socket at once; each page of it is looked up before.
+/// The most bytes of one `sendfile`. All of its pages are first checked to be in the page cache.
 const SEND_BYTES_MAX: usize = 1 << 20;
-/// So much is read at once of what cannot be sent from the page cache.
+/// The size of one read of records that are not in the page cache.
 pub(crate) const REGION_READ_BYTES: usize = 32 << 10;
 
 /// A frame, consumed while it is sent.
 #[derive(Debug)]
 pub(crate) struct Reply {
-    /// What goes first.
+    /// The bytes before the first region.
     pub(crate) rope: Rope,
-    /// Then each loan, none of them empty, and what stands behind it.
+    /// Each non-empty file region, with the bytes that follow it.
     pub(crate) regions: VecDeque<(FileRegion, Rope)>,
 }
 
-/// What came of [`Reply::send`].
+/// The result of [`Reply::send`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Sent {
     Some,
-    /// Nothing, until [`Reply::read`] was called.
+    /// Nothing can be sent until [`Reply::read`] is called.
     MustRead,
 }
 
@@ -126,8 +125,8 @@ impl Reply {
             return Ok(Sent::MustRead);
         };
         if !region.is_valid() {
-            // Cut while it was sent: the read says so and ends the connection. That is too late only
-            // if these were the frame's last bytes, as they can be below Fetch v12.
+            // The log was truncated during the send. The read then fails and closes the connection. That is too late
+            // only if these were the frame's last bytes, as they can be below Fetch v12.
             return Ok(Sent::MustRead);
         }
         self.advance_region(sent);

@@ -1,11 +1,10 @@
 //! Writes responses to a socket, and disconnects a client that does not read them.
 //!
-//! Keeps I14: what the socket does not take at once is charged before it is kept. A response that
-//! has a reservation (Fetch) keeps it. Any other is charged to the connections' pool, and if that is
-//! full the connection ends, because it would hold the response uncharged while it waited.
-//! A client may pause for `connections.max.idle.ms`, as in Kafka. It is disconnected sooner only if
-//! it reads less than [`PRESSED_BYTES_MIN`] in a [`STEP`] and holds memory that others need.
-//! Absent: the order of responses.
+//! Keeps I14: a response that does not fit into the socket is charged to a memory pool. A Fetch response keeps its
+//! reservation. Any other is charged to the connections' pool; if that is full, the connection is closed, because
+//! waiting would hold the response uncharged. A client may pause for `connections.max.idle.ms`, as in Kafka. It is
+//! disconnected sooner only if it reads less than [`PROGRESS_BYTES_MIN`] in a [`STEP`] and holds memory that others
+//! need. Absent: the order of responses.
 
 use std::fmt;
 use std::io;
@@ -21,7 +20,7 @@ use crate::resources::memory_budget::{Budget, Pressure, Reservation};
 /// The interval at which a blocked write checks the client's progress.
 const STEP: Duration = Duration::from_secs(1);
 /// A client that reads fewer bytes in a step counts as paused.
-const PRESSED_BYTES_MIN: usize = 8 << 10;
+const PROGRESS_BYTES_MIN: usize = 8 << 10;
 /// A reservation up to this size moves to the connections' pool while the client reads. Busy consumers
 /// often wait for the responses' pool, and a paused one with a zero-copy response is not the cause.
 const MOVED_BYTES_MAX: usize = 256 << 10;
@@ -31,13 +30,13 @@ const MOVED_BYTES_MAX: usize = 256 << 10;
 pub(crate) enum WriteEnd {
     /// The socket failed.
     Io(io::Error),
-    /// Records that were to be sent from a file cannot be had any more.
+    /// A file region can no longer be read.
     Records(io::Error),
     /// The client read nothing for this long.
     Stalled(Duration),
-    /// The client took so few bytes in a [`STEP`] while others waited for memory.
+    /// The client read only this many bytes in a [`STEP`] while others waited for memory.
     TooSlow(usize),
-    /// So many bytes were not taken at once, and there is no room to keep them.
+    /// This many bytes did not fit into the socket, nor into the memory budget.
     NoRoom(usize),
 }
 
@@ -177,7 +176,7 @@ impl ReplyWriter {
         held: Option<Reservation>,
         holds_requests: bool,
     ) -> Result<(), WriteEnd> {
-        // The whole reply: its buffer stays until its last byte is taken.
+        // The whole response is charged, because its buffer is freed only after the last byte.
         let size = reply.len();
         let _chunk = self.reserve_chunk(size);
         let mut unsent_bytes_max = self.pools.connection_slots.unsent_bytes_max();
@@ -224,7 +223,7 @@ impl ReplyWriter {
         holds_requests: bool,
     ) -> Result<(), WriteEnd> {
         let mut steps = tokio::time::interval(STEP);
-        // The first comes at once.
+        // The first tick is immediate.
         steps.tick().await;
         let mut stalled = Duration::ZERO;
         let mut left = self.left(&reply);
@@ -234,7 +233,7 @@ impl ReplyWriter {
                 sent = reply.send(&mut self.socket, self.chunk_bytes) => {
                     if sent.map_err(WriteEnd::Io)? == Sent::MustRead {
                         reply.read().await.map_err(WriteEnd::Records)?;
-                        // The disk's time is not the client's.
+                        // Time spent on the disk does not count against the client.
                         steps.reset();
                     }
                 }
@@ -246,7 +245,7 @@ impl ReplyWriter {
                     if self.idle_max.is_some_and(|max| stalled >= max) {
                         return Err(WriteEnd::Stalled(stalled));
                     }
-                    if taken < PRESSED_BYTES_MIN && self.pools.is_needed(&charge, holds_requests) {
+                    if taken < PROGRESS_BYTES_MIN && self.pools.is_needed(&charge, holds_requests) {
                         return Err(WriteEnd::TooSlow(taken));
                     }
                 }

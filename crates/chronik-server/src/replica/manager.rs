@@ -1,14 +1,15 @@
-//! Which partitions this node holds, and their fate when metadata changes.
+//! The replica manager: the partitions on this node.
 //!
-//! Follows the metadata image: creates, leads, follows, retires and deletes partitions as it says;
-//! nothing here decides. The journal calls back with durable positions. Keeps I3: a partition is led
-//! or followed only as a registration says that was made after this process registered. What an
-//! earlier life was told may rest on a longer log than this one's.
+//! Creates, leads, follows and deletes partitions as the metadata image says, and passes the journal's durable offsets
+//! to them. Keeps I3: a partition gets a role only after this process has registered. An earlier role may depend on
+//! records that the restart has lost.
 //!
-//! - `roles`: opens logs, and leads or follows. - `configs`: what is set for topics and brokers.
-//! - `deletions`: what is no more, lies elsewhere, or is damaged. - `markers`: ends transactions.
+//! - `roles`: opens logs, and leads or follows.
+//! - `configs`: applies topic and broker configurations.
+//! - `deletions`: removes deleted, reassigned and damaged logs.
+//! - `markers`: ends transactions.
 //!
-//! Absent: copying (`replication`), the wire.
+//! Absent: fetching from leaders (`replication`), the wire.
 
 mod configs;
 mod deletions;
@@ -41,9 +42,9 @@ pub(crate) struct ReplicaManager {
     config: Arc<NodeConfig>,
     replication: Arc<Replication>,
     fetchers: Fetchers,
-    /// Drawn by this process at its start.
+    /// A random id, which distinguishes this process from earlier ones of the same node.
     incarnation_id: Uuid,
-    /// Whether the metadata knows this process.
+    /// Whether the metadata has this process's broker registration.
     is_registered: AtomicBool,
     /// See [`Self::has_pending_durability`].
     has_pending_durability: AtomicBool,
@@ -81,38 +82,34 @@ impl ReplicaManager {
         manager
     }
 
-    /// The logs under the partitions.
     pub(crate) fn logs(&self) -> &LogManager {
         &self.logs
     }
 
-    /// What went through this node, by topic.
+    /// The traffic counters of each topic.
     pub(crate) fn traffic(&self) -> &Traffic {
         &self.traffic
     }
 
-    /// What the partitions share for their replication.
     pub(crate) fn replication(&self) -> &Replication {
         &self.replication
     }
 
-    /// By this the metadata tells this process from an earlier one of the same node.
     pub(crate) fn incarnation_id(&self) -> Uuid {
         self.incarnation_id
     }
 
-    /// This process's life, once the metadata has it.
+    /// The broker epoch of this process, once it is registered.
     pub(crate) fn broker_epoch(&self, image: &MetadataImage) -> Option<BrokerEpoch> {
         let registered = image.broker(self.node)?;
         (registered.incarnation_id == self.incarnation_id).then_some(registered.broker_epoch)
     }
 
-    /// Nothing is copied from other nodes any more.
     pub(crate) fn stop_fetchers(&self) {
         self.fetchers.stop();
     }
 
-    /// Looks after leaders whose followers have been silent, for ever.
+    /// Runs each leader's ISR check at its deadline. Never returns.
     pub(crate) async fn watch_deadlines(self: Arc<Self>) {
         loop {
             for (topic, partition) in self
@@ -128,8 +125,8 @@ impl ReplicaManager {
         }
     }
 
-    /// A partition that this node holds; `Offline` for one whose log cannot be opened, `Unknown`
-    /// also for one that lies elsewhere.
+    /// A partition on this node. Returns `Offline` if its log cannot be opened, and `Unknown` if this node has no
+    /// replica.
     pub(crate) fn get(
         &self,
         topic: TopicId,
@@ -147,7 +144,7 @@ impl ReplicaManager {
         })
     }
 
-    /// All partitions held, by topic id and number.
+    /// All partitions on this node, ordered by topic id and index.
     pub(crate) fn all(&self) -> Vec<Arc<Partition>> {
         self.partitions.read().values().cloned().collect()
     }
@@ -163,7 +160,7 @@ impl ReplicaManager {
         self.logs().checkpoint_only(logs.collect()).await
     }
 
-    /// Carries out what changed. Called in the order of the metadata log.
+    /// Applies a metadata delta. Called in the order of the metadata log.
     pub(crate) async fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
         // First, so that no new replica starts at an outdated rate.
         self.apply_rates(image);
@@ -181,7 +178,7 @@ impl ReplicaManager {
         }
         let deleted = delta.topics.iter().filter(|(_, change)| change.deleted);
         let gone = deleted.flat_map(|(id, _)| self.retire_topic(*id)).collect();
-        // Durably gone before a topic of the same name takes the directory.
+        // The deletion must be durable before a new topic of the same name reuses the directory.
         self.delete_logs(gone).await;
         let broker_epoch = self.broker_epoch(image);
         let was_registered = self
@@ -201,7 +198,7 @@ impl ReplicaManager {
             }
         } else {
             for (id, change) in &delta.topics {
-                // Deleted ones are in the image no more.
+                // Deleted topics are not in the image.
                 if let Some(topic) = image.topic_by_id(*id) {
                     let partitions = change.partitions.iter();
                     changed.extend(partitions.map(|partition| (topic, *partition)));
@@ -227,7 +224,7 @@ impl ReplicaManager {
             }
         }
         if is_first_of_broker_epoch {
-            // A log may have its class from a configuration that is gone, and so in no delta.
+            // A log's durability may come from a configuration that was since removed, and so is in no delta.
             return self.apply_configs(image).await;
         }
         for resource in &delta.configs {

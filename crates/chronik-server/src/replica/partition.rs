@@ -9,13 +9,13 @@
 //! - `read`: reads for consumers.
 //! - `catch_up`: throttling and syncing the backlog of a replica that is not in sync.
 //! - `cleanup`: the removal offset, and the rebuild of a stale replica.
-//! - `storage`: what other layers may know of the log, and retention.
+//! - `storage`: the log's accessors for other layers, and retention.
 //! - `damage`: corrupt ranges and their repair.
 //! - `status`: snapshots for the progress monitor and the simulation's checks.
 //! - `table_hold`: the records that are kept for the topic's table.
 //! - `tiering`: the records that are only in the store.
 //! - `transactions`: verification guards and markers.
-//! - `watch`: telling fetches of changes.
+//! - `watch`: waking parked fetches.
 //!
 //! Absent: which partitions exist (`manager`), and the wire.
 
@@ -64,7 +64,7 @@ use crate::replica::replication::throttle::ThrottledReplicas;
 use crate::replica::replication::{Replication, TopicIdPartition};
 use crate::telemetry::topic_metrics::TopicTraffic;
 
-/// A partition's current leader, for clients that asked the wrong node.
+/// A partition's current leader, for the leader hint in an error (KIP-951).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct CurrentLeader {
     pub(crate) node: Option<NodeId>,
@@ -72,7 +72,6 @@ pub(crate) struct CurrentLeader {
 }
 
 impl CurrentLeader {
-    /// As the metadata says.
     pub(crate) fn of(state: &PartitionRegistration) -> Self {
         Self {
             node: state.leader,
@@ -81,15 +80,15 @@ impl CurrentLeader {
     }
 }
 
-/// Under what this node leads a partition.
+/// The epochs of this node's leadership of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Leadership {
     pub(crate) epoch: LeaderEpoch,
-    /// The first of the epochs that it has led one after the other: nobody else has written since.
+    /// The first of the consecutive epochs that this node has led. No other leader has written since.
     pub(crate) since: LeaderEpoch,
 }
 
-/// A partition's name for people: `topic-0`.
+/// Displays a partition as `topic-0`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PartitionName<'a> {
     pub(crate) topic: &'a TopicName,
@@ -102,7 +101,7 @@ impl fmt::Display for PartitionName<'_> {
     }
 }
 
-/// Why a partition does not do what it was asked.
+/// Why this node cannot serve a request for a partition.
 #[derive(Debug)]
 pub(crate) enum PartitionError {
     /// There is no such topic or partition.
@@ -116,7 +115,7 @@ pub(crate) enum PartitionError {
 }
 
 impl PartitionError {
-    /// Who leads, where the client has asked the wrong node or goes by another epoch.
+    /// The leader hint that goes with this error.
     pub(crate) fn current_leader(&self) -> Option<CurrentLeader> {
         match self {
             Self::NotLeader(leader) | Self::Epoch(_, leader) => Some(*leader),
@@ -143,16 +142,16 @@ impl From<PartitionError> for ProduceError {
     }
 }
 
-/// Positions that a client may see. All ends are exclusive.
+/// A partition's offsets as clients see them. All ends are exclusive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Positions {
-    /// The log start offset for clients. `None` if only a manifest says that this node has not read.
+    /// The log start offset for clients. `None` for a tiered partition whose manifest this node has not read yet.
     pub(crate) start: Option<Offset>,
     /// Where the log on the disk starts.
     pub(crate) log_start: Offset,
     pub(crate) high_watermark: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
-    /// Whether the high watermark is not below what an earlier leader may have told.
+    /// Whether the high watermark is at least as high as any that an earlier leader has returned.
     pub(crate) has_caught_up: bool,
     /// The last stable offset that goes with the high watermark.
     pub(crate) stable: StableView,
@@ -164,7 +163,7 @@ impl Positions {
         (self.start.unwrap_or_default()..self.log_start).contains(&offset)
     }
 
-    /// Up to where a consumer reads.
+    /// The offset at which a consumer's read ends.
     pub(crate) fn end(&self, isolation: IsolationLevel) -> Offset {
         let is_broken = BrokenVariant::ReadPastLastStableOffset.is_active();
         match isolation {
@@ -174,17 +173,17 @@ impl Positions {
     }
 }
 
-/// The partition will never commit what was waited for: it is led elsewhere or gone.
+/// The leader changed, or the partition was removed, before an append was committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeadershipLost;
 
-/// Resolves when an append is as durable as its acks ask.
+/// Resolves when an append has met its `acks`.
 pub(crate) type Committed = oneshot::Receiver<Result<(), LeadershipLost>>;
 
-/// What an append gives back.
+/// The result of an append.
 pub(crate) struct Append {
     pub(crate) appended: Appended,
-    /// `None` if it already is as durable as asked, or nobody waits (acks=0).
+    /// `None` if the `acks` are already met, or are 0.
     pub(crate) committed: Option<Committed>,
 }
 
@@ -196,48 +195,49 @@ pub(crate) struct Partition {
     pub(crate) topic: TopicName,
     pub(crate) partition: PartitionId,
     pub(in crate::replica) log: Arc<PartitionLog>,
-    /// Its topic's; other partitions count there, too.
+    /// The counters of the whole topic.
     pub(crate) traffic: Arc<TopicTraffic>,
     replication: Arc<Replication>,
     state: Mutex<State>,
-    /// Held while the log is being truncated or reset, or gets another class.
+    /// Held while the log is truncated or reset, or changes its durability.
     changing: Arc<tokio::sync::Mutex<()>>,
 }
 
 struct State {
     role: Role,
     rules: Arc<ProduceConfig>,
-    /// The class of its topic, if the log could not be given it.
+    /// The topic's durability, while the log could not be switched to it.
     pending_durability: Option<Durability>,
     next_waiter: u64,
-    /// Appends that wait, by the offset (exclusive) that must be reached.
-    for_durable: BTreeMap<(Offset, u64), Reply>,
-    for_committed: BTreeMap<(Offset, u64), Reply>,
-    /// By ticket, each with the index that this partition has in the fetch.
+    /// Waiting appends with `acks=1`, by end offset.
+    awaiting_sync: BTreeMap<(Offset, u64), Reply>,
+    /// The same with `acks=all`.
+    awaiting_commit: BTreeMap<(Offset, u64), Reply>,
+    /// Parked fetches by ticket, each with this partition's index in the fetch.
     fetches: BTreeMap<u64, (Arc<FetchWaiter>, usize)>,
-    /// Tells who waits until records are deleted on all replicas to look again.
+    /// Wakes the DeleteRecords requests that wait for the followers.
     deletions: Arc<Notify>,
-    /// Who copies it from here.
+    /// On the leader: the connections of its followers.
     followers: Vec<FollowerHandle>,
-    /// Where it is copied from.
+    /// On a follower: the fetcher for its leader.
     source: Option<Arc<Source>>,
     /// The ISR in the latest registration that this node followed.
     followed_isr: Vec<NodeId>,
     throttled: ThrottledReplicas,
-    /// Outlives roles, as the unsynced records do.
+    /// Kept across role changes, because the unsynced records remain too.
     backlog_sync: BacklogSync,
     cleanup: cleanup::Cleanup,
     remote: tiering::Remote,
     table: Option<table_hold::TableHold>,
-    /// See [`Leadership::since`]; of the past if this node does not lead.
+    /// See [`Leadership::since`]. Valid only on the leader.
     led_since: LeaderEpoch,
-    /// Whether some replica may still have a history that an unclean election has ended; for who leads.
-    has_other_histories: bool,
+    /// On the leader: whether a replica may still have records that an unclean election has discarded.
+    had_unclean_election: bool,
     /// Whether this replica was in an ISR with another one since the node's start.
     is_confirmed: bool,
-    /// When its followers are looked at again.
-    checked_at: Option<Instant>,
-    /// Exclusive end of what is known to be committed, as of the last change of roles.
+    /// The deadline of the next ISR check.
+    isr_check_at: Option<Instant>,
+    /// The high watermark when this replica last began or stopped following. Read only while it has no role.
     committed: Offset,
     /// Notified when the high watermark advances, so that it is checkpointed.
     high_watermarks: Arc<HighWatermarks>,
@@ -258,8 +258,8 @@ enum Role {
         leader: CurrentLeader,
         follower: Follower,
     },
-    /// Nothing is known of it yet, or it is about to get another role.
-    Elsewhere(CurrentLeader),
+    /// Before the first registration, and between two roles.
+    Unassigned(CurrentLeader),
     Gone,
 }
 
@@ -283,15 +283,15 @@ impl Partition {
             first_written: std::sync::OnceLock::new(),
             deletions: Mutex::default(),
             state: Mutex::new(State {
-                role: Role::Elsewhere(CurrentLeader {
+                role: Role::Unassigned(CurrentLeader {
                     node: None,
                     epoch: LeaderEpoch::new(-1),
                 }),
                 rules,
                 pending_durability: None,
                 next_waiter: 0,
-                for_durable: BTreeMap::new(),
-                for_committed: BTreeMap::new(),
+                awaiting_sync: BTreeMap::new(),
+                awaiting_commit: BTreeMap::new(),
                 fetches: BTreeMap::new(),
                 deletions: Arc::default(),
                 followers: Vec::new(),
@@ -303,9 +303,9 @@ impl Partition {
                 remote: tiering::Remote::default(),
                 table: None,
                 led_since: LeaderEpoch::new(-1),
-                has_other_histories: false,
+                had_unclean_election: false,
                 is_confirmed: false,
-                checked_at: None,
+                isr_check_at: None,
                 committed: Offset::ZERO,
                 high_watermarks,
             }),
@@ -317,7 +317,6 @@ impl Partition {
         (key.topic_id, key.partition)
     }
 
-    /// What it is called.
     pub(crate) fn name(&self) -> PartitionName<'_> {
         PartitionName {
             topic: &self.topic,
@@ -336,34 +335,33 @@ impl Partition {
         Ok(())
     }
 
-    /// The controller made this node the leader of an epoch, or the partition's registration changed
-    /// within it. `unclean_epoch` is the newest one that began with an unclean election. The log may not
-    /// be truncated meanwhile: see [`Self::settle`]. Who has led the epoch before leads on: appends that
-    /// wait are still in the log, and are answered once they are committed.
+    /// Becomes the leader, or applies a new registration in the same leader epoch. `unclean_epoch` is the latest epoch
+    /// that began with an unclean election. Call [`Self::stop_following`] first. If this node also led the previous
+    /// epoch, its waiting appends keep waiting, because their records are still in the log.
     pub(crate) fn lead(&self, registration: &Registration, unclean_epoch: Option<LeaderEpoch>) {
         let epoch = registration.leader_epoch;
         let now = self.replication.clock.now();
         let mut state = self.lock();
         let live = self.isr_candidates(&mut state, Some(&registration.isr));
-        state.has_other_histories = unclean_epoch.is_some();
+        state.had_unclean_election = unclean_epoch.is_some();
         state.is_confirmed |= registration.isr.len() > 1;
         let settings = self.leader_settings(&state.rules);
         if let Role::Leader(leader) = &mut state.role
             && leader.epoch() == epoch
         {
             let live = |node: NodeId| live.get(&node).copied();
-            leader.keep_settings(settings);
+            leader.stage_settings(settings);
             let effects = leader.on_registration(now, registration, &live);
-            self.carry_out(&mut state, effects);
+            self.apply_effects(&mut state, effects);
             return;
         }
         let known = self
             .committed(&state)
             .max(state.high_watermarks.take(&self.log));
-        let leads_on = state
+        let stays_leader = state
             .leader()
             .is_ok_and(|leader| leader.epoch().next() == epoch);
-        if !leads_on {
+        if !stays_leader {
             state.fail_appends();
             state.led_since = epoch;
             *self.deletions.lock() = deletions::Deletions::since(
@@ -378,7 +376,7 @@ impl Partition {
         state.end_epoch(self.key());
         self.log.start_epoch(epoch);
         let offsets = self.log.offsets();
-        // A sole replica in memory counts as unclean after every restart, whatever it has kept.
+        // A sole replica in `quorum-memory` is elected uncleanly after every restart, even if it has lost nothing.
         let is_sole = registration.replicas.len() == 1;
         let may_be_whole = is_sole && self.log.durability() == Durability::QuorumMemory;
         if unclean_epoch == Some(epoch) && !may_be_whole {
@@ -390,42 +388,42 @@ impl Partition {
         };
         let node = self.replication.node;
         let leader = Leader::new(now, node, registration, known, log, settings);
-        release(&mut state.for_durable, leader.local_durable());
-        release(&mut state.for_committed, leader.high_watermark());
+        release(&mut state.awaiting_sync, leader.local_durable());
+        release(&mut state.awaiting_commit, leader.high_watermark());
         state.role = Role::Leader(leader);
-        self.watch_followers(&mut state);
+        self.schedule_isr_check(&mut state);
         state.check_invariants();
     }
 
-    /// Since which epoch this node leads without a break, if it leads.
+    /// [`Leadership::since`], if this node is the leader.
     pub(crate) fn led_since(&self) -> Option<LeaderEpoch> {
         let mut state = self.lock();
         state.leader().is_ok().then_some(state.led_since)
     }
 
-    /// What this node knows to be committed. Only what is committed is ever deleted.
+    /// The high watermark. It is at least the log start offset, because only committed records are deleted.
     fn committed(&self, state: &State) -> Offset {
         let known = match &state.role {
             Role::Leader(leader) => leader.high_watermark(),
             Role::Follower { follower, .. } => follower.high_watermark(),
-            Role::Elsewhere(_) | Role::Gone => state.committed,
+            Role::Unassigned(_) | Role::Gone => state.committed,
         };
         known.max(self.log.offsets().log_start)
     }
 
-    /// Exclusive end of what this node knows to be committed, whoever leads.
+    /// This replica's high watermark, in any role.
     pub(crate) fn high_watermark(&self) -> Offset {
         self.committed(&self.lock())
     }
 
-    /// Whether this node leads it and others have everything committed, too, even if they are away.
+    /// Whether this node is the leader, and the ISR or the ELR has another replica.
     pub(crate) fn leads_with_other_complete_replica(&self) -> bool {
         self.lock()
             .leader()
             .is_ok_and(|leader| leader.has_other_complete_replica())
     }
 
-    /// The topic was deleted, or only other nodes have the partition now.
+    /// Stops the replica, after its topic was deleted or the partition was reassigned.
     pub(crate) fn retire(&self) {
         let mut state = self.lock();
         state.leave(self.key());
@@ -433,19 +431,19 @@ impl Partition {
         state.check_invariants();
     }
 
-    /// What the topic asks of batches.
+    /// The topic's settings for produced batches.
     pub(crate) fn rules(&self) -> Arc<ProduceConfig> {
         Arc::clone(&self.lock().rules)
     }
 
-    /// The rules that go with what [`Self::lead`] or [`Self::follow`] is told next. They count from then
-    /// on: what could be committed by them with the in-sync replicas of before, others may lack.
-    pub(crate) fn keep_rules(&self, rules: Arc<ProduceConfig>) {
+    /// Stores settings for the next [`Self::lead`] or [`Self::follow`]. Applied earlier, with the old ISR, they could
+    /// commit records that other replicas lack.
+    pub(crate) fn stage_rules(&self, rules: Arc<ProduceConfig>) {
         self.lock().rules = rules;
     }
 
-    /// The topic's configuration changed in metadata that has this leader epoch. It counts for the next
-    /// leader and not for one of an earlier epoch: what that one could commit by it, the others may lack.
+    /// Applies a new topic configuration from metadata with this leader epoch. A leader of an earlier epoch only stores
+    /// it, because it could otherwise commit records that other replicas lack.
     pub(crate) fn set_rules(&self, rules: Arc<ProduceConfig>, leader_epoch: LeaderEpoch) {
         let settings = self.leader_settings(&rules);
         let mut state = self.lock();
@@ -459,9 +457,12 @@ impl Partition {
         state.check_invariants();
     }
 
-    /// Notes the durability that its log should have and does not; returns the previous note.
-    pub(crate) fn set_pending_durability(&self, class: Option<Durability>) -> Option<Durability> {
-        std::mem::replace(&mut self.lock().pending_durability, class)
+    /// Records a durability that could not be applied to the log, and returns the previous one.
+    pub(crate) fn set_pending_durability(
+        &self,
+        durability: Option<Durability>,
+    ) -> Option<Durability> {
+        std::mem::replace(&mut self.lock().pending_durability, durability)
     }
 
     fn leader_settings(&self, rules: &ProduceConfig) -> LeaderSettings {
@@ -472,9 +473,8 @@ impl Partition {
         }
     }
 
-    /// Appends what `write` puts into the log, if this node leads and enough replicas are in
-    /// sync. `write` runs under the partition's lock, so that the log's order is the order of
-    /// replies.
+    /// Appends with `write`, if this node is the leader and enough replicas are in sync. `write` runs under the
+    /// partition's lock, so that appends complete in the order of the log.
     pub(crate) fn append(
         &self,
         acks: Acks,
@@ -527,7 +527,7 @@ impl Partition {
             offsets.log_end
         );
         leader.on_append(self.replication.clock.now(), offsets.log_end);
-        // In `quorum-memory` an append is durable at once, and the journal tells nobody.
+        // In `quorum-memory` an append counts as durable at once, and the journal does not call back.
         state.advance(offsets.durable_end);
         if BrokenVariant::AckBeforeSync.is_active() {
             state.advance(offsets.log_end);
@@ -535,7 +535,7 @@ impl Partition {
         for handle in &state.followers {
             handle.records.mark(handle.index);
         }
-        self.watch_followers(&mut state);
+        self.schedule_isr_check(&mut state);
         appended.log_start = state.start(appended.log_start).unwrap_or(Offset::new(-1));
         let leader = state.leader()?;
         let target = appended.last_offset.next();
@@ -558,8 +558,8 @@ impl Partition {
         let (reply, committed) = oneshot::channel();
         let id = state.next_waiter();
         let waiting = match acks {
-            Acks::Leader => &mut state.for_durable,
-            Acks::None | Acks::All => &mut state.for_committed,
+            Acks::Leader => &mut state.awaiting_sync,
+            Acks::None | Acks::All => &mut state.awaiting_commit,
         };
         waiting.insert((target, id), reply);
         state.check_invariants();
@@ -573,13 +573,13 @@ impl Partition {
     pub(crate) fn on_durable(&self, end: Offset) {
         let mut state = self.lock();
         match (&state.role, &state.source) {
-            // Its leader commits by that.
+            // The fetcher reports the synced offset, which the leader needs to commit.
             (Role::Follower { .. }, Some(source)) => source.dirty.mark(self.key()),
             _ => state.advance(end),
         }
     }
 
-    /// What clients may see, if this node leads under the epoch the client knows.
+    /// The offsets for clients, if this node is the leader in the client's leader epoch.
     pub(crate) fn positions(
         &self,
         current: Option<LeaderEpoch>,
@@ -603,16 +603,16 @@ impl Partition {
         })
     }
 
-    /// Who leads, as far as this node has heard.
+    /// The leader in this node's metadata.
     pub(crate) fn current_leader(&self) -> Option<CurrentLeader> {
         match &self.lock().role {
             Role::Leader(leader) => Some(leader_of(leader)),
-            Role::Follower { leader, .. } | Role::Elsewhere(leader) => Some(*leader),
+            Role::Follower { leader, .. } | Role::Unassigned(leader) => Some(*leader),
             Role::Gone => None,
         }
     }
 
-    /// Parks a fetch here; the ticket takes it off again.
+    /// Parks a fetch, and returns the ticket for [`Self::unpark`].
     pub(crate) fn park(&self, waiter: &Arc<FetchWaiter>) -> u64 {
         let mut state = self.lock();
         let id = state.next_waiter();
@@ -620,12 +620,11 @@ impl Partition {
         id
     }
 
-    /// Takes a parked fetch off.
     pub(crate) fn unpark(&self, ticket: u64) {
         self.lock().fetches.remove(&ticket);
     }
 
-    /// Records were deleted from the log's start: readers and followers are to know.
+    /// Notifies consumers and followers of a new log start offset.
     pub(in crate::replica) fn on_deleted(&self) {
         self.lock().notify_log_start();
     }
@@ -647,7 +646,7 @@ impl State {
         );
         let Role::Leader(leader) = &self.role else {
             assert!(
-                self.for_durable.is_empty() && self.for_committed.is_empty(),
+                self.awaiting_sync.is_empty() && self.awaiting_commit.is_empty(),
                 "I12: appends wait on a replica that is not the leader"
             );
             assert!(
@@ -663,8 +662,8 @@ impl State {
             leader.epoch()
         );
         for (waiting, reached) in [
-            (&self.for_durable, leader.local_durable()),
-            (&self.for_committed, leader.high_watermark()),
+            (&self.awaiting_sync, leader.local_durable()),
+            (&self.awaiting_commit, leader.high_watermark()),
         ] {
             if let Some(((target, _), _)) = waiting.first_key_value() {
                 assert!(
@@ -681,7 +680,7 @@ impl State {
             Role::Follower {
                 leader: current, ..
             }
-            | Role::Elsewhere(current) => Err(PartitionError::NotLeader(*current)),
+            | Role::Unassigned(current) => Err(PartitionError::NotLeader(*current)),
             Role::Gone => Err(PartitionError::Unknown),
         }
     }
@@ -700,26 +699,26 @@ impl State {
         }
     }
 
-    /// Ends what the present role has begun. The caller gives the next one.
+    /// Ends the current role, and fails the waiting appends. The caller sets the next role.
     fn leave(&mut self, key: TopicIdPartition) {
         self.fail_appends();
         self.end_epoch(key);
     }
 
-    /// As [`Self::leave`], but appends go on to wait.
+    /// As [`Self::leave`], but appends keep waiting.
     fn end_epoch(&mut self, key: TopicIdPartition) {
         self.wake_fetches();
         self.deletions.notify_waiters();
         if let Some(source) = self.source.take() {
             source.remove(key);
         }
-        // They notice that nobody leads it here, or in another epoch.
+        // Each follower's session wakes, and finds that the leader epoch has ended.
         for handle in std::mem::take(&mut self.followers) {
             handle.records.mark(handle.index);
         }
     }
 
-    /// Everything below `end` is durable here: releases who waited for it.
+    /// On the leader, records the durable end and completes the appends that waited for it.
     fn advance(&mut self, end: Offset) {
         let Ok(leader) = self.leader() else { return };
         let moved = leader.on_local_durable(end);
@@ -727,15 +726,15 @@ impl State {
         if let Some(high_watermark) = moved {
             self.release_committed(high_watermark);
         }
-        release(&mut self.for_durable, durable);
+        release(&mut self.awaiting_sync, durable);
         self.check_invariants();
     }
 
     fn release_committed(&mut self, high_watermark: Offset) {
         self.high_watermarks.on_moved();
-        // Consumers first: what they wait for has the longer way.
+        // Consumers are woken first, because their responses take longer to build.
         self.wake_fetches();
-        release(&mut self.for_committed, high_watermark);
+        release(&mut self.awaiting_commit, high_watermark);
         for handle in &self.followers {
             handle.offset_updates.mark(handle.index);
         }
@@ -748,12 +747,12 @@ impl State {
 
     fn fail_appends(&mut self) {
         if BrokenVariant::AckAfterLeadershipLost.is_active() {
-            release(&mut self.for_committed, Offset::new(i64::MAX));
+            release(&mut self.awaiting_commit, Offset::new(i64::MAX));
         }
-        let waiting = std::mem::take(&mut self.for_durable);
-        let committed = std::mem::take(&mut self.for_committed);
-        for reply in waiting.into_values().chain(committed.into_values()) {
-            // A caller that gave up has its answer already.
+        let waiting = std::mem::take(&mut self.awaiting_sync);
+        let uncommitted = std::mem::take(&mut self.awaiting_commit);
+        for reply in waiting.into_values().chain(uncommitted.into_values()) {
+            // The request may have timed out.
             let _ = reply.send(Err(LeadershipLost));
         }
     }

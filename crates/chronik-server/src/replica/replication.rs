@@ -1,17 +1,17 @@
-//! Copies of partitions between nodes.
+//! Replication between nodes.
 //!
 //! ```text
 //! leader's node                                  follower's node
 //! Partition (leading) ─► follower_session ─records─► fetcher ─► Partition (following) ─► log
 //!    ▲                        ▲                      │                                 │
-//!    │ high watermark         └── what it holds ─────┴──────────── durable ◄───────────┘
+//!    │ high watermark         └──── offsets ─────────┴──────────── durable ◄───────────┘
 //!    └─► proposals ─► the controller's AlterPartition
 //! ```
 //!
-//! One connection per follower's node and leader's node carries all partitions (`wire`). It is also
-//! the session: the leader remembers where each copy goes on, and both sides tell only what changed,
-//! so an idle partition costs nothing. Who is in sync and what is committed, `chronik-replication`
-//! says; here are the tasks around it. Absent: which partitions are copied (`replica_manager`).
+//! One connection from a follower's node to a leader's node carries all partitions (`wire`), each as a stream. It is
+//! also the fetch session: the leader remembers each stream's next offset, and both sides send only changes, so an idle
+//! partition costs nothing. `chronik-replication` decides on the ISR and the high watermark. Absent: which partitions
+//! are replicated (`manager`).
 
 mod bulk;
 mod deadlines;
@@ -46,33 +46,30 @@ use crate::resources::disk_space::DiskSpace;
 use crate::resources::read_threads::ReadThreads;
 use crate::telemetry::partition_changes::PartitionChanges;
 
-/// A partition, by its topic's identity.
 pub(crate) type TopicIdPartition = (TopicId, PartitionId);
 
-/// Brokers that serve, each in its present life.
+/// The active brokers, with their broker epochs.
 pub(crate) type LiveBrokers = Arc<BTreeMap<NodeId, BrokerEpoch>>;
 
 /// What all partitions of a node share for their replication.
 pub(crate) struct Replication {
     pub(crate) node: NodeId,
     pub(crate) clock: Clock,
-    /// How long a follower may lag and stay in sync.
+    /// `replica.lag.time.max.ms`.
     pub(crate) lag_max: Duration,
-    /// Whether there is room for copies.
     pub(crate) disk_space: Arc<DiskSpace>,
-    /// What is committed, for the next start.
+    /// The high watermark checkpoint.
     pub(crate) high_watermarks: Arc<HighWatermarks>,
     live: RwLock<LiveBrokers>,
-    /// Those of them that have not stepped aside.
+    /// The live brokers that have not stepped aside.
     without_fault: RwLock<LiveBrokers>,
-    /// Those of these that take records of users: whose disks have room.
+    /// The brokers of `without_fault` whose disks are not full.
     with_disk_space: RwLock<LiveBrokers>,
     /// The live brokers whose disks are full.
     full: RwLock<Vec<NodeId>>,
-    left: RwLock<RecentlyFenced>,
-    /// ISRs for the controller to write.
+    recently_fenced: RwLock<RecentlyFenced>,
     pub(crate) proposals: Proposals,
-    /// When leaders want to look at their followers again.
+    /// The deadlines of the leaders' ISR checks.
     pub(crate) deadlines: Deadlines,
     pub(crate) read_threads: ReadThreads,
     pub(crate) bulk: BulkTransfers,
@@ -109,7 +106,7 @@ impl Replication {
             without_fault: RwLock::default(),
             with_disk_space: RwLock::default(),
             full: RwLock::default(),
-            left: RwLock::default(),
+            recently_fenced: RwLock::default(),
             proposals: Proposals::default(),
             deadlines: Deadlines::default(),
             throttles: Arc::default(),
@@ -132,8 +129,8 @@ impl Replication {
         self.coordinates_cleanup.store(true, Ordering::Relaxed);
     }
 
-    /// Who may come to be in sync with a topic's partitions.
-    pub(crate) fn live_brokers(&self, topic: &TopicName) -> LiveBrokers {
+    /// The brokers that may join the ISRs of a topic.
+    pub(crate) fn isr_eligible_brokers(&self, topic: &TopicName) -> LiveBrokers {
         if topic.is_internal() {
             return Arc::clone(&self.without_fault.read());
         }
@@ -141,7 +138,7 @@ impl Replication {
         Arc::clone(&with_disk_space)
     }
 
-    /// Those without room, too: they keep what they have, and may still be in sync.
+    /// Includes brokers with a full disk, which keep their records and may still be in sync.
     pub(crate) fn all_live_brokers(&self) -> LiveBrokers {
         Arc::clone(&self.live.read())
     }
@@ -158,8 +155,8 @@ impl Replication {
         self.full.read().clone()
     }
 
-    /// Brokers were registered, fenced, unfenced or removed, or their disks are full or have room. What
-    /// the metadata tells of the time before this process was a broker may be long ago.
+    /// Updates the sets of brokers from the image. Fencings from before this process registered may be old, so they do
+    /// not count as recent.
     pub(crate) fn set_brokers(&self, image: &MetadataImage, was_broker: bool) {
         let active = || image.brokers().filter(|broker| broker.is_active());
         let set = |of: &RwLock<LiveBrokers>, brokers: BTreeMap<NodeId, BrokerEpoch>| {
@@ -169,8 +166,8 @@ impl Replication {
         let live: BTreeMap<_, _> = active().map(broker_epoch).collect_btree();
         if was_broker {
             let before = self.all_live_brokers();
-            let mut left = self.left.write();
-            left.note(&before, &live, self.clock.now());
+            let mut recently_fenced = self.recently_fenced.write();
+            recently_fenced.note(&before, &live, self.clock.now());
         }
         set(&self.live, live);
         let full = active().filter(|broker| broker.disk_full);
@@ -187,9 +184,9 @@ impl Replication {
         );
     }
 
-    /// Whether clients are still told of a broker that does not serve any more.
+    /// Whether a fenced broker is still listed in Metadata responses.
     pub(crate) fn is_recently_fenced(&self, node: NodeId) -> bool {
-        let left = self.left.read();
-        left.has(node, self.clock.now())
+        let recently_fenced = self.recently_fenced.read();
+        recently_fenced.has(node, self.clock.now())
     }
 }

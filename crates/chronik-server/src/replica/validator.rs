@@ -35,14 +35,14 @@ use crate::replica::partition::{CurrentLeader, PartitionError, PartitionName, Pr
 /// The records of a larger uncompressed batch are checked on a blocking thread.
 const INLINE_UNCOMPRESSED_BYTES: usize = 2 << 20;
 
-/// A batch on its way into the log.
+/// A produced batch, before validation.
 pub(crate) struct AppendRequest {
     pub(crate) topic: TopicId,
     pub(crate) partition: PartitionId,
     pub(crate) acks: Acks,
     /// The version of the Produce request: old ones may not carry zstd.
     pub(crate) version: i16,
-    /// Only then may the batch be transactional.
+    /// A transactional batch requires it.
     pub(crate) has_transactional_id: bool,
     /// The broker's own records have no schema.
     pub(crate) is_from_client: bool,
@@ -75,7 +75,7 @@ pub(crate) enum Rejected {
         size: usize,
         max: usize,
     },
-    /// Offsets that the client chose itself: giving them is the leader's.
+    /// The base offset is not zero. Only the leader assigns offsets.
     BaseOffset(i64),
     /// zstd before Produce v7.
     ZstdTooEarly,
@@ -100,7 +100,7 @@ pub(crate) enum Rejected {
     FollowerDiskReserve,
     /// An earlier batch of its producer was refused with this error and has not been retried.
     EarlierBatchRefused(ErrorCode),
-    /// Other batches kept the memory that it needs for decompression or compression.
+    /// The memory for decompression or compression did not become free in time.
     CodecPoolBusy,
     /// Its schemas cannot be checked now, for this reason.
     SchemasUnchecked(&'static str),
@@ -130,7 +130,7 @@ impl Rejected {
         }
     }
 
-    /// Who leads, where the answer is that this node does not.
+    /// The leader hint that goes with this error.
     pub(crate) fn current_leader(&self) -> Option<CurrentLeader> {
         match self {
             Self::Produce(ProduceError::Partition(error)) => error.current_leader(),

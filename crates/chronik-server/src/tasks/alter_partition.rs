@@ -16,13 +16,13 @@ use crate::replica::replication::TopicIdPartition;
 use crate::replica::replication::isr_proposals::Waiting;
 
 /// How long the controller may take.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs until it is aborted.
 pub(crate) async fn run(node: Arc<Broker>) {
     for attempt in 0.. {
         let proposals = node.replicas.replication().proposals.take().await;
-        let answers = match node.broker_epoch() {
+        let results = match node.broker_epoch() {
             Some(broker_epoch) => propose(&node, broker_epoch, attempt, &proposals).await,
             None => Err(ErrorCode::StaleBrokerEpoch),
         };
@@ -30,27 +30,27 @@ pub(crate) async fn run(node: Arc<Broker>) {
             let Ok(partition) = node.replicas.get(key.0, key.1) else {
                 continue;
             };
-            let answer = match &answers {
-                Ok(answers) => answers.get(key).cloned(),
+            let result = match &results {
+                Ok(results) => results.get(key).cloned(),
                 Err(code) => Some(Err(*code)),
             };
-            let answer = answer.unwrap_or(Err(ErrorCode::RequestTimedOut));
-            if let Err(code) = &answer {
+            let result = result.unwrap_or(Err(ErrorCode::RequestTimedOut));
+            if let Err(code) = &result {
                 tracing::debug!(event = "isr_refused", partition = %partition.name(), %code, "an ISR change (AlterPartition) failed");
             }
-            partition.on_proposal_answered(proposal, answer.as_ref().map_err(|code| *code));
+            partition.on_proposal_answered(proposal, result.as_ref().map_err(|code| *code));
         }
     }
 }
 
-type Answers = BTreeMap<TopicIdPartition, Result<PartitionRegistration, ErrorCode>>;
+type Results = BTreeMap<TopicIdPartition, Result<PartitionRegistration, ErrorCode>>;
 
 async fn propose(
     node: &Broker,
     broker_epoch: BrokerEpoch,
     attempt: u64,
     proposals: &Waiting,
-) -> Result<Answers, ErrorCode> {
+) -> Result<Results, ErrorCode> {
     let mut topics: BTreeMap<TopicId, Vec<AlterPartitionItem>> = BTreeMap::new();
     for ((topic, partition), proposal) in proposals {
         topics.entry(*topic).or_default().push(AlterPartitionItem {
@@ -68,19 +68,19 @@ async fn propose(
     };
     let submitted = async {
         let (index, response) = node.controller.submit(request).await?;
-        // More replicas may be needed from then on, which the leader has to know before it counts by the
-        // new ones.
+        // The same entry may raise the effective `min.insync.replicas`, which the leader must apply before it commits
+        // with the new ISR.
         node.published(index).await;
         Ok::<_, ControllerError>(response)
     };
-    let answered = tokio::time::timeout(ANSWER_MAX, submitted).await;
+    let answered = tokio::time::timeout(REQUEST_TIMEOUT, submitted).await;
     let response = answered
         .map_err(|_| ErrorCode::RequestTimedOut)?
         .map_err(|error| error.code())?;
     let topics = response.map_err(|error| error.code)?;
-    let partitions = topics.into_iter().flat_map(|(topic, answers)| {
-        answers.into_iter().map(move |(partition, answer)| {
-            ((topic, partition), answer.map_err(|error| error.code))
+    let partitions = topics.into_iter().flat_map(|(topic, results)| {
+        results.into_iter().map(move |(partition, result)| {
+            ((topic, partition), result.map_err(|error| error.code))
         })
     });
     Ok(partitions.collect_btree())

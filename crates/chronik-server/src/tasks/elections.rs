@@ -50,7 +50,7 @@ pub(crate) async fn run(node: Arc<Broker>, raft: RaftNode) {
             Ok(()) = images.changed() => {}
             Ok(()) = leadership.changed() => {}
             () = tokio::time::sleep(RETRY), if !deadlines.is_empty() => {}
-            // The node is ending.
+            // The node is shutting down.
             else => std::future::pending().await,
         }
     }
@@ -76,7 +76,7 @@ async fn elect(
     let submitted = node
         .controller
         .submit(ControllerRequest::CompleteElections(chosen));
-    // Whatever is not elected is pending again.
+    // The next round retries the partitions that got no leader.
     if let Ok(Ok((
         _,
         ControllerResponse::CompleteElections {

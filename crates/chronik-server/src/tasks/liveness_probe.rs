@@ -1,8 +1,8 @@
 //! Finds out whether a broker's process is gone, without waiting for its session to end.
 //!
-//! Where nobody listens any more the operating system refuses at once; a machine or network that is
-//! gone says nothing, and its session ends as usual.
-//! Absent: a broker that has just moved is fenced briefly if DNS is slow, its old address refuses, and the controller changes.
+//! The port of a dead process refuses connections at once. After a machine or network failure, the session times out as
+//! usual. Known limit: a broker that has just moved is fenced briefly if DNS is slow, its old address refuses, and the
+//! controller changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use crate::metadata::broker_sessions::BrokerSessions;
 /// Between two attempts: a process that starts again may listen by then.
 const AGAIN: Duration = Duration::from_millis(30);
 const ATTEMPTS: u32 = 6;
-/// So many refusals in a row tell that nobody is there.
+/// After this many refused connections in a row, the process counts as ended.
 const REFUSED: u32 = 2;
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 
-/// Looks after brokers that may be gone, for ever.
+/// Probes the suspected brokers. Never returns.
 pub(crate) async fn probe_suspects(node: Arc<Broker>, sessions: Arc<BrokerSessions>) {
     loop {
         for suspect in sessions.suspects().await {
@@ -42,7 +42,7 @@ async fn probe(node: &Broker, sessions: &BrokerSessions, suspect: NodeId) {
         let connected =
             tokio::time::timeout(CONNECT_MAX, node.peers.resolver().connect(&address)).await;
         refused = match connected {
-            // A process that ends closes its connections before its listener, or after.
+            // An exiting process may still be listening, so the probe tries again.
             Ok(Ok(_)) => 0,
             Ok(Err(error)) if error.failure == LinkFailure::Refused => refused + 1,
             Ok(Err(_)) | Err(_) => return,

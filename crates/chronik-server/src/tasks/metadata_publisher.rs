@@ -1,7 +1,7 @@
-//! Carries metadata changes to this node's partitions, then shows the new image to requests.
+//! Applies metadata changes to this node's partitions, then publishes the new image to request handlers.
 //!
-//! The order matters: a request that sees a topic in the image finds its partition here.
-//! Keeps I4: images are shown in the order of the metadata log.
+//! The order matters: a request that sees a topic in the image finds its partition here. Keeps I4: images are published
+//! in the order of the metadata log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +15,8 @@ use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::peer::Peers;
 use crate::replica::manager::ReplicaManager;
 
-/// Between two attempts to give logs their durability class.
-const CLASS_RETRY: Duration = Duration::from_secs(1);
+/// The backoff after a log could not change its durability.
+const DURABILITY_RETRY: Duration = Duration::from_secs(1);
 
 /// Runs until the metadata log ends.
 pub(crate) async fn publish(
@@ -28,14 +28,14 @@ pub(crate) async fn publish(
     peers: Arc<Peers>,
     image: watch::Sender<Arc<MetadataImage>>,
 ) {
-    let mut retry = tokio::time::interval(CLASS_RETRY);
+    let mut retry = tokio::time::interval(DURABILITY_RETRY);
     loop {
         let update = tokio::select! {
             biased;
             _ = retry.tick(), if replicas.has_pending_durability() => {
-                // Here, so that it happens between two changes.
-                let shown = Arc::clone(&image.borrow());
-                replicas.apply_configs(&shown).await;
+                // In this task, so that it cannot overlap with a metadata change.
+                let published = Arc::clone(&image.borrow());
+                replicas.apply_configs(&published).await;
                 retry.reset();
                 continue;
             }
@@ -46,7 +46,7 @@ pub(crate) async fn publish(
             peers.set_addresses(&update.image);
         }
         replicas.apply(&update.image, &update.delta).await;
-        // The metadata from before this process registered is history, not events.
+        // Changes from before this process registered are only replayed, and are not counted.
         if replicas.broker_epoch(&update.before).is_some() {
             let (replication, images) = (replicas.replication(), [&*update.before, &*update.image]);
             let changes = &replication.changes;

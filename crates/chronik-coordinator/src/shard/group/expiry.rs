@@ -39,34 +39,35 @@ enum Base {
 
 impl Group {
     /// Gathers the tombstones of expired offsets, and of the group once nothing is left of it.
-    pub(crate) fn expiry_is_due(&self, sh: &mut Shared, now: Now) {
-        let interval = sh.settings.offsets_retention_check_interval;
+    pub(crate) fn expiry_is_due(&self, shared: &mut Shared, now: Now) {
+        let interval = shared.settings.offsets_retention_check_interval;
         if now.is_expiry_suspended {
-            return sh.arm(&self.id, Kind::Expiry, now.instant + interval);
+            return shared.arm(&self.id, Kind::Expiry, now.instant + interval);
         }
         if let GroupKind::Share(group) = &self.kind
             && group.has_state()
         {
-            let mut expired = group.expired(sh, now).into_iter().take(TOMBSTONES_MAX);
+            let mut expired = group.expired(shared, now).into_iter().take(TOMBSTONES_MAX);
             let has_some = expired
                 .next()
-                .is_some_and(|first| sh.record_if_it_fits(first));
-            expired.all(|tombstone| sh.record_if_it_fits(tombstone));
+                .is_some_and(|first| shared.record_if_it_fits(first));
+            expired.all(|tombstone| shared.record_if_it_fits(tombstone));
             let wait = if has_some { Duration::ZERO } else { interval };
-            return sh.arm(&self.id, Kind::Expiry, now.instant + wait);
+            return shared.arm(&self.id, Kind::Expiry, now.instant + wait);
         }
-        let expired = self.expired(sh, now);
-        let all = expired.len() == self.offsets.len() && !sh.pending_offsets.has_group(&self.id);
+        let expired = self.expired(shared, now);
+        let all =
+            expired.len() == self.offsets.len() && !shared.pending_offsets.has_group(&self.id);
         let mut some = 0;
         for (topic, partition) in expired.iter().take(TOMBSTONES_MAX) {
             let key = offsets::key(&self.id, topic, *partition);
-            if !sh.record_if_it_fits(encoding::offset_tombstone(&key)) {
+            if !shared.record_if_it_fits(encoding::offset_tombstone(&key)) {
                 break;
             }
             some += 1;
         }
         if some > 0 {
-            sh.notify(Notice::OffsetsExpired {
+            shared.notify(Notice::OffsetsExpired {
                 group: self.id.clone(),
                 count: some,
             });
@@ -74,17 +75,17 @@ impl Group {
         if some < expired.len() {
             // With room for not even one there is no use in trying at once.
             let wait = if some > 0 { Duration::ZERO } else { interval };
-            sh.arm(&self.id, Kind::Expiry, now.instant + wait);
+            shared.arm(&self.id, Kind::Expiry, now.instant + wait);
             return;
         }
         if all && self.is_idle() {
             let mut tombstones = self.tombstones().into_iter();
-            if self.is_stored() && !tombstones.all(|record| sh.record_if_it_fits(record)) {
+            if self.is_stored() && !tombstones.all(|record| shared.record_if_it_fits(record)) {
                 let wait = if some > 0 { Duration::ZERO } else { interval };
-                sh.arm(&self.id, Kind::Expiry, now.instant + wait);
+                shared.arm(&self.id, Kind::Expiry, now.instant + wait);
             }
         } else if !all || self.state() == GroupState::Empty {
-            sh.arm(&self.id, Kind::Expiry, now.instant + interval);
+            shared.arm(&self.id, Kind::Expiry, now.instant + interval);
         }
     }
 
@@ -98,8 +99,8 @@ impl Group {
     }
 
     /// When the last offset of a group without members expires.
-    pub(crate) fn expires_at(&self, sh: &Shared) -> Option<Timestamp> {
-        let (base, retention) = (self.base(), sh.settings.offsets_retention);
+    pub(crate) fn expires_at(&self, shared: &Shared) -> Option<Timestamp> {
+        let (base, retention) = (self.base(), shared.settings.offsets_retention);
         match &self.kind {
             _ if self.members() > 0 || matches!(base, Base::Never) => None,
             GroupKind::Share(group) => group
@@ -115,7 +116,7 @@ impl Group {
     }
 
     /// The offsets that have expired.
-    fn expired(&self, sh: &Shared, now: Now) -> Vec<(String, PartitionId)> {
+    fn expired(&self, shared: &Shared, now: Now) -> Vec<(String, PartitionId)> {
         let base = self.base();
         let mut expired = Vec::new();
         for topic in self.offsets.topics() {
@@ -123,8 +124,8 @@ impl Group {
                 continue;
             }
             for (partition, committed) in self.offsets.of(topic) {
-                let expires = expires(&committed, &base, sh.settings.offsets_retention);
-                if expires <= now.wall && !sh.pending_offsets.has(&self.id, topic, partition) {
+                let expires = expires(&committed, &base, shared.settings.offsets_retention);
+                if expires <= now.wall && !shared.pending_offsets.has(&self.id, topic, partition) {
                     expired.push((topic.to_owned(), partition));
                 }
             }

@@ -17,80 +17,80 @@ use crate::share::{ShareGroup, Stored};
 use crate::streams::{self, StreamsGroup};
 
 impl Group {
-    pub(crate) fn apply_classic(&mut self, sh: &mut Shared, value: &GroupMetadataValue) {
-        self.convert(sh, None);
+    pub(crate) fn apply_classic(&mut self, shared: &mut Shared, value: &GroupMetadataValue) {
+        self.convert(shared, None);
         if let Some(group) = self.classic() {
-            group.apply(sh, value);
+            group.apply(shared, value);
         }
     }
 
     /// Applies a record of the members of a consumer or share group.
     pub(crate) fn apply_members(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         protocol: GroupProtocol,
         change: consumer::Change,
     ) {
         if !change.is_tombstone() {
-            self.convert(sh, Some(protocol));
+            self.convert(shared, Some(protocol));
         }
         if let Some(group) = self.members_of(protocol) {
-            group.replay(sh, change);
-            self.convert_if_deleted(sh);
+            group.replay(shared, change);
+            self.convert_if_deleted(shared);
         }
     }
 
     pub(crate) fn apply_share_state(
         &mut self,
-        sh: &mut Shared,
+        shared: &mut Shared,
         partition: Partition,
         value: Option<Stored>,
     ) {
         if value.is_some() {
-            self.convert(sh, Some(GroupProtocol::Share));
+            self.convert(shared, Some(GroupProtocol::Share));
         }
         if let GroupKind::Share(group) = &mut self.kind {
-            group.replay(sh, partition, value);
-            self.convert_if_deleted(sh);
+            group.replay(shared, partition, value);
+            self.convert_if_deleted(shared);
         }
     }
 
-    pub(crate) fn apply_streams(&mut self, sh: &mut Shared, change: streams::Change) {
+    pub(crate) fn apply_streams(&mut self, shared: &mut Shared, change: streams::Change) {
         if !change.is_tombstone() {
-            self.convert(sh, Some(GroupProtocol::Streams));
+            self.convert(shared, Some(GroupProtocol::Streams));
         }
         if let Some(group) = self.streams() {
-            group.replay(sh, change);
-            self.convert_if_deleted(sh);
+            group.replay(shared, change);
+            self.convert_if_deleted(shared);
         }
     }
 
-    fn convert_if_deleted(&mut self, sh: &mut Shared) {
+    fn convert_if_deleted(&mut self, shared: &mut Shared) {
         if !self.is_stored() {
-            self.convert(sh, None);
+            self.convert(shared, None);
         }
     }
 
     /// Makes it an empty group of another protocol, with the same offsets and events.
-    fn convert(&mut self, sh: &mut Shared, protocol: Option<GroupProtocol>) {
+    fn convert(&mut self, shared: &mut Shared, protocol: Option<GroupProtocol>) {
         if self.protocol() == protocol {
             return;
         }
         let events = match &mut self.kind {
             GroupKind::Classic(group) => {
-                group.drop_everyone(sh);
+                group.drop_all_members(shared);
                 take(&mut group.events)
             }
             GroupKind::Consumer(group) => {
-                group.clear(sh);
+                group.clear(shared);
                 take(&mut group.events)
             }
             GroupKind::Share(group) => {
-                group.clear(sh);
+                group.clear(shared);
                 take(&mut group.members.events)
             }
             GroupKind::Streams(group) => {
-                group.clear(sh);
+                group.clear(shared);
                 take(&mut group.events)
             }
         };

@@ -28,13 +28,13 @@ impl Group {
     /// The group in the form of a consumer group, unless it is a classic one.
     pub(crate) fn describe_as_consumers(
         &self,
-        sh: &Shared,
+        shared: &Shared,
     ) -> Option<(GroupProtocol, DescribedGroup)> {
         let described = match &self.kind {
             GroupKind::Classic(_) => return None,
-            GroupKind::Consumer(group) => group.describe(sh),
-            GroupKind::Share(group) => group.members.describe(sh),
-            GroupKind::Streams(group) => group.describe_as_consumers(sh),
+            GroupKind::Consumer(group) => group.describe(shared),
+            GroupKind::Share(group) => group.members.describe(shared),
+            GroupKind::Streams(group) => group.describe_as_consumers(shared),
         };
         Some((self.protocol()?, described))
     }
@@ -43,15 +43,15 @@ impl Group {
     /// plus the finished records after it.
     pub(crate) fn positions<'a>(
         &'a self,
-        sh: &'a Shared,
+        shared: &'a Shared,
     ) -> impl Iterator<Item = (&'a str, PartitionId, Committed)> {
         let share = match &self.kind {
             GroupKind::Share(group) => Some(group),
             _ => None,
         };
-        let shared = share
+        let share_offsets = share
             .into_iter()
-            .flat_map(|group| group.offsets(sh))
+            .flat_map(|group| group.offsets(shared))
             .filter_map(|it| {
                 let position = Committed {
                     offset: it.start.plus(it.finished),
@@ -61,19 +61,19 @@ impl Group {
                     expires_at: None,
                     topic_id: Some(it.topic),
                 };
-                Some((sh.cluster.topic_name(it.topic)?, it.partition, position))
+                Some((shared.cluster.topic_name(it.topic)?, it.partition, position))
             });
-        self.offsets.iter().chain(shared)
+        self.offsets.iter().chain(share_offsets)
     }
 
     /// The group with at most `offsets_max` of its offsets; there may be a million.
-    pub(crate) fn view(&self, sh: &Shared, offsets_max: usize) -> GroupView {
+    pub(crate) fn view(&self, shared: &Shared, offsets_max: usize) -> GroupView {
         let (view, count) = match &self.kind {
             GroupKind::Classic(group) => (group.view(), self.offsets.len()),
-            GroupKind::Share(_) => (self.members_view(sh), self.positions(sh).count()),
-            _ => (self.members_view(sh), self.offsets.len()),
+            GroupKind::Share(_) => (self.members_view(shared), self.positions(shared).count()),
+            _ => (self.members_view(shared), self.offsets.len()),
         };
-        let offsets = self.positions(sh).take(offsets_max);
+        let offsets = self.positions(shared).take(offsets_max);
         let offsets = offsets.map(|(topic, index, offset)| (topic.to_owned(), index, offset));
         GroupView {
             offsets: offsets.collect(),
@@ -83,7 +83,7 @@ impl Group {
         }
     }
 
-    pub(crate) fn reading(&self, sh: &Shared, offsets_max: usize) -> GroupReading {
+    pub(crate) fn reading(&self, shared: &Shared, offsets_max: usize) -> GroupReading {
         let subscribed_topics = match &self.kind {
             GroupKind::Classic(group) => group.subscribed_topics().cloned().collect(),
             _ => self
@@ -94,15 +94,15 @@ impl Group {
                 .collect(),
         };
         GroupReading {
-            view: self.view(sh, offsets_max),
+            view: self.view(shared, offsets_max),
             subscribed_topics,
-            expires_at: self.expires_at(sh),
+            expires_at: self.expires_at(shared),
         }
     }
 
-    fn members_view(&self, sh: &Shared) -> GroupView {
+    fn members_view(&self, shared: &Shared) -> GroupView {
         let (protocol, described) = self
-            .describe_as_consumers(sh)
+            .describe_as_consumers(shared)
             .expect("it is not a classic group");
         let generation = described.group_epoch;
         let described = as_classic_description(protocol, described, |_| true);

@@ -60,7 +60,7 @@ impl TransactionShard {
         let after = if BrokenVariant::MarkerBeforePrepareDurable.is_active() {
             After::Now
         } else {
-            After::AfterAppended
+            After::Commit
         };
         Some(Answer {
             ticket,

@@ -136,7 +136,7 @@ impl TransactionShard {
         };
         let follow_up = FollowUp {
             changes: Vec::from_iter(change),
-            ..FollowUp::answering(ticket, reply, After::AfterAppended)
+            ..FollowUp::answering(ticket, reply, After::Commit)
         };
         let decision = follow_up.into_decision();
         let mut values = decision.records.iter().flat_map(|record| &record.value);

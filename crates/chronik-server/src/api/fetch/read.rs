@@ -13,7 +13,7 @@ use crate::replica::partition::{Partition, ReadRequest, Records, Watch};
 use crate::resources::cold_read_throttle::{ReadSource, TURN, Turn};
 use crate::resources::memory_budget::Reservation;
 
-/// What a partition takes in a response besides its records, at most.
+/// The most bytes of a partition in a response, without its records.
 const PARTITION_HEADER_BYTES: usize = 128;
 /// The least that a fetch reads while others wait for memory.
 const SHARE_BYTES_MIN: usize = 64 << 10;
@@ -31,14 +31,14 @@ pub(super) struct Outcome {
     pub(super) bytes: usize,
     /// The part of `bytes` that is in memory, and not sent from a file.
     copied_bytes: usize,
-    /// Room for the records until they are sent.
+    /// The records' memory reservation, held until they are sent.
     held: Option<Reservation>,
-    /// The first partition that got nothing because others came before it.
+    /// The first partition that got no records because the response was full.
     passed_over: Option<usize>,
     last_served: Option<usize>,
-    /// Records from the store, of which a later read would find no more.
+    /// Whether the response has records from the store, so that waiting would add no more.
     has_evicted: bool,
-    /// Records from the store are about to be there, at the latest by this time.
+    /// Set while records are loading from the store: the deadline for waiting.
     awaited_until: Option<Instant>,
 }
 
@@ -166,8 +166,8 @@ impl Reader<'_, '_> {
         }
         let mut limit = wanted;
         if held.is_none() {
-            // The shares of thousands of waiters add up to about one pool, so no waiter has to wait
-            // until all clients before it have read their responses or are disconnected.
+            // With this limit, even thousands of waiting fetches fit into about one pool. None then has to wait until
+            // all clients before it have read their responses.
             let waiters = budget.pressure().waiters() + 1;
             limit = (budget.total() / 8 / waiters)
                 .max(SHARE_BYTES_MIN)
@@ -204,7 +204,6 @@ impl Reader<'_, '_> {
                 outcome.passed_over.get_or_insert(index);
                 break;
             }
-            // Once a batch has not fitted, only backlogs that fit as a whole are worth a read.
             let is_old = |partition: Arc<Partition>| {
                 partition.read_source(entry.wanted.from, 1) >= ReadSource::Old
             };
@@ -215,6 +214,7 @@ impl Reader<'_, '_> {
                     .as_ref()
                     .and_then(Watch::partition)
                     .is_some_and(is_old);
+            // After a batch did not fit, skip the partitions that have more to read than the space left.
             if is_late || (is_full && is_cut) {
                 outcome.passed_over.get_or_insert(index);
                 continue;

@@ -17,21 +17,21 @@ use crate::replica::partition::{
 };
 use crate::telemetry::clients::Direction;
 
-/// One request's work on its set.
+/// Checks the partitions of one request's fetch session.
 pub(super) struct Visitor<'a> {
     pub(super) context: &'a Context,
     pub(super) set: &'a mut FetchSet,
     pub(super) isolation: IsolationLevel,
-    /// The consumer's, where it matters.
+    /// The consumer's rack, if it affects the choice of a replica.
     rack: Option<Str>,
     /// No newer than the ACLs that the partitions were checked with; `None` if none apply.
     pub(super) acls: Option<Arc<Acls>>,
-    /// After a wait, an error is news of this node's own and needs no read barrier.
+    /// After a wait, a new error comes from this node's own metadata change, and needs no read barrier.
     pub(super) has_waited: bool,
     visits: u64,
 }
 
-/// Why a partition is not read here, and its leader if the client has asked the wrong node.
+/// A partition's error, with its leader hint.
 struct Refusal(ErrorCode, Option<CurrentLeader>);
 
 impl From<ErrorCode> for Refusal {
@@ -53,7 +53,7 @@ impl<'a> Visitor<'a> {
         isolation: IsolationLevel,
         rack: &Str,
     ) -> Self {
-        // The set keeps a copy, so a name that no broker has is dropped.
+        // The session stores the rack, so one that no broker has is ignored.
         let is_known = || {
             context
                 .node
@@ -141,11 +141,11 @@ impl<'a> Visitor<'a> {
         unlocated
     }
 
-    /// Checks errors again that outdated metadata could have caused.
+    /// Waits for current metadata, and rechecks the partitions whose errors may come from an outdated image.
     async fn confirm_errors(&mut self) {
         let node = &self.context.node;
         if self.errors().any(|(_, code)| may_be_outdated(code.code())) && !self.has_waited {
-            // The client may have heard of a new topic or leader before this node.
+            // The client may have newer metadata than this node.
             node.wait_for_read_barrier().await;
             self.set.retry_unserved();
             self.visit_due();
@@ -246,7 +246,7 @@ impl<'a> Visitor<'a> {
         let status = if let Some(diverged) = diverged {
             diverged
         } else if let Some(other) =
-            self.better_replica(&partition, wanted.from < positions.log_start)
+            self.preferred_read_replica(&partition, wanted.from < positions.log_start)
         {
             Status::Redirected(other)
         } else {
@@ -260,9 +260,10 @@ impl<'a> Visitor<'a> {
         Ok((partition, positions, status))
     }
 
-    /// A replica in the consumer's rack that is in sync, if this leader stands in another one.
-    /// A follower names the leader if it lacks the records: after an error, franz-go would stay until the leader changes.
-    fn better_replica(&self, partition: &Partition, is_below_log: bool) -> Option<NodeId> {
+    /// The preferred read replica: an in-sync one in the consumer's rack, if the leader is in another. A follower that
+    /// lacks the records returns the leader. After an error, franz-go would stay on the follower until the leader
+    /// changes.
+    fn preferred_read_replica(&self, partition: &Partition, is_below_log: bool) -> Option<NodeId> {
         let rack = self.rack.as_deref()?;
         let context = self.context;
         let (image, (topic, number)) = (context.node.image(), partition.key());
@@ -317,8 +318,8 @@ fn follows_imported(
     end.is_some_and(|end| (positions.log_start.get()..=end).contains(&wanted.from.get()))
 }
 
-/// Whether the log below the fetch offset is another one than the client read (KIP-595). An offset
-/// that is not in the log, or an epoch that this log never had, says nothing about divergence.
+/// Checks whether the client has read records that this log does not have (KIP-595). An offset or an epoch outside the
+/// log is no evidence of that.
 fn diverging(
     partition: &Partition,
     wanted: Wanted,

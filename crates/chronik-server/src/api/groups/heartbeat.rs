@@ -1,4 +1,4 @@
-//! Heartbeat: v0-v4. Keeps a member's session, and tells it of a rebalance.
+//! Heartbeat: v0-v4. Renews a member's session, and notifies it of a rebalance.
 //!
 //! Version notes: v3 static members.
 

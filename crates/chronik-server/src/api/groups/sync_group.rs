@@ -1,4 +1,4 @@
-//! SyncGroup: v0-v5. The leader hands in the assignment, everybody gets its part.
+//! SyncGroup: v0-v5. The group's leader sends the assignment, and each member receives its own.
 //!
 //! Version notes: v3 static members; v5 protocol type and name, which must be the group's.
 

@@ -224,10 +224,7 @@ impl CoordinatorShard for RegistryShard {
             Ok(()) if is_previous || BrokenVariant::SchemaIdBeforeCommit.is_active() => {
                 (reply.unwrap_or(Reply::Appended(self.next)), After::Now)
             }
-            Ok(()) => (
-                reply.unwrap_or(Reply::Appended(self.next)),
-                After::AfterAppended,
-            ),
+            Ok(()) => (reply.unwrap_or(Reply::Appended(self.next)), After::Commit),
             Err(failed) => (Reply::Failed(failed), After::Now),
         };
         vec![Answer {

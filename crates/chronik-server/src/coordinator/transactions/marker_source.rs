@@ -61,7 +61,7 @@ impl MarkerSource {
     async fn ask(&self, request: Request) -> Option<Result<Reply, ErrorCode>> {
         let commands = self.shard.upgrade()?.commands.clone();
         let (respond, response) = oneshot::channel();
-        let command = Command::Ask(Box::new(request), respond, None, None);
+        let command = Command::Request(Box::new(request), respond, None, None);
         commands.send(command).await.ok()?;
         drop(commands);
         response.await.ok()

@@ -1,4 +1,4 @@
-//! The responses that a connection still owes, oldest first.
+//! A connection's pending responses, oldest first.
 //!
 //! It is bounded by the requests' count and bytes, so that one client neither takes the memory budget
 //! nor makes every group commit long. Responses that are ready together go out in one write.
@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 
 use crate::api::{Answer, PendingAnswer, Refused};
 
-/// The bytes of requests in flight from which a connection reads no further one.
+/// A connection stops reading while its requests in flight have this many bytes.
 pub(super) const PIPELINE_BYTES: usize = 8 << 20;
 /// Responses are joined until they have this size.
 const JOINED_BYTES: usize = 16 << 10;
@@ -37,7 +37,7 @@ impl Pipeline {
         self.pending.is_empty()
     }
 
-    /// Whether another request may be read. One always may.
+    /// Whether another request may be read. An empty pipeline accepts one of any size.
     pub(super) fn has_room(&self) -> bool {
         self.is_empty() || (self.pending.len() < self.requests_max && self.bytes < self.bytes_max)
     }

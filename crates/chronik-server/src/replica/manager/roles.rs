@@ -1,5 +1,4 @@
-//! Opens the logs of partitions that lie on this node, and gives each its role: led or followed, as its
-//! registration says.
+//! Opens the logs of this node's replicas, and makes each a leader or a follower.
 
 use std::sync::Arc;
 
@@ -14,8 +13,7 @@ use crate::replica::replication::TopicIdPartition;
 use crate::replica::replication::throttle::{ThrottleLists, ThrottledReplicas};
 
 impl ReplicaManager {
-    /// Opens a partition if it lies here, and leads or follows once the metadata has this process's
-    /// `broker_epoch`.
+    /// Opens a partition that is assigned to this node. It gets a role only once this process has a `broker_epoch`.
     pub(super) async fn apply_partition(
         &self,
         image: &MetadataImage,
@@ -24,21 +22,21 @@ impl ReplicaManager {
         lists: &ThrottleLists,
         broker_epoch: Option<BrokerEpoch>,
     ) {
-        let Some(told) = topic.partition(id) else {
+        let Some(state) = topic.partition(id) else {
             return;
         };
-        if !told.replicas.contains(&self.node) {
+        if !state.replicas.contains(&self.node) {
             return;
         }
         let key = (topic.id, id);
-        if broker_epoch.is_some() && self.is_better_elsewhere(key, told) {
-            self.forget_damaged(key, &topic.name, told).await;
+        if broker_epoch.is_some() && self.can_replace_offline_log(key, state) {
+            self.forget_damaged(key, &topic.name, state).await;
         }
         let held = self.get(topic.id, id).ok();
         if let Some(held) = &held {
-            // How many have to be in sync depends on how many replicas there are.
+            // The effective `min.insync.replicas` depends on the number of replicas.
             let rules = produce_rules(image, &self.config, topic, id);
-            held.keep_rules(Arc::new(rules));
+            held.stage_rules(Arc::new(rules));
         }
         let Some(partition) = held.or_else(|| self.open(image, topic, id)) else {
             return;
@@ -46,45 +44,44 @@ impl ReplicaManager {
         partition.set_throttled(ThrottledReplicas::of(image, topic, lists, id));
         if let Some(broker_epoch) = broker_epoch {
             // A log that cannot be read now is checked again at its next change of role.
-            let _ = partition.log.reject_later_epoch(told.leader_epoch);
-            if told.leader == Some(self.node) {
-                partition.settle().await;
+            let _ = partition.log.reject_later_epoch(state.leader_epoch);
+            if state.leader == Some(self.node) {
+                partition.stop_following().await;
                 if partition.prepare_to_lead().await {
-                    partition.lead(&registration(told), told.unclean_epoch);
+                    partition.lead(&registration(state), state.unclean_epoch);
                 }
             } else {
-                if !partition.follows(CurrentLeader::of(told)) {
-                    partition.settle().await;
+                if !partition.follows(CurrentLeader::of(state)) {
+                    partition.stop_following().await;
                 }
                 let throttles = &self.replication.throttles;
-                let source = told
+                let source = state
                     .leader
                     .map(|node| self.fetchers.source(node, broker_epoch, throttles));
-                partition.follow(told, source);
+                partition.follow(state, source);
             }
         }
         self.unopened_mut().remove(&key);
         let before = self.partitions.write().insert(key, Arc::clone(&partition));
         if before.is_none() {
-            // The journal has found nobody to tell of what was copied since it got its role.
+            // The journal's callbacks could not find the partition until now.
             partition.on_durable(partition.log.offsets().durable_end);
         }
     }
 
-    /// Whether this node's log is offline, and the leader has all that was committed: a cleanly
-    /// elected leader, since the metadata knows what this process has lost. After an unclean election
-    /// that this replica has not followed, nobody else may have what is left here, unless the partition
-    /// has only come back to this node: nobody counts on what it had before.
-    fn is_better_elsewhere(
+    /// Whether the log is offline and can be replicated again from a leader with all committed records. After an
+    /// unclean election it may hold the only copy of some records, and is kept. The exception is a replica that a
+    /// reassignment is adding, whose old records do not count.
+    fn can_replace_offline_log(
         &self,
         (topic, id): TopicIdPartition,
-        told: &PartitionRegistration,
+        state: &PartitionRegistration,
     ) -> bool {
-        let is_led = told.leader.is_some_and(|leader| leader != self.node);
-        let counts_here = told.isr.contains(&self.node) || told.elr.contains(&self.node);
+        let is_led = state.leader.is_some_and(|leader| leader != self.node);
+        let counts_here = state.isr.contains(&self.node) || state.elr.contains(&self.node);
         let is_offline = (self.logs.get(topic, id)).is_some_and(|log| log.is_offline());
-        let is_clean = told.unclean_epoch.is_none();
-        let is_added = told.adding.contains(&self.node);
+        let is_clean = state.unclean_epoch.is_none();
+        let is_added = state.adding.contains(&self.node);
         is_led && !counts_here && is_offline && (is_clean || is_added)
     }
 
@@ -94,7 +91,7 @@ impl ReplicaManager {
         topic: &TopicImage,
         id: PartitionId,
     ) -> Option<Arc<Partition>> {
-        let class = image.durability(&topic.name);
+        let durability = image.durability(&topic.name);
         let config = log_config(image, &self.config, &topic.name);
         let log: Arc<PartitionLog> = match self.logs.get(topic.id, id) {
             Some(log) => {
@@ -107,7 +104,7 @@ impl ReplicaManager {
                     topic_id: topic.id,
                     partition: id,
                 };
-                match self.logs.create(key, class, config) {
+                match self.logs.create(key, durability, config) {
                     Ok(log) => log,
                     Err(error) => {
                         self.unopened_mut().insert((topic.id, id));

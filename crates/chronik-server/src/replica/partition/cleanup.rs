@@ -141,7 +141,7 @@ impl Partition {
             }
             Role::Leader(_) => ReplicaStanding::CaughtUp,
             Role::Follower { follower, .. } if follower.is_caught_up() => ReplicaStanding::CaughtUp,
-            Role::Follower { .. } | Role::Elsewhere(_) | Role::Gone => ReplicaStanding::Behind,
+            Role::Follower { .. } | Role::Unassigned(_) | Role::Gone => ReplicaStanding::Behind,
         }
     }
 
@@ -295,7 +295,7 @@ impl Partition {
         Ok(())
     }
 
-    /// Called between [`Self::settle`] and [`Self::lead`]. A replica that is being rebuilt is elected only
+    /// Called between [`Self::stop_following`] and [`Self::lead`]. A replica that is being rebuilt is elected only
     /// uncleanly, and then leads with its old log unless the new one has overtaken it. Returns whether the
     /// replica may lead.
     pub(crate) async fn prepare_to_lead(&self) -> bool {

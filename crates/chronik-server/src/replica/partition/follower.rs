@@ -1,4 +1,4 @@
-//! What a partition does while another node leads it: appends, truncates and tells what it holds.
+//! A partition as follower: appends, truncates, and reports its offsets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,31 +19,31 @@ use crate::replica::replication::fetcher::Source;
 use crate::replica::replication::wire::ReplicaFetchPartition;
 use crate::resources::disk_space::ReserveUse;
 
-/// Between two looks whether there is room again: each brings records that may be of no use.
+/// The backoff on a full disk. Each retry fetches records that may be discarded again.
 const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
 
-/// What a fetcher is to ask for next.
+/// What the fetcher requests next for a partition.
 pub(crate) enum NextFetch {
     From(FetchPosition),
-    /// The log is being changed, or left alone for a while.
+    /// The log is changing, or fetching is paused.
     Later,
-    /// That node does not lead it.
+    /// This replica no longer follows the node that the fetcher fetches from.
     Elsewhere,
 }
 
-/// What follows from a leader's answer.
+/// The outcome of a fetch response, for the fetcher.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum AfterFetch {
-    /// There is more in the log, to be told.
+    /// The log has grown, which the fetcher must report.
     Appended,
     Nothing,
     /// The stream is over. The partition is marked when a new one may begin.
     Changing,
-    /// The stream is over, and a new one begins then.
+    /// The stream is over, and a new one begins at this time.
     Pause(Instant),
 }
 
-/// The log as the follower's rules want to see it.
+/// A snapshot of the log's offsets, from which a [`FollowerLog`] is built.
 struct View<'a> {
     log: &'a PartitionLog,
     log_start: Offset,
@@ -60,7 +60,7 @@ impl<'a> View<'a> {
             log,
             log_start: offsets.log_start,
             log_end: offsets.log_end,
-            // In `quorum-memory` it says where the log ends, not what is synced.
+            // In `quorum-memory` the log's durable end is not a synced offset.
             durable_end: (log.durability() == Durability::QuorumFsync)
                 .then_some(offsets.durable_end),
             last_epoch: (offsets.log_end > offsets.log_start)
@@ -69,8 +69,8 @@ impl<'a> View<'a> {
         }
     }
 
-    fn with<T>(&self, ask: impl FnOnce(&FollowerLog<'_>) -> T) -> T {
-        ask(&FollowerLog {
+    fn with<T>(&self, call: impl FnOnce(&FollowerLog<'_>) -> T) -> T {
+        call(&FollowerLog {
             log_start: self.log_start,
             durable_end: self.durable_end,
             log_end: self.log_end,
@@ -81,27 +81,27 @@ impl<'a> View<'a> {
 }
 
 impl Partition {
-    /// Whether it is copied from this leader in this epoch.
+    /// Whether this replica follows that leader in that epoch.
     pub(crate) fn follows(&self, leader: CurrentLeader) -> bool {
         matches!(&self.lock().role, Role::Follower { leader: known, .. } if *known == leader)
     }
 
-    /// Whether whoever leads was found to lack what is committed here.
+    /// Whether the leader lacks records that this follower knows to be committed.
     pub(crate) fn is_ahead(&self) -> bool {
         matches!(&self.lock().role, Role::Follower { follower, .. } if follower.is_ahead())
     }
 
-    /// Another node leads, from which it is copied over `source`. A repeated call for the same
-    /// leader epoch changes nothing. The log may not be truncated meanwhile: see [`Self::settle`].
+    /// Becomes a follower that replicates through `source`. In the same leader epoch, it only updates the ISR. For a
+    /// new epoch, call [`Self::stop_following`] first.
     pub(crate) fn follow(
         self: &Arc<Self>,
-        told: &PartitionRegistration,
+        registration: &PartitionRegistration,
         source: Option<Arc<Source>>,
     ) {
-        let leader = CurrentLeader::of(told);
+        let leader = CurrentLeader::of(registration);
         let mut state = self.lock();
-        state.followed_isr.clone_from(&told.isr);
-        state.is_confirmed |= told.isr.contains(&self.replication.node);
+        state.followed_isr.clone_from(&registration.isr);
+        state.is_confirmed |= registration.isr.contains(&self.replication.node);
         if let Role::Follower { leader: known, .. } = &state.role
             && *known == leader
         {
@@ -111,19 +111,22 @@ impl Partition {
         if !BrokenVariant::CommittedForgotten.is_active() {
             committed = committed.max(state.high_watermarks.take(&self.log));
         }
-        // Who slept while the partition went elsewhere and came back has kept its log, and knows nothing
-        // of what was committed since: whatever the leader lacks may go.
-        let known = match told.adding.contains(&self.replication.node) {
+        // A node that was down while the partition was reassigned away and back still has its old log. Its high
+        // watermark is outdated, so any records that the leader lacks may be truncated.
+        let known = match registration.adding.contains(&self.replication.node) {
             true => Offset::ZERO,
-            // A log that began anew while the last epoch ended holds less than it had deleted.
+            // A reset at the end of the last epoch can leave the log end offset below the old high watermark.
             false => committed.min(self.log.offsets().log_end),
         };
         state.leave(self.key());
         state.committed = known;
-        let follower = Follower::new(leader.epoch, told.unclean_epoch, known);
+        let follower = Follower::new(leader.epoch, registration.unclean_epoch, known);
         state.role = Role::Follower { leader, follower };
         state.source = source;
-        self.restart_backlog_sync(&mut state, told.adding.contains(&self.replication.node));
+        self.restart_backlog_sync(
+            &mut state,
+            registration.adding.contains(&self.replication.node),
+        );
         state.check_invariants();
         let source = state.source.clone();
         drop(state);
@@ -132,8 +135,8 @@ impl Partition {
         }
     }
 
-    /// What clients may read here, whoever leads: a replica in sync serves what it knows to be
-    /// committed (KIP-392).
+    /// The offsets for consumers, on a leader or a follower. A follower serves records up to its own high watermark
+    /// (KIP-392).
     pub(crate) fn readable(
         &self,
         current: Option<LeaderEpoch>,
@@ -166,14 +169,13 @@ impl Partition {
         }
     }
 
-    /// What to ask `leader` for.
     pub(crate) fn next_fetch(&self, leader: NodeId) -> NextFetch {
         let state = self.lock();
         let Some(follower) = state.follower_of(leader) else {
             return NextFetch::Elsewhere;
         };
         if self.log.is_offline() {
-            // An empty log would else be in sync with one that is damaged.
+            // A damaged log must not fetch, or it would join the ISR of an empty partition.
             return NextFetch::Later;
         }
         if self.waits_for_turn(&state) {
@@ -190,7 +192,7 @@ impl Partition {
         NextFetch::From(position)
     }
 
-    /// Carries out what the leader sent in this epoch. Records go into the log at once.
+    /// Applies the leader's response. Records are appended before this returns.
     pub(crate) fn on_fetch_response(
         self: &Arc<Self>,
         leader: NodeId,
@@ -226,8 +228,8 @@ impl Partition {
             return AfterFetch::Changing;
         };
         let view = View::new(&self.log);
-        // The stream has brought everything up to here, so this is what is answered.
-        let Some(asked) = view.with(|log| follower.next_fetch(now, log)) else {
+        // A stream is contiguous, so the response continues at the current log end offset.
+        let Some(request) = view.with(|log| follower.next_fetch(now, log)) else {
             return AfterFetch::Changing;
         };
         if is_held_back {
@@ -236,7 +238,7 @@ impl Partition {
         if let Some(step) = part.cleanup.and_then(|notice| self.step_before(&notice)) {
             return self.start_step(state, leader, step);
         }
-        let effect = view.with(|log| follower.on_answer(now, &asked, &part.answer, log));
+        let effect = view.with(|log| follower.on_answer(now, &request, &part.answer, log));
         match effect {
             FollowerEffect::None => AfterFetch::Nothing,
             FollowerEffect::Advance(progress) => {
@@ -251,7 +253,7 @@ impl Partition {
                     true => self.append_replicated(records),
                     false => Err(DISK_FULL_PAUSE),
                 };
-                // Also without the records: what the leader has deleted makes room for them.
+                // Also after a failed append: following the leader's log start offset frees disk space.
                 let progress = View::new(&self.log).with(|log| follower.on_changed(log));
                 let after = match appended {
                     Ok(()) => AfterFetch::Appended,
@@ -280,24 +282,23 @@ impl Partition {
         }
     }
 
-    /// Appends what the leader sent. If that fails, says how much longer than the usual pause to wait.
+    /// On failure, returns the time to add to the usual backoff.
     fn append_replicated(&self, records: Bytes) -> Result<(), Duration> {
         let wall = self.replication.clock.latest_wall();
         let appended = self.log.append_as_follower(wall, records);
         appended.map(drop).map_err(|error| {
             tracing::warn!(event = "copy_not_appended", partition = %self.name(), %error, "cannot append records replicated from the leader; retrying");
             match error {
-                // There may be no room, or no descriptor.
+                // The disk may be full, or the process out of file descriptors.
                 AppendError::Storage(_) => DISK_FULL_PAUSE,
                 _ => Duration::ZERO,
             }
         })
     }
 
-    /// A full follower takes what a full leader takes: internal topics, markers, and the records of compacted
-    /// topics, which may be tombstones. While too few other replicas have space, it also takes the records
-    /// that the leader had accepted before it learned of the full disk, because no marker could be committed
-    /// behind them.
+    /// With a full disk, a follower accepts the same as a leader: internal topics, markers, and the records of
+    /// compacted topics, which may be tombstones. While too few other replicas have space, it also accepts the records
+    /// that the leader appended before it learned of the full disk. Otherwise no marker behind them could be committed.
     fn has_disk_space(
         &self,
         records: &Bytes,
@@ -324,9 +325,10 @@ impl Partition {
         if progress.log_start > self.log.stable_view(progress.high_watermark).log_start {
             let partition = Arc::clone(self);
             let source = state.source.clone();
-            // Before readers are woken: what lies below was never compared (I2). A failure is told below.
+            // Before consumers are woken, because the records below were never compared with the leader's (I2). The
+            // task below logs a failure.
             let _ = self.log.begin_log_start(progress.log_start);
-            // Who deleted the records may be waiting until that is durable on all replicas.
+            // A DeleteRecords request may be waiting until all replicas have made this durable.
             chronik_io::task::spawn(async move {
                 match partition.log.set_log_start(progress.log_start).await {
                     Ok(_) => {
@@ -344,16 +346,16 @@ impl Partition {
         state.wake_fetches();
     }
 
-    /// Changes the log beside everything else, and has the fetcher told when that is done.
+    /// Truncates or resets the log in a task, which then notifies the fetcher.
     fn change(
         self: &Arc<Self>,
         follower: &mut Follower,
         leader: NodeId,
         change: Change,
     ) -> AfterFetch {
-        // Under the partition's lock: whoever makes it lead waits for this.
+        // Taken under the partition's lock, so that a role change waits for the truncation.
         let Ok(guard) = Arc::clone(&self.changing).try_lock_owned() else {
-            // It is getting another class. The leader will say the same again.
+            // The log is changing its durability. The next fetch gets the same response.
             return AfterFetch::Pause(follower.on_failed(self.replication.clock.now()));
         };
         let partition = Arc::clone(self);
@@ -374,11 +376,11 @@ impl Partition {
         AfterFetch::Changing
     }
 
-    /// Gives the log another durability class, between truncations: it would refuse during one, and
-    /// promise less than its topic does from then on (I1).
-    pub(crate) async fn set_durability(&self, class: Durability) -> Result<(), LogError> {
-        let _alone = self.changing.lock().await;
-        self.log.set_durability(class).await
+    /// Changes the log's durability once no truncation is running. During one the log would refuse, and stay less
+    /// durable than its topic (I1).
+    pub(crate) async fn set_durability(&self, durability: Durability) -> Result<(), LogError> {
+        let _guard = self.changing.lock().await;
+        self.log.set_durability(durability).await
     }
 
     pub(super) async fn on_changed(self: &Arc<Self>, leader: NodeId, done: Result<(), LogError>) {
@@ -410,9 +412,9 @@ impl Partition {
         }
     }
 
-    /// Waits until the log is not being truncated: a new leader epoch begins with what the log
-    /// really holds.
-    pub(crate) async fn settle(&self) {
+    /// Leaves the follower role and waits for a running truncation, so that the next epoch starts from the final log
+    /// end offset.
+    pub(crate) async fn stop_following(&self) {
         {
             let mut state = self.lock();
             let Role::Follower { leader, .. } = &state.role else {
@@ -421,13 +423,13 @@ impl Partition {
             let leader = *leader;
             state.committed = self.committed(&state);
             state.leave(self.key());
-            state.role = Role::Elsewhere(leader);
+            state.role = Role::Unassigned(leader);
             state.check_invariants();
         }
         let _idle = self.changing.lock().await;
     }
 
-    /// As if its log were being truncated, until the guard is dropped.
+    /// Simulates a running truncation until the guard is dropped.
     #[cfg(test)]
     pub(crate) async fn hold(&self) -> tokio::sync::OwnedMutexGuard<()> {
         Arc::clone(&self.changing).lock_owned().await

@@ -1,4 +1,4 @@
-//! What a partition's leader does for the nodes that copy it, and with the controller.
+//! A partition as leader: serves its followers, and proposes ISR changes.
 
 use std::sync::Arc;
 
@@ -17,15 +17,15 @@ use crate::replica::error_code::{of_log, of_partition, of_read};
 use crate::replica::replication::wire::{Begin, FollowerOffsets};
 use crate::replica::replication::{DirtySet, LiveBrokers};
 
-/// A node's connection over which this partition is copied.
+/// The link from a partition to the session of one follower.
 pub(crate) struct FollowerHandle {
     pub(crate) node: NodeId,
     pub(crate) broker_epoch: BrokerEpoch,
-    /// The partition's number there.
+    /// The partition's index in the session.
     pub(crate) index: u32,
-    /// Where new records are told, and that the partition is led elsewhere.
+    /// Marked after an append, and when the leader epoch ends.
     pub(crate) records: Arc<DirtySet<u32>>,
-    /// Where it is told that more is committed, or deleted.
+    /// Marked when the high watermark or the log start offset advances.
     pub(crate) offset_updates: Arc<DirtySet<u32>>,
 }
 
@@ -33,9 +33,9 @@ pub(crate) struct FollowerHandle {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReplicaFetchError {
     Code(ErrorCode),
-    /// Its log is another one from here on.
+    /// The follower's log diverges from the leader's.
     Diverges(Diverging),
-    /// Its log ends where this one does not go on.
+    /// The fetch offset is outside the leader's log.
     OutOfRange {
         log_start: Offset,
     },
@@ -55,7 +55,6 @@ impl ReplicaFetchError {
         }
     }
 
-    /// As it is told.
     pub(crate) fn answer(self) -> FetchAnswer {
         let (error, diverging, log_start) = match self {
             Self::Code(code) => (code, None, None),
@@ -96,7 +95,7 @@ impl Partition {
         self.check_follower_epoch(&mut state, begin.leader_epoch)?;
         if let Some(first) = first.filter(|first| *first != held.log_end) {
             return Err(match begin.last_fetched_epoch {
-                // Records that end inside a batch of this log are not of it.
+                // A log that ends inside one of the leader's batches has diverged.
                 Some(epoch) if first < held.log_end => ReplicaFetchError::Diverges(Diverging {
                     epoch,
                     end_offset: first,
@@ -105,7 +104,8 @@ impl Partition {
             });
         }
         if let Some(last) = begin.last_fetched_epoch {
-            // Its own epoch began before anybody could ask, so there is one that is late enough.
+            // The leader records its epoch before it serves fetches, so the follower's epoch is not beyond the last
+            // one.
             let (epoch, end_offset) = self
                 .log
                 .epoch_end(last)
@@ -126,10 +126,10 @@ impl Partition {
             }
         }
         let (node, broker_epoch) = (handle.node, handle.broker_epoch);
-        // An empty log has no epoch to compare. What it has deleted may have been other records than
-        // those that were acknowledged here at the same offsets, which it would never get (I1).
+        // An empty log has no epoch to compare. After an unclean election, the follower may have deleted other records
+        // than the leader has acknowledged at those offsets, and would never fetch the latter (I1).
         let has_deleted_more = held.log_start == held.log_end && held.log_start > log_start;
-        if has_deleted_more && state.has_other_histories && !state.leader()?.counts_on(node) {
+        if has_deleted_more && state.had_unclean_election && !state.leader()?.counts_on(node) {
             return Err(ReplicaFetchError::OutOfRange { log_start });
         }
         let fetched = self.on_fetch(&mut state, node, broker_epoch, held, log_start);
@@ -148,7 +148,7 @@ impl Partition {
             self.replication.clock.now(),
             self.replication.all_live_brokers(),
         );
-        let (is_confirmed, is_explained) = (state.is_confirmed, state.has_other_histories);
+        let (is_confirmed, is_explained) = (state.is_confirmed, state.had_unclean_election);
         let leader = state.leader().ok().filter(|_| !is_explained);
         let Some(effects) = leader.and_then(|leader| {
             leader.yield_to(now, longer, is_confirmed, &|node| live.get(&node).copied())
@@ -158,18 +158,17 @@ impl Partition {
         if effects.proposal.is_some() && longer.high_watermark > longer.diverges_at {
             tracing::error!(event = "leader_incomplete", partition = %self.name(), log_end = %longer.diverges_at, successor = %longer.node, "this node's disk has lost committed records; handing the leadership to a replica that has them");
         }
-        self.carry_out(state, effects);
+        self.apply_effects(state, effects);
         true
     }
 
-    /// Where a follower without records begins: the log may start inside a batch, and batches are
-    /// copied whole.
+    /// The fetch offset for an empty follower: the base offset of the batch that contains the log start offset.
     pub(crate) fn replication_start(&self, log_start: Offset) -> Offset {
         let end = self.log.offsets().log_end;
-        // Most logs begin at zero, and no batch does before: those need no look at the disk.
+        // Most logs start at zero, which needs no read.
         let may_be_inside = Offset::ZERO < log_start && log_start < end;
         let read = may_be_inside.then(|| self.log.read(log_start, 1, end, true));
-        // Whatever is wrong with the log shows when it is copied.
+        // The follower's first read reports any error.
         let batches = read.and_then(Result::ok).map(|read| read.batches);
         let first = batches.and_then(|bytes| BatchIter::new(&bytes).next()?.ok());
         first.map_or(log_start, |(_, header)| {
@@ -177,7 +176,7 @@ impl Partition {
         })
     }
 
-    /// A follower tells what it holds.
+    /// Handles the offsets that a follower reports on an open stream.
     pub(crate) fn on_follower_offsets(
         &self,
         node: NodeId,
@@ -229,14 +228,14 @@ impl Partition {
         };
         leader.set_removal_offset(self.removal_offset_to_join());
         let effects = leader.on_fetch(now, &fetch, log_start, &|node| live.get(&node).copied())?;
-        self.carry_out(state, effects);
+        self.apply_effects(state, effects);
         state.deletions.notify_waiters();
         Ok(())
     }
 
-    /// Deletes the records below `start` on this node, and says whether there were any. Readers and
-    /// followers hear of it at once; it is durable after a flush of the logs. A tiered partition deletes them some
-    /// seconds later, with its next manifest.
+    /// Deletes the records below `start` on this node, and returns whether there were any. Consumers and followers are
+    /// notified at once; the change is durable after the logs are flushed. A tiered partition deletes them some seconds
+    /// later, with its next manifest.
     pub(crate) fn delete_records(&self, start: Offset) -> Result<bool, ErrorCode> {
         if self.store().is_some() {
             let log_start = self.log.offsets().log_start;
@@ -250,12 +249,11 @@ impl Partition {
         Ok(moved)
     }
 
-    /// Returns once this node and all live replicas have deleted the records below `start`: up to
-    /// where they are deleted everywhere.
+    /// Waits until all live replicas have deleted the records below `start`, and returns the low watermark.
     pub(crate) async fn deleted_everywhere(&self, start: Offset) -> Result<Offset, ErrorCode> {
         let deletions = Arc::clone(&self.lock().deletions);
         loop {
-            // Hears of everything from here on, though it is awaited later.
+            // Created before the check, so that no notification is missed.
             let changed = deletions.notified();
             let (low, shown) = {
                 let mut state = self.lock();
@@ -273,7 +271,7 @@ impl Partition {
         }
     }
 
-    /// It is not copied over that connection any more.
+    /// Removes the follower of a session.
     pub(crate) fn remove_follower(&self, records: &Arc<DirtySet<u32>>) {
         let mut state = self.lock();
         state
@@ -281,23 +279,23 @@ impl Partition {
             .retain(|handle| !Arc::ptr_eq(&handle.records, records));
     }
 
-    /// Time has passed, or brokers were registered, fenced or unfenced.
+    /// Checks the ISR, at its deadline or after a broker was registered, fenced or unfenced.
     pub(crate) fn check_followers(&self) {
         let live = self.isr_candidates(&mut self.lock(), None);
         self.with_leader(|leader| {
             leader.check(self.replication.clock.now(), &|n| live.get(&n).copied())
         });
-        // Nobody waits for the replica of a broker that is gone.
+        // DeleteRecords does not wait for a fenced broker.
         self.lock().deletions.notify_waiters();
     }
 
-    /// The log was found damaged: another replica in sync is to lead. The log is kept, and
-    /// repaired by `tasks::repair`. The proposal may fail: call again as long as this node leads.
+    /// Hands the leadership of a damaged log to another in-sync replica; `tasks::repair` then repairs the log. The
+    /// proposal may fail, so repeat the call while this node leads.
     pub(crate) fn resign(&self) {
         self.with_leader(Leader::resign);
     }
 
-    /// The epoch that this node leads and wants to end: see [`Self::resign`].
+    /// The leader epoch in which this node has called [`Self::resign`].
     #[cfg(test)]
     pub(crate) fn resigned_in(&self) -> Option<LeaderEpoch> {
         let mut state = self.lock();
@@ -305,7 +303,7 @@ impl Partition {
         leader.has_resigned().then(|| leader.epoch())
     }
 
-    /// The controller has answered, or has not.
+    /// Handles the response to AlterPartition, or its timeout.
     pub(crate) fn on_proposal_answered(
         &self,
         proposal: &IsrProposal,
@@ -321,19 +319,19 @@ impl Partition {
         });
     }
 
-    /// The brokers that may join the ISR, or `isr` if that is about to replace it. A broker with a full disk
-    /// joins only an ISR that is too small without it: markers need `min.insync.replicas` too.
+    /// The brokers that may join the ISR. `isr` is the new ISR, if one is about to be applied. A broker with a full
+    /// disk joins only an ISR that is too small without it: markers need `min.insync.replicas` too.
     pub(super) fn isr_candidates(&self, state: &mut State, isr: Option<&[NodeId]>) -> LiveBrokers {
         let min_isr = state.rules.min_isr.0;
         let isr = isr.or_else(|| state.leader().ok().map(|leader| leader.isr()));
         match isr.is_some_and(|isr| isr.len() < min_isr) {
             true => self.replication.all_live_brokers(),
-            false => self.replication.live_brokers(&self.topic),
+            false => self.replication.isr_eligible_brokers(&self.topic),
         }
     }
 
-    /// Whether new records could only be committed from a follower's reserve, which is kept for what has
-    /// already begun.
+    /// Whether committing new records would need a follower's disk reserve, which is kept for writes and transactions
+    /// in progress.
     pub(crate) fn needs_full_follower(&self) -> bool {
         let full = self.replication.full_brokers();
         if full.is_empty() {
@@ -351,10 +349,10 @@ impl Partition {
 
     fn with_leader(&self, event: impl FnOnce(&mut Leader) -> LeaderEffects) {
         let mut state = self.lock();
-        state.checked_at = None;
+        state.isr_check_at = None;
         if let Ok(leader) = state.leader() {
             let effects = event(leader);
-            self.carry_out(&mut state, effects);
+            self.apply_effects(&mut state, effects);
             if !state.throttled.is_empty() {
                 // The high watermark may now wait for a throttled follower.
                 state.mark_followers();
@@ -362,33 +360,32 @@ impl Partition {
         }
     }
 
-    pub(super) fn carry_out(&self, state: &mut State, effects: LeaderEffects) {
+    pub(super) fn apply_effects(&self, state: &mut State, effects: LeaderEffects) {
         if let Some(high_watermark) = effects.high_watermark {
             state.release_committed(high_watermark);
         }
         if let Some(proposal) = effects.proposal {
             self.replication.proposals.add(self.key(), proposal);
         }
-        self.watch_followers(state);
+        self.schedule_isr_check(state);
         state.check_invariants();
     }
 
-    /// Has the leader asked again when one of its followers may have fallen behind.
-    pub(super) fn watch_followers(&self, state: &mut State) {
+    /// Schedules the next ISR check.
+    pub(super) fn schedule_isr_check(&self, state: &mut State) {
         let Ok(leader) = state.leader() else { return };
         let Some(next) = leader.next_check() else {
             return;
         };
-        // Being asked too early costs little, and an append would move the time every time.
-        if state.checked_at.is_none_or(|at| next < at) {
+        // The deadline only moves earlier. An early check is cheap, and otherwise every append would move it.
+        if state.isr_check_at.is_none_or(|at| next < at) {
             let deadlines = &self.replication.deadlines;
-            deadlines.set(state.checked_at, next, self.key());
-            state.checked_at = Some(next);
+            deadlines.set(state.isr_check_at, next, self.key());
+            state.isr_check_at = Some(next);
         }
     }
 }
 
-/// What a partition's replicas need of its registration.
 pub(crate) fn registration(of: &PartitionRegistration) -> Registration {
     Registration {
         leader_epoch: of.leader_epoch,

@@ -15,7 +15,7 @@ use super::{Partition, Positions};
 use crate::replica::error_code::of_read;
 use crate::resources::cold_read_throttle::{ColdReadThrottle, ReadSource};
 
-/// What a consumer wants from one partition.
+/// A consumer's read from one partition.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadRequest {
     pub(crate) from: Offset,
@@ -40,14 +40,14 @@ impl ReadRequest {
     }
 }
 
-/// What a consumer has not read of a partition.
+/// The records that a consumer has not read yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Backlog {
     #[default]
     Empty,
     /// At most this much, because it includes records that are not committed yet.
     Bytes(u32),
-    /// Records, at a position that is not known yet.
+    /// There are records, but their file position is not known yet.
     Unlocated,
 }
 
@@ -77,7 +77,7 @@ impl Records {
         }
     }
 
-    /// Of a read with [`ReadRequest::is_copied`].
+    /// Only for a read with [`ReadRequest::is_copied`].
     pub(crate) fn into_copy(self) -> Bytes {
         match self {
             Self::Copied(bytes) => bytes,
@@ -108,7 +108,7 @@ impl Partition {
         self.log.read(offsets.start, bytes_max, offsets.end, true)
     }
 
-    /// What a read from `from` would find, by positions alone.
+    /// Estimates the bytes after `from`, without I/O.
     pub(crate) fn backlog(
         &self,
         from: Offset,
@@ -144,7 +144,7 @@ impl Partition {
         self.log.resume(from, cursor);
     }
 
-    /// Moves the cursor behind records that were just read.
+    /// Moves the cursor past the records that were just read.
     pub(crate) fn advance(&self, cursor: &mut ReadCursor, records: &Records) {
         if let Some(next) = records.next_offset() {
             self.log.backlog_bytes(next, cursor);
@@ -181,8 +181,8 @@ impl Partition {
         Ok(positions.end(isolation))
     }
 
-    /// Reads committed batches, up to the high watermark or the last stable offset in `positions`.
-    /// Old records count towards the throttle, for whose turn the caller has waited.
+    /// Reads committed batches, up to the high watermark or the last stable offset in `positions`. Cold reads are
+    /// charged to the throttle, for which the caller has already waited.
     pub(crate) async fn read(
         &self,
         request: ReadRequest,
@@ -216,11 +216,11 @@ impl Partition {
             && !self.log.is_recent(from)
         {
             if self.log.is_journal_busy() {
-                // Producers that wait for a slow sync send nothing meanwhile.
+                // Producers send nothing while they wait for a slow sync, but still count as active.
                 throttle.note_write(self.replication.clock.now());
             }
             throttle.spend(records.len());
-            // A read from the device has requested what follows. This keeps the device ahead of a consumer from then on.
+            // A read from the disk starts the read-ahead, and this keeps it ahead of the consumer.
             let ahead = 2 * records.len();
             if let Records::ZeroCopy(region) = records
                 && self.log.needs_device(region.next_offset(), ahead)
@@ -237,7 +237,8 @@ impl Partition {
             read => read,
         };
         match read {
-            // It was evicted or deleted since the fetch's visit, and the next look says which.
+            // The records were evicted or deleted since the fetch checked the partition. Its next check finds out
+            // which.
             Err(ReadError::OutOfRange { log_start, .. })
                 if from < log_start && self.tiering().is_some() =>
             {
@@ -368,7 +369,7 @@ impl Partition {
         .await
     }
 
-    /// Has the damage that a read met repaired, and serves the request if its own batches are intact.
+    /// Reports the corrupt range for repair, and serves the request if its own batches are intact.
     async fn read_past_damage(
         &self,
         request: ReadRequest,

@@ -83,7 +83,7 @@ impl Partition {
         });
         Some(CommitWaits {
             uncommitted_from: leader.has_uncommitted().then(|| leader.high_watermark()),
-            has_waiting_writes: !state.for_committed.is_empty(),
+            has_waiting_writes: !state.awaiting_commit.is_empty(),
             is_under_min_isr: leader.isr().len() < state.rules.min_isr.0,
             followers: lags.collect(),
         })
@@ -118,7 +118,7 @@ impl Partition {
                 last_stable_offset: self.log.last_stable_offset(follower.high_watermark()),
                 rebuilds: state.cleanup.rebuilds,
             }),
-            Role::Elsewhere(_) | Role::Gone => None,
+            Role::Unassigned(_) | Role::Gone => None,
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Tells fetches which of their partitions have changed. A registration fires once, so an abandoned fetch session costs
-//! an append nothing.
+//! Notifies fetches of the partitions that have changed. A registration fires once, so an abandoned fetch session adds
+//! no cost to appends.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -55,7 +55,7 @@ impl Watch {
         self.partition.upgrade()
     }
 
-    /// Has the partition's next change mark `index`. The caller reads its positions afterwards, and so misses no change.
+    /// Marks `index` at the partition's next change. The caller reads the offsets afterwards, and so misses no change.
     pub(crate) fn arm(&self, waiter: &Arc<FetchWaiter>, index: usize) -> Option<Arc<Partition>> {
         let partition = self.partition()?;
         partition

@@ -1,4 +1,4 @@
-//! When partitions want to be looked at though nothing happens to them: one queue for all.
+//! One timer queue for the ISR checks of all partitions.
 
 use std::collections::BTreeSet;
 

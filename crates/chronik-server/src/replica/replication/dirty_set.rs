@@ -1,6 +1,6 @@
-//! What somebody has to look at: marked by many, taken by one task.
+//! A set of keys that many tasks mark and one task processes.
 //!
-//! Bounded by what can be marked: a mark that is there already changes nothing.
+//! Each key is stored once, so the number of keys bounds the set.
 
 use std::collections::BTreeSet;
 

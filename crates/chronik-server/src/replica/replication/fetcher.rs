@@ -1,14 +1,14 @@
-//! The follower's end: one task for every node whose partitions are copied here.
+//! The replica fetchers: one task for each node that leads partitions which this node follows.
 //!
 //! ```text
-//! marked partitions ─► request (begin a stream, or what is held now) ─► leader ─► parts
+//! marked partitions ─► request (new streams, and the current offsets) ─► leader ─► response
 //!        ▲                                                                          │
-//!        └── appended, durable, truncated, a pause is over, other metadata ◄── Partition::on_part
+//!        └── append, sync, truncation, end of a pause, new metadata ◄── Partition::on_fetch_response
 //! ```
 //! Several requests are parked at the leader, so a write costs two messages: its records, and the request that reports
-//! them as durable. After a broken connection every stream begins anew.
-//! Each request also says how many throttled bytes its response may carry (`throttle`). That is none
-//! while the journal is short of room: a backlog would fill it, and stop the in-sync partitions too.
+//! them as durable. After a disconnect, every stream is opened again. Each request also has a grant: the throttled
+//! bytes that its response may carry (`throttle`). The grant is zero while the journal is nearly full, because a
+//! backlog would fill it and stop the in-sync partitions too.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -30,11 +30,11 @@ use super::{DirtySet, TopicIdPartition};
 use crate::peer::{Channel, PeerApiKey, Peers};
 use crate::replica::partition::{AfterFetch, NextFetch, Partition};
 
-/// Further requests may be in flight beyond those that the leader parks.
+/// How many requests may be in flight beyond those that the leader parks.
 const UNPARKED_MAX: usize = 3;
-/// The requests that are kept at the leader: so many responses can leave it in one round trip.
+/// How many requests are kept parked. The leader can send this many responses in one round trip.
 const PARKED_MIN: usize = PARKED_MAX * 3 / 4;
-/// More received bytes are confirmed at once.
+/// Once this many received bytes are unconfirmed, a request confirms them without waiting for a sync.
 const UNCONFIRMED_BYTES_MAX: u64 = 256 << 10;
 
 const RETRY_MIN: Duration = Duration::from_millis(20);
@@ -42,12 +42,12 @@ const RETRY_MAX: Duration = Duration::from_millis(500);
 /// How soon a grant that was withheld for the journal is considered again.
 const JOURNAL_POLL: Duration = Duration::from_millis(50);
 
-/// What is copied from one node.
+/// The partitions that are replicated from one leader.
 #[derive(Default)]
 pub(crate) struct Source {
-    /// Weak, as they point here.
+    /// Weak, because each partition holds its source.
     partitions: Mutex<BTreeMap<TopicIdPartition, Weak<Partition>>>,
-    /// Partitions to look at: other metadata, or more is durable.
+    /// The partitions with new metadata or a new durable end.
     pub(crate) dirty: DirtySet<TopicIdPartition>,
 }
 
@@ -56,7 +56,7 @@ impl Source {
         self.partitions.lock()
     }
 
-    /// It is copied from there from now on, or in another leader epoch.
+    /// Starts replicating a partition, or restarts it in a new leader epoch.
     pub(crate) fn add(&self, partition: &Arc<Partition>) {
         let key = partition.key();
         self.lock().insert(key, Arc::downgrade(partition));
@@ -70,16 +70,16 @@ impl Source {
     }
 }
 
-/// The tasks of a node that copy from others.
+/// All replica fetchers of this node.
 pub(crate) struct Fetchers {
     env: Env,
     peers: Arc<Peers>,
     windows: Arc<Windows>,
-    /// `None` once nothing is copied any more.
+    /// `None` after [`Self::stop`].
     running: Mutex<Option<BTreeMap<NodeId, Running>>>,
 }
 
-/// The memory for records on their way, which the connections to all leaders share equally.
+/// The memory for records in flight, which the connections to all leaders share equally.
 #[derive(Default)]
 struct Windows {
     memory_budget: OnceLock<usize>,
@@ -112,12 +112,12 @@ impl Fetchers {
         }
     }
 
-    /// Every leader parks several requests from now on.
+    /// From now on, each fetcher sends a window and keeps several requests parked at its leader.
     pub(crate) fn enable_windows(&self, memory_budget: impl FnOnce() -> usize) {
         self.windows.memory_budget.get_or_init(memory_budget);
     }
 
-    /// What is copied from `leader`; its task runs from the first time on.
+    /// Returns the source for `leader`, and starts its fetcher on first use.
     pub(crate) fn source(
         &self,
         leader: NodeId,
@@ -146,7 +146,7 @@ impl Fetchers {
         }
     }
 
-    /// Nothing is copied any more, whatever the metadata says from now on.
+    /// Stops all fetchers for good. Later metadata starts no new ones.
     pub(crate) fn stop(&self) {
         let mut running = self.running.lock();
         for (_, running) in running.take().into_iter().flatten() {
@@ -164,65 +164,66 @@ struct Fetcher {
     source: Arc<Source>,
 }
 
-/// One partition's records on their way.
+/// One partition's replication on this connection.
 struct Stream {
     partition: Arc<Partition>,
     index: u32,
     number: u32,
     epoch: LeaderEpoch,
-    /// Whether what arrives under this number is to be taken.
+    /// False once responses with this stream number are to be ignored.
     is_open: bool,
     /// The first high watermark that the leader has sent.
     backlog_end: Option<Offset>,
 }
 
-/// What one connection knows.
+/// The follower's state for one connection.
 #[derive(Default)]
-struct Conversation {
+struct Session {
     streams: BTreeMap<TopicIdPartition, Stream>,
     by_index: BTreeMap<u32, TopicIdPartition>,
     next_index: u32,
-    /// Partitions to look at.
+    /// The partitions to include in the next request.
     changed: BTreeSet<TopicIdPartition>,
     pauses: BTreeSet<(Instant, TopicIdPartition)>,
-    /// Requests without an answer; answers come in their order.
+    /// The pending requests. Responses arrive in the same order.
     in_flight: VecDeque<TransportFuture>,
-    /// Whether the leader's node has answered at all.
-    has_answer: bool,
+    /// Whether any response has arrived.
+    has_response: bool,
     /// When the leader is to get the grant that a throttle withheld from the last request.
     grant_at: Option<Instant>,
     /// Where the first request went.
     address: Option<String>,
-    /// The bytes of records that have arrived, and as of the last request.
+    /// The bytes of records received so far, and at the time of the last request.
     received: u64,
     at_last_request: u64,
     /// By partition and log end offset.
     unsynced: Unsynced<(TopicIdPartition, Offset)>,
-    /// Whether the leader may wait for a request, such as for a new grant, although nothing has changed.
-    owes_request: bool,
+    /// Whether to send a request although no partition has changed. The leader may be waiting for a grant or a
+    /// confirmation.
+    needs_request: bool,
 }
 
 impl Fetcher {
     async fn run(self, mut share: ThrottleShare) {
-        let (mut pause, mut told) = (RETRY_MIN, false);
-        // They outlive a connection: nothing else has a paused partition looked at again.
+        let (mut pause, mut has_logged) = (RETRY_MIN, false);
+        // Kept across connections, because nothing else resumes a paused partition.
         let mut pauses = BTreeSet::new();
         loop {
-            let mut conversation = Conversation {
+            let mut session = Session {
                 changed: self.source.lock().keys().copied().collect_btree(),
                 pauses,
-                ..Conversation::default()
+                ..Session::default()
             };
-            let why = self.converse(&mut conversation, &mut share).await;
-            pauses = conversation.pauses;
+            let why = self.replicate(&mut session, &mut share).await;
+            pauses = session.pauses;
             // Records must not go to parked requests whose responses no one reads.
             self.peers.hang_up(self.leader, Channel::Replication);
-            if conversation.has_answer {
-                (pause, told) = (RETRY_MIN, false);
+            if session.has_response {
+                (pause, has_logged) = (RETRY_MIN, false);
             }
-            if !told {
+            if !has_logged {
                 tracing::info!(event = "replica_fetcher_waits", leader = %self.leader, why, "cannot replicate from the leader; retrying");
-                told = true;
+                has_logged = true;
             }
             let clock = &self.env.clock;
             clock.sleep_until(clock.now() + pause).await;
@@ -230,54 +231,54 @@ impl Fetcher {
         }
     }
 
-    /// Copies until the connection breaks; why it did.
-    async fn converse(&self, conversation: &mut Conversation, share: &mut ThrottleShare) -> String {
+    /// Replicates until the connection fails, and returns the cause.
+    async fn replicate(&self, session: &mut Session, share: &mut ThrottleShare) -> String {
         let clock = &self.env.clock;
         loop {
             let window = self.windows.of_connection();
             let parked_max = if window.is_some() { PARKED_MAX } else { 1 };
-            let parked_min = if window.is_some() && conversation.has_answer {
+            let parked_min = if window.is_some() && session.has_response {
                 PARKED_MIN
             } else {
                 1
             };
-            let has_room = conversation.in_flight.len() < parked_max + UNPARKED_MAX;
+            let has_room = session.in_flight.len() < parked_max + UNPARKED_MAX;
             if has_room {
-                conversation.changed.extend(self.source.dirty.take());
+                session.changed.extend(self.source.dirty.take());
                 let now = clock.now();
-                conversation.end_pauses(now);
-                let mut request = conversation.request(self);
+                session.end_pauses(now);
+                let mut request = session.request(self);
                 // A connection without partitions is polled too, so that it is known to work at the next failover.
-                let is_in_use = !conversation.streams.is_empty() || conversation.has_answer;
-                // The reports of durable records replace most requests, so only the rest needs messages of its own.
-                let waits = is_in_use
-                    && (conversation.in_flight.len() < parked_min || conversation.owes_request);
-                let is_grant_due = conversation.grant_at.is_some_and(|at| at <= now);
-                if !request.is_empty() || waits || is_grant_due {
-                    // In this order, a withheld grant always has its timer.
-                    conversation.grant_at = share.next_turn(now, ThrottleSet::RECEIVING);
+                let is_in_use = !session.streams.is_empty() || session.has_response;
+                // Reports of synced offsets keep enough requests parked most of the time. Empty requests make up the
+                // rest.
+                let sends_empty_request =
+                    is_in_use && (session.in_flight.len() < parked_min || session.needs_request);
+                let is_grant_due = session.grant_at.is_some_and(|at| at <= now);
+                if !request.is_empty() || sends_empty_request || is_grant_due {
+                    // Before the grant is taken, so that a withheld grant always has a timer.
+                    session.grant_at = share.next_turn(now, ThrottleSet::RECEIVING);
                     request.grant = share.grant(now);
-                    if conversation.is_journal_short_of_room() {
+                    if session.is_journal_short_of_room() {
                         request.grant = request.grant.map(|_| Grant::NOTHING);
-                        conversation.grant_at = Some(now + JOURNAL_POLL);
+                        session.grant_at = Some(now + JOURNAL_POLL);
                     }
                     request.window = window.map(|bytes| Window {
-                        received: conversation.confirmable(),
+                        received: session.confirmable(),
                         bytes,
                     });
-                    (conversation.at_last_request, conversation.owes_request) =
-                        (conversation.received, false);
-                    match self.send(&mut conversation.address, &request) {
-                        Ok(answer) => conversation.in_flight.push_back(answer),
+                    (session.at_last_request, session.needs_request) = (session.received, false);
+                    match self.send(&mut session.address, &request) {
+                        Ok(answer) => session.in_flight.push_back(answer),
                         Err(why) => return why,
                     }
                     continue;
                 }
             }
-            let pause = conversation.pauses.first().map(|(at, _)| *at);
-            let pause = pause.into_iter().chain(conversation.grant_at).min();
+            let pause = session.pauses.first().map(|(at, _)| *at);
+            let pause = pause.into_iter().chain(session.grant_at).min();
             let answer = async {
-                match conversation.in_flight.front_mut() {
+                match session.in_flight.front_mut() {
                     Some(answer) => answer.await,
                     None => std::future::pending().await,
                 }
@@ -287,14 +288,14 @@ impl Fetcher {
                 () = self.source.dirty.marked(), if has_room => continue,
                 () = clock.sleep_until(pause.unwrap_or_default()), if has_room && pause.is_some() => continue,
             };
-            conversation.in_flight.pop_front();
+            session.in_flight.pop_front();
             match answer {
                 Ok(bytes) => {
-                    if let Err(why) = conversation.take(self, share, &bytes) {
+                    if let Err(why) = session.apply_response(self, share, &bytes) {
                         return why;
                     }
                     // Backpressure: records wait in memory for the journal, which all logs share.
-                    if let Some(stream) = conversation.streams.values().next() {
+                    if let Some(stream) = session.streams.values().next() {
                         stream.partition.log.wait_for_journal_space().await;
                     }
                 }
@@ -320,7 +321,7 @@ impl Fetcher {
     }
 }
 
-impl Conversation {
+impl Session {
     fn is_journal_short_of_room(&self) -> bool {
         let any = self.streams.values().next();
         any.is_some_and(|stream| stream.partition.log.is_journal_short_of_room())
@@ -342,7 +343,7 @@ impl Conversation {
         }
     }
 
-    /// What there is to say of the partitions that changed.
+    /// Builds a request from the partitions that have changed.
     fn request(&mut self, fetcher: &Fetcher) -> ReplicaFetchRequest {
         let mut request = ReplicaFetchRequest::new(fetcher.broker_epoch);
         for key in std::mem::take(&mut self.changed) {
@@ -410,19 +411,19 @@ impl Conversation {
         stream
     }
 
-    /// Carries out an answer.
-    fn take(
+    /// Applies a response to its partitions.
+    fn apply_response(
         &mut self,
         fetcher: &Fetcher,
         share: &mut ThrottleShare,
         bytes: &Bytes,
     ) -> Result<(), String> {
         let parts = decode_parts(bytes).map_err(|error| error.to_string())?;
-        self.has_answer = true;
+        self.has_response = true;
         let (leader, now) = (fetcher.leader, fetcher.env.clock.now());
-        // A response that a surplus request has displaced needs no new one.
+        // A response without records needs a new request, unless the leader sent it because too many were parked.
         let has_window = fetcher.windows.memory_budget.get().is_some();
-        self.owes_request |= has_window
+        self.needs_request |= has_window
             && parts.iter().all(|part| part.records.is_empty())
             && self.in_flight.len() < PARKED_MAX;
         let position = self.received;
@@ -430,7 +431,7 @@ impl Conversation {
             .iter()
             .map(|part| part.records.len() as u64)
             .sum::<u64>();
-        self.owes_request |=
+        self.needs_request |=
             has_window && self.received - self.at_last_request >= UNCONFIRMED_BYTES_MAX;
         for part in parts {
             let Some(key) = self.by_index.get(&part.index).copied() else {

@@ -5,9 +5,9 @@
 //!                                                                    ├─ too many are parked ──► response with offsets only
 //!                                                                    └─ no response for a while ┘
 //! ```
-//! Several requests are parked, so a write waits for none, and `flow` limits the bytes in flight. The session reads up
-//! to the log end, and does not wait for this node's own sync. Streams that catch up take another way (`backlog`).
-//! Absent: who may be in sync, which the partition's leader decides.
+//! Several requests are parked, so new records are sent at once, and `flow` limits the bytes in flight. The session
+//! reads up to the log end offset, and does not wait for this node's own sync. Streams that catch up go through
+//! `backlog`. Absent: the ISR, which the partition's leader maintains.
 
 mod backlog;
 mod flow;
@@ -36,7 +36,7 @@ use crate::replica::partition::{FollowerHandle, Partition, ReplicaFetchError};
 
 /// The most parked requests of a follower that has a window.
 pub(super) const PARKED_MAX: usize = 64;
-/// Bytes of one partition's records in an answer, so that the others have their turn.
+/// The most bytes of one partition in a response, so that it cannot starve the others.
 const PARTITION_BYTES: usize = 1 << 20;
 /// An idle connection gets an empty response this often, which shows that it works.
 const KEEPALIVE: Duration = Duration::from_secs(1);
@@ -46,17 +46,17 @@ const OFFSETS_DELAY: Duration = Duration::from_millis(50);
 /// A request with its correlation id.
 pub(crate) type Numbered = (u32, Bytes);
 
-/// One partition that is copied over this connection.
+/// One partition's replication on this connection.
 #[derive(Clone)]
 struct Stream {
     partition: Arc<Partition>,
     follower: NodeId,
     number: u32,
     epoch: LeaderEpoch,
-    /// Where what is sent next begins.
+    /// The next offset to send.
     next: Offset,
-    /// The high watermark and the log's start that the follower knows.
-    told: (Offset, Offset),
+    /// The high watermark and the log start offset that the follower knows.
+    known_offsets: (Offset, Offset),
     /// The removal offset of the last notice without records, and whether it called the follower stale.
     notified: Option<(Offset, bool)>,
     /// When a read last reached the log end.
@@ -73,11 +73,11 @@ struct Session {
     replicas: Arc<ReplicaManager>,
     follower: NodeId,
     streams: BTreeMap<u32, Stream>,
-    /// Copies with new records, or which are no more.
+    /// The streams with new records, or whose leader epoch has ended.
     records: Arc<DirtySet<u32>>,
-    /// Copies of which more is committed.
+    /// The streams with a new high watermark or log start offset.
     offset_updates: Arc<DirtySet<u32>>,
-    /// What could not begin or go on.
+    /// The errors for the next response.
     refused: Vec<ReplicaFetchPartition>,
     /// The in-sync stream that was read last.
     last: u32,
@@ -145,7 +145,7 @@ pub(crate) async fn serve(
                 }
             }
         }
-        // In this order, a turn that cannot start always has its timer.
+        // Before the turn is started, so that a throttled turn always has a timer.
         let turn = session.backlog.next_turn(now);
         reading = reading.or_else(|| session.start_turn(now));
         let read = async {
@@ -168,7 +168,8 @@ pub(crate) async fn serve(
                 parked.push_back(correlation);
                 let request = ReplicaFetchRequest::decode(&body)?;
                 if std::mem::take(&mut is_new) && request.continues_session() {
-                    // The follower has reconnected without noticing it. It notices this, and opens its streams again.
+                    // The follower has reconnected, and still assumes its old session. Closing the connection makes it
+                    // open its streams again.
                     return Ok(());
                 }
                 session.on_request(clock.now(), request);
@@ -207,7 +208,7 @@ impl Session {
         }
         self.backlog.grant = request.grant;
         for index in request.end {
-            self.forget(index);
+            self.close_stream(index);
         }
         for begin in &request.begin {
             if let Err(refused) = self.begin(request.broker_epoch, begin) {
@@ -220,7 +221,7 @@ impl Session {
     }
 
     fn begin(&mut self, broker_epoch: BrokerEpoch, begin: &Begin) -> Result<(), ReplicaFetchError> {
-        self.forget(begin.index);
+        self.close_stream(begin.index);
         let partition = self.replicas.get(begin.topic, begin.partition)?;
         let handle = FollowerHandle {
             node: self.follower,
@@ -238,27 +239,27 @@ impl Session {
             number: begin.number,
             epoch: begin.leader_epoch,
             next: begin.held.log_end,
-            told: (begin.held.high_watermark, begin.held.log_start),
+            known_offsets: (begin.held.high_watermark, begin.held.log_start),
             caught_up_at: None,
             has_sent: false,
             may_be_behind: true,
         };
         self.streams.insert(begin.index, stream);
         self.records.mark(begin.index);
-        // Perhaps there is nothing to send, but something to tell.
+        // Even without new records, the follower may need the high watermark.
         self.offset_updates.mark(begin.index);
         Ok(())
     }
 
     fn report(&mut self, broker_epoch: BrokerEpoch, index: u32, held: &FollowerOffsets) {
-        // One that ended has been told so, or will be.
+        // The stream has ended, and its error is sent or queued.
         let Some(stream) = self.streams.get_mut(&index) else {
             return;
         };
-        stream.told.0 = stream.told.0.max(held.high_watermark);
-        if held.log_start < stream.told.1 {
-            // Its log may have been busy when it heard of the deletion.
-            stream.told.1 = held.log_start;
+        stream.known_offsets.0 = stream.known_offsets.0.max(held.high_watermark);
+        if held.log_start < stream.known_offsets.1 {
+            // Send the log start offset again: the follower's log may have been too busy to apply it.
+            stream.known_offsets.1 = held.log_start;
             self.offset_updates.mark(index);
         }
         if self.backlog.queue.contains(index) {
@@ -270,7 +271,7 @@ impl Session {
             partition.on_follower_offsets(self.follower, broker_epoch, epoch, held)
         {
             let number = stream.number;
-            self.forget(index);
+            self.close_stream(index);
             self.refuse(index, number, &refused);
         }
     }
@@ -286,7 +287,7 @@ impl Session {
         self.records.mark(index);
     }
 
-    fn forget(&mut self, index: u32) {
+    fn close_stream(&mut self, index: u32) {
         self.backlog.queue.remove(index);
         if let Some(stream) = self.streams.remove(&index) {
             stream.partition.remove_follower(&self.records);
@@ -333,7 +334,7 @@ impl Session {
             Ok(read) => read.unzip(),
             Err(refused) => {
                 let number = stream.number;
-                self.forget(index);
+                self.close_stream(index);
                 self.refuse(index, number, &refused);
                 parts.append(&mut self.refused);
                 return 0;
@@ -362,10 +363,10 @@ impl Session {
             };
             let notified = cleanup.map(|notice| (notice.leader.removal, notice.is_stale));
             if std::mem::replace(&mut stream.notified, notified) != notified
-                || positions.high_watermark > stream.told.0
-                || positions.log_start > stream.told.1
+                || positions.high_watermark > stream.known_offsets.0
+                || positions.log_start > stream.known_offsets.1
             {
-                stream.told = (positions.high_watermark, positions.log_start);
+                stream.known_offsets = (positions.high_watermark, positions.log_start);
                 offset_updates.push(ReplicaFetchPartition {
                     index,
                     number: stream.number,
@@ -426,7 +427,7 @@ impl Stream {
         let cleanup = self.partition.cleanup_notice(self.follower)?;
         self.next = read.next_offset;
         self.has_sent = true;
-        self.told = (positions.high_watermark, positions.log_start);
+        self.known_offsets = (positions.high_watermark, positions.log_start);
         let part = ReplicaFetchPartition {
             index: 0,
             number: self.number,

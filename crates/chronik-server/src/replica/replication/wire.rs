@@ -1,15 +1,15 @@
-//! What a follower's node and a leader's node tell each other about copies.
+//! The wire format of replica fetches.
 //!
 //! ```text
-//! request: incarnation u64, begin: [stream], held: [index u32, holdings], end: [index u32], grant,
+//! request: broker epoch u64, begin: [stream], held: [index u32, offsets], end: [index u32], grant,
 //!          [report], window
 //!   stream:   index u32, number u32, topic uuid, partition i32, leader epoch i32,
-//!             last fetched epoch option i32, holdings
-//!   holdings: log start i64, log end i64, durable end option i64, high watermark i64
+//!             last fetched epoch option i32, offsets
+//!   offsets:  log start i64, log end i64, durable end option i64, high watermark i64
 //!   grant:    follower bytes u32, move bytes u32; absent below feature level 2
 //!   report:   index u32, cleaned offset i64, rebuilding u8; the list is absent if it is empty and last
 //!   window:   received bytes u64, bytes u32; absent below feature level 24
-//! answer:  [part], the records of all parts in their order, [notice]
+//! response: [part], the records of all parts in their order, [notice]
 //!   part:     index u32, number u32, error i16, diverging option (epoch i32, end i64),
 //!             high watermark option i64, log start option i64, bytes of records u32
 //!   notice:   position of its part u32, cleaned offset i64, removal offset i64, join offset i64,
@@ -18,10 +18,9 @@
 //!
 //! Reports and notices need feature level 6, and exist only for logs that were compacted.
 //!
-//! A partition has an index for the life of the connection. Its records come as a stream that the
-//! follower begins where its log ends; what follows is sent without being asked for again, as long as
-//! a request is there to be answered. After anything went wrong a new stream begins under the next
-//! number, and what still arrives of the old one is nobody's.
+//! A partition keeps its index for the whole connection. The follower opens a stream at its log end offset, and the
+//! leader then sends each new batch in the response to any parked request. After an error the follower opens a new
+//! stream with the next number, and ignores late responses for the old one.
 
 use std::collections::BTreeMap;
 
@@ -32,35 +31,35 @@ use chronik_replication::{
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, Offset, PartitionId, TopicId};
 
-/// What a follower wants and has.
+/// A follower's fetch: only the changes since its previous one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ReplicaFetchRequest {
-    /// The follower's life.
+    /// The follower's broker epoch.
     pub(crate) broker_epoch: BrokerEpoch,
     pub(crate) begin: Vec<Begin>,
-    /// Of streams that go on: what the follower has now.
+    /// The follower's new offsets in open streams, by index.
     pub(crate) held: Vec<(u32, FollowerOffsets)>,
-    /// Partitions that are not copied any more.
+    /// The indexes of the partitions that it no longer replicates from this leader.
     pub(crate) end: Vec<u32>,
     pub(crate) grant: Option<Grant>,
     /// With it, the leader parks several requests.
     pub(crate) window: Option<Window>,
 }
 
-/// How many bytes of records may be on their way to the follower.
+/// Limits the bytes of records in flight to the follower.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Window {
-    /// The bytes of records that it has taken from this connection.
+    /// The bytes of records that the follower confirms, since the connection was opened.
     pub(crate) received: u64,
-    /// The most beyond those, once for its in-sync partitions and once for the others.
+    /// The most unconfirmed bytes. The in-sync partitions and the backlogs each have this limit.
     pub(crate) bytes: u32,
 }
 
 impl Window {
-    /// The least limit, and the bytes of one response to a request without a window.
+    /// The lowest limit, and the size of a response to a request without a window.
     pub(crate) const BYTES_MIN: usize = 4 << 20;
 
-    /// The limit of one of so many connections, which share a quarter of the memory budget.
+    /// The limit for each of `connections`, which share a quarter of the memory budget.
     pub(crate) fn bytes_max(memory_budget: usize, connections: usize) -> usize {
         (memory_budget / 4 / connections.max(1)).max(Self::BYTES_MIN)
     }
@@ -83,7 +82,7 @@ impl Grant {
     };
 }
 
-/// A stream of records that begins where the follower's log ends.
+/// Opens a stream at the follower's log end offset.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Begin {
     pub(crate) index: u32,
@@ -95,13 +94,12 @@ pub(crate) struct Begin {
     pub(crate) held: FollowerOffsets,
 }
 
-/// A follower's positions. All ends are exclusive.
+/// A follower's offsets. All ends are exclusive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct FollowerOffsets {
     pub(crate) log_start: Offset,
     pub(crate) log_end: Offset,
-    /// What is really synced, where that is known. In `quorum-memory`: zero while a backlog is still to
-    /// be synced, else `None`.
+    /// The end of the synced records. In `quorum-memory`: zero while a backlog is still to be synced, else `None`.
     pub(crate) durable_end: Option<Offset>,
     pub(crate) high_watermark: Offset,
     pub(crate) cleanup: CleanupReport,
@@ -119,7 +117,7 @@ impl FollowerOffsets {
     }
 }
 
-/// What a leader says of one partition.
+/// One partition of a response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ReplicaFetchPartition {
     pub(crate) index: u32,
@@ -160,11 +158,11 @@ impl ReplicaFetchRequest {
             w.i32(begin.partition.get());
             w.i32(begin.leader_epoch.get());
             w.option(begin.last_fetched_epoch, |w, epoch| w.i32(epoch.get()));
-            write_held(w, &begin.held);
+            write_offsets(w, &begin.held);
         });
         w.list(self.held.iter(), |w, (index, held)| {
             w.u32(*index);
-            write_held(w, held);
+            write_offsets(w, held);
         });
         w.list(self.end.iter(), |w, index| w.u32(*index));
         let begun = self.begin.iter().map(|begin| (begin.index, begin.held));
@@ -206,10 +204,10 @@ impl ReplicaFetchRequest {
                     partition: PartitionId::new(r.i32()?),
                     leader_epoch: LeaderEpoch::new(r.i32()?),
                     last_fetched_epoch: r.option(|r| Ok(LeaderEpoch::new(r.i32()?)))?,
-                    held: read_held(r)?,
+                    held: read_offsets(r)?,
                 })
             })?,
-            held: r.list(|r| Ok((r.u32()?, read_held(r)?)))?,
+            held: r.list(|r| Ok((r.u32()?, read_offsets(r)?)))?,
             end: r.list(Reader::u32)?,
             window: None,
             grant: match r.is_empty() {
@@ -247,14 +245,14 @@ impl ReplicaFetchRequest {
     }
 }
 
-fn write_held(w: &mut Writer, held: &FollowerOffsets) {
+fn write_offsets(w: &mut Writer, held: &FollowerOffsets) {
     w.i64(held.log_start.get());
     w.i64(held.log_end.get());
     w.option(held.durable_end, |w, end| w.i64(end.get()));
     w.i64(held.high_watermark.get());
 }
 
-fn read_held(r: &mut Reader<'_>) -> Result<FollowerOffsets, DecodeError> {
+fn read_offsets(r: &mut Reader<'_>) -> Result<FollowerOffsets, DecodeError> {
     Ok(FollowerOffsets {
         log_start: Offset::new(r.i64()?),
         log_end: Offset::new(r.i64()?),
@@ -268,7 +266,7 @@ fn offset(r: &mut Reader<'_>) -> Result<Offset, DecodeError> {
     Ok(Offset::new(r.i64()?))
 }
 
-/// The bytes of an answer, with the records as they are.
+/// Encodes a response without copying its records.
 pub(crate) fn encode_parts(parts: Vec<ReplicaFetchPartition>) -> Vec<Bytes> {
     let mut w = Writer::default();
     w.list(parts.iter(), |w, part| {
@@ -327,7 +325,7 @@ fn decode_notices(bytes: &[u8]) -> Result<Vec<(usize, CleanupNotice)>, DecodeErr
     })
 }
 
-/// Reads an answer; the records share its bytes.
+/// Decodes a response without copying its records.
 pub(crate) fn decode_parts(bytes: &Bytes) -> Result<Vec<ReplicaFetchPartition>, DecodeError> {
     let mut r = Reader::new(bytes);
     let mut parts = r.list(|r| {

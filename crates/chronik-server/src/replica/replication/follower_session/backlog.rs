@@ -21,7 +21,7 @@ use crate::replica::replication::wire::{Grant, ReplicaFetchPartition};
 /// only if it gets new records at once.
 const CAUGHT_UP_FOR: Duration = Duration::from_secs(1);
 
-/// The reads of one turn, under way.
+/// The running reads of one turn. A turn reads from the queued streams that have the same throttles.
 pub(super) type Reading = Pin<Box<dyn Future<Output = TurnRead> + Send>>;
 
 /// The streams that catch up, and their throttles.
@@ -42,7 +42,7 @@ pub(super) struct TurnRead {
 
 struct StreamRead {
     index: u32,
-    /// Where the stream stood before the read.
+    /// The stream's next offset before the read.
     from: Offset,
     /// The copy of the stream, after the read.
     stream: Stream,
@@ -131,7 +131,7 @@ impl Session {
             let stream = stream.filter(|s| s.number == read.stream.number && s.next == read.from);
             let Some(stream) = stream else { continue };
             self.backlog.queue.remove(index);
-            // The mark of an append during the read found the stream still queued.
+            // An append during the read has had no effect, because the stream was still queued.
             self.records.mark(index);
             match read.result {
                 Ok(None) => stream.on_read(now, false),
@@ -144,7 +144,7 @@ impl Session {
                     parts.push(ReplicaFetchPartition { index, ..part });
                 }
                 Err(refused) => {
-                    self.forget(index);
+                    self.close_stream(index);
                     self.refuse(index, read.stream.number, &refused);
                 }
             }
@@ -174,7 +174,7 @@ async fn read_turn(throttles: ThrottleSet, bytes: usize, streams: Vec<(u32, Stre
             stream,
             result,
         });
-        // The next stream would lose its turn for a mere remainder.
+        // Stop here, so that the next stream does not use up its turn for a few remaining bytes.
         if left == 0 || (has_more && left < PARTITION_BYTES) {
             break;
         }
