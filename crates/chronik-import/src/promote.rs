@@ -110,6 +110,11 @@ impl Migration<'_> {
                     Error::Failed(format!("nothing was promoted: the transactional ids were not copied ({error}). Run the command again, or pass --no-transactions"))
                 })?;
             }
+            assert_eq!(
+                bounds.len(),
+                pending.partitions.len(),
+                "I19: a partition would be promoted without its final offsets"
+            );
             self.target.promote(&pending.topics, bounds).await?;
             promoted.groups.extend(groups.commits.keys().cloned());
         }

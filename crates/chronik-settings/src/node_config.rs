@@ -439,9 +439,12 @@ impl NodeConfig {
         self.passwords.get(name).or(shown).map(String::as_str)
     }
 
-    /// The text of a setting of the table; empty for a password, and if there is none of that name.
+    /// The text of a setting; empty for a password. Panics if the table has no such name.
     pub fn text(&self, name: &str) -> &str {
-        self.values.get(name).map_or("", |(text, _)| text)
+        let Some((text, _)) = self.values.get(name) else {
+            panic!("{name} is not in the table of settings")
+        };
+        text
     }
 
     /// A problem with a setting, with the source of its value.

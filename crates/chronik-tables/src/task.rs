@@ -205,6 +205,11 @@ impl Task {
                 position.epoch = position.epoch.max(log.epoch);
             }
         }
+        check_round(
+            &before,
+            &progress,
+            read.file.as_ref().map_or(0, |file| file.statistics.rows),
+        );
         let now_ms = self.now_ms();
         gaps.extend(origins::lost(&base, read.compacted));
         status::add_gaps(&mut base, &gaps, now_ms);
@@ -387,4 +392,21 @@ struct Round {
 async fn guarded<T>(step: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let outcome = isolated(step).await;
     outcome.unwrap_or_else(|| Err(Error::Internal("a panic; the log has its cause".to_owned())))
+}
+
+/// Asserts I21 before a commit: no position goes back, and every new row has an offset that the positions have passed.
+fn check_round(before: &Progress, after: &Progress, rows: i64) {
+    let mut offsets = 0_i64;
+    for (partition, from) in &before.positions {
+        let (from, to) = (from.offset, after.positions[partition].offset);
+        assert!(
+            from <= to,
+            "I21: partition {partition} went back from offset {from} to {to}"
+        );
+        offsets = offsets.saturating_add(to.get() - from.get());
+    }
+    assert!(
+        rows <= offsets,
+        "I21: {rows} rows would be committed for {offsets} offsets"
+    );
 }

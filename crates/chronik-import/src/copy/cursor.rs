@@ -164,6 +164,19 @@ impl Cursor {
                 (self.sent_end, self.tail) = (fetched.high_watermark, None);
             }
         }
+        assert!(
+            self.sent_end >= expected_end,
+            "I19: the copy went back from offset {expected_end}: {self:?}"
+        );
+        assert_eq!(
+            batches.is_empty(),
+            self.sent_end == expected_end,
+            "I19: the copy advances only by batches: {self:?}"
+        );
+        assert!(
+            self.is_checked || batches.is_empty(),
+            "I19: batches were taken before the source was compared with the copy"
+        );
         if !self.is_checked {
             return Ok(step);
         }
@@ -203,6 +216,15 @@ impl Cursor {
             if header.base_offset < self.sent_end {
                 self.check_tail(&header, &records[at..])?;
                 continue;
+            }
+            if header.next_offset() <= header.base_offset {
+                if first.is_some() {
+                    break;
+                }
+                return Err(format!(
+                    "the source's batch at offset {} is unreadable: its last offset is below its first",
+                    header.base_offset
+                ));
             }
             let offsets = header.next_offset().saturating_sub(self.sent_end);
             if offsets != i64::from(header.count) && self.sent_end >= self.source_start {

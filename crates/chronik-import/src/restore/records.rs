@@ -140,6 +140,17 @@ struct Pipeline<'a> {
 impl Pipeline<'_> {
     /// `end` is the offset after the batches.
     async fn send(&mut self, batches: Bytes, end: i64) -> Result<(), Fault> {
+        assert!(
+            end >= self.sent_end,
+            "I18: the restore of {} went back from offset {} to {end}",
+            self.job.partition,
+            self.sent_end
+        );
+        assert_eq!(
+            batches.is_empty(),
+            end == self.sent_end,
+            "I18: a restore advances only by batches"
+        );
         let bytes = batches.len();
         let log_start = self.job.manifest.log_start.get();
         let import = Import {

@@ -141,3 +141,20 @@ fn an_old_message_format_stops_the_partition() {
     let refused = cursor.on_fetched(NOW, &fetched(&[&old], 0, 1));
     assert!(refused.unwrap_err().contains("message format 1"));
 }
+
+#[test]
+fn a_batch_that_ends_before_it_begins_stops_the_partition() {
+    const LAST_OFFSET_DELTA_AT: usize = 23;
+    let mut batch = empty_batch(0).to_vec();
+    batch[LAST_OFFSET_DELTA_AT..][..4].copy_from_slice(&(-5_i32).to_be_bytes());
+    let fetched = Fetched {
+        records: batch.into(),
+        log_start: 0,
+        high_watermark: 1,
+        may_end_empty: false,
+    };
+    let error = Cursor::default()
+        .on_fetched(Instant::default(), &fetched)
+        .unwrap_err();
+    assert!(error.contains("last offset is below its first"), "{error}");
+}
