@@ -19,7 +19,7 @@ use chronik_types::{Durability, Offset};
 use chronik_variants::BrokenVariant;
 use tokio::sync::oneshot;
 
-use super::segment::Writeback;
+use super::segment::{Segment, Writeback};
 use super::snapshots::{LargeSnapshot, SnapshotPlan};
 use super::{Gate, OWNER_FILE, PartitionLog, Shared, State, Written};
 use crate::epochs;
@@ -180,7 +180,6 @@ impl PartitionLog {
         scope: Scope,
     ) -> Result<CheckpointWork, FileError> {
         let shared = &*self.shared;
-        let disk = &*shared.env.disk;
         let everything = scope == Scope::Everything;
         let plan = self.plan_snapshot(state, scope);
         let is_snapshot_due = matches!(plan, SnapshotPlan::Write | SnapshotPlan::WriteLarge);
@@ -217,56 +216,17 @@ impl PartitionLog {
         let mut is_partial = lacks_space || wants_epochs != take_epochs;
         let has_new_names = wants_epochs || wants_snapshot;
         let take_names = (state.directory.names_dirty || has_new_names) && state.directory.is_made;
-        let gaps = state.directory.gaps.is_unsynced.then_some(super::GAPS_FILE);
-        for name in gaps.into_iter().chain([OWNER_FILE]).filter(|_| take_names) {
-            let path = self.dir.join(name);
-            // Recovery on a full disk may have been unable to create it.
-            let file = open_if_there(disk, &path, OpenMode::ReadWrite)?;
-            files.extend(file.map(|file| (path, file, 0)));
+        if take_names {
+            self.collect_metadata_files(state, &mut files)?;
         }
-        let (first, count) = (state.first_unsynced_segment(), state.segments.len());
-        for (at, segment) in (first..).zip(state.segments.range_mut(first..)) {
-            let is_active = at + 1 == count;
-            if with_indexes || !is_active {
-                is_partial |= unless_out_of_space(segment.flush_indexes(shared))?.is_none();
-            }
-            if segment.dirty && (with_active || !is_active) {
-                files.push((
-                    segment.path.clone(),
-                    segment.file_to_write(shared)?,
-                    segment.size,
-                ));
-            }
-            let cut = segment.offsets.must_be_synced() || segment.times.must_be_synced();
-            if with_indexes || !is_active || (with_active && cut) {
-                let indexes = [
-                    segment.offsets.dirty_file(disk)?,
-                    segment.times.dirty_file(disk)?,
-                    (segment.aborted.as_ref()).map_or(Ok(None), |index| index.dirty_file(disk))?,
-                ];
-                files.extend(
-                    indexes
-                        .into_iter()
-                        .flatten()
-                        .map(|f| (segment.path.clone(), f, 0)),
-                );
-            }
-        }
+        let extent = Extent {
+            first: state.first_unsynced_segment(),
+            with_active,
+            with_indexes,
+        };
+        is_partial |= self.collect_segment_files(state, extent, &mut files)?;
         // Nothing fails from here on.
-        for (at, segment) in (first..).zip(state.segments.range_mut(first..)) {
-            let is_active = at + 1 == count;
-            if with_active || !is_active {
-                segment.set_clean();
-            }
-            let cut = segment.offsets.must_be_synced() || segment.times.must_be_synced();
-            if with_indexes || !is_active || (with_active && cut) {
-                segment.offsets.set_clean();
-                segment.times.set_clean();
-                if let Some(aborted) = &mut segment.aborted {
-                    aborted.set_clean();
-                }
-            }
-        }
+        mark_segments_clean(state, extent);
         if with_indexes && !is_partial {
             state.checkpoints.since_index_sync = 0;
         }
@@ -284,21 +244,7 @@ impl PartitionLog {
         state.epochs_dirty &= !take_epochs;
         state.directory.names_dirty &= !take_names;
         state.directory.gaps.is_unsynced &= !take_names;
-        let point = match (with_active, state.segments.back()) {
-            (true, _) => self.point_at_end(state),
-            // What was synced under the other class stays believed.
-            (false, Some(active))
-                if state.checkpoints.recovery_point.segment == Some(active.base) =>
-            {
-                state.checkpoints.recovery_point
-            }
-            (false, Some(active)) => RecoveryPoint {
-                offset: active.base,
-                segment: Some(active.base),
-                position: 0,
-            },
-            (false, None) => state.checkpoints.recovery_point,
-        };
+        let point = self.next_recovery_point(state, with_active);
         state.checkpoints.coming_point = point;
         Ok(CheckpointWork {
             log: Arc::clone(self),
@@ -317,6 +263,79 @@ impl PartitionLog {
             generation: state.changes.generation,
             is_partial,
         })
+    }
+
+    fn collect_metadata_files(
+        &self,
+        state: &State,
+        files: &mut Vec<Written>,
+    ) -> Result<(), FileError> {
+        let gaps = state.directory.gaps.is_unsynced.then_some(super::GAPS_FILE);
+        for name in gaps.into_iter().chain([OWNER_FILE]) {
+            let path = self.dir.join(name);
+            // Recovery on a full disk may have been unable to create it.
+            let file = open_if_there(&*self.shared.env.disk, &path, OpenMode::ReadWrite)?;
+            files.extend(file.map(|file| (path, file, 0)));
+        }
+        Ok(())
+    }
+
+    /// Adds the dirty segments and indexes to `files`. Returns whether a full disk has left an index unwritten.
+    fn collect_segment_files(
+        &self,
+        state: &mut State,
+        extent: Extent,
+        files: &mut Vec<Written>,
+    ) -> Result<bool, FileError> {
+        let shared = &*self.shared;
+        let disk = &*shared.env.disk;
+        let mut is_partial = false;
+        let (first, count) = (extent.first, state.segments.len());
+        for (at, segment) in (first..).zip(state.segments.range_mut(first..)) {
+            let is_active = at + 1 == count;
+            if extent.with_indexes || !is_active {
+                is_partial |= unless_out_of_space(segment.flush_indexes(shared))?.is_none();
+            }
+            if segment.dirty && (extent.with_active || !is_active) {
+                files.push((
+                    segment.path.clone(),
+                    segment.file_to_write(shared)?,
+                    segment.size,
+                ));
+            }
+            if extent.has_indexes(segment, is_active) {
+                let indexes = [
+                    segment.offsets.dirty_file(disk)?,
+                    segment.times.dirty_file(disk)?,
+                    (segment.aborted.as_ref()).map_or(Ok(None), |index| index.dirty_file(disk))?,
+                ];
+                files.extend(
+                    indexes
+                        .into_iter()
+                        .flatten()
+                        .map(|f| (segment.path.clone(), f, 0)),
+                );
+            }
+        }
+        Ok(is_partial)
+    }
+
+    fn next_recovery_point(&self, state: &State, with_active: bool) -> RecoveryPoint {
+        match (with_active, state.segments.back()) {
+            (true, _) => self.point_at_end(state),
+            // Records that were synced before a change to `quorum-memory` stay below the recovery point.
+            (false, Some(active))
+                if state.checkpoints.recovery_point.segment == Some(active.base) =>
+            {
+                state.checkpoints.recovery_point
+            }
+            (false, Some(active)) => RecoveryPoint {
+                offset: active.base,
+                segment: Some(active.base),
+                position: 0,
+            },
+            (false, None) => state.checkpoints.recovery_point,
+        }
     }
 
     /// Writes the leader epochs to a temporary file. On a full disk the outdated file is removed
@@ -436,5 +455,38 @@ impl PartitionLog {
             return Err(failed(error));
         }
         Ok((path, file, len))
+    }
+}
+
+/// How much of the active segment a checkpoint syncs. Closed segments are always synced with their indexes.
+#[derive(Clone, Copy)]
+struct Extent {
+    /// The index of the first unsynced segment.
+    first: usize,
+    with_active: bool,
+    with_indexes: bool,
+}
+
+impl Extent {
+    fn has_indexes(self, segment: &Segment, is_active: bool) -> bool {
+        let is_truncated = segment.offsets.must_be_synced() || segment.times.must_be_synced();
+        self.with_indexes || !is_active || (self.with_active && is_truncated)
+    }
+}
+
+fn mark_segments_clean(state: &mut State, extent: Extent) {
+    let (first, count) = (extent.first, state.segments.len());
+    for (at, segment) in (first..).zip(state.segments.range_mut(first..)) {
+        let is_active = at + 1 == count;
+        if extent.with_active || !is_active {
+            segment.set_clean();
+        }
+        if extent.has_indexes(segment, is_active) {
+            segment.offsets.set_clean();
+            segment.times.set_clean();
+            if let Some(aborted) = &mut segment.aborted {
+                aborted.set_clean();
+            }
+        }
     }
 }

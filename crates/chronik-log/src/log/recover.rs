@@ -10,6 +10,7 @@ mod compacted;
 mod leader_epochs;
 mod producers;
 mod salvage;
+mod segments;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,9 +18,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use chronik_io::fs::OpenMode;
-use chronik_io::sync::Mutex;
-use chronik_io::task::map_in_parallel;
 use chronik_types::{Durability, LeaderEpoch, Offset, PartitionId, Timestamp, TopicName};
 use chronik_variants::BrokenVariant;
 
@@ -32,7 +30,7 @@ use super::segment::{Segment, file_name};
 use super::{Gate, PartitionKey, PartitionLog, Shared, State};
 use crate::batch::{Batches, headers};
 use crate::config::LogConfig;
-use crate::error::{FileError, unless_out_of_space, unless_refused};
+use crate::error::{FileError, unless_out_of_space};
 use crate::journal::record::{Record, RecoveryPoint, State as JournalState};
 use crate::journal::scan::{JournalRange, Operation, Traced};
 use crate::producers::Producers;
@@ -418,186 +416,6 @@ impl PartitionLog {
                 batches,
             },
         )?;
-        Ok(())
-    }
-
-    /// Opens the segments up to the recovery point and cuts the rest.
-    fn open_files(
-        &self,
-        state: &mut State,
-        found: &Found,
-        keeps_tail: bool,
-        now: Timestamp,
-    ) -> Result<(), Failed> {
-        let shared = &*self.shared;
-        let disk = &*shared.env.disk;
-        state.log_end = found.cut;
-        state.directory.is_own = true;
-        let entries = match disk.list(&self.dir) {
-            Ok(entries) => entries,
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-            Err(e) => return Err(FileError::new("list", &self.dir, e).into()),
-        };
-        let point = found.state.recovery_point;
-        let last = point.segment.filter(|_| !found.empty);
-        if last.is_none() && !self.dir_owner()?.is_ours() {
-            // It is set aside when this log needs the name.
-            state.directory.is_own = false;
-            return Ok(());
-        }
-        // Before any file is removed, so that a salvage still finds the later segments.
-        if let Some(last) = last {
-            found.check_synced_bytes(last, &entries)?;
-        }
-        let segments = entries.iter().filter_map(|entry| {
-            entry
-                .name
-                .strip_suffix(".log")?
-                .parse()
-                .map(Offset::new)
-                .ok()
-        });
-        let first = segments.min().filter(|first| *first <= found.log_start);
-        let mut bases = Vec::new();
-        for entry in &entries {
-            let Some((stem, suffix)) = entry.name.split_once('.') else {
-                continue;
-            };
-            let Ok(base) = stem.parse::<i64>().map(Offset::new) else {
-                continue;
-            };
-            let stale = match suffix {
-                // Left over from a deleted segment.
-                "index" | "timeindex" | "txnindex" if Some(base) < first => true,
-                "log" | "index" | "timeindex" | "txnindex" if keeps_tail => {
-                    last.is_none() && base < point.offset
-                }
-                "log" | "index" | "timeindex" | "txnindex" => last.is_none_or(|last| base > last),
-                "snapshot" => base > found.cut || last.is_none(),
-                _ => entry.name.ends_with(".deleted") || entry.name.ends_with(".tmp"),
-            };
-            if stale {
-                let removed = self.remove_if_there(&entry.name);
-                // A file beyond the cut would be taken for a part of the log later.
-                if base < found.cut || suffix.contains('.') {
-                    unless_refused(removed)?;
-                } else {
-                    removed?;
-                }
-                state.directory.names_dirty = true;
-            } else if suffix == "log" {
-                bases.push(base);
-            }
-        }
-        let Some(last) = last else {
-            state.directory.is_made = keeps_tail && !bases.is_empty();
-            for base in bases.into_iter().filter(|_| keeps_tail) {
-                let segment = self.open_untrusted(base, now)?;
-                state.segments.push_back(segment);
-                state.directory.names_dirty = true;
-            }
-            return Ok(());
-        };
-        // The directory was synced when the recovery point was first put into a segment.
-        state.directory.is_made = true;
-        let cut_below = found.cut < point.offset;
-        if cut_below && bases.iter().any(|base| *base < found.cut) {
-            // A truncation is still to be redone. What begins at its end or later may be of the
-            // time after it, while the segment before may still have its tail of the time before.
-            for base in bases.extract_if(.., |base| *base >= found.cut) {
-                self.remove_segment_files(base)?;
-                state.directory.names_dirty = true;
-            }
-        }
-        let dir_is_there = disk
-            .exists(&self.dir)
-            .map_err(|e| FileError::new("check for", &self.dir, e))?;
-        if !bases.contains(&last) && point.position == 0 && !cut_below && dir_is_there {
-            bases.push(last);
-            bases.sort_unstable();
-        }
-        // The segments are independent, and with a cold page cache each costs several waits for the disk.
-        let threads = shared.options.recovery_threads.min(bases.len() / 2);
-        let closed: Vec<_> = bases.extract_if(.., |base| *base < last).collect();
-        let open = |base: &Offset| Segment::open(shared, &self.dir, *base, now.as_millis());
-        for mut segment in map_in_parallel(&closed, threads, open)? {
-            if cut_below {
-                segment.count_as_lent();
-            }
-            state.segments.push_back(segment);
-        }
-        for base in bases {
-            if base > last {
-                let segment = self.open_untrusted(base, now)?;
-                state.segments.push_back(segment);
-                state.directory.names_dirty = true;
-                continue;
-            }
-            if point.position == 0 {
-                let path = self.dir.join(file_name(base, ".log"));
-                state.directory.names_dirty = true;
-                disk.open(&path, OpenMode::CreateOrOpen)
-                    .map_err(|e| FileError::new("open", &path, e))?;
-            }
-            let mut segment = open(&base)?;
-            if cut_below {
-                // What was appended after the truncation is cut off with it.
-                segment.count_as_lent();
-            }
-            let segment = self.cut_at_point(segment, found, keeps_tail)?;
-            state.segments.push_back(segment);
-        }
-        // A truncation that is still to be redone may have removed it already.
-        let reaches = state.segments.iter().any(|segment| segment.base == last)
-            || (cut_below && !state.segments.is_empty());
-        // A `quorum-memory` log that is to begin behind its end is emptied; that may have begun.
-        let is_emptied =
-            found.state.class == Durability::QuorumMemory && found.log_start > point.offset;
-        if !reaches && !is_emptied {
-            return Err(Failed::Lost(Loss::ShortFile {
-                file: file_name(last, ".log"),
-                bytes: 0,
-                durable: point.position,
-            }));
-        }
-        if cut_below {
-            // Nor are index entries: the cut may have reached a file and not its index.
-            for segment in &mut state.segments {
-                let (size, end) = (segment.size, found.cut.get() - segment.base.get());
-                segment.offsets.retain_checked(disk, |entry| {
-                    entry.position > 0 && u64::from(entry.position) < size
-                })?;
-                segment
-                    .times
-                    .retain_checked(disk, |entry| i64::from(entry.relative) < end)?;
-            }
-            self.cut_files(state, found.cut)?;
-        }
-        if reaches && !matches!(self.dir_owner()?, DirOwner::Own) {
-            // The journal has a recovery point in this directory, so it is this log's.
-            state.directory.is_made = false;
-            // On a full disk a later start writes it.
-            let is_written = unless_out_of_space(self.make_dir(state))?.is_some();
-            state.directory.is_made = true;
-            tracing::warn!(
-                event = "partition_metadata_rebuilt",
-                log = self.dir_name,
-                is_written,
-                "rewriting a missing or corrupt partition.metadata"
-            );
-        }
-        let count = state.segments.len();
-        let segments = state.segments.iter_mut().map(Mutex::new);
-        let segments: Vec<_> = segments.enumerate().collect();
-        let ends = map_in_parallel(&segments, threads, |(at, segment)| {
-            self.reload_timestamps(&mut segment.lock(), at + 1 == count)
-        })?;
-        drop(segments);
-        // From the recovery point on, the segments of a `quorum-memory` log are still to be scanned.
-        let synced = state
-            .segments
-            .partition_point(|segment| segment.base < last);
-        state.note_segment_ends(&ends[..synced]);
         Ok(())
     }
 

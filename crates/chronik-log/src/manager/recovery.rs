@@ -175,29 +175,14 @@ struct Old {
 
 /// The part that may block: reads the old journal, rewrites segments, fills the new file.
 fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenError> {
+    let Journal {
+        mut scanned,
+        lost_files,
+        is_untrusted,
+        slot,
+        sequence,
+    } = read_journal(shared, progress)?;
     let disk = &*shared.env.disk;
-    let dir = shared.layout.journal();
-    progress.begin("reading the journal");
-    let mut files = JournalFile::open_all(disk, &dir, OpenMode::ReadWrite)?;
-    let slot = files
-        .iter()
-        .map(|file| file.slot)
-        .max()
-        .map_or(1, |slot| slot + 1);
-    let (mark, salvages) = (
-        JournalMark::read(disk, &shared.layout.root),
-        shared.options.salvages,
-    );
-    let is_unreadable =
-        |file: &mut JournalFile| salvages && matches!(file.header(), Err(OpenError::File(_)));
-    let mut lost_files: Vec<_> = files.extract_if(.., is_unreadable).collect();
-    let mut scanned = Scanned::read(files, mark, &progress.journal_bytes)?;
-    let is_untrusted = damage::check_journal(shared, &mut scanned)?;
-    log_damage(&scanned);
-    let newest = scanned.last_sequence();
-    let is_lost =
-        |file: &mut JournalFile| is_untrusted && !matches!(synced_sequence(file, newest), Ok(None));
-    lost_files.extend(scanned.dead.extract_if(.., is_lost));
     let ignores_case = ignores_case(disk, &shared.layout.root, "journal");
     let mut conflicts = BTreeMap::new();
     if ignores_case {
@@ -210,100 +195,29 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
     let total = scanned.partitions.len() as u64;
     progress.logs_total.store(total, Ordering::Relaxed);
 
-    let mut found: Vec<_> = scanned
-        .partitions
-        .iter()
-        .map(|(id, traced)| {
-            let loss = conflicts
-                .remove(id)
-                .or_else(|| loss_of(traced, scanned.hole.is_some()));
-            (
-                *id,
-                Found::new(traced),
-                loss.or_else(|| is_untrusted.then_some(Loss::Unproven)),
-            )
-        })
-        .collect();
-    // A long log may take longer than all others together, so it does not wait for its turn.
-    found.sort_by_key(|(_, found, _)| Reverse(found.state.recovery_point.offset));
+    let found = plan_logs(&scanned, conflicts, is_untrusted);
     progress.begin("preallocating a journal file");
-    let redone_bytes: u64 = found.iter().map(|(_, found, _)| found.size().0).sum();
-    let is_copied = !salvages && redone_bytes / 2 <= shared.options.checkpoint_bytes;
-    let bytes = new_file_bytes(shared, &found, scanned.deleted.len(), is_copied);
-    // A power cut may have taken the records from the segments too.
-    let left = shared.options.cleaner_free_bytes_min;
-    let needed = bytes + bytes.max(redone_bytes);
-    let has_space = |dir| shared.journal.files.has_space_for(dir, needed, left);
-    let file = match has_space(&dir) && has_space(&shared.layout.root) {
-        true => unless_out_of_space(JournalFile::prepare(disk, &dir, slot, bytes))?,
-        false => None,
-    };
-    let keeps_operations = is_copied && file.is_some();
-    let file = match file {
-        Some(file) => file,
-        None => reuse_file(shared, &mut scanned, &found, slot)?,
-    };
-    let sequence = newest.max(mark.map_or(0, |mark| mark.header.sequence)) + 1;
-    let position = Position {
-        file,
-        file_sequence: sequence,
-        at: FRAMES_AT,
-        frame_sequence: scanned.next_frame,
-    };
-    let fresh = Mutex::new(Fresh::new(shared, position, keeps_operations));
+    let fresh = Mutex::new(prepare_fresh_file(
+        shared,
+        &mut scanned,
+        &found,
+        slot,
+        sequence,
+    )?);
 
     progress.begin("recovering the logs");
-    let threads = shared.options.recovery_threads;
-    let salvaged = Mutex::new(BTreeSet::new());
-    let outcomes = map_in_parallel(&found, threads, |(id, found, loss)| {
-        let key = PartitionKey {
-            topic: found.state.name.clone(),
-            topic_id: id.topic_id,
-            partition: id.partition,
-        };
-        let name = key.topic_partition().to_string();
-        let outcome = progress.while_recovering(name, || match loss {
-            Some(loss) => Err(Failed::Lost(loss.clone())),
-            None => recover_log(shared, &key, found, &scanned, &fresh, *id),
-        });
-        let outcome = match outcome {
-            Err(Failed::Lost(loss)) if salvages && !matches!(loss, Loss::SharedDirectory(_)) => {
-                salvaged.lock().insert(key.clone());
-                let found = found.salvaged(&files_of(shared, &key)?);
-                recover_log(shared, &key, &found, &scanned, &fresh, *id)
-            }
-            outcome => outcome,
-        };
-        match outcome {
-            Ok(log) => Ok(Ok(Arc::new(log))),
-            Err(Failed::Lost(loss)) => Ok(Err((key, loss))),
-            Err(Failed::File(error)) => Err(error),
-        }
-    })?;
-    let mut recovered_logs = Vec::new();
-    let mut offline = Vec::new();
-    let mut appends_redone = 0;
-    for (outcome, (id, found, _)) in outcomes.into_iter().zip(&found) {
-        let log = match outcome {
-            Ok(log) => {
-                appends_redone += found.appends.len() as u64;
-                log
-            }
-            Err((key, loss)) => {
-                let state = State {
-                    offline: true,
-                    ..found.state.clone()
-                };
-                offline.push((key.clone(), loss));
-                Arc::new(PartitionLog::offline(Arc::clone(shared), key, &state))
-            }
-        };
-        if old_logs.contains(id) {
-            log.note_old_log();
-        }
-        recovered_logs.push(log);
+    let RecoveredLogs {
+        logs: recovered_logs,
+        offline,
+        salvaged,
+        appends_redone,
+    } = recover_logs(shared, progress, &scanned, &found, &fresh)?;
+    for log in recovered_logs
+        .iter()
+        .filter(|log| old_logs.contains(&log.id()))
+    {
+        log.note_old_log();
     }
-    offline.sort_by_key(|(key, _)| key.topic_partition());
     progress.begin("checking for deleted and stray directories");
     let deleting = delete_directories(shared, &scanned, &recovered_logs, ignores_case)?;
     let strays = strays(shared, &recovered_logs)?;
@@ -327,7 +241,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
         appends_redone,
         hole: scanned.hole.clone(),
         strays,
-        salvaged: salvaged.into_inner().into_iter().collect(),
+        salvaged,
         ignores_case,
     };
     let old = Old {
@@ -352,12 +266,193 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
     })
 }
 
+/// The journal as a start finds it.
+struct Journal {
+    scanned: Scanned,
+    /// The unreadable files that a salvage gives up.
+    lost_files: Vec<JournalFile>,
+    /// Whether damage may hide records of any log.
+    is_untrusted: bool,
+    /// The slot and the sequence number for the next file.
+    slot: u32,
+    sequence: u64,
+}
+
+fn read_journal(shared: &Shared, progress: &Progress) -> Result<Journal, OpenError> {
+    let disk = &*shared.env.disk;
+    let dir = shared.layout.journal();
+    progress.begin("reading the journal");
+    let mut files = JournalFile::open_all(disk, &dir, OpenMode::ReadWrite)?;
+    let slot = files
+        .iter()
+        .map(|file| file.slot)
+        .max()
+        .map_or(1, |slot| slot + 1);
+    let (mark, salvages) = (
+        JournalMark::read(disk, &shared.layout.root),
+        shared.options.salvages,
+    );
+    let is_unreadable =
+        |file: &mut JournalFile| salvages && matches!(file.header(), Err(OpenError::File(_)));
+    let mut lost_files: Vec<_> = files.extract_if(.., is_unreadable).collect();
+    let mut scanned = Scanned::read(files, mark, &progress.journal_bytes)?;
+    let is_untrusted = damage::check_journal(shared, &mut scanned)?;
+    log_damage(&scanned);
+    let newest = scanned.last_sequence();
+    let is_lost =
+        |file: &mut JournalFile| is_untrusted && !matches!(synced_sequence(file, newest), Ok(None));
+    lost_files.extend(scanned.dead.extract_if(.., is_lost));
+    let sequence = newest.max(mark.map_or(0, |mark| mark.header.sequence)) + 1;
+    Ok(Journal {
+        scanned,
+        lost_files,
+        is_untrusted,
+        slot,
+        sequence,
+    })
+}
+
+/// A log, the operations to redo, and the damage that keeps it offline.
+type PlannedLog = (LogId, Found, Option<Loss>);
+
+fn plan_logs(
+    scanned: &Scanned,
+    mut conflicts: BTreeMap<LogId, Loss>,
+    is_untrusted: bool,
+) -> Vec<PlannedLog> {
+    let mut found: Vec<_> = scanned
+        .partitions
+        .iter()
+        .map(|(id, traced)| {
+            let loss = conflicts
+                .remove(id)
+                .or_else(|| loss_of(traced, scanned.hole.is_some()));
+            (
+                *id,
+                Found::new(traced),
+                loss.or_else(|| is_untrusted.then_some(Loss::Unproven)),
+            )
+        })
+        .collect();
+    // A long log may take longer than all others together, so it does not wait for its turn.
+    found.sort_by_key(|(_, found, _)| Reverse(found.state.recovery_point.offset));
+    found
+}
+
+/// Preallocates the journal file that recovery writes, or reuses one on a full disk.
+fn prepare_fresh_file(
+    shared: &Shared,
+    scanned: &mut Scanned,
+    found: &[PlannedLog],
+    slot: u32,
+    sequence: u64,
+) -> Result<Fresh, OpenError> {
+    let (disk, dir) = (&*shared.env.disk, shared.layout.journal());
+    let redone_bytes: u64 = found.iter().map(|(_, found, _)| found.size().0).sum();
+    let is_copied = !shared.options.salvages && redone_bytes / 2 <= shared.options.checkpoint_bytes;
+    let bytes = new_file_bytes(shared, found, scanned.deleted.len(), is_copied);
+    // A power cut may have taken the records from the segments too.
+    let left = shared.options.cleaner_free_bytes_min;
+    let needed = bytes + bytes.max(redone_bytes);
+    let has_space = |dir| shared.journal.files.has_space_for(dir, needed, left);
+    let file = match has_space(&dir) && has_space(&shared.layout.root) {
+        true => unless_out_of_space(JournalFile::prepare(disk, &dir, slot, bytes))?,
+        false => None,
+    };
+    let keeps_operations = is_copied && file.is_some();
+    let file = match file {
+        Some(file) => file,
+        None => reuse_file(shared, scanned, found, slot)?,
+    };
+    let position = Position {
+        file,
+        file_sequence: sequence,
+        at: FRAMES_AT,
+        frame_sequence: scanned.next_frame,
+    };
+    Ok(Fresh::new(shared, position, keeps_operations))
+}
+
+struct RecoveredLogs {
+    /// Includes the offline ones.
+    logs: Vec<Arc<PartitionLog>>,
+    offline: Vec<(PartitionKey, Loss)>,
+    salvaged: Vec<PartitionKey>,
+    appends_redone: u64,
+}
+
+/// Recovers the logs in parallel. A damaged one is salvaged on request, and otherwise stays offline.
+fn recover_logs(
+    shared: &Arc<Shared>,
+    progress: &Progress,
+    scanned: &Scanned,
+    found: &[PlannedLog],
+    fresh: &Mutex<Fresh>,
+) -> Result<RecoveredLogs, FileError> {
+    let threads = shared.options.recovery_threads;
+    let salvaged = Mutex::new(BTreeSet::new());
+    let outcomes = map_in_parallel(found, threads, |(id, found, loss)| {
+        let key = PartitionKey {
+            topic: found.state.name.clone(),
+            topic_id: id.topic_id,
+            partition: id.partition,
+        };
+        let name = key.topic_partition().to_string();
+        let outcome = progress.while_recovering(name, || match loss {
+            Some(loss) => Err(Failed::Lost(loss.clone())),
+            None => recover_log(shared, &key, found, scanned, fresh, *id),
+        });
+        let outcome = match outcome {
+            Err(Failed::Lost(loss))
+                if shared.options.salvages && !matches!(loss, Loss::SharedDirectory(_)) =>
+            {
+                salvaged.lock().insert(key.clone());
+                let found = found.salvaged(&files_of(shared, &key)?);
+                recover_log(shared, &key, &found, scanned, fresh, *id)
+            }
+            outcome => outcome,
+        };
+        match outcome {
+            Ok(log) => Ok(Ok(Arc::new(log))),
+            Err(Failed::Lost(loss)) => Ok(Err((key, loss))),
+            Err(Failed::File(error)) => Err(error),
+        }
+    })?;
+    let mut recovered_logs = Vec::new();
+    let mut offline = Vec::new();
+    let mut appends_redone = 0;
+    for (outcome, (_, found, _)) in outcomes.into_iter().zip(found) {
+        let log = match outcome {
+            Ok(log) => {
+                appends_redone += found.appends.len() as u64;
+                log
+            }
+            Err((key, loss)) => {
+                let state = State {
+                    offline: true,
+                    ..found.state.clone()
+                };
+                offline.push((key.clone(), loss));
+                Arc::new(PartitionLog::offline(Arc::clone(shared), key, &state))
+            }
+        };
+        recovered_logs.push(log);
+    }
+    offline.sort_by_key(|(key, _)| key.topic_partition());
+    Ok(RecoveredLogs {
+        logs: recovered_logs,
+        offline,
+        salvaged: salvaged.into_inner().into_iter().collect(),
+        appends_redone,
+    })
+}
+
 /// A file for the states alone, on a disk without space for a new one. Unused files are cut to the
 /// size of a spare, which also leaves some space for the logs.
 fn reuse_file(
     shared: &Shared,
     scanned: &mut Scanned,
-    found: &[(LogId, Found, Option<Loss>)],
+    found: &[PlannedLog],
     slot: u32,
 ) -> Result<JournalFile, FileError> {
     let states = found
@@ -447,12 +542,7 @@ fn loss_of(traced: &Traced, hole: bool) -> Option<Loss> {
 }
 
 /// Room for the states, with the operations if they are copied, and at least a first file.
-fn new_file_bytes(
-    shared: &Shared,
-    found: &[(LogId, Found, Option<Loss>)],
-    deleted: usize,
-    is_copied: bool,
-) -> u64 {
+fn new_file_bytes(shared: &Shared, found: &[PlannedLog], deleted: usize, is_copied: bool) -> u64 {
     let frame_max = shared.options.journal_frame_bytes_max as u64;
     let mut total = 0;
     for (_, found, _) in found {

@@ -1,0 +1,262 @@
+//! The first step of a log's recovery: brings its segment files back to the state of the recovery point.
+
+use chronik_io::fs::{DirEntry, OpenMode};
+use chronik_io::sync::Mutex;
+use chronik_io::task::map_in_parallel;
+use chronik_types::{Durability, Offset, Timestamp};
+
+use super::{Failed, Found, Loss};
+use crate::error::{FileError, unless_out_of_space, unless_refused};
+use crate::log::append::DirOwner;
+use crate::log::segment::{Segment, file_name};
+use crate::log::{PartitionLog, State};
+
+impl PartitionLog {
+    /// Opens the segments up to the recovery point and cuts the rest.
+    pub(super) fn open_files(
+        &self,
+        state: &mut State,
+        found: &Found,
+        keeps_tail: bool,
+        now: Timestamp,
+    ) -> Result<(), Failed> {
+        let shared = &*self.shared;
+        let disk = &*shared.env.disk;
+        state.log_end = found.cut;
+        state.directory.is_own = true;
+        let entries = match disk.list(&self.dir) {
+            Ok(entries) => entries,
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+            Err(e) => return Err(FileError::new("list", &self.dir, e).into()),
+        };
+        let point = found.state.recovery_point;
+        let last = point.segment.filter(|_| !found.empty);
+        if last.is_none() && !self.dir_owner()?.is_ours() {
+            // The directory becomes a stray when this log needs its name.
+            state.directory.is_own = false;
+            return Ok(());
+        }
+        // Before any file is removed, so that a salvage still finds the later segments.
+        if let Some(last) = last {
+            found.check_synced_bytes(last, &entries)?;
+        }
+        let mut bases = self.remove_stale_files(state, found, &entries, last, keeps_tail)?;
+        let Some(last) = last else {
+            state.directory.is_made = keeps_tail && !bases.is_empty();
+            for base in bases.into_iter().filter(|_| keeps_tail) {
+                let segment = self.open_untrusted(base, now)?;
+                state.segments.push_back(segment);
+                state.directory.names_dirty = true;
+            }
+            return Ok(());
+        };
+        // The directory was synced when the recovery point was first put into a segment.
+        state.directory.is_made = true;
+        let cut_below = found.redoes_truncation();
+        if cut_below && bases.iter().any(|base| *base < found.cut) {
+            // Segments from the truncation's offset on may have been written after it, while the segment before them
+            // may still have its old tail.
+            for base in bases.extract_if(.., |base| *base >= found.cut) {
+                self.remove_segment_files(base)?;
+                state.directory.names_dirty = true;
+            }
+        }
+        let dir_is_there = disk
+            .exists(&self.dir)
+            .map_err(|e| FileError::new("check for", &self.dir, e))?;
+        if !bases.contains(&last) && point.position == 0 && !cut_below && dir_is_there {
+            bases.push(last);
+            bases.sort_unstable();
+        }
+        // The segments are independent, and with a cold page cache each costs several waits for the disk.
+        let threads = shared.options.recovery_threads.min(bases.len() / 2);
+        let closed: Vec<_> = bases.extract_if(.., |base| *base < last).collect();
+        self.open_closed_segments(state, found, &closed, threads, now)?;
+        for base in bases {
+            let segment = if base > last {
+                state.directory.names_dirty = true;
+                self.open_untrusted(base, now)?
+            } else {
+                self.open_at_recovery_point(state, found, base, keeps_tail, now)?
+            };
+            state.segments.push_back(segment);
+        }
+        // A truncation that is still to be redone may have removed it already.
+        let reaches = state.segments.iter().any(|segment| segment.base == last)
+            || (cut_below && !state.segments.is_empty());
+        // A `quorum-memory` log that is to begin behind its end is emptied; that may have begun.
+        let is_emptied =
+            found.state.class == Durability::QuorumMemory && found.log_start > point.offset;
+        if !reaches && !is_emptied {
+            return Err(Failed::Lost(Loss::ShortFile {
+                file: file_name(last, ".log"),
+                bytes: 0,
+                durable: point.position,
+            }));
+        }
+        if cut_below {
+            self.redo_truncation(state, found)?;
+        }
+        if reaches && !matches!(self.dir_owner()?, DirOwner::Own) {
+            self.rewrite_owner_file(state)?;
+        }
+        self.load_segment_ends(state, last, threads)
+    }
+
+    /// Removes leftovers, and the files that the journal will write again. Returns the base offsets of the other segments.
+    /// `last` is the segment of the recovery point.
+    fn remove_stale_files(
+        &self,
+        state: &mut State,
+        found: &Found,
+        entries: &[DirEntry],
+        last: Option<Offset>,
+        keeps_tail: bool,
+    ) -> Result<Vec<Offset>, Failed> {
+        let point = found.state.recovery_point;
+        let segments = entries.iter().filter_map(|entry| {
+            entry
+                .name
+                .strip_suffix(".log")?
+                .parse()
+                .map(Offset::new)
+                .ok()
+        });
+        let first = segments.min().filter(|first| *first <= found.log_start);
+        let mut bases = Vec::new();
+        for entry in entries {
+            let Some((stem, suffix)) = entry.name.split_once('.') else {
+                continue;
+            };
+            let Ok(base) = stem.parse::<i64>().map(Offset::new) else {
+                continue;
+            };
+            let stale = match suffix {
+                // Left over from a deleted segment.
+                "index" | "timeindex" | "txnindex" if Some(base) < first => true,
+                "log" | "index" | "timeindex" | "txnindex" if keeps_tail => {
+                    last.is_none() && base < point.offset
+                }
+                "log" | "index" | "timeindex" | "txnindex" => last.is_none_or(|last| base > last),
+                "snapshot" => base > found.cut || last.is_none(),
+                _ => entry.name.ends_with(".deleted") || entry.name.ends_with(".tmp"),
+            };
+            if stale {
+                let removed = self.remove_if_there(&entry.name);
+                // A file beyond the cut would be taken for a part of the log later.
+                if base < found.cut || suffix.contains('.') {
+                    unless_refused(removed)?;
+                } else {
+                    removed?;
+                }
+                state.directory.names_dirty = true;
+            } else if suffix == "log" {
+                bases.push(base);
+            }
+        }
+        Ok(bases)
+    }
+
+    fn open_closed_segments(
+        &self,
+        state: &mut State,
+        found: &Found,
+        bases: &[Offset],
+        threads: usize,
+        now: Timestamp,
+    ) -> Result<(), Failed> {
+        let open = |base: &Offset| Segment::open(&self.shared, &self.dir, *base, now.as_millis());
+        for mut segment in map_in_parallel(bases, threads, open)? {
+            if found.redoes_truncation() {
+                segment.count_as_lent();
+            }
+            state.segments.push_back(segment);
+        }
+        Ok(())
+    }
+
+    fn open_at_recovery_point(
+        &self,
+        state: &mut State,
+        found: &Found,
+        base: Offset,
+        keeps_tail: bool,
+        now: Timestamp,
+    ) -> Result<Segment, Failed> {
+        if found.state.recovery_point.position == 0 {
+            let path = self.dir.join(file_name(base, ".log"));
+            state.directory.names_dirty = true;
+            self.shared
+                .env
+                .disk
+                .open(&path, OpenMode::CreateOrOpen)
+                .map_err(|e| FileError::new("open", &path, e))?;
+        }
+        let mut segment = Segment::open(&self.shared, &self.dir, base, now.as_millis())?;
+        if found.redoes_truncation() {
+            // What was appended after the truncation is cut off with it.
+            segment.count_as_lent();
+        }
+        self.cut_at_point(segment, found, keeps_tail)
+    }
+
+    fn redo_truncation(&self, state: &mut State, found: &Found) -> Result<(), Failed> {
+        let disk = &*self.shared.env.disk;
+        // The truncation may have reached a segment and not its indexes.
+        for segment in &mut state.segments {
+            let (size, end) = (segment.size, found.cut.get() - segment.base.get());
+            segment.offsets.retain_checked(disk, |entry| {
+                entry.position > 0 && u64::from(entry.position) < size
+            })?;
+            segment
+                .times
+                .retain_checked(disk, |entry| i64::from(entry.relative) < end)?;
+        }
+        self.cut_files(state, found.cut)?;
+        Ok(())
+    }
+
+    fn rewrite_owner_file(&self, state: &mut State) -> Result<(), Failed> {
+        // The journal has a recovery point in this directory, so it is this log's.
+        state.directory.is_made = false;
+        // On a full disk a later start writes it.
+        let is_written = unless_out_of_space(self.make_dir(state))?.is_some();
+        state.directory.is_made = true;
+        tracing::warn!(
+            event = "partition_metadata_rebuilt",
+            log = self.dir_name,
+            is_written,
+            "rewriting a missing or corrupt partition.metadata"
+        );
+        Ok(())
+    }
+
+    /// Reads each segment's largest timestamp and end offset.
+    fn load_segment_ends(
+        &self,
+        state: &mut State,
+        last: Offset,
+        threads: usize,
+    ) -> Result<(), Failed> {
+        let count = state.segments.len();
+        let segments = state.segments.iter_mut().map(Mutex::new);
+        let segments: Vec<_> = segments.enumerate().collect();
+        let ends = map_in_parallel(&segments, threads, |(at, segment)| {
+            self.reload_timestamps(&mut segment.lock(), at + 1 == count)
+        })?;
+        drop(segments);
+        // From the recovery point on, the segments of a `quorum-memory` log are still to be scanned.
+        let synced = state
+            .segments
+            .partition_point(|segment| segment.base < last);
+        state.note_segment_ends(&ends[..synced]);
+        Ok(())
+    }
+}
+
+impl Found {
+    /// Whether the journal has a truncation below the recovery point, which may not have reached the files.
+    fn redoes_truncation(&self) -> bool {
+        self.cut < self.state.recovery_point.offset
+    }
+}
