@@ -79,6 +79,7 @@ use chronik_protocol::{
     ApiKey, DecodeError, EncodeError, HeaderError, Limits, Request, RequestFrame, Response, Rope,
     Str, decode_request_header, encode_response_around,
 };
+use chronik_security::quota::{Mute, RequestQuota};
 use chronik_types::{Instant, Principal, SecurityProtocol};
 
 use self::access::{Access, Needs};
@@ -89,7 +90,6 @@ use crate::broker::fetch_session::LastFetch;
 use crate::net::{Frame, Reply};
 use crate::resources::memory_budget::Reservation;
 use crate::resources::request_budget::{RequestReservation, pending_produce_bytes};
-use crate::security::quota::{Mute, RequestQuota};
 use crate::services::Services;
 use crate::share::ShareConnection;
 use crate::telemetry::clients::{ClientActivity, ClientRequest};

@@ -28,6 +28,7 @@ use chronik_controller::{
     TypedRequest,
 };
 use chronik_io::Env;
+use chronik_security::Security;
 use chronik_settings::advertised;
 use chronik_settings::broker::BrokerSettings;
 use chronik_settings::in_force::{Adjustments, InForce};
@@ -55,7 +56,6 @@ use crate::resources::client_budgets::ClientBudgets;
 use crate::resources::cold_read_throttle::ColdReadThrottle;
 use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
-use crate::security::Security;
 use crate::telemetry::client_metrics::ClientMetrics;
 use crate::telemetry::clients::Clients;
 use crate::telemetry::health::{Health, Stage};

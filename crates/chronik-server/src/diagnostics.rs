@@ -22,6 +22,7 @@ use chronik_findings::ledger::{AlertStatus, Ledger};
 use chronik_findings::report::Findings;
 use chronik_findings::{Finding, Now, Subject};
 use chronik_io::sync::Mutex;
+use chronik_metrics::Scrape;
 use prometheus_client::metrics::MetricType;
 
 pub(crate) use self::sender::Receivers;
@@ -30,7 +31,6 @@ use crate::broker::Broker;
 use crate::registry::Registry;
 use crate::tables::NodeAccess;
 use crate::telemetry::health::Stage;
-use crate::telemetry::scrape::Scrape;
 
 /// After so many rounds, a node has found again what it had found before its start.
 const WARM_ROUNDS: u64 = 10;

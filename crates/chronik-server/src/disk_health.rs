@@ -17,6 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_controller::{MetadataImage, UpdateBrokerStatus, WantedStatus};
 use chronik_io::sync::Mutex;
+use chronik_metrics::Scrape;
 use chronik_raft::RaftNode;
 use chronik_replication::DiskMonitor;
 use chronik_types::{ChronikVersion, DiskFault, NodeId};
@@ -27,7 +28,6 @@ use self::evidence::Evidence;
 use self::probe::Probes;
 use crate::broker::Broker;
 use crate::replica::replication::Transfer;
-use crate::telemetry::scrape::Scrape;
 
 /// How long the controller may take, and the least time between two attempts to hand it over.
 const CONTROLLER_WAIT: Duration = Duration::from_secs(5);

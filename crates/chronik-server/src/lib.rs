@@ -19,7 +19,6 @@ mod registry;
 mod remote;
 mod replica;
 mod resources;
-mod security;
 mod services;
 mod share;
 mod tables;
@@ -31,6 +30,7 @@ mod testing;
 pub use chronik_controller::MetadataImage;
 pub use chronik_controller::acl;
 pub use chronik_controller::schema_validation::SubjectStrategy;
+pub use chronik_security::audit::AUDIT_LOGGER;
 pub use coordinator::registry::interface::{
     PayloadSchema, RecordPart, RegistryAccess, RegistryEnvironment, RegistryRecord,
     RegistryRequest, RegistryResponse, RegistryRight, RegistrySize, RegistryState, SchemaId,
@@ -45,7 +45,6 @@ pub use node::inspector::{Inspector, Replica};
 pub use node::{Node, Plugins, StartError, StartupAccess};
 pub use replica::partition::ReplicaStatus;
 pub use resources::data_dir::{DISK_FORMAT, DataDirError};
-pub use security::audit::AUDIT_LOGGER;
 pub use tables::{CatalogResponse, NodeAccess, TableEngine, TableViewer};
 pub use telemetry::health::{FilesStatus, Health, Stage};
 pub use telemetry::log_levels::{LogLevel, LogLevels};

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use chronik_controller::MetadataImage;
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_io::task;
+use chronik_security::audit::Caller;
 use chronik_types::{LeaderEpoch, NodeId, Principal};
 
 use self::metrics::RegistryMetrics;
@@ -32,7 +33,6 @@ use crate::coordinator::registry::interface::{
 };
 use crate::coordinator::registry::{PARTITION, RegistryCoordinator, Unserved};
 use crate::peer::{Channel, PeerApiKey};
-use crate::security::audit::Caller;
 
 const PEER: (Channel, PeerApiKey) = (Channel::Console, PeerApiKey::Registry);
 /// How long a request waits for a leader, and between two attempts.

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use chronik_io::sync::Mutex;
+use chronik_metrics::Scrape;
 use chronik_protocol::Str;
 use chronik_types::{LogIndex, PartitionId, TopicId};
 use prometheus_client::metrics::MetricType;
@@ -36,7 +37,6 @@ use crate::broker::Broker;
 use crate::registry::Registry;
 use crate::remote::Remote;
 use crate::telemetry::log_once::LogOnce;
-use crate::telemetry::scrape::Scrape;
 
 pub(crate) type PartitionKey = (TopicId, PartitionId);
 

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use chronik_controller::MetadataImage;
 use chronik_controller::table::TableSettings;
 use chronik_io::task::BoxFuture;
+use chronik_metrics::{Scrape, Value};
 use chronik_protocol::generated::describe_tables_response::TableReport;
 use chronik_protocol::generated::{
     EraseTableRowsRequest, EraseTableRowsResponse, InspectTableResponse,
@@ -25,7 +26,6 @@ use tokio::sync::watch;
 use crate::broker::Broker;
 use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse};
 use crate::telemetry::health::Stage;
-use crate::telemetry::scrape::{Scrape, Value};
 
 /// Finding the tables reads all topics, so the next search waits this many times as long as one has taken.
 const ASSIGNMENT_PAUSE: u32 = 20;

@@ -12,6 +12,5 @@ pub(crate) mod log_once;
 pub(crate) mod metrics;
 pub(crate) mod partition_changes;
 pub(crate) mod process_metrics;
-pub(crate) mod scrape;
 pub(crate) mod stalls;
 pub(crate) mod topic_metrics;

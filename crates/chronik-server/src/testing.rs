@@ -9,6 +9,7 @@ use chronik_controller::{BrokerRegistered, MetadataEntry, MetadataImage, Metadat
 use chronik_io::fs::RealDisk;
 use chronik_io::{Clock, Env, Exit, Rng};
 use chronik_log::{LogManager, LogManagerOptions};
+use chronik_metrics::Scrape;
 use chronik_raft::Member;
 use chronik_replication::MinIsr;
 use chronik_settings::NodeConfig;
@@ -21,7 +22,6 @@ use crate::replica::manager::ReplicaManager;
 use crate::replica::replication::Replication;
 use crate::replica::replication::fetcher::Fetchers;
 use crate::resources::disk_space::DiskSpace;
-use crate::telemetry::scrape::Scrape;
 
 /// Brokers 1 and 2, unfenced. Entry 2 registers them, so that is the incarnation of both.
 pub(crate) fn two_brokers() -> MetadataImage {

@@ -92,9 +92,25 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-tls",
         ],
     ),
+    ("chronik-metrics", &[]),
+    (
+        "chronik-security",
+        &[
+            "chronik-regex",
+            "chronik-types",
+            "chronik-io",
+            "chronik-controller",
+            "chronik-settings",
+            "chronik-metrics",
+            "chronik-tls",
+            "chronik-http",
+        ],
+    ),
     (
         "chronik-server",
         &[
+            "chronik-security",
+            "chronik-metrics",
             "chronik-findings",
             "chronik-remote",
             "chronik-types",

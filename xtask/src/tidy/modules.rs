@@ -17,7 +17,7 @@ const CRATES: &[Layers] = &[
         sources: "crates/chronik-server/src/",
         levels: &[
             "resources telemetry",
-            "net peer security",
+            "net peer",
             "metadata replica",
             "coordinator",
             "broker",

@@ -24,6 +24,8 @@ const SIMULATED: &[&str] = &[
     "chronik-http",
     "chronik-settings",
     "chronik-client",
+    "chronik-metrics",
+    "chronik-security",
     "chronik-server",
     "chronik-verify",
     "chronik-sim",

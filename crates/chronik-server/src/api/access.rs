@@ -10,10 +10,10 @@ use std::sync::Arc;
 use chronik_controller::acl::{AclOperation, Acls, Resource, ResourceType};
 use chronik_controller::{ApiError, MetadataImage, TopicImage, TopicRef};
 use chronik_protocol::{ApiKey, Request};
+use chronik_security::audit::Caller;
 use chronik_types::{ErrorCode, TopicId, Uuid};
 
 use super::Context;
-use crate::security::audit::Caller;
 use crate::telemetry::health::Stage;
 
 /// Builds an API's response to a request that failed as a whole.

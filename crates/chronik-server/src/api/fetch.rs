@@ -18,10 +18,10 @@ use std::time::Duration;
 use chronik_controller::acl::AclOperation;
 use chronik_protocol::generated::fetch_request::FetchRequest;
 use chronik_protocol::generated::fetch_response::FetchResponse;
+use chronik_security::quota::RequestQuota;
 use chronik_types::{ErrorCode, Instant, IsolationLevel};
 
 use super::{Access, Context, Handled, Handler};
-use crate::security::quota::RequestQuota;
 use read::Outcome;
 use visit::Visitor;
 

@@ -10,10 +10,10 @@ use chronik_controller::{
     ApiError, ControllerRequest, ControllerResponse, ItemResult, MAX_RECORDS_PER_USER_REQUEST,
     TopicRef, TypedRequest,
 };
+use chronik_security::quota::RequestQuota;
 use chronik_types::ErrorCode;
 
 use super::Context;
-use crate::security::quota::RequestQuota;
 
 impl Context {
     /// As [`Self::submit`], within the client's quota.

@@ -5,23 +5,23 @@
 //! right password but reports a wrong one as [`Failure::Unavailable`].
 //! Absent: framing, deadlines and the delay of failures (`listener::kafka::login`).
 
-use crate::security::oidc::account;
-use crate::security::sasl::jwt::{Claims, TokenError};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::{Credentials, MetadataImage, ScramMechanism};
+use chronik_security::audit::Caller;
+use chronik_security::oidc::account;
+use chronik_security::sasl::failure::{Failure, INVALID_TOKEN, Unavailable};
+use chronik_security::sasl::jwt::{Claims, TokenError};
+use chronik_security::sasl::metrics::Login;
+use chronik_security::sasl::oauthbearer::Bearer;
+use chronik_security::sasl::scram::{Challenge, ClientFirst};
+use chronik_security::sasl::{CredentialSource, Identity, keys, plain};
 use chronik_settings::sasl::Mechanism;
 use chronik_types::{ChronikVersion, Groups, Principal};
 
 use super::Broker;
-use crate::security::audit::Caller;
-use crate::security::sasl::failure::{Failure, INVALID_TOKEN, Unavailable};
-use crate::security::sasl::metrics::Login;
-use crate::security::sasl::oauthbearer::Bearer;
-use crate::security::sasl::scram::{Challenge, ClientFirst};
-use crate::security::sasl::{CredentialSource, Identity, keys, plain};
 use crate::telemetry::health::Stage;
 
 /// A longer PLAIN message is refused before it waits for a key derivation.

@@ -11,11 +11,11 @@ use chronik_controller::acl::{
     AclOperation, Action, PatternType, Permission, Resource, ResourceType, Ruling,
     allowing_wildcard, authorize, authorize_any_topic_write,
 };
+use chronik_security::audit::Caller;
 use chronik_settings::authorization::SUPER_USERS;
 use chronik_types::{ErrorCode, Principal};
 
 use super::Broker;
-use crate::security::audit::Caller;
 
 /// How long a request waits for a starting node to load the ACLs.
 const ACL_WAIT_MAX: Duration = Duration::from_secs(2);

@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use chronik_io::{ProcessUsage, task};
+use chronik_metrics::Scrape;
 use prometheus_client::metrics::MetricType;
 
 use super::Broker;
-use crate::telemetry::scrape::Scrape;
 
 /// A status must not wait for coordinators that a hanging disk blocks.
 const SHARDS_WAIT_MAX: Duration = Duration::from_millis(500);

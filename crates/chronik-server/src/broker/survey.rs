@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use chronik_controller::{MetadataImage, TopicImage};
 use chronik_protocol::generated::describe_operations_response::NodeBackup;
+use chronik_security::tls::TlsStatus;
 use chronik_types::{CollectBTree, NodeId, PartitionId};
 
 use super::Broker;
 use super::node_reports::{NodeReport, Scope, reports};
-use crate::security::tls::TlsStatus;
 
 /// A node that takes longer to report counts as down.
 const REPORT_MAX: Duration = Duration::from_secs(1);

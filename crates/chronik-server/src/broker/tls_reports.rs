@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_io::task;
+use chronik_security::tls::{TlsStatus, unix_seconds};
 use chronik_settings::INTERNAL_LISTENER;
 use chronik_tls::rustls::pki_types::CertificateDer;
 use chronik_types::codec::{DecodeError, Reader, Writer};
@@ -25,7 +26,6 @@ use super::Broker;
 use super::message_format::MessageFormat;
 use super::node_reports::level_max;
 use crate::peer::{Channel, PeerApiKey};
-use crate::security::tls::{TlsStatus, unix_seconds};
 
 const FORMAT: MessageFormat = MessageFormat {
     what: "a TLS report",

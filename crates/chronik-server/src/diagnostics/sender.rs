@@ -9,13 +9,13 @@ use chronik_findings::text::cut;
 use chronik_findings::{Finding, Now, Subject, code};
 use chronik_http::{Proxies, Url};
 use chronik_io::sync::Mutex;
+use chronik_security::sasl::download;
 use chronik_settings::{NodeConfig, alerts};
 use chronik_tls::TlsSettings;
 use chronik_types::NodeId;
 use tokio::sync::Notify;
 
 use super::Diagnostics;
-use crate::security::sasl::download;
 
 const REQUEST_MAX: Duration = Duration::from_secs(10);
 /// The longest `Retry-After` that is obeyed.

@@ -19,6 +19,8 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use chronik_io::sync::Mutex;
 use chronik_io::task;
+use chronik_security::audit::Caller;
+use chronik_security::quota::Mute;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{ChronikVersion, NodeId, Principal, SecurityProtocol, Uuid};
 use tokio::sync::oneshot;
@@ -28,8 +30,6 @@ use crate::broker::CONSOLE_LISTENER;
 use crate::broker::node_reports::level_max;
 use crate::net::Frame;
 use crate::peer::{Channel, PeerApiKey};
-use crate::security::audit::Caller;
-use crate::security::quota::Mute;
 use crate::services::Services;
 
 const VERSION: u8 = 0;

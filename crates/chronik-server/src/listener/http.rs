@@ -27,6 +27,7 @@ use chronik_controller::acl::Resource;
 use chronik_http::guard::{Guard, Hosts};
 use chronik_io::task::{self, Owners};
 use chronik_log::Progress;
+use chronik_security::tls::TlsListener;
 use chronik_settings::Endpoint;
 use serde_json::Value;
 
@@ -35,7 +36,6 @@ use self::gateway::{Console, Gateway};
 use self::login::Viewer;
 use crate::coordinator::client_reason;
 use crate::net::bind::{BindError, bind_http};
-use crate::security::tls::TlsListener;
 use crate::services::Services;
 use crate::telemetry::health::FilesStatus;
 use crate::telemetry::health::{Health, Stage};

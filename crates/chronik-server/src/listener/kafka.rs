@@ -25,6 +25,8 @@ use chronik_findings::faults::Fault;
 use chronik_io::net::{TcpListener, TcpStream};
 use chronik_io::sync::Mutex;
 use chronik_io::{WaitCause, task};
+use chronik_security::quota::{ConnectionGate, ConnectionPermit, Mute};
+use chronik_security::sasl::failure::Failure;
 use chronik_types::Principal;
 use overflow::Overflow;
 
@@ -34,8 +36,6 @@ use crate::api::{self, Answer, ConnectionInfo, Refused};
 use crate::net::frame_reader::{Frame, FrameReader, ReadEnd};
 use crate::net::reply_writer::{Pools, ReplyWriter, WriteEnd};
 use crate::resources::memory_budget::Reservation;
-use crate::security::quota::{ConnectionGate, ConnectionPermit, Mute};
-use crate::security::sasl::failure::Failure;
 use crate::services::Services;
 
 /// Why a connection ended.

@@ -16,6 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_controller::BrokerRegistration;
 use chronik_io::task::BoxFuture;
+use chronik_security::sessions::{Digest, Grant, Origin, Session, Standing};
 use chronik_types::{ChronikVersion, LogIndex, NodeId};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
@@ -27,7 +28,6 @@ use self::wire::{Request, Response};
 use crate::broker::Broker;
 use crate::broker::node_reports::level_max;
 use crate::peer::{Channel, PeerApiKey};
-use crate::security::sessions::{Digest, Grant, Origin, Session, Standing};
 
 const HOLDERS_MAX: usize = 3;
 /// How long a login or a logout waits for a holder.

@@ -18,12 +18,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
+use chronik_metrics::Scrape;
 use chronik_raft::{Member, MemberProgress, QuorumState, RaftNode, read_member, write_member};
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{CollectBTree, LogIndex, NodeId};
 
 use crate::peer::{Channel, PeerApiKey, Peers};
-use crate::telemetry::scrape::Scrape;
 
 /// How long a leader is looked for, and waited for.
 const ANSWER_MAX: Duration = Duration::from_secs(2);

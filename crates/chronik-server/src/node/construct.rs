@@ -2,7 +2,6 @@
 
 use crate::diagnostics::{Diagnostics, EventLog, Receivers};
 use crate::progress::Progress;
-use crate::security::oidc::{self, Oidc};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
@@ -15,6 +14,13 @@ use chronik_io::task::{self, Owners};
 use chronik_io::{Env, WallReference};
 use chronik_log::LogManager;
 use chronik_raft::{Member, RaftNode, RaftOptions, RaftTiming};
+use chronik_security::Security;
+use chronik_security::audit::Audit;
+use chronik_security::oidc::{self, Oidc};
+use chronik_security::quota::Quotas;
+use chronik_security::sasl::Sasl;
+use chronik_security::sessions::Sessions;
+use chronik_security::tls::NodeTls;
 use chronik_settings::{
     Endpoint, HTTP_LISTENER, INTERNAL_LISTENER, InternalTls, NodeConfig, Voter, features,
 };
@@ -53,12 +59,6 @@ use crate::replica::replication::fetcher::Fetchers;
 use crate::resources::cold_read_throttle::ColdReadThrottle;
 use crate::resources::data_dir::DataDir;
 use crate::resources::disk_space::DiskSpace;
-use crate::security::Security;
-use crate::security::audit::Audit;
-use crate::security::quota::Quotas;
-use crate::security::sasl::Sasl;
-use crate::security::sessions::Sessions;
-use crate::security::tls::NodeTls;
 use crate::services::Services;
 use crate::share::Shares;
 use crate::tables::{TableEngine, Tables};

@@ -3,13 +3,13 @@
 //! Absent: the trust stores of clients and of other nodes. This node's own stands in for the latter.
 
 use crate::diagnostics::Receivers;
-use crate::security::oidc;
 use chronik_io::Clock;
 use chronik_io::fs::Disk;
+use chronik_security::oidc;
+use chronik_security::tls::{NodeTls, TlsListener, unix_seconds};
 use chronik_settings::{INTERNAL_LISTENER, NodeConfig};
 
 use super::listeners::advertised_internal;
-use crate::security::tls::{NodeTls, TlsListener, unix_seconds};
 
 /// Loads all stores as a start would, and returns a warning for each certificate that is likely to be
 /// refused. Blocks on the file system.

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use chronik_controller::{MetadataImage, ScramMechanism};
 use chronik_io::task::{self, BoxFuture};
+use chronik_security::sasl::keys;
 use chronik_types::Principal;
 
 use crate::broker::Broker;
 use crate::listener::internal_client::InternalClient;
 use crate::remote::Remote;
-use crate::security::sasl::keys;
 use crate::services::Services;
 use crate::tables::NodeAccess;
 use crate::telemetry::health::FilesStatus;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_metrics::Scrape;
 use chronik_protocol::generated::describe_quorum_response::NodeLink;
 use chronik_types::{AsideCause, LinkFailure, NodeId};
 use chronik_variants::BrokenVariant;
@@ -10,7 +11,6 @@ use prometheus_client::metrics::MetricType;
 
 use super::Progress;
 use crate::replica::partition::Partition;
-use crate::telemetry::scrape::Scrape;
 
 /// A link whose probes have failed for this long is reported, and so is a partition that has committed nothing.
 const REPORTED_AFTER: Duration = Duration::from_secs(3);

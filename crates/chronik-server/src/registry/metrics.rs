@@ -1,10 +1,10 @@
 //! The schema registry and schema validation on `/metrics`.
 
+use chronik_metrics::Scrape;
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 
 use super::Registry;
-use crate::telemetry::scrape::Scrape;
 
 const STATUS_CLASSES: [&str; 3] = ["2xx", "4xx", "5xx"];
 

@@ -13,12 +13,12 @@ use chronik_controller::schema_validation::{
     VALUE_STRATEGY, VALUE_VALIDATION,
 };
 use chronik_controller::{ApiError, ConfigResource, MetadataImage};
+use chronik_security::audit::Caller;
 use chronik_settings::REGISTRY_LISTENER;
 use chronik_types::{ErrorCode, TopicName};
 
 use super::{Registry, RegistryCall};
 use crate::coordinator::registry::interface::RegistryRequest;
-use crate::security::audit::Caller;
 
 /// A registry that takes longer does not hold the setting back.
 const CHECK_MAX: Duration = Duration::from_secs(3);

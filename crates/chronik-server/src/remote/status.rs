@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 
 use chronik_controller::{Capability, MetadataImage};
+use chronik_metrics::Scrape;
 use chronik_protocol::Str;
 use chronik_protocol::generated::describe_operations_response::NodeBackup;
 use chronik_remote::{StoreIds, Version};
@@ -14,7 +15,6 @@ use chronik_types::{NodeId, PartitionId, Timestamp, TopicId, Uuid};
 use prometheus_client::metrics::MetricType;
 
 use super::Remote;
-use crate::telemetry::scrape::Scrape;
 
 /// A backup is behind after two intervals and this long.
 const BEHIND_MARGIN_MS: i64 = 5_000;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use chronik_controller::{
     AlterToken, ControllerRequest, ControllerResponse, CreateAdmin, Credentials, TokenChange,
 };
+use chronik_security::sasl::keys;
 use chronik_types::ChronikVersion;
 
 use crate::broker::Broker;
-use crate::security::sasl::keys;
 use crate::telemetry::health::Stage;
 
 const RETRY: Duration = Duration::from_millis(200);

@@ -8,13 +8,13 @@
 use std::sync::Arc;
 
 use chronik_io::task;
+use chronik_security::tls::{TlsListener, unix_seconds};
 use chronik_settings::{HTTP_LISTENER, INTERNAL_LISTENER};
 use chronik_tls::{StoreKind, Stores};
 use chronik_types::NodeId;
 
 use crate::broker::Broker;
 use crate::broker::tls_reports::{Candidate, Verdict};
-use crate::security::tls::{TlsListener, unix_seconds};
 
 const OTHER_CA: &str = "to replace the CA, first add the new one to the trust store of every node";
 

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use chronik_log::{IntegrityStats, LogStats, SYNC_MICROS_BOUNDS};
+use chronik_metrics::{Scrape, Value};
 use prometheus_client::metrics::MetricType;
-
-use super::scrape::{Scrape, Value};
 
 /// The most uncleanable partitions that get a series of their own.
 const UNCLEANABLE_MAX: usize = 100;

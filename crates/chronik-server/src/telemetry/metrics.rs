@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use chronik_controller::MetadataImage;
+use chronik_metrics::{PREFIX, Scrape};
 use chronik_protocol::{ApiKey, Response};
 use chronik_types::{ErrorCode, NodeId};
 use prometheus_client::encoding::EncodeLabelSet;
@@ -16,7 +17,6 @@ use prometheus_client::registry::{Registry, Unit};
 use serde_json::{Value, json};
 
 use super::history::TrafficCounters;
-use super::scrape::{PREFIX, Scrape};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
 struct Error {

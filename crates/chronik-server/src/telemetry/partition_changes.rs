@@ -5,10 +5,9 @@
 
 use chronik_controller::{MetadataDelta, MetadataImage, PartitionRegistration};
 use chronik_io::sync::Mutex;
+use chronik_metrics::Scrape;
 use chronik_types::NodeId;
 use prometheus_client::metrics::MetricType;
-
-use super::scrape::Scrape;
 
 /// The counters of ISR changes and leader elections.
 #[derive(Debug, Default)]

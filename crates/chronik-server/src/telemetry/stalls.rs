@@ -6,9 +6,8 @@ use std::fmt;
 use std::time::Duration;
 
 use chronik_io::{Env, WaitCause};
+use chronik_metrics::Scrape;
 use chronik_types::Instant;
-
-use super::scrape::Scrape;
 
 /// A wait that lasts this long is a stall.
 const STALL_AFTER: Duration = Duration::from_secs(4);

@@ -10,11 +10,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_log::Appended;
+use chronik_metrics::Scrape;
 use chronik_types::{Instant, TopicId, TopicName};
 use prometheus_client::metrics::MetricType;
 use serde_json::{Value, json};
-
-use super::scrape::Scrape;
 
 /// The most topics with series of their own: 10,000 series, as for consumer lag.
 const TOPICS_MAX: usize = 2_500;

@@ -414,6 +414,23 @@ fn every_logger_name_still_covers_its_events() {
             &mut sources,
         );
     }
+    let mut security = Vec::new();
+    modules(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("../chronik-security/src"),
+        "chronik_server::security",
+        &mut security,
+    );
+    for (module, source) in &security {
+        for call in source.split("tracing::").skip(1) {
+            let target = call.split(',').next().unwrap();
+            assert!(
+                target.ends_with(&format!("target: {module:?}"))
+                    || target.ends_with("target: AUDIT_LOGGER"),
+                "{module}: {target}"
+            );
+        }
+    }
+    sources.extend(security);
     for (logger, events) in section("loggers") {
         let filter = chronik_settings::loggers::with_logger_aliases(logger);
         let covers = |module: &str| filter.split(',').any(|name| module.starts_with(name));

@@ -1,7 +1,7 @@
 //! SASL messages: PLAIN, both messages of a SCRAM client, OAUTHBEARER with its JWT, and a JWKS. The
 //! first byte chooses the message.
 //!
-//! The server's private modules are included by path, which keeps the server out of this build.
+//! The parsers are included by path, which keeps their crate's dependencies out of this build.
 
 #![no_main]
 #![allow(dead_code, reason = "only the parsers are fuzzed")]
@@ -9,7 +9,7 @@
 // The included modules find the few settings that they need here.
 extern crate self as chronik_settings;
 
-#[path = "../../../../crates/chronik-server/src/security/sasl"]
+#[path = "../../../../crates/chronik-security/src/sasl"]
 mod sasl {
     pub(crate) mod failure;
     pub(crate) mod jwt;

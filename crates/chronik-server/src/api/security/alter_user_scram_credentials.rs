@@ -17,11 +17,11 @@ use chronik_protocol::generated::AlterUserScramCredentialsRequest as Request;
 use chronik_protocol::generated::alter_user_scram_credentials_response::{
     AlterUserScramCredentialsResponse as Response, AlterUserScramCredentialsResult as UserResult,
 };
+use chronik_security::sasl::keys;
 use chronik_settings::sasl::Mechanism;
 use chronik_types::{CollectBTree, ErrorCode, Principal};
 
 use super::super::{Access, Context, Handled, Handler, message};
-use crate::security::sasl::keys;
 
 /// The client's own timeout governs; this is what Kafka's clients use.
 const TIMEOUT_MS: i32 = 30_000;

@@ -19,11 +19,11 @@ use chronik_protocol::generated::{
     DescribeDelegationTokenResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
+use chronik_security::sasl::keys;
 use chronik_settings::sasl::TokenConfig;
 use chronik_types::{CollectBTree, ErrorCode, Principal, Timestamp, Uuid};
 
 use super::super::{Access, Context, Handled, Handler};
-use crate::security::sasl::keys;
 
 /// The client's own timeout governs; this is what Kafka's clients use.
 const TIMEOUT_MS: i32 = 30_000;

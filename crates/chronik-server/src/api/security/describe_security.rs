@@ -13,12 +13,12 @@ use chronik_protocol::generated::describe_security_response::{
     DescribeSecurityResponse as Response, DescribedCertificate, DescribedEntryPoint,
     DescribedFinding,
 };
+use chronik_security::oidc::check::escape_as_user;
+use chronik_security::tls::first_to_expire;
 use chronik_settings::EntryPoint;
 
 use super::super::{Access, Context, Handled, Handler, message};
 use crate::broker::Broker;
-use crate::security::oidc::check::escape_as_user;
-use crate::security::tls::first_to_expire;
 
 const DAY_MS: i64 = 86_400_000;
 

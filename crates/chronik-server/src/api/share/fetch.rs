@@ -16,13 +16,13 @@ use chronik_protocol::generated::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse,
 };
 use chronik_protocol::generated::{ShareFetchRequest, ShareFetchResponse as Response};
+use chronik_security::quota::RequestQuota;
 use chronik_types::{ErrorCode, Instant, PartitionId, TopicId};
 
 use super::super::{Access, Completed, Context, Handled, Handler};
 use super::{Exchange, FINAL_EPOCH};
 use crate::replica::error_code::may_be_outdated;
 use crate::replica::partition::FetchWaiter;
-use crate::security::quota::RequestQuota;
 use crate::share::{PartitionKey, SharePartition, Wanted};
 use crate::telemetry::clients::Direction;
 

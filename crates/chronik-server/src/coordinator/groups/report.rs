@@ -8,13 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_controller::MetadataImage;
 use chronik_coordinator::{Facts, GroupShard, GroupState, GroupView};
+use chronik_metrics::Scrape;
 use chronik_protocol::{Limits, Str, decode_assignment};
 use chronik_types::{Offset, PartitionId};
 use prometheus_client::metrics::MetricType;
 use serde_json::{Value, json};
 
 use super::GroupCoordinator;
-use crate::telemetry::scrape::Scrape;
 
 /// Series of lag at most, and as many of groups: an operator's Prometheus pays for each.
 const SERIES_MAX: usize = 10_000;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use chronik_coordinator::transaction::{TransactionShard, TransactionState};
+use chronik_metrics::Scrape;
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::TransactionCoordinator;
-use crate::telemetry::scrape::Scrape;
 
 /// What the coordinator and its marker sender count.
 #[derive(Default)]

@@ -3,11 +3,11 @@
 //! A report is `null` if the user may not have it. A list is `items`; later versions only add keys.
 
 use chronik_controller::acl::{AclOperation, Resource};
+use chronik_security::audit::Caller;
 use chronik_types::Uuid;
 use serde_json::{Value, json};
 
 use crate::broker::Broker;
-use crate::security::audit::Caller;
 
 /// The most followers in a report.
 const FOLLOWERS_MAX: usize = 2000;

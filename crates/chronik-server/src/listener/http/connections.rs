@@ -14,6 +14,7 @@ use axum::http::header::CONNECTION;
 use axum::{Extension, Router};
 use chronik_io::net::real::TcpListener;
 use chronik_io::task;
+use chronik_security::tls::TlsListener;
 use chronik_settings::HTTP_LISTENER;
 use chronik_tls::{HandshakeError, ReadHalf, WriteHalf, looks_like_tls};
 use chronik_types::Principal;
@@ -25,7 +26,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
 
 use super::login::Client;
-use crate::security::tls::TlsListener;
 
 const UNEXPECTED_TLS: &str = "the client uses HTTPS, and chronik.http.tls is false";
 const UNMAPPED_CERTIFICATE: &str =

@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chronik_metrics::Scrape;
 use chronik_types::{CollectBTree, NodeId};
 use prometheus_client::metrics::MetricType;
 
 use crate::broker::Broker;
-use crate::telemetry::scrape::Scrape;
 
 #[derive(Clone, Copy, Default)]
 struct Lag {

@@ -16,6 +16,10 @@ use bytes::Bytes;
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_io::task::BoxFuture;
 use chronik_remote::CatalogTopic;
+use chronik_security::audit::Caller;
+use chronik_security::sasl::failure::Failure;
+use chronik_security::sasl::{CredentialSource, Identity};
+use chronik_security::sessions::{Account, Grant, Origin, Session, digest, trusted_for_http};
 use chronik_types::{CollectBTree, NodeId, Principal};
 
 use super::super::sessions::{self, Refusal, Token};
@@ -25,10 +29,6 @@ use crate::broker::CONSOLE_LISTENER;
 use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse};
 use crate::listener::forwarded::{ConsoleRequest, Forwarded};
 use crate::registry::RegistryCall;
-use crate::security::audit::Caller;
-use crate::security::sasl::failure::Failure;
-use crate::security::sasl::{CredentialSource, Identity};
-use crate::security::sessions::{Account, Grant, Origin, Session, digest, trusted_for_http};
 use crate::services::Services;
 
 /// Builds the routes that serve every path that the node has no route for.

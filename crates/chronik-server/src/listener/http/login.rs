@@ -17,6 +17,10 @@ use base64::engine::general_purpose::STANDARD;
 use chronik_controller::Credentials;
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_io::sync::Mutex;
+use chronik_security::audit::Caller;
+use chronik_security::sasl::Identity;
+use chronik_security::sasl::failure::Failure;
+use chronik_security::sessions::Grant;
 use chronik_settings::broker::BrokerSettings;
 use chronik_settings::{HTTP_LISTENER, HttpClient, HttpLogin};
 use chronik_types::{Principal, Timestamp};
@@ -24,10 +28,6 @@ use chronik_types::{Principal, Timestamp};
 use super::Pages;
 use crate::broker::Broker;
 use crate::broker::authentication::Attempt;
-use crate::security::audit::Caller;
-use crate::security::sasl::Identity;
-use crate::security::sasl::failure::Failure;
-use crate::security::sessions::Grant;
 use crate::services::Services;
 
 /// The name of this listener in the audit log and in metrics.

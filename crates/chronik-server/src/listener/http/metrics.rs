@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chronik_io::{ProcessUsage, task};
+use chronik_metrics::Scrape;
 use chronik_types::{Timestamp, TopicId};
 use prometheus_client::metrics::MetricType;
 
 use crate::broker::{Broker, budget_usage};
 use crate::services::Services;
 use crate::telemetry::metrics::PartitionCounts;
-use crate::telemetry::scrape::Scrape;
 use crate::telemetry::{log_metrics, process_metrics, stalls};
 
 /// The media type of what `prometheus-client` writes.

@@ -17,6 +17,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use chronik_http::guard::{Guard, Hosts};
 use chronik_io::task::Owners;
+use chronik_security::sasl::failure::Failure;
 use chronik_settings::{Endpoint, NodeConfig, REGISTRY_LISTENER};
 use chronik_types::Principal;
 use tokio::sync::Semaphore;
@@ -29,7 +30,6 @@ use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse}
 use crate::net::bind::{BindError, bind_http};
 use crate::registry::RegistryCall;
 use crate::resources::memory_budget::{Budget, Reservation};
-use crate::security::sasl::failure::Failure;
 
 /// The media types of a response, the preferred one first.
 const MEDIA_TYPES: [&str; 3] = [
@@ -57,7 +57,7 @@ struct Listener {
 pub(crate) async fn serve(
     endpoint: &Endpoint,
     config: &NodeConfig,
-    tls: Option<Arc<crate::security::tls::TlsListener>>,
+    tls: Option<Arc<chronik_security::tls::TlsListener>>,
     pages: super::Pages,
     tasks: &mut Owners,
 ) -> Result<SocketAddr, BindError> {

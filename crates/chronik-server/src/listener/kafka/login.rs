@@ -18,6 +18,9 @@ use chronik_protocol::generated::{
 use chronik_protocol::{
     ApiKey, Limits, Request, Response, Rope, decode_request_header, encode_response,
 };
+use chronik_security::sasl::failure::Failure;
+use chronik_security::sasl::sessions::{Registration, Revocation};
+use chronik_security::sasl::{CredentialSource, Identity};
 use chronik_settings::sasl::{Mechanism, SaslListener};
 use chronik_types::{ErrorCode, Instant};
 
@@ -26,9 +29,6 @@ use crate::api::{self, Answer, Refused};
 use crate::broker::authentication::{Attempt, Exchange, Step};
 use crate::net::{Frame, Reply};
 use crate::resources::request_budget::RequestReservation;
-use crate::security::sasl::failure::Failure;
-use crate::security::sasl::sessions::{Registration, Revocation};
-use crate::security::sasl::{CredentialSource, Identity};
 
 /// A client needs a second ApiVersions request if the node does not know its first one's version.
 const API_VERSIONS_MAX: usize = 3;

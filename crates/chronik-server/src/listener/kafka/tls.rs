@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use chronik_findings::faults::Fault;
 use chronik_io::net::TcpStream;
+use chronik_security::audit::Caller;
+use chronik_security::tls::TlsListener;
 use chronik_tls::{HandshakeError, ReadHalf, WriteHalf};
 use chronik_types::Principal;
 
 use crate::api::ConnectionInfo;
 use crate::broker::Broker;
-use crate::security::audit::Caller;
-use crate::security::tls::TlsListener;
 
 /// A client certificate in the audit log.
 const MECHANISM: &str = "SSL";

@@ -5,6 +5,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use chronik_security::oidc::OidcError;
+use chronik_security::sessions::{Claim, Digest, Refreshed, Session};
 use futures_util::StreamExt as _;
 use futures_util::future::{OptionFuture, join_all};
 use futures_util::stream::FuturesUnordered;
@@ -13,8 +15,6 @@ use super::wire::Request;
 use super::{call, gather, majority};
 use crate::broker::Broker;
 use crate::broker::authentication::Attempt;
-use crate::security::oidc::OidcError;
-use crate::security::sessions::{Claim, Digest, Refreshed, Session};
 
 const CONCURRENT_MAX: usize = 64;
 

@@ -4,10 +4,10 @@
 
 use std::fmt;
 
+use chronik_security::sessions::{Digest, digest, random_secret};
 use chronik_types::NodeId;
 
 use super::HOLDERS_MAX;
-use crate::security::sessions::{Digest, digest, random_secret};
 
 /// It has no `Debug`, because it is a secret.
 pub(in crate::listener) struct Token {

@@ -26,14 +26,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::{ScramMechanism, SecretBytes};
+use chronik_security::sasl::CredentialSource;
+use chronik_security::sessions::{
+    Account, Claim, Digest, Grant, Origin, Refreshed, Renewal, Session, UserInfoParts,
+};
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{LogIndex, Principal, Timestamp};
 
 use crate::broker::message_format::MessageFormat;
-use crate::security::sasl::CredentialSource;
-use crate::security::sessions::{
-    Account, Claim, Digest, Grant, Origin, Refreshed, Renewal, Session, UserInfoParts,
-};
 
 const FORMAT: MessageFormat = MessageFormat {
     what: "a session message",

@@ -77,7 +77,7 @@ async fn ask<R: Request>(node: Arc<Services>, version: i16, request: R) -> Vec<i
         software: OnceLock::new(),
         share: OnceLock::new(),
         activity: None,
-        mute: crate::security::quota::Mute::default(),
+        mute: chronik_security::quota::Mute::default(),
     });
     let admitted = api::admit(node, connection, frame).await;
     let answer = admitted.unwrap().await.unwrap();

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_io::sync::Mutex;
+use chronik_metrics::Scrape;
 use chronik_settings::broker::ReplicationRates;
 use chronik_types::Instant;
 use prometheus_client::metrics::MetricType;
@@ -32,7 +33,6 @@ pub(crate) use queue::BacklogQueue;
 pub(crate) use replicas::{ThrottleLists, ThrottledReplicas};
 
 use super::wire::Grant;
-use crate::telemetry::scrape::Scrape;
 
 /// One of a node's rates.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

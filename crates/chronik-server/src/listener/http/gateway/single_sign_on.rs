@@ -2,6 +2,9 @@
 
 use axum::http::request::Parts;
 use chronik_io::task::BoxFuture;
+use chronik_security::oidc::{Oidc, OidcError};
+use chronik_security::sasl::CredentialSource;
+use chronik_security::sessions::{Grant, Renewal, Session};
 use chronik_types::ChronikVersion;
 
 use super::{Gateway, LoginError, origin};
@@ -9,9 +12,6 @@ use crate::broker::Broker;
 use crate::broker::authentication::Attempt;
 use crate::listener::http::login::Client;
 use crate::listener::sessions;
-use crate::security::oidc::{Oidc, OidcError};
-use crate::security::sasl::CredentialSource;
-use crate::security::sessions::{Grant, Renewal, Session};
 
 impl Gateway {
     /// The URL of the provider's login page, and the secret that the browser must keep. With `prompts`, the provider

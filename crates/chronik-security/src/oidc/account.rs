@@ -1,0 +1,96 @@
+//! Reads a person's account from verified claims, without I/O.
+
+use chronik_http::oidc::{excerpt, is_same_issuer};
+use chronik_settings::oidc::OidcConfig;
+use chronik_types::{Groups, Principal};
+use serde_json::Value;
+
+use crate::sasl::jwt::{TokenError, audiences, groups};
+use crate::sessions::UserInfoParts;
+
+const NAME_BYTES_MAX: usize = 512;
+const FALLBACK_GROUPS_CLAIMS: [&str; 2] = ["cognito:groups", "urn:zitadel:iam:org:project:roles"];
+/// The claims that name a token's client: of OpenID Connect, RFC 9068, Okta and Entra ID.
+const CLIENT_CLAIMS: [&str; 4] = ["azp", "client_id", "cid", "appid"];
+
+/// Whether a token that a listener has accepted was issued to `chronik login` or to the console.
+pub fn is_of_person(config: &OidcConfig, claims: &Value) -> bool {
+    let has_own_issuer =
+        (claims["iss"].as_str()).is_some_and(|issuer| is_same_issuer(issuer, &config.issuer));
+    // Some providers issue access tokens under a second issuer.
+    let is_own = |client: &str| {
+        client == config.cli_client_id || (has_own_issuer && client == config.client_id)
+    };
+    match CLIENT_CLAIMS
+        .into_iter()
+        .find_map(|name| claims[name].as_str())
+    {
+        Some(client) => is_own(client),
+        None => audiences(claims).any(is_own),
+    }
+}
+
+/// The name of the claim that has the groups, if there is one.
+fn groups_claim<'a>(config: &'a OidcConfig, claims: &Value) -> Option<&'a str> {
+    let fallbacks = FALLBACK_GROUPS_CLAIMS
+        .into_iter()
+        .filter(|_| config.groups_claim == "groups");
+    let mut names = std::iter::once(config.groups_claim.as_str()).chain(fallbacks);
+    names.find(|name| groups::has_claim(claims, name))
+}
+
+/// `Oidc:NAME` with its groups. A scope can leave out their claim, which must not escape a DENY.
+pub fn principal(config: &OidcConfig, claims: &Value) -> Result<Principal, TokenError> {
+    let name = claims[&config.name_claim].as_str();
+    let name = name.filter(|name| !name.trim().is_empty() && name.len() <= NAME_BYTES_MAX);
+    let name = name.ok_or(TokenError::AccountName)?;
+    let verified = &claims["email_verified"];
+    if config.name_claim == "email" && verified != true && verified != "true" {
+        return Err(TokenError::UnverifiedEmail);
+    }
+    let groups = match groups_claim(config, claims) {
+        Some(claim) => groups::read(claims, claim)?,
+        // A link in place of the groups is refused.
+        None => groups::read(claims, &config.groups_claim).map(|_| Groups::Unknown)?,
+    };
+    Ok(Principal::oidc(name).with_groups(groups))
+}
+
+/// For the console's pages only: users may be able to choose it.
+pub(super) fn display_name(claims: &Value) -> String {
+    let mut names = ["name", "preferred_username", "email", "sub"]
+        .into_iter()
+        .filter_map(|claim| claims[claim].as_str());
+    excerpt(
+        names
+            .find(|name| !name.trim().is_empty())
+            .unwrap_or_default(),
+    )
+}
+
+/// What a response of UserInfo has. For a disabled account, Authelia's has neither part.
+pub(super) fn parts(config: &OidcConfig, info: &Value) -> UserInfoParts {
+    let mut names = ["name", "preferred_username", "email", "username"].into_iter();
+    UserInfoParts {
+        person: names.any(|claim| info[claim].as_str().is_some_and(|text| !text.is_empty())),
+        groups: groups_claim(config, info).is_some(),
+    }
+}
+
+pub(super) fn remove_groups(config: &OidcConfig, claims: &mut Value) {
+    if let Some((path, all)) = groups_claim(config, claims).zip(claims.as_object_mut()) {
+        all.retain(|name, _| name != path && !path.starts_with(&format!("{name}.")));
+    }
+}
+
+/// A session keeps its name, and may gain groups. The error says what it would lose.
+pub(super) fn check_successor(before: &Principal, after: &Principal) -> Result<(), String> {
+    if before != after {
+        return Err(format!("the account is now {after}"));
+    }
+    let kept = after.groups().principals();
+    match (before.groups().principals().iter()).find(|group| kept.binary_search(group).is_err()) {
+        Some(lost) => Err(format!("the account is no longer in {lost}")),
+        None => Ok(()),
+    }
+}

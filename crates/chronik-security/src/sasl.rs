@@ -1,0 +1,161 @@
+//! SASL: the mechanisms, and the state that a node's logins share.
+//!
+//! `scram`, `plain`, `oauthbearer`, `jwt` and `keys` are pure. No secret reaches `Debug`, an error or
+//! a metric. Absent: the order of steps (`broker::authentication`), framing
+//! (`listener::kafka::login`), and Kerberos.
+
+pub mod download;
+pub mod failure;
+pub mod jwks;
+pub mod jwt;
+pub mod keys;
+pub mod metrics;
+pub mod oauthbearer;
+pub mod passwords;
+pub mod plain;
+pub mod scram;
+pub mod sessions;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller::{Credentials, ScramMechanism, SecretBytes};
+use chronik_http::Proxies;
+use chronik_io::sync::Mutex;
+use chronik_io::{Clock, Env};
+use chronik_settings::NodeConfig;
+use chronik_types::{Instant, Principal, Timestamp};
+
+use self::jwks::Jwks;
+use self::metrics::LoginMetrics;
+use self::passwords::PasswordChecker;
+use self::sessions::Sessions;
+
+/// Logins share one read barrier in this time, so that a flood does not load the controller.
+const BARRIER_SPACING: Duration = Duration::from_millis(10);
+
+/// What the logins of a node share.
+pub struct Sasl {
+    pub passwords: PasswordChecker,
+    pub sessions: Sessions,
+    pub metrics: LoginMetrics,
+    /// `chronik.admin.password`, or the content of its file.
+    pub admin_password: Option<SecretBytes>,
+    /// The signing keys for each listener with OAUTHBEARER.
+    pub jwks: BTreeMap<String, Arc<Jwks>>,
+    /// When the latest read barrier for logins began, or will begin.
+    barrier_start: Mutex<Instant>,
+    clock: Clock,
+}
+
+impl Sasl {
+    /// Fails if the admin's password file, a JWKS file or a trust store cannot be used.
+    pub fn new(env: &Env, config: &NodeConfig, proxies: &Proxies) -> Result<Self, String> {
+        let mut jwks = BTreeMap::new();
+        for (name, listener) in &config.sasl.listeners {
+            if let Some(oauth) = &listener.oauth {
+                let shared = config.oidc().filter(|oidc| {
+                    oauth.tls.truststore.is_none() && oidc.is_at_provider(&oauth.jwks_url)
+                });
+                let keys = Jwks::new(env, oauth.clone(), shared.map(|oidc| oidc.tls), proxies)
+                    .map_err(|problem| format!("OAUTHBEARER on listener {name}: {problem}"))?;
+                jwks.insert(name.clone(), Arc::new(keys));
+            }
+        }
+        let admin_password = match &config.sasl.admin_password_file {
+            Some(path) => Some(read_password(env, path).map_err(|problem| {
+                format!("chronik.admin.password.file {}: {problem}", path.display())
+            })?),
+            None => config.sasl.admin_password.clone(),
+        };
+        if config.sasl.is_unused {
+            tracing::warn!(
+                target: "chronik_server::security::sasl",
+                event = "sasl_unused",
+                "the SASL settings have no effect, because no listener uses SASL_PLAINTEXT or SASL_SSL"
+            );
+        }
+        Ok(Self {
+            admin_password,
+            passwords: PasswordChecker::new(env.clock.clone()),
+            sessions: Sessions::default(),
+            metrics: LoginMetrics::default(),
+            jwks,
+            barrier_start: Mutex::new(env.clock.now()),
+            clock: env.clock.clone(),
+        })
+    }
+
+    /// Waits until the next read barrier for logins may begin.
+    pub async fn pace_read_barrier(&self) {
+        let now = self.clock.now();
+        let start = {
+            let mut start = self.barrier_start.lock();
+            if *start <= now {
+                *start = now.max(*start + BARRIER_SPACING);
+            }
+            *start
+        };
+        if start > now {
+            self.clock.sleep_until(start).await;
+        }
+    }
+}
+
+/// The file's content without its final line break.
+fn read_password(env: &Env, path: &Path) -> Result<SecretBytes, String> {
+    let bytes = download::read_file(&*env.disk, path)?;
+    let text = chronik_io::text::decode_secret(&bytes).map_err(|error| error.to_string())?;
+    if chronik_io::text::has_stray_white_space(&text) {
+        tracing::warn!(
+            target: "chronik_server::security::sasl",
+            event = "admin_password_white_space",
+            "the password in chronik.admin.password.file has several lines, or white space at an end; all of it counts"
+        );
+    }
+    match text.as_str() {
+        "" => Err("the file is empty".to_owned()),
+        password => Ok(SecretBytes(password.into())),
+    }
+}
+
+/// The result of a successful login.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Identity {
+    pub principal: Principal,
+    pub source: CredentialSource,
+    /// When the token that the client logged in with expires.
+    pub expiry: Option<Timestamp>,
+}
+
+/// Where the credential of a login is kept.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum CredentialSource {
+    /// The metadata log has it for this user. With its stored key, if the login was over HTTP or the
+    /// metadata may have been outdated.
+    Scram(String, ScramMechanism, Option<SecretBytes>),
+    /// The metadata log has the delegation token with this id.
+    DelegationToken(String),
+    /// In `sasl.jaas.config`, or with an identity provider.
+    External,
+}
+
+impl CredentialSource {
+    /// Whether the credential was deleted or has expired. A changed password counts only if the login
+    /// was over HTTP or may have come after the change.
+    pub fn is_revoked(&self, stored: &Credentials, now: Timestamp) -> bool {
+        match self {
+            Self::Scram(user, mechanism, unconfirmed) => {
+                stored.scram(user, *mechanism).is_none_or(|now| {
+                    unconfirmed
+                        .as_ref()
+                        .is_some_and(|key| *key != now.stored_key)
+                })
+            }
+            Self::DelegationToken(id) => stored.token(id).is_none_or(|t| t.is_expired(now)),
+            Self::External => false,
+        }
+    }
+}

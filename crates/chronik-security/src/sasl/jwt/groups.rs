@@ -1,0 +1,117 @@
+//! The groups in a token's claims. A list that cannot be read in full refuses the token, or a DENY could be missed.
+
+use chronik_types::Groups;
+use serde_json::Value;
+
+use super::TokenError;
+
+/// Each connection and each console session holds its groups in memory.
+pub(super) const COUNT_MAX: usize = 500;
+pub(super) const KIB_MAX: usize = 16;
+
+/// Without the claim a user has no groups, because providers leave out an empty list.
+pub fn read(claims: &Value, path: &str) -> Result<Groups, TokenError> {
+    // OpenID Connect's distributed claims, which Entra ID uses above 200 groups, and Entra's flag for the same.
+    let is_linked = splits(path).any(|(name, _)| claims["_claim_names"].get(name).is_some());
+    if is_linked || (path == "groups" && claims.get("hasgroups").is_some_and(|flag| flag != false))
+    {
+        return Err(TokenError::IncompleteGroups);
+    }
+    let names: Option<Vec<_>> = match find(claims, path)? {
+        None | Some(Value::Null) => Some(Vec::new()),
+        Some(Value::Array(items)) => items.iter().map(Value::as_str).collect(),
+        // Elsewhere an object means that the path ends too early.
+        Some(Value::Object(roles)) if path.starts_with("urn:zitadel:") => {
+            Some(roles.keys().map(String::as_str).collect())
+        }
+        Some(single) => single.as_str().map(|name| vec![name]),
+    };
+    let names = names.ok_or(TokenError::MalformedGroups)?;
+    if names.len() > COUNT_MAX || names.iter().map(|name| name.len()).sum::<usize>() > KIB_MAX << 10
+    {
+        return Err(TokenError::TooManyGroups);
+    }
+    Ok(Groups::named(names))
+}
+
+pub(crate) fn has_claim(claims: &Value, path: &str) -> bool {
+    matches!(find(claims, path), Ok(Some(value)) if !value.is_null())
+}
+
+/// A claim's own name can have dots, as a URL has, so the longest name that exists counts.
+fn find<'a>(object: &'a Value, path: &str) -> Result<Option<&'a Value>, TokenError> {
+    match splits(path).find_map(|(name, rest)| Some((object.get(name)?, rest))) {
+        None => Ok(None),
+        Some((value, None)) => Ok(Some(value)),
+        Some((inner @ (Value::Object(_) | Value::Null), Some(rest))) => find(inner, rest),
+        Some(_) => Err(TokenError::MalformedGroups),
+    }
+}
+
+/// Each way to read a path as a name and the path below it, the longest name first.
+fn splits(path: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
+    let shorter = path
+        .rmatch_indices('.')
+        .map(|(at, _)| (&path[..at], Some(&path[at + 1..])));
+    std::iter::once((path, None)).chain(shorter)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn groups_are_read_in_full_or_refused() {
+        use TokenError::{IncompleteGroups, MalformedGroups, TooManyGroups};
+        for (path, claims, expected) in [
+            (
+                "groups",
+                json!({"groups": ["b", "/a c"]}),
+                Ok(vec!["/a c", "b"]),
+            ),
+            ("groups", json!({"groups": "a"}), Ok(vec!["a"])),
+            ("groups", json!({}), Ok(vec![])),
+            (
+                "https://a.example/groups",
+                json!({"https://a.example/groups": ["a"]}),
+                Ok(vec!["a"]),
+            ),
+            (
+                "access.my.app.roles",
+                json!({"access": {"my.app": {"roles": ["a"]}}}),
+                Ok(vec!["a"]),
+            ),
+            (
+                "roles",
+                json!({"roles": ["a"], "_claim_names": {"groups": "src1"}}),
+                Ok(vec!["a"]),
+            ),
+            (
+                "groups",
+                json!({"groups": ["a"], "_claim_names": {"groups": "src1"}}),
+                Err(IncompleteGroups),
+            ),
+            ("groups", json!({"hasgroups": true}), Err(IncompleteGroups)),
+            ("groups", json!({"groups": ["a", 7]}), Err(MalformedGroups)),
+            (
+                "groups.name",
+                json!({"groups": [{"name": "a"}]}),
+                Err(MalformedGroups),
+            ),
+            (
+                "groups",
+                json!({"groups": vec!["a"; 501]}),
+                Err(TooManyGroups),
+            ),
+            (
+                "groups",
+                json!({"groups": "a".repeat(16_385)}),
+                Err(TooManyGroups),
+            ),
+        ] {
+            assert_eq!(read(&claims, path), expected.map(Groups::named), "{claims}");
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! When one holder has the provider confirm a single sign-on, without I/O.
+//!
+//! ```text
+//! age of the confirmation   below 1 interval   below 3 intervals           from then on
+//! a request                 is served          is served, and refreshes    waits for a refresh
+//! ```
+//! A provider may accept a refresh token only once. So a holder first claims the refresh from a majority, which refuses
+//! an outdated token and a second claimant. If the claimant fails between the provider's response and its report, the
+//! new token is lost, and such a provider ends the session.
+
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use chronik_controller::SecretBytes;
+use chronik_types::{Instant, NodeId};
+
+const VALID_INTERVALS: u32 = 3;
+const RETRIES_PER_INTERVAL: u32 = 12;
+/// The holders claim this far apart, so that their claims rarely compete.
+const TURN: Duration = Duration::from_secs(1);
+/// How long a holder waits for the report of a claimant.
+const LEASE: Duration = Duration::from_secs(30);
+
+/// What the holders of a single sign-on need to refresh it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Renewal {
+    /// The `sub` claim.
+    pub subject: String,
+    /// At the login; `None` if UserInfo did not respond, and below level 22.
+    pub user_info: Option<UserInfoParts>,
+    pub refresh_token: Option<SecretBytes>,
+    /// The number of refreshes that were tried.
+    pub generation: u32,
+    pub interval: Duration,
+    /// In the order of their turns.
+    pub holders: Vec<NodeId>,
+}
+
+/// What the provider's UserInfo says of an account.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct UserInfoParts {
+    /// A name or an address.
+    pub person: bool,
+    pub groups: bool,
+}
+
+impl Renewal {
+    /// After a refresh. A holder that has reached the provider has the first turn next time, and one that has not has the last.
+    pub fn advance(&mut self, holder: NodeId, has_succeeded: bool) {
+        self.generation = self.generation.saturating_add(1);
+        self.holders.retain(|other| *other != holder);
+        let place = if has_succeeded { 0 } else { self.holders.len() };
+        self.holders.insert(place, holder);
+    }
+}
+
+/// A holder's request to be the one that redeems the refresh token of a generation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Claim {
+    pub holder: NodeId,
+    pub generation: u32,
+}
+
+/// Whether a session may serve a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Standing {
+    Valid,
+    /// Only after a refresh.
+    Overdue,
+    Ended,
+}
+
+/// One holder's state.
+#[derive(Debug)]
+pub(super) struct Confirmation {
+    confirmed: Instant,
+    /// When the latest refresh has failed, on any holder; `None` if it has succeeded.
+    failed: Option<Instant>,
+    step: Step,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Step {
+    Idle,
+    Scheduled(Instant),
+    /// By this holder or another, until the lease ends.
+    Claimed(Claim, Instant),
+}
+
+impl Confirmation {
+    pub(super) const fn new(now: Instant) -> Self {
+        Self {
+            confirmed: now,
+            failed: None,
+            step: Step::Idle,
+        }
+    }
+
+    /// Whether one more failure of the provider ends the session.
+    pub(super) fn is_last_try(&self, renewal: &Renewal, now: Instant) -> bool {
+        self.failed.is_some_and(|failed| now < failed + LEASE) && self.is_overdue(renewal, now)
+    }
+
+    /// A request has arrived. An unused session is never refreshed, so the provider's idle timeout applies to it.
+    pub(super) fn on_request(&mut self, renewal: &Renewal, own: NodeId, now: Instant) -> Standing {
+        let is_overdue = self.is_overdue(renewal, now);
+        if renewal.refresh_token.is_none() {
+            return if is_overdue {
+                Standing::Ended
+            } else {
+                Standing::Valid
+            };
+        }
+        let due = match self.failed {
+            None => self.confirmed + renewal.interval,
+            Some(failed) if is_overdue => failed + TURN,
+            Some(failed) => failed + renewal.interval / RETRIES_PER_INTERVAL,
+        };
+        if due <= now && self.turn().is_none() && self.claim(now).is_none() {
+            let earlier = renewal.holders.iter().take_while(|holder| **holder != own);
+            self.step = Step::Scheduled(now + earlier.map(|_| TURN).sum::<Duration>());
+        }
+        if is_overdue {
+            Standing::Overdue
+        } else {
+            Standing::Valid
+        }
+    }
+
+    /// When this holder must claim a refresh.
+    pub(super) const fn turn(&self) -> Option<Instant> {
+        match self.step {
+            Step::Scheduled(at) => Some(at),
+            Step::Idle | Step::Claimed(..) => None,
+        }
+    }
+
+    /// Returns whether this holder agrees.
+    pub(super) fn on_claim(&mut self, renewal: &Renewal, claim: Claim, now: Instant) -> bool {
+        let agrees = claim.generation >= renewal.generation
+            && self
+                .claim(now)
+                .is_none_or(|held| held == claim || held.generation < claim.generation);
+        if agrees {
+            self.step = Step::Claimed(claim, now + LEASE);
+        }
+        agrees
+    }
+
+    /// This holder's own claim has found no majority.
+    pub(super) fn on_claim_lost(&mut self, claim: Claim, now: Instant) {
+        if self.claim(now) == Some(claim) {
+            self.step = Step::Idle;
+        }
+    }
+
+    /// A refresh has ended, on this holder or another. Returns false for an outdated report.
+    pub(super) fn on_refreshed(
+        &mut self,
+        renewal: &mut Renewal,
+        reported: Renewal,
+        has_succeeded: bool,
+        now: Instant,
+    ) -> bool {
+        if reported.generation <= renewal.generation {
+            return false;
+        }
+        // The next claim can overtake a report.
+        if self
+            .claim(now)
+            .is_none_or(|held| held.generation < reported.generation)
+        {
+            self.step = Step::Idle;
+        }
+        (*renewal, self.failed) = (reported, (!has_succeeded).then_some(now));
+        if has_succeeded {
+            self.confirmed = now;
+        }
+        true
+    }
+
+    fn is_overdue(&self, renewal: &Renewal, now: Instant) -> bool {
+        self.confirmed + renewal.interval * VALID_INTERVALS <= now
+    }
+
+    fn claim(&self, now: Instant) -> Option<Claim> {
+        match self.step {
+            Step::Claimed(claim, until) if now < until => Some(claim),
+            Step::Idle | Step::Scheduled(_) | Step::Claimed(..) => None,
+        }
+    }
+}
