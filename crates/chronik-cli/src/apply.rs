@@ -57,8 +57,13 @@ pub(crate) fn commands() -> [Command; 3] {
         .after_help("Exit codes: 0 the cluster matches the files; 1 it differs; 2 the files cannot be applied, or another error.")
         .args([file.required(true), password_dir]);
     let export = Command::new("export")
-        .about("Print a cluster's topics, users, ACLs, quotas, schemas and settings as YAML, without secrets")
-        .arg(option("only", "PARTS", "Only these parts, separated by commas").action(ArgAction::Append).value_delimiter(',').value_parser(Part::NAMED.map(|(name, _)| name)));
+        .about("Print topics, users, ACLs, quotas, schemas and settings as YAML, without secrets")
+        .arg(
+            option("only", "PARTS", "Only these parts, separated by commas")
+                .action(ArgAction::Append)
+                .value_delimiter(',')
+                .value_parser(Part::NAMED.map(|(name, _)| name)),
+        );
     [apply, diff, export]
         .map(cluster::with_json_and_bootstrap)
         .map(with_registry_options)

@@ -40,7 +40,7 @@ const FLUSH_AFTER_SIGNAL_MAX: Duration = Duration::from_secs(20);
 
 pub(crate) fn command() -> Command {
     let command = Command::new("consume")
-        .about("Print the records of topics, alone or as a member of a consumer group or share group")
+        .about("Print the records of topics, alone or in a consumer group or share group")
         .after_help(
             "By default, waits for new records. With a start position, stops at the end of the topic. Examples:\n  \
              chronik consume orders                                 new records, until interrupted\n  \
@@ -408,7 +408,7 @@ async fn read(
         ..ClientOptions::default()
     };
     let client = cluster::connect_to(&target, options).await?;
-    Box::pin(printer.selection.connect(args, &target)).await?;
+    Box::pin(printer.selection.connect(args, target)).await?;
     let mut selected = Vec::new();
     for topic in &topics {
         let ids = partitions::select(&client, topic, &partitions::chosen(args)).await?;

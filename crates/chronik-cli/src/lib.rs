@@ -22,6 +22,7 @@ mod given;
 mod group;
 mod guard;
 mod health;
+mod help;
 mod json;
 mod kubernetes;
 mod load_test;
@@ -167,7 +168,7 @@ fn command(version: &'static str) -> Command {
         .subcommand(verify::command())
         .subcommand(completions::command())
         .subcommand(man::command());
-    connection::with_options(command)
+    help::grouped(connection::with_options(command))
 }
 
 /// Parses and runs; every error is one line on standard error.

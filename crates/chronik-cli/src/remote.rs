@@ -18,6 +18,7 @@ use crate::Outcome;
 
 pub(crate) fn command() -> Command {
     Command::new("remote")
+        .visible_alias("backup")
         .about("Check the backup in chronik.remote.url, and restore topics from it")
         .subcommand_required(true)
         .arg_required_else_help(true)

@@ -1,6 +1,6 @@
 //! Command lines as users of other Kafka tools write them.
 //!
-//! A name given as an option (`consume --topic orders`) and `topic produce|consume` are accepted. For
+//! A name given as an option (`consume --topic orders`), `version` and `topic produce|consume` are accepted. For
 //! other forms, the error names the right one. Both apply only to what would otherwise be an error.
 
 use std::ffi::OsString;
@@ -52,8 +52,7 @@ const OTHER_OPTIONS: [(&str, &str); 24] = [
 ];
 
 /// Words of other tools for the words of commands.
-const OTHER_WORDS: [(&str, &str); 15] = [
-    ("backup", "remote"),
+const OTHER_WORDS: [(&str, &str); 14] = [
     ("consumer-group", "group"),
     ("transaction", "txn"),
     ("console-consumer", "consume"),
@@ -75,6 +74,11 @@ pub(crate) fn parse(mut root: Command, mut args: Vec<OsString>) -> Result<ArgMat
     if matches!(&args[..], [_, topic, verb, ..] if topic == "topic" && (verb == "produce" || verb == "consume"))
     {
         args.remove(1);
+    }
+    if let [_, word] = &mut args[..]
+        && word == "version"
+    {
+        *word = "--version".into();
     }
     move_names(&root, &mut args);
     let parsed = root.try_get_matches_from_mut(&args);
@@ -271,9 +275,6 @@ mod tests {
             ),
             ("group ls", "`chronik group list`"),
             ("topic read a", "`chronik consume`"),
-            ("backup", "`chronik remote`"),
-            ("backup create a", "`chronik remote`"),
-            ("backup restore a", "`chronik remote restore`"),
             ("restore a", "`chronik remote restore`"),
             ("status", "`chronik cluster status`"),
             ("consume a --max-messages 1", "use `--count`"),

@@ -26,7 +26,7 @@ const OPERATIONS_MAX: f64 = 10e6;
 pub(crate) fn command() -> Command {
     let count = |range| value_parser!(u32).range(range);
     Command::new("verify")
-        .about("Check that a Kafka-compatible cluster loses, duplicates and reorders nothing while you cause faults")
+        .about("Check a Kafka-compatible cluster for lost, duplicated or reordered records")
         .after_help(
             "Idempotent producers (acks=all) and consumer groups run on a new topic. Meanwhile, kill brokers or cut the network or the power, \
              and let the cluster recover. Ctrl-C ends the duration early and still prints the verdict.\n\

@@ -68,6 +68,11 @@ impl Decoder {
         has_id(Part::Key) || has_id(Part::Value)
     }
 
+    /// As [`Self::has_schema_id`], but also for a key that could be an integer or a UUID.
+    pub fn may_have_schema_id(record: &Record<'_>) -> bool {
+        Part::Key.framed(record).is_some() || Part::Value.framed(record).is_some()
+    }
+
     /// The value for [`Record::decodings`].
     pub async fn decode(&self, record: &Record<'_>) -> Decodings {
         self.resolve(record).await.decode(record)

@@ -82,6 +82,7 @@ def wheel(context: Context) -> None:
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 
+@pytest.mark.chronik(topics=["unused"])
 def test_registry(chronik_session):
     registry = SchemaRegistryClient({"url": chronik_session.schema_registry_url})
     assert registry.register_schema("a", Schema('"string"')) == 1
@@ -100,6 +101,7 @@ def test_bad_setting(chronik):
         said = project.run(sys.executable, "-mpytest", "--strict-markers", "--tb=short", "--ignore=site", code=1)
         for text in ["1 failed, 3 passed", "1 error", NODE_LOG, "exited with code 2", "num.partitions"]:
             assert text in said, said
+        assert "has no effect on `chronik_session`" in said, said
         two = "a, b = Node(), Node(); print(a.bootstrap_servers, b.bootstrap_servers); input()"
         project.kill_while_running(sys.executable, "-uc", f"from chronik_testing import Node; {two}")
 

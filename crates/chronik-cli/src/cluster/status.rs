@@ -66,6 +66,7 @@ Example: chronik cluster status --bootstrap HOST:9092 --wait-healthy 30s";
 
 pub(super) fn command() -> Command {
     Command::new("status")
+        .visible_alias("info")
         .about("Show cluster health: brokers, the controller quorum, partitions, and findings about groups and clients")
         .after_help(HELP)
         .arg(

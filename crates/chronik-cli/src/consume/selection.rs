@@ -1,7 +1,8 @@
 //! The options of `chronik consume` that read a record's content: `--filter`, `--search`, decoding, and CSV.
 
 use std::collections::BTreeSet;
-use std::io::{IsTerminal as _, stderr, stdout};
+use std::io::{IsTerminal as _, stdout};
+use std::sync::Arc;
 
 use chronik_client::FetchedRecord;
 use chronik_io::Clock;
@@ -11,6 +12,7 @@ use chronik_records::{
 use chronik_registry_client::Decoder;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgMatches};
+use tokio::sync::OnceCell;
 
 use crate::Outcome;
 use crate::args::{flag, option};
@@ -41,8 +43,8 @@ pub(super) fn options() -> [Arg; 8] {
             "Print only records with this text in their key, value or headers, in any case",
         )
         .allow_hyphen_values(true),
-        flag("decode", "Print keys and values that have a schema id as JSON, and filter on that; this is the default if --registry-url, its variable or a profile names a registry"),
-        flag("no-decode", "Print the bytes even if a registry is named").conflicts_with("decode"),
+        flag("decode", "Print keys and values that have a schema id as JSON, and filter on that; this is the default on a terminal, and if --registry-url, its variable or a profile names a registry"),
+        flag("no-decode", "Print the bytes, even on a terminal or if a registry is named").conflicts_with("decode"),
         encoding(
             "key-format",
             "Decode keys for filters and output, except for --json; auto detects integers and UUIDs [default: auto for filters and --csv, otherwise the bytes]",
@@ -70,9 +72,11 @@ pub(super) struct Selection {
     key: Option<Encoding>,
     value: Option<Encoding>,
     decoder: Option<Decoder>,
+    /// On a terminal, in place of `decoder`.
+    lazy_decoder: Option<Arc<LazyDecoder>>,
     has_read: bool,
-    /// Whether a record with a schema id has yet to get the note on `--decode`. Without a terminal,
-    /// only a filter gets it, which would find no field in such a record.
+    /// Whether a record with a schema id has yet to get the note on `--decode`. Only a filter gets it, which
+    /// would find no field in such a record.
     may_suggest_decoding: bool,
     /// The reasons that have been reported for keys and values that were not decoded.
     reasons: BTreeSet<String>,
@@ -81,32 +85,36 @@ pub(super) struct Selection {
 impl Selection {
     pub(super) fn new(args: &ArgMatches) -> Self {
         let search = args.get_one::<String>("search").map_or("", String::as_str);
-        let is_watched = stderr().is_terminal() && stdout().is_terminal();
         Self {
             filter: args.get_one("filter").cloned().unwrap_or_default(),
             search: Search::new(search, SearchIn::All),
             key: args.get_one("key-format").copied(),
             value: args.get_one("value-format").copied(),
             decoder: None,
+            lazy_decoder: None,
             has_read: false,
-            may_suggest_decoding: (is_watched || args.contains_id("filter"))
-                && !args.get_flag("no-decode"),
+            may_suggest_decoding: args.contains_id("filter") && !args.get_flag("no-decode"),
             reasons: BTreeSet::new(),
         }
     }
 
     /// Finds the registry, if records are to be decoded.
-    pub(super) async fn connect(&mut self, args: &ArgMatches, target: &Target) -> Outcome {
+    pub(super) async fn connect(&mut self, args: &ArgMatches, target: Target) -> Outcome {
         let is_default = target.registry.is_named_for_commands() && !args.get_flag("no-decode");
         if is_default || args.get_flag("decode") {
-            self.decoder = Some(Decoder::new(target.registry.connect_beside(target).await?));
-            self.may_suggest_decoding = false;
+            self.decoder = Some(Decoder::new(target.registry.connect_beside(&target).await?));
+        } else if stdout().is_terminal() && !args.get_flag("no-decode") {
+            self.lazy_decoder = Some(Arc::new(LazyDecoder {
+                target,
+                decoder: OnceCell::new(),
+            }));
         }
+        self.may_suggest_decoding &= !self.has_decoder();
         Ok(())
     }
 
     pub(super) fn has_decoder(&self) -> bool {
-        self.decoder.is_some()
+        self.decoder.is_some() || self.lazy_decoder.is_some()
     }
 
     /// The record with what its schemas make of it. It waits only for a schema that is not cached.
@@ -115,7 +123,12 @@ impl Selection {
         record: FetchedRecord,
     ) -> impl Future<Output = (FetchedRecord, Decodings)> + Send + use<> {
         let (decoder, encodings) = (self.decoder.clone(), self.encodings());
+        let lazy = self.lazy_decoder.clone();
         async move {
+            let decoder = match lazy {
+                Some(lazy) => lazy.get(&view(&record, encodings)).await,
+                None => decoder,
+            };
             let decodings = match decoder {
                 Some(decoder) => decoder.decode(&view(&record, encodings)).await,
                 None => Decodings::default(),
@@ -209,6 +222,37 @@ impl Selection {
                 "note: no record that was read has the field {}",
                 printable(&missing)
             ));
+        }
+    }
+}
+
+/// Looks for the registry at the first record with a schema id, so that other topics never wait for it.
+struct LazyDecoder {
+    target: Target,
+    decoder: OnceCell<Option<Decoder>>,
+}
+
+impl LazyDecoder {
+    async fn get(&self, record: &Record<'_>) -> Option<Decoder> {
+        if Decoder::may_have_schema_id(record) {
+            self.decoder
+                .get_or_init(|| Box::pin(self.connect(Decoder::has_schema_id(record))))
+                .await;
+        }
+        self.decoder.get()?.clone()
+    }
+
+    async fn connect(&self, reports_failure: bool) -> Option<Decoder> {
+        match self.target.registry.connect_beside(&self.target).await {
+            Ok(registry) => Some(Decoder::new(registry)),
+            Err(_) if !reports_failure => None,
+            Err(failure) => {
+                note(&format!(
+                    "note: records that appear to have a schema id are printed as bytes: {}",
+                    printable(&failure.message)
+                ));
+                None
+            }
         }
     }
 }

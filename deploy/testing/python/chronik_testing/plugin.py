@@ -34,6 +34,16 @@ def chronik_session() -> Iterator[Node]:
         yield node
 
 
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    fixtures = getattr(item, "fixturenames", ())
+    if item.get_closest_marker("chronik") and "chronik_session" in fixtures and "chronik" not in fixtures:
+        message = (
+            "the marker `chronik` has no effect on `chronik_session`, whose node all tests share. Use the fixture "
+            "`chronik`, or define a session fixture of your own with `chronik_testing.Node(...)`"
+        )
+        item.warn(pytest.PytestWarning(message))
+
+
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Result[pytest.TestReport], None]:
     """Adds the log of each node that a failed test has used, also from the user's own fixtures."""

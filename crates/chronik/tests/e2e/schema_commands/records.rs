@@ -1,7 +1,10 @@
 //! Records that `produce` encodes and `consume` decodes.
 
+use std::process::Command;
+
 use super::{ID, Site, order};
-use crate::node::Reserved;
+use crate::filesystem::has_program;
+use crate::node::{BINARY, Node, Reserved};
 
 const TOTAL: &str =
     r#"{"name":"total","type":{"type":"bytes","logicalType":"decimal","precision":24,"scale":2}}"#;
@@ -129,4 +132,39 @@ fn protobuf_with_a_reference_and_json_schema_are_encoded_and_decoded() {
     assert_eq!(site.ok("consume p --last 1 --decode"), protobuf);
     assert_eq!(site.ok("consume j --last 1 --decode"), json);
     site.fails("produce j --encode", "{}", 1, "required");
+}
+
+#[test]
+fn a_terminal_gets_decoded_records_and_a_pipe_gets_the_bytes() {
+    if !has_program("a terminal", "script") {
+        return;
+    }
+    let on_terminal = |node: &Node, options: &str| {
+        let line = format!("'{BINARY}' consume t --last 1 -b {} {options}", node.kafka);
+        let output = Command::new("script")
+            .args(["-qec", &line, "/dev/null"])
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout)
+            .trim_end()
+            .to_owned()
+    };
+    let site = with_orders();
+    assert_eq!(on_terminal(&site.node, ""), SECOND);
+    assert!(on_terminal(&site.node, "--no-decode").starts_with('\0'));
+    assert!(site.ok("consume t --last 1").starts_with('\0'));
+
+    let without_registry = Node::start(&site.dir.path().join("other"));
+    without_registry.run("produce t -p 0", "text\n");
+    assert_eq!(on_terminal(&without_registry, ""), "text");
+    without_registry.run(
+        "produce t -p 0 --json",
+        r#"{"value": "\u0000\u0000\u0000\u0000\u0001framed"}"#,
+    );
+    let shown = on_terminal(&without_registry, "");
+    assert!(
+        shown.contains("are printed as bytes") && shown.ends_with("framed"),
+        "{shown}"
+    );
 }

@@ -1,0 +1,97 @@
+//! The top-level help: a first step, and then the commands by task.
+
+use clap::Command;
+
+const FIRST_STEP: &str = "\
+First step:
+  chronik start --dev --demo    runs a temporary node with sample data, and prints what to try next
+";
+
+const GROUPS: [(&str, &[&str]); 8] = [
+    ("Run a node", &["start", "health", "config", "log"]),
+    (
+        "Work with records",
+        &[
+            "topic", "produce", "consume", "group", "schema", "table", "txn",
+        ],
+    ),
+    (
+        "Operate a cluster",
+        &["cluster", "alerts", "client", "apply", "diff", "export"],
+    ),
+    ("Protect and move data", &["remote", "migrate"]),
+    (
+        "Secure a cluster",
+        &["security", "tls", "user", "acl", "quota"],
+    ),
+    ("Connect to a cluster", &["profile", "login", "logout"]),
+    ("Test a cluster", &["bench", "verify"]),
+    ("Other", &["completions", "man", "kubernetes"]),
+];
+
+/// clap has one heading for all subcommands, so the groups go into its template.
+pub(crate) fn grouped(root: Command) -> Command {
+    let mut template = format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{FIRST_STEP}");
+    for (heading, names) in GROUPS {
+        template += &format!("\n{heading}:\n");
+        for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
+            let names: Vec<_> = command
+                .get_visible_aliases()
+                .chain([command.get_name()])
+                .collect();
+            let about = command.get_about().cloned().unwrap_or_default();
+            template += &format!("  {:<14}  {about}\n", names.join(", "));
+        }
+    }
+    root.help_template(
+        template
+            + "\n`chronik COMMAND --help` describes a command.\n\nOptions:\n{options}{after-help}",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::error::ErrorKind;
+
+    use super::*;
+
+    #[test]
+    fn every_command_is_in_one_group_and_on_one_line() {
+        let mut root = crate::command("1").term_width(100);
+        let mut commands: Vec<_> = root.get_subcommands().map(Command::get_name).collect();
+        let mut grouped = GROUPS.map(|(_, names)| names).concat();
+        commands.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(commands, grouped);
+        let help = root.render_help().to_string();
+        assert!(
+            help.contains("Protect and move data:\n  backup, remote  Check"),
+            "{help}"
+        );
+        assert!(help.lines().all(|line| line.len() <= 100), "{help}");
+    }
+
+    #[test]
+    fn habitual_names_run_the_commands_that_they_mean() {
+        let parse = |line: &str| {
+            crate::spellings::parse(
+                crate::command("1"),
+                line.split(' ').map(Into::into).collect(),
+            )
+        };
+        for (line, meant) in [
+            ("chronik backup status", "remote"),
+            ("chronik cluster info", "cluster"),
+        ] {
+            let matches = parse(line).unwrap();
+            assert_eq!(
+                matches.subcommand_matches(meant).unwrap().subcommand_name(),
+                Some("status")
+            );
+        }
+        assert_eq!(
+            parse("chronik version").unwrap_err().kind(),
+            ErrorKind::DisplayVersion
+        );
+    }
+}
