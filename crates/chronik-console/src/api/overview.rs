@@ -56,6 +56,10 @@ pub(super) async fn cluster(call: &Call) -> Outcome {
     let unhealthy = status.health.partitions.len();
     let partition_causes = causes::of_partitions(&status.health.partitions);
     status.health.partitions.truncate(LISTED_MAX);
+    // As in the list of topics.
+    if let Some(schemas) = status.overview.topics.get_mut("_schemas") {
+        schemas.internal = true;
+    }
     let operations = status.overview.operations.as_ref();
     let moves = operations.map_or(&[][..], |operations| &operations.moves);
     let mut listed: Vec<_> = moves.iter().collect();

@@ -118,7 +118,11 @@ export interface Query<T> {
 }
 
 /** Loads a route and repeats that. Slow responses make the pauses longer. */
-export function useQuery<R extends RouteName>(route: R, intervalMs: number, target: Target = {}): Query<Response<R>> {
+export function useQuery<R extends RouteName>(
+  route: R,
+  intervalMs: number,
+  target: Options<R> = {},
+): Query<Response<R>> {
   const key = JSON.stringify([route, target]);
   const [state, setState] = useState<{ key: string; data?: Response<R>; error?: ApiError }>({ key });
   const [reloads, setReloads] = useState(0);

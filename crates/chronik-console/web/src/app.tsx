@@ -35,7 +35,7 @@ const SECTIONS: [IconName, string, string][] = [
   ["topics", "Topics", "t"],
   ["schemas", "Schemas", "r"],
   ["groups", "Groups", "g"],
-  ["why", "Why", "w"],
+  ["why", "Diagnostics", "w"],
   ["backup", "Backup", "b"],
   ["security", "Security", "s"],
   ["settings", "Settings", "c"],

@@ -107,7 +107,7 @@ export class Tab {
     await this.page.locator("dialog [type=submit]").click();
   }
 
-  /** Takes screenshots in both themes, if they are wanted. */
+  /** Takes screenshots in both themes and at a phone's width, if they are wanted. */
   async shoot(name: string): Promise<void> {
     if (!SCREENSHOTS) return;
     await this.page.locator(".loading").waitFor({ state: "detached" });
@@ -116,5 +116,9 @@ export class Tab {
       await this.page.locator(`html[data-theme=${colorScheme}]`).waitFor();
       await this.page.screenshot({ path: join(SCREENSHOTS, `${name}-${colorScheme}.png`) });
     }
+    const viewport = this.page.viewportSize();
+    await this.page.setViewportSize({ width: 390, height: 844 });
+    await this.page.screenshot({ path: join(SCREENSHOTS, `${name}-narrow.png`) });
+    if (viewport) await this.page.setViewportSize(viewport);
   }
 }

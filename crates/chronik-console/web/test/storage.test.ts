@@ -203,6 +203,7 @@ test("a table shows its rows, and what it lacks after a trim", async () => {
   await tab.go("topics/visits/table");
   await tab.sees(/SELECT \* FROM iceberg_scan\('file:.*visits'\)/);
   await row(/^kafka_tombstone\s*boolean/).waitFor();
+  await row(/^kept\s*null\s*0\s*6$/).waitFor();
   await tab.sees("lacks offsets 5 to 5 of partition 0");
   await tab.sees(/^current$/);
   assert.match(await page.locator(".stats").innerText(), /written by node \d.*Rows\s+6\s.*Bad rows\s+0/s);

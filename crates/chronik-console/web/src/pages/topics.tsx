@@ -23,7 +23,7 @@ const COLUMNS: Column<Topic>[] = [
     cell: (topic) => (
       <>
         <a href={topicHref(topic.name, topic.offline > 0 ? "partitions" : "records")}>{topic.name}</a>{" "}
-        {topic.internal && <Badge>internal</Badge>}
+        {isInternal(topic) && <Badge>internal</Badge>}
         {topic.tiered && <Badge>tiered</Badge>}
         {topic.importing && <Badge tone="warn">importing</Badge>}
       </>
@@ -77,8 +77,13 @@ const SIZE: Column<Topic> = {
     ),
 };
 
+/** The brokers do not mark the topic of a schema registry as internal. */
+function isInternal(topic: Pick<Topic, "name" | "internal">): boolean {
+  return topic.internal || topic.name === "_schemas";
+}
+
 function summary(all: Topic[]): string {
-  const own = all.filter((topic) => !topic.internal);
+  const own = all.filter((topic) => !isInternal(topic));
   const partitions = sum(own, (topic) => topic.partitions);
   const internal = all.length > own.length ? `, and ${counted(all.length - own.length, "internal topic")}` : "";
   return `${counted(own.length, "topic")}, ${counted(partitions, "partition")}${internal}`;
@@ -91,7 +96,7 @@ export function TopicsPage(): JSX.Element {
   const all = query.data?.items;
   // An unhealthy internal topic is part of an incident, so it is always listed.
   const topics = all
-    ?.filter((topic) => internal || !topic.internal || severity(topic) > 0)
+    ?.filter((topic) => internal || !isInternal(topic) || severity(topic) > 0)
     .map((topic): Topic => ({ ...topic, rate: rates.of(topic.name) }))
     .sort((a, b) => severity(b) - severity(a));
   const about = all && summary(all);

@@ -43,7 +43,7 @@ export function WhyPage({ tab }: { tab: string }): JSX.Element {
   ];
   return (
     <>
-      <Header title="Why" about={about} />
+      <Header title="Diagnostics" about={about} />
       <Tabs base={["why"]} tabs={TABS} current={tab} />
       <Filter label="Filter" />
       <Page />

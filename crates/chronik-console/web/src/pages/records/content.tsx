@@ -6,6 +6,7 @@ import { schemaType, size } from "../../format";
 import { subjectHref } from "../../route";
 import { Message, Notice } from "../../ui/basics";
 import { Copy } from "../../ui/clipboard";
+import { coloured } from "../../ui/json";
 import type { KafkaRecord } from "./scan";
 
 export type Bytes = KafkaRecord["value"];
@@ -103,7 +104,9 @@ export function Preview({ bytes, search = "" }: { bytes: Bytes; search?: string 
   const text = previewText(bytes, search);
   const match = find(text, search);
   if (!match)
-    return <span class={bytes.format === "hex" ? "muted" : undefined}>{text.slice(0, PREVIEW_CHARACTERS)}</span>;
+    return (
+      <span class={bytes.format === "hex" ? "muted" : undefined}>{coloured(text.slice(0, PREVIEW_CHARACTERS))}</span>
+    );
   const [at, end] = match;
   const start = at > 60 ? at - 40 : 0;
   return (

@@ -9,6 +9,7 @@ import { setParameters, subjectHref, useParameter } from "../../route";
 import { Badge, Loaded, Section } from "../../ui/basics";
 import { Copy } from "../../ui/clipboard";
 import { Action } from "../../ui/dialog";
+import { coloured } from "../../ui/json";
 import type { Subject } from "../subject";
 
 type Version = Response<"GET /subject/schema">;
@@ -105,7 +106,7 @@ function SchemaText({ text }: { text: string }): JSX.Element {
   const [isWhole, setWhole] = useState(false);
   return (
     <>
-      <pre class="schema">{isWhole ? text : text.slice(0, SHOWN_CHARACTERS)}</pre>
+      <pre class="schema">{isWhole ? text : coloured(text.slice(0, SHOWN_CHARACTERS))}</pre>
       {!isWhole && text.length > SHOWN_CHARACTERS && (
         <button type="button" onClick={() => setWhole(true)}>
           Show the rest

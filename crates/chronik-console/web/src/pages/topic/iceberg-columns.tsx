@@ -6,6 +6,7 @@ import type { Item } from "../../openapi";
 import { Loaded, Notice } from "../../ui/basics";
 import { Copy } from "../../ui/clipboard";
 import { type Column, Table } from "../../ui/table";
+import { RowPreview } from "./iceberg-rows";
 
 type Listed = Item<"GET /topics/{topic}/table-columns">;
 
@@ -20,6 +21,8 @@ const COLUMNS: Column<Listed>[] = [
   { label: "Remark", kind: "wide", cell: remark },
 ];
 
+const isOwn = (column: Listed): boolean => !column.name.startsWith("kafka_");
+
 const sql = (location: string): string => `SELECT * FROM iceberg_scan('${location.replaceAll("'", "''")}') LIMIT 10;`;
 
 export function TableColumns({ topic }: { topic: string }): JSX.Element {
@@ -29,12 +32,13 @@ export function TableColumns({ topic }: { topic: string }): JSX.Element {
     <Loaded query={query}>
       {({ location, items }) => (
         <>
+          {items.length > 0 && <RowPreview topic={topic} own={items.filter(isOwn)} />}
           <Notice tone="plain">
             In DuckDB: <code>{sql(location)}</code> <Copy label="Copy query" kind="link" text={() => sql(location)} />
           </Notice>
           <Table
             id="columns"
-            rows={items}
+            rows={[...items.filter(isOwn), ...items.filter((column) => !isOwn(column))]}
             rowKey={(column) => column.name}
             columns={COLUMNS}
             empty={<Notice tone="plain">Seeing the columns needs Read on the topic.</Notice>}

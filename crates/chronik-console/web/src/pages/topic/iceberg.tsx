@@ -85,13 +85,13 @@ function State({ status, table }: { status: Status; table: Table }): JSX.Element
           note={`${lacking}commits every ${duration(table.interval_ms)}`}
         />
       </div>
+      {table.rows !== null && <TableColumns topic={table.topic} />}
       {status.url && (
         <Notice tone="plain">
           The files are in <code>{`${status.url}/${table.topic}`}</code>, and only the store's permissions guard them.
           The REST catalog at <code>/iceberg</code> has the table in the namespace <code>topics</code>.
         </Notice>
       )}
-      {table.rows !== null && <TableColumns topic={table.topic} />}
     </>
   );
 }
