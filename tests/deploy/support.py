@@ -33,7 +33,7 @@ def succeeds(*words: object, stdin: str = "") -> bool:
 
 def needs(*programs: str) -> None:
     missing = [program for program in programs if not shutil.which(program)]
-    assert not missing, f"not installed: {', '.join(missing)}; see 'Packages and releases' in CONTRIBUTING.md"
+    assert not missing, f"not installed: {', '.join(missing)}; see docs/contributing/releases.md"
 
 
 def scratch() -> Path:
