@@ -10,7 +10,6 @@ use crate::process::resident_bytes;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, SLACK, Setup, Size, bench};
 
-
 pub(super) const EMPTY_MAX: u64 = 25 << 20;
 pub(super) const EMPTY_TARGET: &str = "below 25 MiB; the goal is 20";
 const FILLED_MAX: u64 = 32 << 20;

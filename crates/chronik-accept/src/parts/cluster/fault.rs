@@ -87,6 +87,12 @@ impl Fault {
         }
         cluster.whole().await?;
         let heard = sender.finish().await?;
+        if self == Self::Silence {
+            // A node that keeps dropping out without a restart steps aside, for longer each time.
+            cluster.kill(leader)?;
+            cluster.start(leader)?;
+            cluster.whole().await?;
+        }
         let workload = Workload::new(topic, PARTITIONS);
         note(&workload, 1, partition, &heard);
         let gap = heard.gap(failed, over);
