@@ -208,7 +208,6 @@ test("a table shows its rows, and what it lacks after a trim", async () => {
   await tab.sees(/^current$/);
   assert.match(await page.locator(".stats").innerText(), /written by node \d.*Rows\s+6\s.*Bad rows\s+0/s);
   await tab.shoot("table");
-  await cluster.command("topic", "delete", "visits");
 });
 
 test("a cluster-wide setting names the topics that would lose records, and a shorter window asks", async () => {
@@ -242,6 +241,8 @@ test("a cluster-wide setting names the topics that would lose records, and a sho
   await tab.go("settings/node-2");
   await tab.sees("read at start");
   await tab.shoot("settings-node");
+  // Only now, because a topic that was deleted over 2 s earlier would be among the lost ones above.
+  await cluster.command("topic", "delete", "visits");
 });
 
 test("without a controller the Backup page still loads, and does not say that all is uploaded", async () => {
