@@ -103,10 +103,7 @@ impl Link {
             for _ in 0..BATCHES {
                 link.append(index);
             }
-            let led = link.manager.get(TOPIC, id(index)).unwrap();
-            let end = led.log.offsets().log_end;
-            led.log.durable(end).await;
-            led.on_durable(end);
+            link.sync(index).await;
         }
         let added = (1..PARTITIONS).map(|index| MetadataRecord::PartitionChanged {
             topic: TOPIC,
@@ -128,6 +125,13 @@ impl Link {
             led.append(Acks::Leader, |log, _| log.append(batch()))
                 .is_ok()
         );
+    }
+
+    async fn sync(&self, index: u32) {
+        let led = self.manager.get(TOPIC, id(index)).unwrap();
+        let end = led.log.offsets().log_end;
+        led.log.durable(end).await;
+        led.on_durable(end);
     }
 
     async fn set(&mut self, resource: ConfigResource, name: &str, value: Option<&str>) {
@@ -296,6 +300,8 @@ async fn with_a_window_new_records_wait_for_neither_a_request_nor_a_backlog() {
     // A backlog's least window, which this follower never confirms.
     let window_batches = (2 << 20) / batch().batch.len();
     (0..2 * window_batches).for_each(|_| link.append(1));
+    // Only committed records are a backlog.
+    link.sync(1).await;
     for _ in 0..60 {
         link.request(None, Some(0)).await;
     }
