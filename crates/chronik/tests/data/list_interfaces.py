@@ -168,8 +168,11 @@ def commands(path: str = "") -> dict:
     if is_unknown(path, "--no-such-flag"):
         words += [alias for alias in ALIASES if alias not in words and not is_unknown(path, alias)]
     rows = {f"chronik {path}".strip(): words + re.findall(r"\[env:\s+(\w+)", text)}
-    below = re.search(r"(?ms)^Commands:\n(.*?)\n\n", text)
-    for name in re.findall(r"(?m)^  (\w[\w-]*)", below[1] if below else ""):
+    # The top level has its commands in groups, and an alias beside its command.
+    below = re.search(r"(?ms)^Commands:\n(.*?)\n\n" if path else r"(?ms)^Usage:(.*?)^Options:", text)
+    names = ", ".join(re.findall(r"(?m)^  (\w[\w-]*(?:, [\w-]+)*)(?:  |$)", below[1] if below else ""))
+    assert names or path, "the help lists no commands"
+    for name in filter(None, names.split(", ")):
         if name != "help":
             rows |= commands(f"{path} {name}".strip())
     return rows
@@ -347,14 +350,15 @@ def events() -> dict:
 
 def loggers(known: dict) -> dict:
     rows = {}
-    for crate in ["chronik", "chronik-io", "chronik-log", "chronik-raft", "chronik-server"]:
+    for crate in ["chronik", "chronik-io", "chronik-log", "chronik-raft", "chronik-server", "chronik-security"]:
+        root = "chronik_server::security" if crate == "chronik-security" else crate.replace("-", "_")
         folder = SOURCE / "crates" / crate / "src"
         for path in sorted(folder.rglob("*.rs")):
             parts = path.relative_to(folder).with_suffix("").parts
             code = path.read_text().partition("#[cfg(test)]\nmod tests {")[0]
             found = sorted(set(re.findall(r'\bevent = "(\w+)"', code)) & set(known))
             if found and "tests" not in parts:
-                rows["::".join([crate.replace("-", "_"), *parts]).removesuffix("::lib").removesuffix("::main")] = found
+                rows["::".join([root, *parts]).removesuffix("::lib").removesuffix("::main")] = found
     return rows
 
 
