@@ -4,6 +4,7 @@ mod causes;
 
 use chronik_client::MoveProgress;
 use chronik_client::health::{Health, Overview, Status};
+use chronik_controller::registry_topic;
 use chronik_types::Groups;
 use serde_json::{Value, json};
 
@@ -57,7 +58,7 @@ pub(super) async fn cluster(call: &Call) -> Outcome {
     let partition_causes = causes::of_partitions(&status.health.partitions);
     status.health.partitions.truncate(LISTED_MAX);
     // As in the list of topics.
-    if let Some(schemas) = status.overview.topics.get_mut("_schemas") {
+    if let Some(schemas) = status.overview.topics.get_mut(registry_topic::TOPIC) {
         schemas.internal = true;
     }
     let operations = status.overview.operations.as_ref();

@@ -10,11 +10,15 @@ export function coloured(text: string): ComponentChildren {
   // Every second part is a token, and the others are punctuation.
   return text.split(TOKEN).map((part, index, parts) => {
     if (index % 2 === 0) return part;
-    const kind = /^\s*:/.test(parts[index + 1] ?? "") ? "name" : part.startsWith('"') ? "string" : "literal";
-    return (
-      <span key={index} class={`json-${kind}`}>
-        {part}
-      </span>
-    );
+    return colouredToken(part, /^\s*:/.test(parts[index + 1] ?? ""), index);
   });
+}
+
+export function colouredToken(token: string, isName: boolean, key: number): ComponentChildren {
+  const kind = isName ? "name" : token.startsWith('"') ? "string" : "literal";
+  return (
+    <span key={key} class={`json-${kind}`}>
+      {token}
+    </span>
+  );
 }

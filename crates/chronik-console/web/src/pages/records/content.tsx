@@ -6,7 +6,7 @@ import { schemaType, size } from "../../format";
 import { subjectHref } from "../../route";
 import { Message, Notice } from "../../ui/basics";
 import { Copy } from "../../ui/clipboard";
-import { coloured } from "../../ui/json";
+import { coloured, colouredToken } from "../../ui/json";
 import type { KafkaRecord } from "./scan";
 
 export type Bytes = KafkaRecord["value"];
@@ -89,12 +89,7 @@ function prettyJson(text: string): ComponentChildren[] {
     }
     if (token === ",") return token + line();
     if (token === ":") return ": ";
-    const kind = tokens[index + 1] === ":" ? "name" : token.startsWith('"') ? "string" : "literal";
-    return (
-      <span key={index} class={`json-${kind}`}>
-        {readable(token)}
-      </span>
-    );
+    return colouredToken(readable(token), tokens[index + 1] === ":", index);
   });
 }
 
