@@ -1,12 +1,11 @@
-//! The facts of the metadata log.
+//! The records of the metadata log.
 //!
 //! ```text
 //! record: kind u8, version u8, length u32, body
 //! ```
-//! A record states what is the case from its entry on; nothing in it has to be decided again when
-//! it is replayed. Kinds and versions that this build does not know are refused by name (a reader
-//! that skipped them would have another image than everybody else, I4).
-//! Absent: a broker's incarnation in its registration, because it is the index of the entry.
+//! A record holds the result of a decision, so replaying it decides nothing. An unknown kind or version is an error
+//! that names it: a node that skipped the record would have a different image than the others (I4). A registration has
+//! no broker epoch, because that is the index of its entry.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -29,14 +28,14 @@ use crate::quota::{QuotaEntity, QuotaValues};
 /// The most records a user's request may make, as in Kafka.
 pub const MAX_RECORDS_PER_USER_REQUEST: usize = 10_000;
 
-/// One fact.
+/// One change of the metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MetadataRecord {
     /// The cluster exists.
     ClusterCreated {
-        /// Its identity.
+        /// The cluster's id.
         cluster_id: ClusterId,
-        /// What an acknowledgement promises on topics that do not say otherwise.
+        /// The durability of topics that do not set one.
         default_durability: Durability,
     },
     /// A feature is finalised at a level.
@@ -46,7 +45,7 @@ pub enum MetadataRecord {
         /// The level; 0 is that of a feature that is not finalised.
         level: i16,
     },
-    /// A broker began a new life, or said more about the present one.
+    /// A broker registered, or amended its current registration.
     BrokerRegistered(BrokerRegistered),
     /// A broker's status changed.
     BrokerChanged {
@@ -54,14 +53,14 @@ pub enum MetadataRecord {
         node: NodeId,
         /// Whether it may neither lead nor be in sync.
         fenced: bool,
-        /// Whether it is on its way out.
+        /// Whether it is in a controlled shutdown.
         shutting_down: bool,
     },
     /// A broker's disk is full, or has room again.
     BrokerDiskChanged {
         /// The broker.
         node: NodeId,
-        /// Whether it takes no records.
+        /// Whether the broker rejects appends.
         full: bool,
     },
     /// A broker's disk has a fault, or no longer has one.
@@ -78,14 +77,14 @@ pub enum MetadataRecord {
         /// `None` if it returns.
         cause: Option<AsideCause>,
     },
-    /// A controller begins to decide. From level 21 of `chronik.version`.
+    /// A new controller became active. From level 21 of `chronik.version`.
     ControllerElected {
         /// Random.
         id: u32,
         /// In a snapshot, the decision before it.
         after: Option<LogIndex>,
     },
-    /// A broker is gone for good.
+    /// A broker was unregistered permanently.
     BrokerRemoved {
         /// The broker.
         node: NodeId,
@@ -96,14 +95,14 @@ pub enum MetadataRecord {
     Credential(CredentialRecord),
     /// A topic exists, without partitions so far.
     TopicCreated {
-        /// Its identity.
+        /// The topic's id.
         id: TopicId,
         /// Its name.
         name: TopicName,
     },
     /// A topic, its partitions and its configuration are gone.
     TopicDeleted {
-        /// Its identity.
+        /// The topic's id.
         id: TopicId,
     },
     /// A partition exists.
@@ -112,21 +111,21 @@ pub enum MetadataRecord {
         topic: TopicId,
         /// Its number: always the next of its topic.
         partition: PartitionId,
-        /// Everything about it.
+        /// Its replicas, leader and epochs.
         registration: PartitionRegistration,
     },
-    /// A partition has another state. All of it is repeated: the record needs nothing before it.
+    /// A partition changed. The record has the whole state, so it does not depend on earlier records.
     PartitionChanged {
         /// Its topic.
         topic: TopicId,
         /// Its number.
         partition: PartitionId,
-        /// Everything about it.
+        /// Its replicas, leader and epochs.
         registration: PartitionRegistration,
     },
-    /// A configuration has a value, or none any more.
+    /// A configuration was set or removed.
     ConfigChanged {
-        /// Whose.
+        /// The configured resource.
         resource: ConfigResource,
         /// Its name.
         name: String,
@@ -140,7 +139,7 @@ pub enum MetadataRecord {
         /// Whether it exists from now on.
         exists: bool,
     },
-    /// An entity has other client quotas. From level 3 of `chronik.version`.
+    /// An entity's client quotas changed. From level 3 of `chronik.version`.
     ClientQuotaChanged {
         /// The user, client id or address.
         entity: QuotaEntity,
@@ -152,11 +151,11 @@ pub enum MetadataRecord {
         /// The first free one.
         next: ProducerId,
     },
-    /// Operators ask something else of a node. From level 2 of `chronik.version`.
+    /// An operator changed a node's intended state. From level 2 of `chronik.version`.
     NodeIntentChanged {
         /// The node.
         node: NodeId,
-        /// All that is asked of it now.
+        /// The whole new intent.
         intent: NodeIntent,
     },
     /// A partition's move is planned, or has ended. From level 2 of `chronik.version`.
@@ -170,16 +169,16 @@ pub enum MetadataRecord {
     },
 }
 
-/// What a broker says when it registers.
+/// A broker's registration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BrokerRegistered {
     /// The broker.
     pub node: NodeId,
     /// Its data directory.
     pub directory_id: DirectoryId,
-    /// Drawn at each start of its process, so that a repeated request is recognised.
+    /// Random, and new at each start of the process, so that a retry is recognised.
     pub incarnation_id: Uuid,
-    /// `Some` when an earlier registration of the same process is amended and keeps its incarnation.
+    /// `Some` if this amends an earlier registration of the same process, which keeps this broker epoch.
     pub amends: Option<BrokerEpoch>,
     /// Where it can be reached.
     pub listeners: Vec<Listener>,
@@ -209,60 +208,60 @@ pub struct Listener {
 pub struct SupportedFeature {
     /// Such as `metadata.version`.
     pub name: String,
-    /// The least level it can work at.
+    /// The lowest supported level.
     pub min: i16,
-    /// The greatest.
+    /// The highest supported level.
     pub max: i16,
 }
 
-/// Replicas, leader and epochs of a partition. Version 0 ends with the partition's epoch, version 1
-/// with who led last; version 2 is for those that are given other replicas.
+/// Replicas, leader and epochs of a partition. Version 0 ends with the partition epoch, and version 1 with the last
+/// leader. Version 2 adds a reassignment.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PartitionRegistration {
-    /// Where it is stored, preferred leader first.
+    /// The assigned replicas, preferred leader first.
     pub replicas: Vec<NodeId>,
-    /// Who holds everything that is committed and is alive.
+    /// The in-sync replicas: they are alive and have all committed records.
     pub isr: Vec<NodeId>,
-    /// Who held everything when it left the ISR, and may lead when the ISR is empty (KIP-966).
+    /// The eligible leader replicas: they had all committed records when they left the ISR, and may be elected when it
+    /// is empty (KIP-966).
     pub elr: Vec<NodeId>,
-    /// Who serves it.
+    /// `None` while the partition is offline.
     pub leader: Option<NodeId>,
-    /// Raised whenever the leader is set, and when a replica goes: what that one said of its log must
-    /// not count if it comes back without it.
+    /// Increases whenever the leader is set or a replica is removed. The progress that a removed replica reported must
+    /// not count if it is added again with an empty log.
     pub leader_epoch: LeaderEpoch,
     /// Raised at every change.
     pub partition_epoch: PartitionEpoch,
     /// Replicas that were added and have not been in the ISR yet: they may hold nothing at all.
     pub adding: Vec<NodeId>,
-    /// The newest leader epoch that began with an unclean election, if not all replicas have been in
-    /// sync since: what was committed before it may be gone, and a replica may still hold it.
+    /// The latest leader epoch that began with an unclean election, until all replicas have been in sync again. Records
+    /// committed before it may be missing on the leader and still exist on a follower.
     pub unclean_epoch: Option<LeaderEpoch>,
-    /// While nobody leads: who led last, unless it has lost everything.
+    /// The last leader of an offline partition, unless that replica has lost its log.
     pub last_leader: Option<NodeId>,
-    /// While it is given other replicas, as an operator said.
+    /// The ongoing reassignment.
     pub reassignment: Option<Reassignment>,
 }
 
-/// The replicas of a partition before and after a change. Until that is done it has them all, those
-/// it is to have first.
+/// The replicas of a partition before and after a reassignment. Meanwhile it has both sets, with the target first.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Reassignment {
-    /// What it had, and gets back if the change is cancelled.
+    /// The original replicas, which a cancellation restores.
     pub former: Vec<NodeId>,
-    /// What it is to have.
+    /// The replicas after the reassignment.
     pub target: Vec<NodeId>,
 }
 
 /// What a configuration belongs to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ConfigResource {
-    /// Every broker that does not say otherwise.
+    /// The default for all brokers.
     ClusterDefault,
     /// One broker.
     Broker(NodeId),
     /// One topic.
     Topic(TopicName),
-    /// One group, whether it is there or not; not empty.
+    /// One group, which need not exist. The name is not empty.
     Group(String),
     /// One client metrics subscription; not empty.
     ClientMetrics(String),
@@ -280,7 +279,7 @@ impl fmt::Display for ConfigResource {
     }
 }
 
-/// Every kind's number. Numbers are never given twice.
+/// The number of each kind of record. Numbers are never reused.
 mod kind {
     pub(super) const CLUSTER_CREATED: u8 = 1;
     pub(super) const FEATURE_LEVEL_SET: u8 = 2;
@@ -674,7 +673,7 @@ impl SupportedFeature {
 }
 
 impl PartitionRegistration {
-    /// Who is to lead if nothing speaks against it.
+    /// The first assigned replica.
     #[must_use]
     pub fn preferred_leader(&self) -> Option<NodeId> {
         self.replicas.first().copied()
@@ -683,8 +682,7 @@ impl PartitionRegistration {
     /// The newest version that is read.
     const NEWEST: u8 = 2;
 
-    /// The least version that says all of it: a cluster may have nodes that read no newer one, as long as
-    /// nothing there needs it.
+    /// The lowest version that can hold this state, so that older nodes can read it unless it uses a newer field.
     pub(crate) fn version(&self) -> u8 {
         match self.reassignment {
             Some(_) => 2,
@@ -692,7 +690,7 @@ impl PartitionRegistration {
         }
     }
 
-    /// Version 1 says nothing of a reassignment.
+    /// Version 1 omits the reassignment.
     pub(crate) fn write(&self, w: &mut Writer, version: u8) {
         for nodes in [&self.replicas, &self.isr, &self.elr] {
             w.list(nodes.iter(), |w, node| w.node(*node));

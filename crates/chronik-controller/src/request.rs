@@ -1,7 +1,7 @@
-//! What can be asked of the controller.
+//! The requests to the controller.
 //!
-//! Sentinels of the wire are `Option` here, except where the raw number must be judged to answer
-//! with Kafka's own error: partition counts and replication factors stay integers, -1 for default.
+//! The protocol's sentinel values are `Option` here. Partition counts and replication factors stay integers, with -1
+//! for the default, because Kafka's error depends on the raw number.
 
 mod kind;
 pub(crate) mod requester;
@@ -29,11 +29,11 @@ pub(crate) use kind::RequestKind;
 pub enum ControllerRequest {
     /// Gives the cluster its identity; repeating it changes nothing.
     CreateCluster(CreateCluster),
-    /// A broker begins its life.
+    /// A broker registers after it has started.
     RegisterBroker(RegisterBroker),
     /// A broker is fenced, unfenced or shutting down.
     UpdateBrokerStatus(UpdateBrokerStatus),
-    /// A broker is gone for good.
+    /// Unregisters a broker permanently.
     RemoveBroker {
         /// The broker.
         node: NodeId,
@@ -54,9 +54,9 @@ pub enum ControllerRequest {
     AlterClientQuotas(AlterClientQuotas),
     /// Kafka's AllocateProducerIds.
     AllocateProducerIds {
-        /// Who asks.
+        /// The requesting broker.
         node: NodeId,
-        /// In which life.
+        /// Its broker epoch.
         broker_epoch: BrokerEpoch,
     },
     /// Kafka's AlterPartition: a leader proposes an ISR.
@@ -71,25 +71,25 @@ pub enum ControllerRequest {
     CreateAdmin(Box<CreateAdmin>),
     /// Creates, renews or removes delegation tokens. From level 3 of `chronik.version`.
     AlterToken(AlterToken),
-    /// Brokers get back what they are to lead. A decision moves a bounded number of leaderships.
+    /// Moves leaderships back to the preferred replicas, a bounded number in each request.
     BalanceLeaders,
-    /// Internal topics get the replicas they lack, one at a time: to be asked for again whenever the
-    /// image has changed, until they have all.
+    /// Adds missing replicas to internal topics, one at a time. The caller repeats it after each change of the image,
+    /// until none is missing.
     RaiseInternalTopics {
-        /// What they are to have.
+        /// The target replication factors.
         wanted: Vec<WantedReplicas>,
     },
     /// Kafka's UpdateFeatures.
     UpdateFeatures(UpdateFeatures),
     /// A cluster operation. From level 2 of `chronik.version`.
     Operate(Operate),
-    /// The next step of the planned moves and removals: to be asked for whenever the image has changed.
+    /// Takes the next step of the planned moves and removals. The caller repeats it after each change of the image.
     /// From level 2 of `chronik.version`.
     AdvanceMoves {
         /// How many partitions may copy data at a time.
         concurrent_max: u32,
     },
-    /// Elects the leaders that the replicas' log ends have shown. Needs level 16.
+    /// Elects the leaders that were chosen by the replicas' log ends. Needs level 16.
     CompleteElections(Vec<ChosenLeader>),
 }
 
@@ -172,18 +172,18 @@ impl ControllerRequest {
 /// The first decision of a cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateCluster {
-    /// Its identity.
+    /// The new cluster's id.
     pub cluster_id: ClusterId,
-    /// What an acknowledgement promises where a topic does not say.
+    /// The durability of topics that do not set one.
     pub default_durability: Durability,
     /// The feature levels to finalise.
     pub features: Vec<(String, i16)>,
 }
 
-/// What is left of an earlier life in a broker's data directory.
+/// The state in which the previous process left a broker's data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DirectoryState {
-    /// It was stopped cleanly. If the metadata knows of a later life, it counts as intact.
+    /// The broker shut down cleanly. If the metadata has a later broker epoch, this counts as `Intact`.
     Clean,
     /// The same directory, and its journal was replayed.
     Intact,
@@ -191,24 +191,24 @@ pub enum DirectoryState {
     Lost,
 }
 
-/// A broker begins its life.
+/// A broker's registration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RegisterBroker {
     /// The broker.
     pub node: NodeId,
     /// The cluster it belongs to.
     pub cluster_id: ClusterId,
-    /// Drawn at each start of its process.
+    /// Random, and new at each start of the process.
     pub incarnation_id: Uuid,
     /// Its data directory.
     pub directory_id: DirectoryId,
     /// What the directory holds.
     pub directory_state: DirectoryState,
-    /// The life in which it was stopped cleanly, if it was (Kafka: previous broker epoch).
+    /// The broker epoch of the last shutdown, if that was clean.
     pub previous_broker_epoch: Option<BrokerEpoch>,
     /// Partitions that recovery found damaged.
     pub damaged: Vec<(TopicId, PartitionId)>,
-    /// Partitions whose newest records may have been in memory alone when the broker ended.
+    /// Partitions whose newest records may not have been synced when the broker stopped.
     pub unsynced: Vec<(TopicId, PartitionId)>,
     /// Where it can be reached.
     pub listeners: Vec<Listener>,
@@ -218,7 +218,7 @@ pub struct RegisterBroker {
     pub features: Vec<SupportedFeature>,
 }
 
-/// What a broker is to become.
+/// The requested status of a broker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WantedStatus {
     /// Alive: it may lead and be in sync.
@@ -227,9 +227,9 @@ pub enum WantedStatus {
     Fenced,
     /// It hands its leaderships over.
     ShuttingDown,
-    /// It leads only what nobody else in sync can, and copies what it has room for.
+    /// Its disk is full. It leads only partitions without another in-sync replica, and replicates while it has space.
     DiskFull,
-    /// It may lead everything again.
+    /// Its disk has space again, so it may lead any partition.
     DiskFreed,
     /// Its disk has this fault, or none any more. Needs level 16.
     DiskFault(Option<DiskFault>),
@@ -239,30 +239,30 @@ pub enum WantedStatus {
     Unreachable,
 }
 
-/// A broker's status is to change.
+/// Changes a broker's status.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UpdateBrokerStatus {
     /// The broker.
     pub node: NodeId,
-    /// The life that is meant; another one is refused with STALE_BROKER_EPOCH.
+    /// Any but the current epoch is rejected with STALE_BROKER_EPOCH.
     pub broker_epoch: BrokerEpoch,
-    /// What it is to become.
+    /// The new status.
     pub status: WantedStatus,
 }
 
 /// Topics to create.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateTopics {
-    /// In the order of the answer.
+    /// The response has the same order.
     pub topics: Vec<CreatableTopic>,
-    /// Whether to answer only.
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
 }
 
 /// A topic to create.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CreatableTopic {
-    /// As it came; judged here.
+    /// Not validated yet.
     pub name: String,
     /// -1 for the default.
     pub partitions: i32,
@@ -274,7 +274,7 @@ pub struct CreatableTopic {
     pub configs: Vec<(String, Option<String>)>,
 }
 
-/// A topic by what the client knew.
+/// A topic, as the client identified it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum TopicRef {
     /// By name.
@@ -286,16 +286,16 @@ pub enum TopicRef {
 /// Topics to delete.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeleteTopics {
-    /// In the order of the answer.
+    /// The response has the same order.
     pub topics: Vec<TopicRef>,
 }
 
 /// Partitions to add.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreatePartitions {
-    /// In the order of the answer.
+    /// The response has the same order.
     pub topics: Vec<CreatePartitionsTopic>,
-    /// Whether to answer only.
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
 }
 
@@ -304,7 +304,7 @@ pub struct CreatePartitions {
 pub struct CreatePartitionsTopic {
     /// The topic.
     pub name: String,
-    /// How many it is to have in all.
+    /// The new total number of partitions.
     pub count: i32,
     /// Replicas of the new ones, when the client chose them.
     pub assignments: Option<Vec<Vec<NodeId>>>,
@@ -313,16 +313,16 @@ pub struct CreatePartitionsTopic {
 /// Configurations to change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct IncrementalAlterConfigs {
-    /// In the order of the answer.
+    /// The response has the same order.
     pub resources: Vec<ConfigAlteration>,
-    /// Whether to answer only.
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
 }
 
 /// Configurations of one resource to change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigAlteration {
-    /// Whose.
+    /// The resource to configure.
     pub resource: ConfigResource,
     /// What to do, in order.
     pub ops: Vec<(String, AlterConfigOp)>,
@@ -339,7 +339,7 @@ pub enum AlterConfigOp {
     Delete,
     /// Add to a list.
     Append(Option<String>),
-    /// Take from a list.
+    /// Remove from a list.
     Subtract(Option<String>),
 }
 
@@ -359,12 +359,12 @@ impl AlterConfigOp {
 pub struct AlterPartition {
     /// The leader.
     pub node: NodeId,
-    /// Its life.
+    /// The leader's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// Rises with every request of this life: one that was overtaken on its way must not be decided,
-    /// because its sender has concluded from the answer to a later one.
+    /// Increases with every request in this broker epoch. A request that arrives after a later one must not be applied,
+    /// because the leader has already acted on the later one's response.
     pub attempt: u64,
-    /// Per topic, in the order of the answer.
+    /// The proposals by topic. The response has the same order.
     pub topics: BTreeMap<TopicId, Vec<AlterPartitionItem>>,
 }
 
@@ -373,42 +373,42 @@ pub struct AlterPartition {
 pub struct AlterPartitionItem {
     /// Its number.
     pub partition: PartitionId,
-    /// The epoch the leader leads in.
+    /// The proposer's leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The state the proposal is about.
+    /// The partition epoch on which the proposal is based.
     pub partition_epoch: PartitionEpoch,
-    /// The proposed members, each with the life that fetched (unknown: not checked). A leader that
-    /// leaves itself out has found its log damaged: one of them is to lead.
+    /// The proposed ISR, each member with the broker epoch of its last fetch; `None` is not checked. A leader omits
+    /// itself if its log is corrupt, and one of the members is then elected.
     pub isr: Vec<(NodeId, Option<BrokerEpoch>)>,
 }
 
 /// Leaders to elect.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ElectLeaders {
-    /// How.
+    /// Preferred or unclean.
     pub kind: ElectionType,
-    /// Where, in the order of the answer; `None` for every partition there is.
+    /// The partitions, or `None` for all. The response has the same order.
     pub topics: Option<Vec<(String, Vec<PartitionId>)>>,
     /// For an unclean election, the ends of [`crate::image::MetadataImage::logs_to_compare`]. Only a controller
     /// that supports level 6 reads them; without them the order of the replicas decides.
     pub log_ends: Option<LogEnds>,
 }
 
-/// Who may be elected.
+/// Which replicas may be elected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ElectionType {
     /// The first replica, if it is in sync.
     Preferred,
-    /// Where nobody leads, anybody who is there.
+    /// Any live replica, if the partition has no leader.
     Unclean,
 }
 
 /// Replicas to change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AlterPartitionReassignments {
-    /// Per topic, in the order of the answer.
+    /// The reassignments by topic. The response has the same order.
     pub topics: Vec<(String, Vec<PartitionReassignment>)>,
-    /// Whether a partition may get more replicas than it has, or fewer.
+    /// Whether the replication factor may change.
     pub may_change_factor: bool,
 }
 
@@ -417,16 +417,16 @@ pub struct AlterPartitionReassignments {
 pub struct PartitionReassignment {
     /// Its number.
     pub partition: PartitionId,
-    /// What it is to have; `None` to keep what it had before an earlier change that goes on.
+    /// The target replicas; `None` cancels the ongoing reassignment.
     pub replicas: Option<Vec<NodeId>>,
 }
 
-/// How many replicas a topic is to have.
+/// The target replication factor of a topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WantedReplicas {
     /// The topic, whether it exists or not.
     pub topic: String,
-    /// The number, if there are as many live brokers.
+    /// Limited by the number of live brokers.
     pub factor: usize,
 }
 
@@ -435,7 +435,7 @@ pub struct WantedReplicas {
 pub struct UpdateFeatures {
     /// The levels.
     pub updates: Vec<FeatureUpdate>,
-    /// Whether to answer only.
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
 }
 
@@ -444,19 +444,19 @@ pub struct UpdateFeatures {
 pub struct FeatureUpdate {
     /// Such as `metadata.version`.
     pub feature: String,
-    /// The level; 0 takes it away.
+    /// The level; 0 disables the feature.
     pub level: i16,
-    /// What the client thinks it does; `None` if that is nothing we know.
+    /// `None` if the request has an unknown upgrade type.
     pub upgrade_type: Option<UpgradeType>,
 }
 
 /// What a client allows to happen to a feature's level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UpgradeType {
-    /// It rises.
+    /// The level may only increase.
     Upgrade,
-    /// It falls, if nothing is lost.
+    /// The level may decrease, if no metadata is lost.
     SafeDowngrade,
-    /// It falls.
+    /// The level may decrease, even if metadata is lost.
     UnsafeDowngrade,
 }

@@ -35,9 +35,9 @@ use crate::group::view::GroupState;
 /// The wait after the records of a timer could not be appended.
 pub(crate) const RETRY: Duration = Duration::from_secs(1);
 
-/// What differs between the types of groups. A value holds what a group knows besides its records.
+/// The behaviour that differs between group types. A value holds the group's state that is not stored in records.
 pub(crate) trait GroupType: Debug + Default + Sized + 'static {
-    /// What a member has declared.
+    /// A member's subscription and settings.
     type Member: Clone + Debug;
     /// What is assigned: a partition or a task.
     type Unit: Clone + Ord + Debug;
@@ -71,7 +71,7 @@ pub(crate) trait GroupType: Debug + Default + Sized + 'static {
         true
     }
 
-    /// The bytes that the value of a change holds.
+    /// The memory that a change's value uses, in bytes.
     fn weight(change: &Change<Self>) -> usize;
 
     /// Updates the index, after the state has replaced the value that `old` has.
@@ -85,7 +85,7 @@ pub(crate) trait GroupType: Debug + Default + Sized + 'static {
         partition: i32,
     ) -> Option<i32>;
 
-    /// Drops what a replayed record makes obsolete.
+    /// Drops the state that a replayed record makes obsolete.
     fn forget(&mut self, shared: &mut Shared, change: &Change<Self>);
 
     /// Arms the group's own timer, if the state needs it.
@@ -111,7 +111,7 @@ pub(crate) struct Membership<T: GroupType> {
     pub(crate) events: Events,
 }
 
-/// What follows once the records of a request or timer are appended.
+/// The actions to take once the records of a request or timer are appended.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome<X> {
     pub(crate) group: Str,
@@ -180,7 +180,7 @@ impl<T: GroupType> Membership<T> {
         tombstones.map(|it| (self.format)(&self.id, &it)).collect()
     }
 
-    /// Gives every member a whole session, after a load or a conversion.
+    /// Restarts every member's session timer, after a load or a conversion.
     pub(crate) fn start_timers(&self, shared: &mut Shared, now: Now) {
         // A log with a corrupt range may have an assignment without its member. It times out too.
         for id in self.state.member_ids() {
@@ -258,7 +258,7 @@ impl<T: GroupType> Membership<T> {
 
     pub(crate) fn state(&self) -> GroupState {
         match self.state.group_state() {
-            // Its members never wait for each other.
+            // The members of a share group never wait for each other.
             _ if self.protocol == GroupProtocol::Share && self.members() > 0 => GroupState::Stable,
             state => state,
         }

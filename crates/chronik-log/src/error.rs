@@ -1,4 +1,4 @@
-//! Failures, one enum per operation, each with its facts.
+//! The errors of the log, with one enum per operation.
 
 use std::fmt;
 use std::io;
@@ -10,11 +10,11 @@ use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, To
 /// A failed file operation: what was tried on which file.
 #[derive(Debug)]
 pub struct FileError {
-    /// What was being done, as in "write".
+    /// The operation, such as "write".
     pub action: &'static str,
-    /// To what.
+    /// The file or directory.
     pub path: PathBuf,
-    /// What the operating system said.
+    /// The operating system's error.
     pub source: io::Error,
 }
 
@@ -27,8 +27,7 @@ impl FileError {
         }
     }
 
-    /// Whether the system had no room for it: the disk, a quota, or the files a process may have
-    /// open. Nothing was damaged, and it can be tried again.
+    /// Whether disk space, a quota or file descriptors ran out. Nothing is corrupt, and the operation can be retried.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.is_out_of_space() || chronik_io::is_too_many_open_files(&self.source)
@@ -39,8 +38,7 @@ impl FileError {
         chronik_io::is_out_of_space(&self.source)
     }
 
-    /// Whether the device itself failed. Every other error says nothing about what the file holds,
-    /// and may go away by itself.
+    /// Whether the device itself failed. Other errors do not indicate corruption, and may be transient.
     #[must_use]
     pub fn is_of_device(&self) -> bool {
         chronik_io::is_device_error(&self.source)
@@ -63,7 +61,7 @@ pub(crate) fn is_immutable(error: &std::io::Error) -> bool {
     error.raw_os_error() == Some(EPERM)
 }
 
-/// For the deletion of what only takes space: a refusal is logged, and the next start tries again.
+/// Tolerates a failure to delete an obsolete file. It is logged, and the next start retries.
 pub(crate) fn unless_refused(deleted: Result<(), FileError>) -> Result<(), FileError> {
     match deleted {
         Err(error) if chronik_io::fs::log_refused_deletion(&error.path, &error.source) => Ok(()),
@@ -92,7 +90,7 @@ impl std::error::Error for FileError {
 /// Why a data directory's logs cannot be opened.
 #[derive(Debug)]
 pub enum OpenError {
-    /// The disk refused.
+    /// A file operation failed.
     File(FileError),
     /// The journal was written by a newer release.
     NewerJournal {
@@ -145,11 +143,11 @@ pub enum LogError {
     CaseConflict(TopicPartition, String),
     /// Recovery found it damaged; the reason is in the report.
     Offline(TopicPartition),
-    /// It is not here (any more).
+    /// The log does not exist.
     NotFound,
     /// The offset is outside the log.
     OutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         asked: Offset,
         /// Where the log starts.
         log_start: Offset,
@@ -158,9 +156,9 @@ pub enum LogError {
     },
     /// A truncation, reset, deletion or class change is under way.
     Busy,
-    /// The disk refused.
+    /// A file operation failed.
     File(FileError),
-    /// A segment is not what it should be: where and how.
+    /// A segment is corrupt; the text gives the place and the cause.
     Corrupt(String),
     /// The manager is closed.
     Closed,
@@ -221,9 +219,9 @@ pub enum AppendError {
     OutOfOrderSequence {
         /// The producer.
         producer_id: ProducerId,
-        /// What should have come.
+        /// The next valid sequence number.
         expected: Sequence,
-        /// What came.
+        /// The batch's base sequence.
         got: Sequence,
     },
     /// Idempotence: a newer instance of the producer has written.
@@ -253,7 +251,7 @@ pub enum AppendError {
     },
     /// The log has seen a newer leader epoch.
     StaleLeaderEpoch {
-        /// The newest.
+        /// The log's latest leader epoch.
         latest: LeaderEpoch,
     },
     /// The batch is larger than a segment may be.
@@ -265,7 +263,7 @@ pub enum AppendError {
     },
     /// The disk is full; nothing of the batch was kept.
     Storage(FileError),
-    /// The node is ending because the disk failed.
+    /// The node is stopping because the disk failed.
     Fatal,
     /// A truncation, reset, deletion or class change is under way.
     Busy,
@@ -348,7 +346,7 @@ impl std::error::Error for AppendError {}
 pub enum ReadError {
     /// Below the log's start or above its end.
     OutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         asked: Offset,
         /// Where the log starts.
         log_start: Offset,
@@ -362,14 +360,14 @@ pub enum ReadError {
         /// The affected offsets.
         offsets: Range<Offset>,
     },
-    /// What the file holds is not what was appended.
+    /// A segment is corrupt.
     Corrupt {
         /// The file.
         path: PathBuf,
         /// The first byte that does not begin a batch.
         position: u64,
     },
-    /// The disk refused.
+    /// A file operation failed.
     File(FileError),
     /// The log was deleted.
     Closed,

@@ -5,13 +5,13 @@
 //!
 //! - `recovery`: from a stopped directory to logs and a fresh journal file.
 //! - `journal_writer`: group commits. - `bypass`: large appends, which are synced in their segments.
-//! - `chooser`: from which size they are, and when a commit waits for more appends.
+//! - `chooser`: the size from which an append bypasses the journal, and when a commit waits for more appends.
 //! - `housekeeper`: checkpoints, journal files. - `flush`: a sync of one log on request.
 //! - `burst_policy`: when writeback is deferred. - `bursts`: its task.
-//! - `cleaner`: compaction of the dirtiest log, and of the next.
+//! - `cleaner`: compaction, dirtiest log first.
 //! - `expiry`: idle producers, and the memory budget of producer state.
 //! - `integrity`: corrupt logs, and requests for a scrub.
-//! - `remover`: files of what was deleted.
+//! - `remover`: removes the files of deleted logs and segments.
 //! - `callbacks`: what the tasks report to the server and request from it.
 //! - `checkpoint_files`: the text files Kafka reads, written on a clean stop.
 
@@ -58,7 +58,7 @@ pub use disk_activity::DiskActivity;
 pub use integrity::IntegrityStats;
 use journal_writer::Writer;
 
-/// How far recovery is; to be read while it runs.
+/// The progress of recovery, which can be read while it runs.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// Bytes of the journal read.
@@ -98,27 +98,27 @@ impl Progress {
 /// What recovery found.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RecoveryReport {
-    /// Logs that may be used.
+    /// The number of usable logs.
     pub logs: usize,
-    /// Logs that may not, and why.
+    /// The offline logs, each with its cause.
     pub offline: Vec<(PartitionKey, Loss)>,
-    /// Whether the directory had been closed properly: nothing had to be redone.
+    /// Whether the last shutdown was clean, so that nothing was replayed.
     pub clean: bool,
-    /// The broker's life in which it was closed, if that was properly; see [`LogManager::close_with_broker_epoch`].
+    /// The broker epoch of a clean shutdown; see [`LogManager::close_with_broker_epoch`].
     pub closed_with_broker_epoch: Option<BrokerEpoch>,
     /// Valid frames in the journal.
     pub journal_frames: u64,
     /// Bytes of the journal that were read.
     pub journal_bytes: u64,
-    /// Appends done again.
+    /// Appends that were replayed from the journal.
     pub appends_redone: u64,
-    /// Where the journal lacks something it had made durable.
+    /// A gap in the part of the journal that was durable.
     pub hole: Option<JournalHole>,
     /// Partition directories the journal does not know. They are left alone.
     pub strays: Vec<String>,
     /// The logs that were taken from their own files; see [`LogManagerOptions::salvages`].
     pub salvaged: Vec<PartitionKey>,
-    /// Whether the filesystem takes names that differ only in case for the same.
+    /// Whether the filesystem is case-insensitive.
     pub ignores_case: bool,
 }
 
@@ -141,11 +141,11 @@ struct Logs {
 struct Tasks {
     writer: Mutex<Option<JoinHandle<()>>>,
     housekeeper: Mutex<Option<JoinHandle<()>>>,
-    /// Ends with the sender below.
+    /// Stopped by `stop_cleaning`.
     remover: Mutex<Option<JoinHandle<()>>>,
     cleaner: Mutex<Option<JoinHandle<()>>>,
     bursts: Mutex<Option<JoinHandle<()>>>,
-    /// Ends the cleaner, the remover and the burst task, which come first.
+    /// Stops the cleaner, the remover and the burst task, before the other tasks.
     stop_cleaning: tokio::sync::watch::Sender<bool>,
     closing: tokio::sync::watch::Sender<bool>,
 }
@@ -299,20 +299,20 @@ impl LogManager {
         self.forget(&log).await
     }
 
-    /// As [`LogManager::delete`], but the files stay for people to look at, in a directory that has a
-    /// name of Kafka's form for what belongs to no partition: that name, if there is a directory. Not while
-    /// the log may be truncated: that ends the process where it finds no files.
+    /// Like [`LogManager::delete`], but keeps the files in a stray directory, named as in Kafka. Returns that name if
+    /// the log had a directory. The log must not be truncated meanwhile: a truncation that finds no files stops the
+    /// process.
     pub async fn set_aside(
         &self,
         topic_id: TopicId,
         partition: PartitionId,
     ) -> Result<Option<String>, LogError> {
         let log = self.get(topic_id, partition).ok_or(LogError::NotFound)?;
-        // What only the journal has would be missing there.
+        // Records that are only in the journal would be missing from the stray directory.
         self.checkpoint().await?;
         log.keep_old_log_as_stray().await?;
         let renamed = log.leave_directory().await?;
-        // First, since the next start removes what the journal calls deleted and is still in its place.
+        // The rename must be durable first: recovery removes a deleted log's directory if it still has its old name.
         let root = &self.shared.layout.root;
         let synced = self.shared.env.disk.sync_dir(root).await;
         synced.map_err(|e| FileError::new("sync", root, e))?;
@@ -333,30 +333,30 @@ impl LogManager {
         done.await.map_err(|_| LogError::Closed)
     }
 
-    /// Who is told when durable ends move. Replaces the one before. Weak, as it may own the logs.
+    /// Sets or replaces the listener for changes of durable end offsets. It is weak, because it may own the logs.
     pub fn set_listener(&self, listener: Weak<dyn DurableListener>) {
         self.callbacks.set_listener(listener);
     }
 
-    /// Who says up to where logs may be compacted. Without it, that is their durable end.
+    /// Sets the source of the offsets up to which logs may be compacted. The default is their durable end.
     pub fn set_stable_offsets(&self, stable_offsets: Weak<dyn StableOffsets>) {
         self.callbacks.set_stable_offsets(stable_offsets);
     }
 
-    /// Changes what the upkeep of logs obeys. It counts at once, also for a compaction under way;
-    /// only its map of keys stays as it is.
+    /// Changes the maintenance options. They apply at once, also to a running compaction, except for the size of its
+    /// key map.
     pub fn set_maintenance(&self, upkeep: MaintenanceOptions) {
         self.shared.set_maintenance(upkeep);
     }
 
-    /// What the upkeep of logs obeys now.
+    /// The current maintenance options.
     #[must_use]
     pub fn upkeep(&self) -> MaintenanceOptions {
         self.shared.upkeep()
     }
 
-    /// Compacts a partition's log now, however dirty it is; what it did, or `None` if nothing may
-    /// be compacted. It runs to its end even if the caller goes away.
+    /// Compacts a partition's log now, whatever its dirty ratio. `None` if nothing may be compacted. It completes even
+    /// if the future is dropped.
     pub async fn clean(
         &self,
         topic_id: TopicId,
@@ -367,8 +367,8 @@ impl LogManager {
         cleaner::clean_detached(&self.shared, Arc::clone(&self.callbacks), log, stopped).await
     }
 
-    /// Waits until there is room in the journal: to be awaited before taking bytes to append.
-    /// Ready at once unless a checkpoint has to free a file or too much waits for the disk.
+    /// Waits until the journal has space; call it before accepting bytes to append. It blocks only while a checkpoint
+    /// must free a file, or too many bytes wait for the disk.
     pub async fn wait_for_journal_space(&self) {
         self.shared.journal.queue.wait_for_journal_space().await;
     }
@@ -400,8 +400,8 @@ impl LogManager {
         self.close_with_broker_epoch(None).await
     }
 
-    /// As [`LogManager::close`], and the next start is told in which of the broker's lives it was,
-    /// unless something was left to the kernel.
+    /// Like [`LogManager::close`], and stores the broker epoch of this clean shutdown, unless some records are not
+    /// synced.
     pub async fn close_with_broker_epoch(
         &self,
         broker_epoch: Option<BrokerEpoch>,
@@ -428,7 +428,7 @@ impl LogManager {
             let _ = task.await;
         }
         let logs = self.all();
-        // A lack of file descriptors puts checkpoints off.
+        // A checkpoint may have been deferred for lack of file descriptors.
         let broker_epoch = broker_epoch.filter(|_| logs.iter().all(|log| log.outlives_power_cut()));
         checkpoint_files::write(&self.shared, &self.callbacks, &logs, broker_epoch).await?;
         Ok(())
@@ -451,8 +451,7 @@ impl LogManager {
         }
     }
 
-    /// How long the journal's write under way has taken so far. A disk that hangs fails nothing: it
-    /// shows here.
+    /// The duration so far of the journal's current write. A hung disk returns no error, so this is how it is detected.
     #[must_use]
     pub fn writing_for(&self) -> Option<Duration> {
         let began = self.shared.stats.window_began()?;

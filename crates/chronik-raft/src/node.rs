@@ -1,13 +1,12 @@
-//! One node of the metadata quorum: the handle that everybody else holds.
+//! The handle to this node's member of the metadata quorum.
 //!
 //! ```text
 //! propose ─► persist (here) ─► replicate ─► commit (quorum) ─► apply (fold) ─► answer
 //! ```
-//! Each step is a trace event of target `chronik::metadata` with the entry's index; one that does
-//! not finish is an error with the step's name. If openraft's core ends, the process ends: its
-//! metrics would go on saying "Leader".
-//! All of openraft runs inside `DeterministicRng::scope`, seeded from the node's own randomness:
-//! spawned tasks derive their seeds from it, so one type serves the real world and simulation.
+//! Each step is a trace event of target `chronik::metadata` with the entry's index, and a step that times out is named
+//! in the error. If openraft's core stops, the process exits, because its metrics would keep reporting "Leader". All of
+//! openraft runs inside `DeterministicRng::scope`, seeded from the node's own generator. Spawned tasks derive their
+//! seeds from it, so production and simulation use the same type.
 
 mod contact;
 mod forks;
@@ -68,7 +67,7 @@ pub struct Applied {
     pub image: Arc<MetadataImage>,
 }
 
-/// How far one member is.
+/// The replication progress of one member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberProgress {
     /// The member.
@@ -81,14 +80,14 @@ pub struct MemberProgress {
     pub matched: Option<LogIndex>,
     /// How long ago it last answered; only the leader knows.
     pub heard_ago: Option<Duration>,
-    /// How long ago it last had everything that there was; only the leader knows.
+    /// The time since it was last caught up; only the leader knows.
     pub caught_up_ago: Option<Duration>,
 }
 
 /// The quorum as this node sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QuorumState {
-    /// Who leads.
+    /// The current term and leader.
     pub leadership: Leadership,
     /// The last entry in this node's log.
     pub last_log: Option<LogIndex>,
@@ -98,8 +97,8 @@ pub struct QuorumState {
     pub has_committed_in_term: bool,
     /// The last entry that the leader said is committed; this node may not have it yet.
     pub committed_by_leader: Option<LogIndex>,
-    /// How long ago the leader last spoke to this node, or a quorum answered this leader. `None` if
-    /// that never happened.
+    /// The time since the last message from the leader, or on the leader since a majority responded. `None` if there
+    /// was no contact.
     pub contact_ago: Option<Duration>,
     /// The last entry folded into the image.
     pub applied: Option<LogIndex>,
@@ -107,12 +106,12 @@ pub struct QuorumState {
     pub snapshot: Option<LogIndex>,
     /// Voters and learners.
     pub members: Vec<MemberProgress>,
-    /// The voters to be, where a change of voters was begun and not finished.
+    /// The target voters of an unfinished membership change.
     pub unfinished: Option<BTreeSet<Member>>,
 }
 
 impl QuorumState {
-    /// Whether a leader was heard within this time, or a quorum by this leader.
+    /// Whether the last contact with the leader, or on the leader with a majority, was within this time.
     #[must_use]
     pub fn is_led(&self, within: Duration) -> bool {
         self.contact_ago.is_some_and(|ago| ago < within)
@@ -139,7 +138,7 @@ struct Inner {
     subscribers: Arc<Subscribers>,
     leadership: watch::Receiver<Leadership>,
     contact: Arc<Mutex<Contact>>,
-    /// A snapshot that is on its way here.
+    /// The snapshot that is being received.
     assembly: Mutex<Assembly>,
     histories: Mutex<forks::Histories>,
     stopping: Arc<AtomicBool>,
@@ -229,7 +228,7 @@ impl RaftNode {
         Ok(node)
     }
 
-    /// Who this node is.
+    /// This node's id and directory id.
     #[must_use]
     pub fn member(&self) -> Member {
         self.inner.member
@@ -274,11 +273,11 @@ impl RaftNode {
             .await
             .unwrap_or_default();
         if votes_alone {
-            // A stopped core is the watcher's to notice.
+            // The watcher task handles a stopped core.
             let _ = self.seeded(self.inner.raft.trigger().elect(false)).await;
         }
-        // Nobody to send heartbeats to and no election to time out: a lone node at rest costs
-        // nothing. Whoever adds a member switches the ticks on again.
+        // A single node needs neither heartbeats nor election timeouts, so it stops the ticks and uses no CPU when
+        // idle. Adding a member starts them again.
         self.inner
             .raft
             .runtime_config()
@@ -307,13 +306,13 @@ impl RaftNode {
             .map_err(|_| ProposeError::Stopped)
     }
 
-    /// Who leads.
+    /// Watches the term and the leader.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }
 
-    /// The other node that last spoke to this one as the leader, and when.
+    /// The last other leader that sent this node a message, and when.
     #[must_use]
     pub fn last_other_leader(&self) -> Option<(Member, Instant)> {
         self.contact().other_leader()
@@ -384,8 +383,8 @@ impl RaftNode {
         })?;
         let index = LogIndex::new(response.log_id.index);
         tracing::trace!(target: "chronik::metadata", index = index.get(), step = "answer");
-        // The others learn now that it is committed, not with the next regular heartbeat. A stopped core
-        // is the watcher's to notice.
+        // Sends the commit to the followers now, without waiting for the next heartbeat. The watcher task handles a
+        // stopped core.
         let _ = self.inner.raft.trigger().heartbeat().await;
         if response.data.conflict {
             return Err(ProposeError::Conflict);
@@ -451,7 +450,7 @@ impl RaftNode {
                 let has_entries = !request.entries.is_empty();
                 let response = raft.append_entries(request).await.map_err(stopped)?;
                 if has_entries && matches!(response, rpc::AppendResponse::Success) {
-                    // The log goes on: nobody sends the rest of a snapshot.
+                    // The leader sends entries again, so a partial snapshot will never be completed.
                     self.assembly().clear();
                 }
                 if !matches!(response, rpc::AppendResponse::HigherVote(_)) {
@@ -509,7 +508,7 @@ impl RaftNode {
         let installed = self.inner.raft.install_full_snapshot(vote, snapshot).await;
         let response = installed.map_err(|_| RpcError::Stopped)?;
         if let Some(last) = last.filter(|_| response.vote == vote) {
-            // Where the same entries are on their way to the disk already, openraft answers at once.
+            // If the same entries are already being written, openraft responds before they are durable.
             let applied = self.wait_applied(LogIndex::new(last.index)).await;
             applied.map_err(|_| RpcError::Stopped)?;
             let durable = self.inner.log.flush().await;
@@ -522,8 +521,7 @@ impl RaftNode {
         self.inner.assembly.lock()
     }
 
-    /// A log that ends before an entry that it once had may have forgotten a vote as well: it takes
-    /// no part any more.
+    /// Stops this member if its log has lost an entry, because it may have lost a vote too.
     async fn end_if_forgotten(&self, had: Option<LogIndex>) {
         let last = self.metrics().last_log;
         let Some(had) = had.filter(|had| last < Some(*had)) else {
@@ -549,7 +547,7 @@ impl RaftNode {
     #[must_use]
     pub fn metrics(&self) -> QuorumState {
         let (me, now) = (self.inner.member, self.inner.env.clock.now());
-        // openraft tells that an entry is committed a moment after somebody may have seen what it did.
+        // openraft reports a commit slightly after its effect can be seen in the image.
         let folded = self.inner.image.borrow().applied();
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -558,7 +556,7 @@ impl RaftNode {
         let leadership = *self.inner.leadership.borrow();
         let index = |id: &crate::types::LogId| LogIndex::new(id.index);
         let last_log = metrics.last_log_index.map(LogIndex::new);
-        // Nobody answers oneself.
+        // The leader gets no responses from itself.
         let leads = |member: &Member| *member == me && leadership.is_local;
         let is_alone = membership.voter_ids().eq([me]) && leadership.is_local;
         let matched = |member: &Member| {
@@ -613,7 +611,7 @@ impl RaftNode {
     /// Makes a snapshot now; the log is trimmed when it is durable.
     pub fn snapshot(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            // A stopped core is the watcher's to notice.
+            // The watcher task handles a stopped core.
             let _ = self.seeded(self.inner.raft.trigger().snapshot()).await;
         })
     }

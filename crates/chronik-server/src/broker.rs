@@ -1,4 +1,4 @@
-//! What every request may use of its node.
+//! The parts of a node that request handlers share.
 //!
 //! Constructed once, in `node/construct.rs`; nothing in it is filled in later.
 
@@ -67,7 +67,7 @@ use crate::telemetry::metrics::Metrics;
 /// The listener of the console's requests. A client listener cannot have this name.
 pub(crate) const CONSOLE_LISTENER: &str = "chronik.console";
 
-/// How long a client waits for an election at most, instead of asking again.
+/// How long a request waits for an election, which saves the client a retry.
 const ELECTION_MAX: Duration = Duration::from_millis(1500);
 
 /// How long a client waits for a node that has just been started.
@@ -82,7 +82,7 @@ const SLOW_READ_BARRIER_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct Broker {
     pub(crate) env: Env,
     pub(crate) config: Arc<NodeConfig>,
-    /// What the node has made of `config` on this machine.
+    /// The settings that the node has adjusted to this machine.
     pub(crate) adjustments: Adjustments,
     pub(crate) addresses: Addresses,
     pub(crate) security: Security,
@@ -102,18 +102,18 @@ pub(crate) struct Broker {
     pub(crate) transactions: Arc<TransactionCoordinator>,
 
     // The cluster.
-    /// The image whose effects on this node are in place.
+    /// The latest image that this node has applied to its replicas and coordinators.
     pub(crate) image: watch::Receiver<Arc<MetadataImage>>,
     /// The broker epoch, once the broker has registered.
     pub(crate) broker_epoch: watch::Sender<Option<BrokerEpoch>>,
-    /// What requests share in [`Broker::wait_for_read_barrier`].
+    /// Shared by the callers of [`Broker::wait_for_read_barrier`].
     pub(crate) read_barrier: ReadBarrier,
     pub(crate) controller: ControllerClient,
     pub(crate) quorum: QuorumClient,
     pub(crate) recovery: Arc<Recovery>,
     pub(crate) peers: Arc<Peers>,
 
-    // What operators see.
+    // Health and telemetry.
     pub(crate) health: Health,
     pub(crate) metrics: Metrics,
     pub(crate) history: History,
@@ -150,7 +150,7 @@ pub(crate) struct BrokerView {
 }
 
 impl Broker {
-    /// The newest image whose effects are in place here.
+    /// The latest image that this node has applied to its replicas and coordinators.
     pub(crate) fn image(&self) -> Arc<MetadataImage> {
         self.image.borrow().clone()
     }
@@ -174,7 +174,7 @@ impl Broker {
         *self.broker_epoch.borrow()
     }
 
-    /// A partition that this node holds. For one that lies elsewhere the error says who leads it.
+    /// A partition with a replica on this node. For any other, the error names the leader.
     pub(crate) fn partition(
         &self,
         topic: TopicId,
@@ -204,7 +204,7 @@ impl Broker {
         }
     }
 
-    /// Returns once this node's image has reached `index` and its effects are in place.
+    /// Waits until this node has applied the metadata up to `index`.
     pub(crate) async fn published(&self, index: LogIndex) {
         let mut image = self.image.clone();
         let reached = image
@@ -212,24 +212,23 @@ impl Broker {
             .await
             .is_ok();
         if !reached {
-            // The publisher is gone: the node is ending.
+            // The publisher has stopped, so the node is shutting down.
             std::future::pending::<()>().await;
         }
     }
 
-    /// For a request that was refused by what this node knows: returns once everything is in place that is
-    /// committed by now, or when that takes too long. The client may have heard of a new topic or leader
-    /// from a node that was faster. Where there is no news it costs a question to the leader of the metadata
-    /// log, and nothing where none is known. Whether this node knows that it has everything.
+    /// Waits until this node has applied all committed metadata, or until a timeout, and returns whether it has.
+    /// Handlers call it before they reject a request, because the client may have learned of a new topic or leader from
+    /// another node. It costs one request to the controller, or none if there is no controller.
     pub(crate) async fn wait_for_read_barrier(self: &Arc<Self>) -> bool {
         let node = Arc::clone(self);
-        // In a task of its own: others wait for it too, and a connection that writes leaves its next request
-        // alone meanwhile.
+        // Spawned, because other requests share the barrier, and a connection does not poll its next request while it
+        // writes a response.
         let caught_up =
             chronik_io::task::spawn(
                 async move { node.read_barrier.join(node.apply_committed()).await },
             );
-        // Whatever became of it, the request is answered by what is known then.
+        // After a failure, the request is served from the current image.
         caught_up.await.unwrap_or(false)
     }
 
@@ -256,8 +255,8 @@ impl Broker {
         true
     }
 
-    /// Whether this node knows what there is, now or soon. Until the cluster has taken its directory
-    /// in, its image is none or an old one, and topics that it lacks may well exist.
+    /// Whether this node's image can be trusted, after a short wait. Until its directory has joined the cluster, the
+    /// image is empty or stale and may lack topics that exist.
     pub(crate) async fn knows_its_cluster(&self) -> bool {
         let (me, own) = (self.config.node_id, self.data_dir.directory_id);
         let mut images = self.image.clone();
@@ -269,8 +268,8 @@ impl Broker {
         matches!(known, Ok(Ok(_)))
     }
 
-    /// Waits for elections in the topics asked for, where the leader's node has just gone: a client
-    /// that is told its name now asks again only when it has tried it for a while.
+    /// Waits for the elections in the requested topics whose leader has just disconnected. A client that got the old
+    /// leader would try it for a while before it refreshes its metadata.
     pub(crate) async fn wait_for_leader_elections(
         &self,
         requested: impl Fn(&MetadataImage) -> Vec<&TopicImage>,
@@ -308,8 +307,7 @@ impl Broker {
         self.image().check_level(capability)
     }
 
-    /// Submits a change of metadata and waits until it is in place here, so that the client
-    /// reads its own write.
+    /// Submits a metadata change and waits until this node has applied it, so that the client reads its own write.
     pub(crate) async fn submit<R: TypedRequest>(
         &self,
         request: R,
@@ -327,7 +325,7 @@ impl Broker {
     ) -> Result<R::Response, ApiError> {
         let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
         let done = async {
-            // A client that is early waits for the start rather than for its own next attempt.
+            // During startup, waiting here is faster than the client's retry.
             self.health.reached(Stage::Ready).await;
             // An older controller could not decode the envelope.
             let requester = requester.filter(|_| self.image().has_level(ChronikVersion::Security));
@@ -363,16 +361,15 @@ impl Broker {
         }
     }
 
-    /// Creates topics that a client named and that are not there. It sees of a failure only that a topic
-    /// is still not there: the log says why.
-    /// Returns the topics that it created.
+    /// Creates the unknown topics that a client named, and returns those it created. The client cannot see why a
+    /// creation failed, so the reason is logged.
     pub(crate) async fn auto_create(
         &self,
         requester: Option<Requester>,
         names: &[&str],
     ) -> Vec<String> {
         const TIMEOUT_MS: i32 = 5_000;
-        /// Of one request.
+        /// The limit of log lines per request.
         const LINES_MAX: usize = 10;
         let topics = names.iter().map(|name| creatable(name, &self.config));
         let request = CreateTopics {
@@ -410,7 +407,7 @@ impl Broker {
             .collect()
     }
 
-    /// One broker's address of a listener. Where this node itself is now, it may still have to register.
+    /// A broker's address on a listener. This node's own current address may not be registered yet.
     pub(crate) fn broker(
         &self,
         image: &MetadataImage,
@@ -447,8 +444,8 @@ impl Broker {
         })
     }
 
-    /// The broker that clients are told to send changes to: the controller, so that all nodes say the
-    /// same. Any other live one forwards, and stands in while nobody leads.
+    /// The controller id for clients: the active controller, so that all nodes agree. Without one, it is any live
+    /// broker, since every broker forwards requests.
     pub(crate) fn controller_hint(&self, image: &MetadataImage) -> Option<NodeId> {
         let leader = self.controller.current_leader();
         let leader = leader.filter(|node| image.is_active(*node));
@@ -462,12 +459,12 @@ impl Broker {
         rates.moves.unwrap_or(u64::MAX)
     }
 
-    /// The data directory for people.
+    /// The path of the data directory, for messages.
     pub(crate) fn data_dir_text(&self) -> String {
         self.data_dir.path.display().to_string()
     }
 
-    /// How current the image is that clients are answered from.
+    /// The age of the image from which requests are served.
     pub(crate) fn image_age(&self) -> ImageAge {
         self.quorum.age_of(&self.image())
     }

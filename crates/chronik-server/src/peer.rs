@@ -1,12 +1,12 @@
-//! Between nodes: a listener and an API of its own, so that no client can pose as a replica.
+//! The protocol between nodes. It has its own listener and API, so that no client can pose as a replica.
 //!
 //! ```text
 //! connect ─► TLS, if set ─► hello (who, to whom, which cluster, a nonce) ─► proof of the cluster's secret, both ways
 //!   ─► requests (key, correlation, body) and answers (correlation, status, body), one class each
 //! ```
-//! One connection per peer and class, so that nothing waits behind something slow of another kind.
-//! Keeps I3 and I4 from strangers: what is not proven to come from a node of this cluster is not read.
-//! Absent: what the messages mean, which `chronik-raft` and the controller know.
+//! Each peer has one connection per channel, so that a slow request does not delay those of other channels. No request
+//! is read before the peer has proven that it belongs to this cluster, which protects I3 and I4. `chronik-raft` and the
+//! controller interpret the messages.
 
 mod channel;
 pub(crate) mod connection_limits;
@@ -40,28 +40,28 @@ impl From<RpcClass> for Channel {
     }
 }
 
-/// What a message is. Numbers begin where Kafka's end, and are never given twice.
+/// The type of a peer request. The numbers are above Kafka's API keys, and are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum PeerApiKey {
     /// A message of the metadata log.
     Raft(RpcKind),
-    /// Who a node is and what it holds, before there is a cluster.
+    /// A node's identity and state, before the cluster is formed.
     Introduce,
     /// An empty voter is asked to be part of a cluster.
     Form,
     /// A request to the controller.
     Submit,
-    /// A broker is there: its incarnation (u64).
+    /// A broker's heartbeat, with its broker epoch (u64).
     Heartbeat,
-    /// What a follower wants of its leaders on this node.
+    /// A follower's fetch of the partitions that this node leads.
     ReplicaFetch,
-    /// An empty directory wants to belong to the cluster.
+    /// A node with an empty directory asks to join the cluster.
     Join,
     /// Before a recovery: how far a survivor's metadata log is, and whether it has a leader.
     Survey,
-    /// A survivor is to take part in no other node's recovery for a while.
+    /// Keeps a survivor out of other nodes' recoveries for a while.
     ReserveRecovery,
-    /// What the leader of the metadata log knows of its quorum.
+    /// The quorum's state, from the leader of the metadata log.
     DescribeQuorum,
     /// A node's version, disk and replica sizes.
     NodeReport,
@@ -79,7 +79,7 @@ pub(crate) enum PeerApiKey {
     LogEnds,
     /// The last epochs of replicas, for an election by log ends.
     LogTails,
-    /// How long a node's disk takes.
+    /// The latency of a node's disk.
     DiskLatency,
     /// The log start offsets and high watermarks of partitions that the node leads.
     LogBounds,

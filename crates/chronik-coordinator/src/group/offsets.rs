@@ -1,7 +1,7 @@
 //! The committed offsets of one group, packed: a coordinator holds millions.
 //!
-//! What an offset rarely has (metadata, an expiry, a topic id unlike its neighbours') stands in a
-//! box of its own; the topic id is that of the first offset committed for the name.
+//! Rare fields (metadata, an expiry, a different topic id) are boxed. Each topic name has one topic id, that of its
+//! first committed offset.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub struct Committed {
     pub offset: Offset,
     /// The leader epoch of the last record that was read.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// Whatever the client keeps with it; empty is none.
+    /// The client's own metadata; `None` if it is empty.
     pub metadata: Option<Box<str>>,
     /// When it was committed.
     pub committed_at: Timestamp,
@@ -54,13 +54,13 @@ impl Committed {
         }
     }
 
-    /// Whether it is of another topic of the same name.
+    /// Whether it was committed for another topic with the same name.
     pub(crate) fn is_of_another(&self, topic: Option<TopicId>) -> bool {
         matches!((self.topic_id, topic), (Some(ours), Some(theirs)) if ours != theirs)
     }
 }
 
-/// A committed offset as it is held.
+/// A committed offset in memory.
 #[derive(Debug)]
 struct Packed {
     offset: Offset,
@@ -69,7 +69,7 @@ struct Packed {
     rare: Option<Box<Rare>>,
 }
 
-/// What few offsets have. The topic id is its own even where the topic's is the same.
+/// The fields that few offsets have. Its topic id always overrides that of the topic.
 #[derive(Debug)]
 struct Rare {
     metadata: Option<Box<str>>,
@@ -77,16 +77,16 @@ struct Rare {
     topic_id: Option<TopicId>,
 }
 
-/// What an offset costs in its map, in bytes.
+/// The memory of an offset in its map, in bytes.
 const OFFSET_WEIGHT: usize = size_of::<Packed>() + 32;
 
-/// What a topic costs in a group, in bytes. Its name may be shared, and is counted all the same.
+/// The memory of a topic in a group, in bytes. The name counts even if it is shared.
 fn topic_weight(topic: &str) -> usize {
     128 + topic.len()
 }
 
-/// What an offset with so much metadata costs at most.
-fn most(metadata: usize) -> usize {
+/// The upper bound of an offset's memory, given the length of its metadata.
+fn weight_max(metadata: usize) -> usize {
     OFFSET_WEIGHT + size_of::<Rare>() + metadata
 }
 
@@ -138,18 +138,18 @@ impl Packed {
 
 /// The offsets of one topic.
 #[derive(Debug)]
-struct OfTopic {
-    /// Of the offsets that do not say otherwise.
+struct TopicOffsets {
+    /// The topic id of the offsets that have no rare fields.
     topic_id: Option<TopicId>,
     partitions: BTreeMap<PartitionId, Packed>,
 }
 
-/// By topic and partition.
+/// A group's offsets, by topic and partition.
 #[derive(Debug, Default)]
 pub(crate) struct GroupOffsets {
-    topics: BTreeMap<Arc<str>, OfTopic>,
+    topics: BTreeMap<Arc<str>, TopicOffsets>,
     count: usize,
-    /// What all of it holds.
+    /// The memory in use.
     bytes: usize,
 }
 
@@ -158,19 +158,19 @@ impl GroupOffsets {
         self.count
     }
 
-    /// What they hold, in bytes.
+    /// The memory in use, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// How many bytes more they hold at most once this is committed.
+    /// The upper bound of the memory that committing this offset adds.
     pub(crate) fn growth(&self, topic: &str, partition: PartitionId, metadata: usize) -> usize {
         let of_topic = self.topics.get(topic);
         let held = of_topic.and_then(|t| t.partitions.get(&partition));
         let grown = match held {
             Some(held) if metadata == 0 && held.rare.is_none() => 0,
-            Some(held) => most(metadata).saturating_sub(held.weight()),
-            None => most(metadata),
+            Some(held) => weight_max(metadata).saturating_sub(held.weight()),
+            None => weight_max(metadata),
         };
         let named = of_topic.map_or_else(|| topic_weight(topic), |_| 0);
         grown + named
@@ -224,10 +224,12 @@ impl GroupOffsets {
             Some(topic) => topic,
             None => {
                 self.bytes += topic_weight(topic);
-                self.topics.entry(names.intern(topic)).or_insert(OfTopic {
-                    topic_id: committed.topic_id,
-                    partitions: BTreeMap::new(),
-                })
+                self.topics
+                    .entry(names.intern(topic))
+                    .or_insert(TopicOffsets {
+                        topic_id: committed.topic_id,
+                        partitions: BTreeMap::new(),
+                    })
             }
         };
         let packed = Packed::new(committed, topic.topic_id);

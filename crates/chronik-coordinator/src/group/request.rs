@@ -1,6 +1,6 @@
-//! What the shard is asked: the wire's requests without its sentinels and versions.
+//! The requests to a group coordinator shard, without the protocol's sentinel values and versions.
 //!
-//! `-1` and `""` end here. A version matters only as what it changed, and that is a field.
+//! `-1` and `""` become `None`. Where versions behave differently, a field states the difference.
 
 use std::time::Duration;
 
@@ -27,10 +27,10 @@ pub enum ShareRequest {
     Delete(Vec<TopicId>),
 }
 
-/// The most protocols of a member; clients have a few. Choosing one looks at those of all members.
+/// The limit of protocols per member; clients have a few. Selecting the group's protocol scans those of all members.
 pub(crate) const PROTOCOLS_MAX: usize = 1_000;
 
-/// Who asks.
+/// The sender of a request.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Client {
     /// The client id of the request's header; empty if there is none.
@@ -44,7 +44,7 @@ pub struct Client {
 pub struct Protocol {
     /// Its name.
     pub name: Str,
-    /// Opaque; of a consumer its subscription.
+    /// Opaque to the coordinator. For a consumer, it is the subscription.
     pub metadata: Bytes,
 }
 
@@ -53,25 +53,25 @@ pub struct Protocol {
 pub struct JoinGroup {
     /// The group.
     pub group: Str,
-    /// The member; none of one that has no id yet.
+    /// The member id; `None` until one is assigned.
     pub member: Option<Str>,
     /// The instance of a static member.
     pub instance: Option<Str>,
-    /// Who asks.
+    /// The sender.
     pub client: Client,
-    /// How long the member lives without a heartbeat.
+    /// How long the member stays in the group without a heartbeat.
     pub session_timeout: Duration,
     /// How long a rebalance waits for the member; v0 has only the session timeout.
     pub rebalance_timeout: Duration,
-    /// What the group is about: `consumer`, `connect`, ...
+    /// Such as `consumer` or `connect`.
     pub protocol_type: Str,
-    /// What the member supports, the best first.
+    /// The member's protocols, in order of preference.
     pub protocols: Vec<Protocol>,
     /// Why it joins (v8).
     pub reason: Option<Str>,
-    /// Whether a dynamic member without id gets one first and joins with it then (v4, KIP-394).
+    /// Whether a new dynamic member gets MEMBER_ID_REQUIRED and must join again with its id (v4, KIP-394).
     pub requires_known_member_id: bool,
-    /// Whether a leader can be told not to assign (v9).
+    /// Whether the response may have `skip_assignment` (v9).
     pub skip_assignment_allowed: bool,
     /// Makes the id of a new member unique; random.
     pub new_member: Uuid,
@@ -82,17 +82,17 @@ pub struct JoinGroup {
 pub struct SyncGroup {
     /// The group.
     pub group: Str,
-    /// The generation that the member was told.
+    /// The generation of the member's last JoinGroup response.
     pub generation: i32,
     /// The member.
     pub member: Str,
     /// The instance of a static member.
     pub instance: Option<Str>,
-    /// The protocol type that the member believes in (v5).
+    /// Must match the group's protocol type (v5).
     pub protocol_type: Option<Str>,
-    /// The protocol that the member believes in (v5).
+    /// Must match the group's protocol (v5).
     pub protocol: Option<Str>,
-    /// Assignments by member id; of the leader.
+    /// The assignments by member id. Only the group's leader sends them.
     pub assignments: Vec<(Str, Bytes)>,
 }
 
@@ -101,7 +101,7 @@ pub struct SyncGroup {
 pub struct Heartbeat {
     /// The group.
     pub group: Str,
-    /// The generation that the member was told.
+    /// The generation of the member's last JoinGroup response.
     pub generation: i32,
     /// The member.
     pub member: Str,
@@ -114,18 +114,18 @@ pub struct Heartbeat {
 pub struct LeaveGroup {
     /// The group.
     pub group: Str,
-    /// Who leaves, or is made to.
+    /// The members that leave or are removed.
     pub members: Vec<Leaver>,
 }
 
-/// One that leaves.
+/// A member that leaves or is removed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Leaver {
-    /// Its id; none where an instance is removed whatever its id.
+    /// The member id; `None` removes a static member by its instance id alone.
     pub member: Option<Str>,
     /// The instance of a static member.
     pub instance: Option<Str>,
-    /// Why (v5).
+    /// The reason for leaving (v5).
     pub reason: Option<Str>,
 }
 
@@ -134,13 +134,13 @@ pub struct Leaver {
 pub struct OffsetCommit {
     /// The group.
     pub group: Str,
-    /// The generation of the member; none of one that is in no group.
+    /// The member's generation; `None` for a consumer that assigns its partitions itself.
     pub generation: Option<i32>,
     /// The member.
     pub member: Option<Str>,
     /// The instance of a static member.
     pub instance: Option<Str>,
-    /// How long to keep the offsets (v2-4); otherwise as the broker does.
+    /// How long to keep the offsets (v2-4); `None` uses the broker's setting.
     pub retention: Option<Duration>,
     /// Whether the version has member epochs (v9). A generation of a group that does not exist is
     /// then GROUP_ID_NOT_FOUND, and not ILLEGAL_GENERATION.
@@ -174,13 +174,13 @@ pub struct CommitTopic {
 /// A partition's part of a commit.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CommitPartition {
-    /// Which.
+    /// The partition index.
     pub partition: PartitionId,
     /// The next offset to read.
     pub offset: Offset,
     /// The leader epoch of the last record that was read.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// Whatever the client keeps with it.
+    /// The client's own metadata for the offset.
     pub metadata: Str,
 }
 
@@ -191,7 +191,7 @@ pub struct OffsetFetch {
     pub group: Str,
     /// The id and epoch of the member that sends the request (v9); only consumer groups check them.
     pub member: Option<(Str, i32)>,
-    /// Which; none for all.
+    /// The topics to fetch; `None` for all.
     pub topics: Option<Vec<FetchTopic>>,
     /// Whether a partition with an offset in an open transaction gets UNSTABLE_OFFSET_COMMIT (v7).
     pub require_stable: bool,
@@ -226,7 +226,7 @@ pub struct DeleteTopic {
     pub partitions: Vec<PartitionId>,
 }
 
-/// ListGroups v0-5. An empty filter lets all through; case does not matter.
+/// ListGroups v0-5. An empty filter matches all groups. Filters ignore case.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ListGroups {
     /// Names of states.
@@ -375,7 +375,7 @@ impl OffsetDelete {
     }
 }
 
-/// A timeout of the wire; below zero is none at all.
+/// Converts a timeout of the protocol; a negative one becomes zero.
 pub(crate) fn millis(timeout_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))
 }

@@ -1,13 +1,12 @@
-//! Reads a shard's log into its state: at once when this node begins to lead it, and little by
-//! little while another one does, so that hardly anything is left to read then.
+//! Replays a shard's log into its state. A follower replays continuously, so that little is left to load when it
+//! becomes the leader.
 //!
-//! Only what is committed is taken over. A leader takes over everything below the log end of the
-//! moment it began to lead, and waits for what is not committed yet. A record that cannot be read,
-//! and a part of the log that is damaged, is counted and passed over: it must not take all else in
-//! the shard away. Where another replica has that part, it is to lead instead, once it is in sync.
+//! Only committed records are replayed. A new leader loads up to the log end offset at its election, and waits until
+//! that is committed. An unreadable record or a corrupt range is counted and skipped, so that the rest of the shard
+//! stays available. If another replica has the range, that replica becomes the leader once it is in sync.
 //!
-//! Damage is what was seen in the bytes, or what the disk fails to read again and again. Whatever else
-//! keeps a log from being read, such as too many open files, may pass: it is tried until it does.
+//! A range is corrupt if its bytes are invalid, or if the device repeatedly fails to read it. Other errors, such as too
+//! many open files, may be transient and are retried without a limit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,40 +21,39 @@ use tokio::sync::oneshot;
 use super::served_shard::{ServedShard, ShardEvent};
 use crate::replica::partition::{FetchWaiter, Partition, PartitionError, Positions};
 
-/// Bytes that are read and taken over at once.
+/// The bytes that one step reads and replays.
 const STEP_BYTES: usize = 1 << 20;
-/// Bytes that the records of one compressed batch may take.
-const OPEN_BYTES_MAX: usize = 64 << 20;
-/// How long a log that could not be read is left alone.
+/// The limit of a batch's decompressed size.
+const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+/// The backoff after a failed read.
 const RETRY: Duration = Duration::from_secs(1);
 /// The first wait for a repair, which doubles up to [`RETRY`]. Without other replicas it fails at once.
 const REPAIR_PAUSE_MIN: Duration = Duration::from_millis(5);
-/// How often a log is read again before what the disk fails to read counts as damaged.
+/// The retries after a device error, before the range counts as corrupt.
 const RETRIES: u32 = 5;
-/// Unreadable records, and damaged parts, that are reported one by one; the rest is only counted.
+/// How many unreadable records and corrupt ranges are logged. Further ones are only counted.
 const REPORTED_MAX: u64 = 10;
-/// Between two looks at a log that another node leads: nobody waits for it, and what many commits
-/// have written is taken over at once.
+/// The interval between a follower's replays. No request waits for them, so many commits share one read.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long a state that nobody changes is kept, when the memory is needed.
+/// How long a follower keeps an unchanged state when memory is scarce.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// A shard as far as its log was taken over.
+/// A shard's state, and the progress of the replay.
 pub(super) struct Loaded<S> {
     pub(super) shard: S,
     /// Records that were read.
     pub(super) records: u64,
-    /// Those of them that could not be understood.
+    /// Records that could not be decoded.
     pub(super) unreadable: u64,
-    /// Parts of the log that were passed over.
+    /// Corrupt ranges that were skipped.
     pub(super) damaged: u64,
-    /// Where the part begins that is being passed over.
+    /// The start of the range that is being skipped.
     damaged_from: Option<Offset>,
     /// Where a read failed although the log has no finding there.
     reread_at: Option<Offset>,
-    /// How often the disk has failed to read since it last did.
+    /// The number of consecutive device errors.
     failures: u32,
-    /// Everything below is taken over.
+    /// The next offset to replay.
     next: Offset,
     /// The leader epoch before `next`.
     epoch: Option<LeaderEpoch>,
@@ -63,11 +61,11 @@ pub(super) struct Loaded<S> {
     rebuilds: u64,
 }
 
-/// Why no more of a log is taken over for now.
+/// Why a replay cannot continue now.
 enum Stopped {
-    /// Another replica may have what is damaged here.
+    /// Another replica may have the range that is corrupt here.
     Damaged,
-    /// A replica outside the ISR and the ELR may still repair what is damaged here.
+    /// A replica outside the ISR and the ELR may still repair the corrupt range.
     Repairing,
     Unread(ReadError),
 }
@@ -78,8 +76,7 @@ impl From<ReadError> for Stopped {
     }
 }
 
-/// The leader's way: all there is. `None` if this node does not lead the partition any more, or
-/// cannot use its log at all.
+/// Loads the whole log, on the leader. `None` if this node is no longer the leader, or its log is offline.
 pub(super) async fn load<S: ServedShard>(
     clock: &Clock,
     partition: &Arc<Partition>,
@@ -87,7 +84,7 @@ pub(super) async fn load<S: ServedShard>(
     warm: Option<Loaded<S>>,
 ) -> Option<Loaded<S>> {
     let offsets = partition.log_offsets();
-    let warm = warm.filter(|warm| warm.is_of(partition));
+    let warm = warm.filter(|warm| warm.matches_log(partition));
     let mut loaded = warm.unwrap_or_else(|| Loaded::new(settings, partition));
     let (mut repair_at, mut repair_pause) = (None, REPAIR_PAUSE_MIN);
     while loaded.next < offsets.log_end {
@@ -100,7 +97,7 @@ pub(super) async fn load<S: ServedShard>(
         let at = loaded.next;
         match result {
             Ok(()) => continue,
-            // Once one of those leads, this ends; if they go for good, the damage is passed over.
+            // The loop ends when another replica becomes the leader. If the others are removed, the range is skipped.
             Err(Stopped::Damaged) => {
                 S::log_event(partition.partition, ShardEvent::Unusable { offset: at });
                 partition.resign();
@@ -121,7 +118,7 @@ pub(super) async fn load<S: ServedShard>(
                 };
                 S::log_event(partition.partition, event);
             }
-            // A leader goes on behind damage, and nobody cuts its log: another one leads now.
+            // A leader skips corrupt ranges and is never truncated, so this node has lost the leadership.
             Err(Stopped::Unread(
                 ReadError::Corrupt { .. }
                 | ReadError::UnknownOutcomes { .. }
@@ -138,8 +135,8 @@ pub(super) async fn load<S: ServedShard>(
     Some(loaded)
 }
 
-/// A follower's way: goes along with the log until it is stopped. `None` if the log is damaged or
-/// gone, or if the node needs the memory: then the next leader reads it all.
+/// Replays the log continuously, on a follower, until it is stopped. `None` if the log is corrupt or deleted, or if the
+/// node needs the memory; it then loads the whole log if it is elected.
 pub(super) async fn keep_warm<S: ServedShard>(
     clock: &Clock,
     partition: &Arc<Partition>,
@@ -164,7 +161,7 @@ pub(super) async fn keep_warm<S: ServedShard>(
         if upto == loaded.next {
             continue;
         }
-        let pause = if loaded.is_of(partition) {
+        let pause = if loaded.matches_log(partition) {
             let (taken, result) = loaded.step(partition, upto, false).await;
             loaded = taken;
             result.ok()?;
@@ -211,7 +208,7 @@ pub(super) async fn inspect<S: ServedShard>(
     Some(loaded.shard)
 }
 
-/// Waits until something from `at` on is committed, and says up to where.
+/// Waits until the high watermark is beyond `at`, and returns it.
 async fn committed_beyond<P: Into<Option<Positions>>>(
     partition: &Arc<Partition>,
     at: Offset,
@@ -228,7 +225,7 @@ async fn committed_beyond<P: Into<Option<Positions>>>(
     }
 }
 
-/// Somebody who waits at a partition until this is dropped.
+/// A waiter on a partition, which is unregistered on drop.
 struct Parked<'a>(&'a Partition, u64);
 
 impl Drop for Parked<'_> {
@@ -253,9 +250,9 @@ impl<S: ServedShard> Loaded<S> {
         }
     }
 
-    /// Whether the log still holds what was taken over. After an unclean election it may have been
-    /// cut, and written anew in a later epoch; where the epochs agree, so does all before.
-    fn is_of(&self, partition: &Partition) -> bool {
+    /// Whether the log still has the replayed records. After an unclean election it may have been truncated and
+    /// rewritten in a later epoch. If the last epoch matches, so do all earlier records.
+    fn matches_log(&self, partition: &Partition) -> bool {
         let offsets = partition.log_offsets();
         let last = || partition.epoch_at(Offset::new(self.next.get() - 1));
         self.rebuilds == partition.rebuilds()
@@ -263,7 +260,7 @@ impl<S: ServedShard> Loaded<S> {
             && (self.next <= offsets.log_start || last() == self.epoch)
     }
 
-    /// Takes over a piece of what is committed up to `upto`. Nobody cuts the log of who leads.
+    /// Replays the next committed records below `upto`. A leader's log is never truncated meanwhile.
     async fn step(
         self,
         partition: &Arc<Partition>,
@@ -273,31 +270,26 @@ impl<S: ServedShard> Loaded<S> {
         let from = Arc::clone(partition);
         let mut loaded = self;
         task::blocking(move || {
-            let result = loaded.take_over(&from, upto, leads);
+            let result = loaded.replay(&from, upto, leads);
             (loaded, result)
         })
         .await
     }
 
-    fn take_over(
-        &mut self,
-        partition: &Partition,
-        upto: Offset,
-        leads: bool,
-    ) -> Result<(), Stopped> {
+    fn replay(&mut self, partition: &Partition, upto: Offset, leads: bool) -> Result<(), Stopped> {
         let read = match partition.read_for_replay(self.next..upto, STEP_BYTES) {
             Ok(read) => read,
-            // What lay there was compacted away or deleted meanwhile.
+            // Those records have been compacted away or deleted.
             Err(ReadError::OutOfRange { log_start, .. }) if log_start > self.next => {
                 self.next = log_start;
                 self.epoch = None;
                 return Ok(());
             }
-            Err(ReadError::Corrupt { .. }) if leads => return self.pass_over(partition, upto),
-            // Bad places of a disk are errors for ever.
+            Err(ReadError::Corrupt { .. }) if leads => return self.skip_corrupt(partition, upto),
+            // A bad sector fails on every read.
             Err(ReadError::File(error)) if leads && error.is_of_device() => {
                 if self.failures == RETRIES {
-                    return self.pass_over(partition, upto);
+                    return self.skip_corrupt(partition, upto);
                 }
                 self.failures += 1;
                 return Err(ReadError::File(error).into());
@@ -305,12 +297,12 @@ impl<S: ServedShard> Loaded<S> {
             Err(error) => return Err(error.into()),
         };
         self.failures = 0;
-        if !leads && !self.is_of(partition) {
-            // It was cut meanwhile, and what was read may belong to another history.
+        if !leads && !self.matches_log(partition) {
+            // The log was truncated meanwhile, so the records may have diverged.
             return Err(ReadError::Closed.into());
         }
         if read.batches.is_empty() {
-            // Compaction has removed what was at its end.
+            // Compaction has removed the last records of the range.
             self.next = upto;
             self.epoch = partition.epoch_at(Offset::new(upto.get() - 1));
             self.damage_ends(partition, upto);
@@ -329,19 +321,19 @@ impl<S: ServedShard> Loaded<S> {
                     self.batch(partition, &bytes);
                     self.next = Offset::new(header.next_offset());
                 }
-                // Who leads next reads it all, and says what is lost.
+                // The next leader loads the whole log and reports the loss.
                 None if !leads => return Err(Stopped::Damaged),
                 None => self.damage_begins(partition, self.next)?,
             }
         }
         if self.next <= before {
-            return self.pass_over(partition, upto);
+            return self.skip_corrupt(partition, upto);
         }
         Ok(())
     }
 
-    /// Goes on where the log is found again without what lies at `next`.
-    fn pass_over(&mut self, partition: &Partition, upto: Offset) -> Result<(), Stopped> {
+    /// Skips from `next` to the next readable offset.
+    fn skip_corrupt(&mut self, partition: &Partition, upto: Offset) -> Result<(), Stopped> {
         self.damage_begins(partition, self.next)?;
         self.next = partition.offset_after_corrupt(self.next)?.min(upto);
         if self.next == upto {
@@ -350,7 +342,7 @@ impl<S: ServedShard> Loaded<S> {
         Ok(())
     }
 
-    /// Nothing is passed over that another replica still has.
+    /// Begins a skipped range, unless another replica still has it.
     fn damage_begins(&mut self, partition: &Partition, at: Offset) -> Result<(), Stopped> {
         let finding = partition.report_corrupt(at);
         let is_lost = finding.is_some_and(|finding| finding.is_lost);
@@ -366,7 +358,7 @@ impl<S: ServedShard> Loaded<S> {
         Ok(())
     }
 
-    /// What was being passed over, if anything was, ends at `next`.
+    /// Ends the skipped range, if there is one, at `next`.
     fn damage_ends(&mut self, partition: &Partition, next: Offset) {
         let Some(offset) = self.damaged_from.take() else {
             return;
@@ -379,7 +371,7 @@ impl<S: ServedShard> Loaded<S> {
     }
 
     fn batch(&mut self, partition: &Partition, bytes: &Bytes) {
-        let records = match RecordIter::new(bytes, OPEN_BYTES_MAX) {
+        let records = match RecordIter::new(bytes, DECOMPRESSED_BYTES_MAX) {
             Ok(records) => records,
             Err(error) => return self.refuse(partition, &error),
         };

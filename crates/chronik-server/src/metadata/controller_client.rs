@@ -1,8 +1,8 @@
 //! The one way to change metadata: `submit(request).await`, on any node.
 //!
-//! Answered when the entry is applied where the controller is; the index in the answer lets the
-//! caller wait until its own image has it. A node that does not lead hands the request to the one
-//! that does. Nothing is sent twice unless it is certain that it was not decided.
+//! The response arrives once the controller has applied the entry. It has the entry's index, so that the caller can
+//! wait for its own image. Other nodes forward the request to the controller. A request is retried only if it was
+//! certainly not applied.
 //!
 //! ```text
 //! answer of another node: 0, index u64, response | 1, leader (option i32) | 2 too large | 3 stopping
@@ -20,16 +20,16 @@ use crate::metadata::controller_error::ControllerError;
 use crate::metadata::controller_runtime::{ControllerQueue, submit};
 use crate::peer::{Channel, PeerApiKey, Peers};
 
-/// How often a request follows a leadership that moves.
+/// How often a request is redirected to a new controller.
 const HOPS_MAX: usize = 3;
 
-/// The answer to a broker whose node has registered again since, when it reports or asks to be taken in
-/// again. Another report is answered with nothing.
+/// The response to a heartbeat or a request to rejoin, if a newer process has registered with the sender's node id.
+/// Other heartbeats get an empty response.
 pub(crate) const REPLACED: Bytes = Bytes::from_static(&[1]);
 
 type Answer = Result<(LogIndex, ControllerResponse), ControllerError>;
 
-/// Cheap to clone.
+/// Submits requests to the active controller. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ControllerClient {
     here: ControllerQueue,
@@ -42,8 +42,8 @@ impl ControllerClient {
         Self { here, raft, peers }
     }
 
-    /// Submits a change and waits for the answer of the controller, with the index of the entry
-    /// that carries it. While nobody leads it waits; callers have their own limits.
+    /// Submits a change, and returns the controller's response with the index of its entry. It waits as long as there
+    /// is no controller, so callers need a timeout.
     pub(crate) async fn submit<R: TypedRequest>(
         &self,
         request: R,
@@ -77,24 +77,24 @@ impl ControllerClient {
         answer
     }
 
-    /// Who leads the metadata log, as far as this node has heard.
+    /// The last known leader of the metadata log.
     pub(crate) fn current_leader(&self) -> Option<NodeId> {
         let leader = self.raft.leadership().borrow().leader;
         leader.map(|member| member.node_id)
     }
 
-    /// Who leads the metadata log, as soon as somebody does.
+    /// Waits until the metadata log has a leader, and returns it.
     pub(crate) async fn leader(&self) -> NodeId {
         let mut leadership = self.raft.leadership();
         let led = leadership.wait_for(|now| now.leader.is_some()).await;
         match led.ok().and_then(|now| now.leader) {
             Some(leader) => leader.node_id,
-            // Raft has ended, and the node with it.
+            // Raft has stopped, so the node is shutting down.
             None => std::future::pending().await,
         }
     }
 
-    /// Where another member of the quorum listens for nodes.
+    /// The address of another member's internal listener.
     fn address_of(&self, node: NodeId) -> Option<String> {
         if node == self.raft.member().node_id {
             return None;
@@ -116,7 +116,7 @@ impl ControllerClient {
         let replaced = leadership.wait_for(|now| now.leader.is_some_and(|m| m.node_id != leader));
         let answered = tokio::select! {
             answered = call => answered,
-            // A machine that is gone says nothing. What it decided is not known.
+            // A controller whose machine is down never responds, so the outcome is unknown.
             _ = replaced => return Err(unknown),
         };
         match answered {
@@ -132,7 +132,7 @@ impl ControllerClient {
     }
 }
 
-/// Answers a request that another node handed on. It is not handed on again.
+/// Handles a request that another node forwarded. It is not forwarded again.
 pub(crate) async fn answer(queue: &ControllerQueue, body: &[u8]) -> Result<Bytes, DecodeError> {
     let (request, requester) = ControllerRequest::decode_with_requester(body)?;
     Ok(encode(&submit(queue, request, requester).await))

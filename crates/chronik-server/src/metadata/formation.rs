@@ -39,7 +39,7 @@ use tokio::sync::watch;
 use crate::metadata::broker_sessions::PAUSE;
 use crate::metadata::duplicate_node_id::{Duplicate, end_as_replaced};
 use crate::metadata::membership::{Join, Joined};
-use crate::metadata::quorum::{UNHEARD_MAX, address_of};
+use crate::metadata::quorum::{LEADER_CONTACT_TIMEOUT, address_of};
 use crate::peer::{Channel, PeerApiKey, Peers};
 use crate::resources::data_dir::{DataDir, Membership};
 use messages::{Form, Introduction};
@@ -169,12 +169,13 @@ impl Formation {
     async fn stay(&self, duplicate: &mut Duplicate) {
         let (clock, mut told) = (&self.env.clock, String::new());
         loop {
-            let then = clock.now() + UNHEARD_MAX;
+            let then = clock.now() + LEADER_CONTACT_TIMEOUT;
             clock.sleep_until(then).await;
             // Who wakes late was still himself.
             let has_slept = clock.now() > then + PAUSE;
             let others = self.all_others();
-            if has_slept || others.is_empty() || self.raft.metrics().is_led(UNHEARD_MAX) {
+            if has_slept || others.is_empty() || self.raft.metrics().is_led(LEADER_CONTACT_TIMEOUT)
+            {
                 duplicate.note(false).await;
                 told.clear();
                 continue;

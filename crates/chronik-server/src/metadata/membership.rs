@@ -26,7 +26,7 @@ use chronik_types::{BrokerEpoch, CollectBTree, DirectoryId, Instant, NodeId};
 use tokio::sync::watch;
 
 use crate::metadata::controller_client::REPLACED;
-use crate::metadata::quorum::UNHEARD_MAX;
+use crate::metadata::quorum::LEADER_CONTACT_TIMEOUT;
 use crate::peer::{Channel, PeerApiKey, Peers};
 
 /// A learner votes once it has all but so many entries; they reach it while it is made a voter.
@@ -118,7 +118,9 @@ pub(crate) async fn answer_join(
 ) -> Result<Bytes, String> {
     let quorum = raft.metrics();
     let leadership = quorum.leadership;
-    let leader = leadership.leader.filter(|_| quorum.is_led(UNHEARD_MAX));
+    let leader = leadership
+        .leader
+        .filter(|_| quorum.is_led(LEADER_CONTACT_TIMEOUT));
     let image = Arc::clone(&raft.image().borrow());
     let is_over = |broker_epoch| is_replaced(&image, join.member.node_id, broker_epoch);
     let is_member = quorum.members.iter().any(|m| m.member == join.member);

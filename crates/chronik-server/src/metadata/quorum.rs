@@ -1,10 +1,8 @@
-//! The quorum of the metadata log, told by any node.
+//! Reports the state of the metadata quorum, on any node.
 //!
-//! Only the leader knows how far the others are, so a node that does not lead asks it. What a node
-//! knows by itself, how far behind its own image is and when it last heard the leader, it tells also
-//! while nobody leads: an old image must not pass for a new one.
-//! Times travel as how long ago something was: clocks of two machines differ.
-//! Absent: changing who belongs to the quorum.
+//! Only the leader knows the progress of the other members, so a follower asks it. A node reports its own image's lag
+//! and its last contact with the leader even without a leader, so that a stale image can be recognised. Times are sent
+//! as ages, because clocks differ between machines. `membership.rs` changes the members.
 //!
 //! ```text
 //! answer of the leader: leader i32, term u64, high watermark u64, replicas
@@ -25,23 +23,23 @@ use chronik_types::{CollectBTree, LogIndex, NodeId};
 
 use crate::peer::{Channel, PeerApiKey, Peers};
 
-/// How long a leader is looked for, and waited for.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// A leader that hears no majority for longer leads nobody, and a node that hears no leader for longer
-/// has none: openraft lets both believe so.
-pub(crate) const UNHEARD_MAX: Duration = Duration::from_secs(3);
-/// How long after a failure a leader that stays is asked again.
+/// How long `describe` waits for a leader and its response.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// After this long without contact, a leader no longer counts as one, and a follower counts as having none. openraft
+/// keeps reporting the last leader in both cases.
+pub(crate) const LEADER_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The backoff before a retry with the same leader.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Between two looks at a change of voters in progress.
+/// The interval at which an ongoing change of voters is checked.
 const VOTE_POLL: Duration = Duration::from_millis(20);
 
-/// The quorum as its leader tells it.
+/// The state of the quorum, as its leader reports it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Quorum {
     pub(crate) leader: NodeId,
     pub(crate) term: u64,
-    /// Everything below is committed.
+    /// The exclusive end of the committed entries.
     pub(crate) high_watermark: u64,
     pub(crate) replicas: Vec<QuorumReplica>,
 }
@@ -50,11 +48,11 @@ pub(crate) struct Quorum {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct QuorumReplica {
     pub(crate) member: Member,
-    /// Where it listens for nodes; empty for a lone node.
+    /// The address of its internal listener; empty on a single node.
     pub(crate) address: String,
-    /// Whether it votes, or only follows.
+    /// False for an observer.
     pub(crate) is_voter: bool,
-    /// It has everything below.
+    /// The exclusive end of its log.
     pub(crate) log_end: Option<u64>,
     pub(crate) heard_ago: Option<Duration>,
     pub(crate) caught_up_ago: Option<Duration>,
@@ -63,16 +61,16 @@ pub(crate) struct QuorumReplica {
 /// How current this node's own image is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ImageAge {
-    /// Everything below is in place on this node.
+    /// The exclusive end of the entries that this node has applied.
     pub(crate) end: u64,
-    /// Everything below is committed, as far as this node has heard.
+    /// The last high watermark that this node has learned.
     pub(crate) high_watermark: u64,
-    /// How long ago the leader was last heard, or as the leader a quorum; `None` for never.
+    /// The time since the last contact with the leader, or on the leader with a majority; `None` if there was none.
     pub(crate) contact_ago: Option<Duration>,
 }
 
 impl ImageAge {
-    /// Committed entries that are not in place here.
+    /// The number of committed entries that this node has not applied.
     const fn behind(&self) -> u64 {
         self.high_watermark.saturating_sub(self.end)
     }
@@ -103,7 +101,7 @@ impl fmt::Display for ImageAge {
             write!(f, ", {} entries behind", self.behind())?;
         }
         match self.contact_ago {
-            // A lone node hears only itself.
+            // A single node is its own majority.
             Some(Duration::ZERO) => Ok(()),
             Some(ago) => write!(
                 f,
@@ -115,7 +113,7 @@ impl fmt::Display for ImageAge {
     }
 }
 
-/// Cheap to clone.
+/// Queries the quorum's state. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct QuorumClient {
     raft: RaftNode,
@@ -127,9 +125,9 @@ impl QuorumClient {
         Self { raft, peers }
     }
 
-    /// What the leader says; `None` if none answers for [`ANSWER_MAX`].
+    /// The state according to the leader; `None` if no leader responds within [`DESCRIBE_TIMEOUT`].
     pub(crate) async fn describe(&self) -> Option<Quorum> {
-        tokio::time::timeout(ANSWER_MAX, self.ask_leader())
+        tokio::time::timeout(DESCRIBE_TIMEOUT, self.ask_leader())
             .await
             .ok()
     }
@@ -139,21 +137,21 @@ impl QuorumClient {
         loop {
             leadership.mark_unchanged();
             let state = self.raft.metrics();
-            if let Some(own) = led(&state, &self.peers) {
+            if let Some(own) = local_quorum(&state, &self.peers) {
                 return own;
             }
             if let Some(leader) = state.leadership.leader
                 && leader != self.raft.member()
             {
                 tokio::select! {
-                    told = self.ask(leader, &state) => if let Some(told) = told {
-                        return told;
+                    reported = self.ask(leader, &state) => if let Some(reported) = reported {
+                        return reported;
                     },
-                    // A machine that is gone says nothing.
+                    // A leader whose machine is down never responds.
                     _ = leadership.changed() => continue,
                 }
             }
-            // Another leadership is worth a question at once; the same one a little later.
+            // Retries at once with a new leader, and otherwise after the backoff.
             let _ = tokio::time::timeout(RETRY, leadership.changed()).await;
         }
     }
@@ -166,36 +164,36 @@ impl QuorumClient {
             .peers
             .call(leader.node_id, &address, channel, key, Bytes::new());
         let answered = call.await.map_err(|error| error.to_string());
-        let told = answered.and_then(|body| decode(&body).map_err(|error| error.to_string()));
-        told.inspect_err(|error| {
+        let reported = answered.and_then(|body| decode(&body).map_err(|error| error.to_string()));
+        reported.inspect_err(|error| {
             tracing::debug!(event = "quorum_unknown", node = %leader.node_id, error, "cannot get the quorum state from its leader");
         })
         .ok()
     }
 
-    /// The last entry that is committed by now, as the leader says, which is asked once. `None` where
-    /// there is none, or it does not say.
+    /// Asks the leader once for the last committed entry. `None` if there is no leader or the request fails.
     pub(crate) async fn last_committed(&self) -> Option<LogIndex> {
         let state = self.raft.metrics();
-        let quorum = match led(&state, &self.peers).filter(|_| knows_what_is_committed(&state)) {
-            Some(own) => own,
-            None => {
-                let other = heard_leader(&state, self.raft.member())?;
-                self.ask(other, &state).await?
-            }
-        };
+        let quorum =
+            match local_quorum(&state, &self.peers).filter(|_| knows_what_is_committed(&state)) {
+                Some(own) => own,
+                None => {
+                    let other = live_remote_leader(&state, self.raft.member())?;
+                    self.ask(other, &state).await?
+                }
+            };
         quorum.high_watermark.checked_sub(1).map(LogIndex::new)
     }
 
     /// Returns once a majority has confirmed this node as the leader, or it no longer counts as one. A
-    /// leader that is cut off counts for [`UNHEARD_MAX`], which is time enough to replace and fence it.
+    /// leader that is cut off counts for [`LEADER_CONTACT_TIMEOUT`], which is time enough to replace and fence it.
     pub(crate) async fn confirm_own_leadership(&self) {
         while self.is_led_here() && self.raft.read_barrier().await.is_err() {
             tokio::time::sleep(RETRY).await;
         }
     }
 
-    /// Whether this node leads the metadata log, and is heard by a quorum.
+    /// Whether this node leads the metadata log and has had recent contact with a majority.
     pub(crate) fn is_led_here(&self) -> bool {
         is_led_here(&self.raft.metrics())
     }
@@ -205,7 +203,7 @@ impl QuorumClient {
         Arc::clone(&self.raft.image().borrow())
     }
 
-    /// Who votes, as far as this node knows.
+    /// The voters, according to this node's log.
     pub(crate) fn voters(&self) -> BTreeSet<Member> {
         let members = self.raft.metrics().members.into_iter();
         members
@@ -245,33 +243,33 @@ impl QuorumClient {
     }
 }
 
-/// Answers another node, if this one leads.
+/// Handles another node's request for the quorum state. Fails unless this node is the leader.
 pub(crate) fn answer(raft: &RaftNode, peers: &Peers) -> Result<Bytes, String> {
     let state = raft.metrics();
-    let quorum = led(&state, peers).filter(|_| knows_what_is_committed(&state));
+    let quorum = local_quorum(&state, peers).filter(|_| knows_what_is_committed(&state));
     quorum
         .map(|quorum| encode(&quorum))
         .ok_or_else(|| "this node is not the leader of the metadata quorum".to_owned())
 }
 
-/// A new leader's high watermark can be below its predecessor's, which would pass an outdated image for the newest.
+/// A new leader's high watermark can be below its predecessor's, which would make a stale image look current.
 fn knows_what_is_committed(state: &QuorumState) -> bool {
     is_led_here(state) && state.has_committed_in_term
 }
 
 fn is_led_here(state: &QuorumState) -> bool {
-    state.leadership.is_local && state.is_led(UNHEARD_MAX)
+    state.leadership.is_local && state.is_led(LEADER_CONTACT_TIMEOUT)
 }
 
-/// The other node that leads, if it was heard lately: where nobody can be elected, the last one that led
-/// stays known.
-fn heard_leader(state: &QuorumState, me: Member) -> Option<Member> {
+/// The leader, if it is another node and was in contact recently. Without a majority, openraft keeps reporting the last
+/// leader.
+fn live_remote_leader(state: &QuorumState, me: Member) -> Option<Member> {
     let leader = state.leadership.leader.filter(|leader| *leader != me)?;
-    state.is_led(UNHEARD_MAX).then_some(leader)
+    state.is_led(LEADER_CONTACT_TIMEOUT).then_some(leader)
 }
 
 /// The quorum, if this node leads it.
-fn led(state: &QuorumState, peers: &Peers) -> Option<Quorum> {
+fn local_quorum(state: &QuorumState, peers: &Peers) -> Option<Quorum> {
     let leader = state.leadership.leader?;
     is_led_here(state).then(|| Quorum {
         leader: leader.node_id,
@@ -292,10 +290,10 @@ fn led(state: &QuorumState, peers: &Peers) -> Option<Quorum> {
     })
 }
 
-/// Where a member listens for nodes: as it registered, or where it was when it joined.
+/// The address of a member's internal listener: the registered one, or else the one with which it joined.
 pub(crate) fn address_of(member: &MemberProgress, peers: &Peers) -> String {
-    let told = peers.address_of(&member.member);
-    told.unwrap_or_else(|| member.address.0.clone())
+    let reported = peers.address_of(&member.member);
+    reported.unwrap_or_else(|| member.address.0.clone())
 }
 
 /// The exclusive end of a log whose last entry is this one.
@@ -388,10 +386,11 @@ mod tests {
 
     #[test]
     fn a_leader_that_has_fallen_silent_is_not_asked_what_is_committed() {
-        let asked = |leader, contact_ago| heard_leader(&state(leader, contact_ago), member(1));
+        let asked =
+            |leader, contact_ago| live_remote_leader(&state(leader, contact_ago), member(1));
         let (just_now, two) = (Some(Duration::ZERO), Some(member(2)));
         assert_eq!(asked(two, just_now), two);
-        assert_eq!(asked(two, Some(UNHEARD_MAX)), None);
+        assert_eq!(asked(two, Some(LEADER_CONTACT_TIMEOUT)), None);
         assert_eq!(asked(two, None), None);
         assert_eq!(asked(Some(member(1)), just_now), None);
         assert_eq!(asked(None, just_now), None);

@@ -1,8 +1,8 @@
-//! Catching up with the metadata log: once for all requests that need it at the same time.
+//! One metadata read barrier, shared by all requests that need one at the same time.
 //!
-//! Who comes while that is under way may know of something newer than it will bring, and waits for the next
-//! time, with everybody else who has come by then.
-//! Absent: how it is done (`shared`), and for which requests (`error_code`).
+//! A request that arrives during a barrier may depend on a newer entry than that barrier covers. It waits for the next
+//! one, together with all other requests that have arrived by then. `Broker::wait_for_read_barrier` supplies the
+//! barrier itself.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use chronik_io::Clock;
 use chronik_types::Instant;
 use tokio::sync::Mutex;
 
-/// How long it may take: clients are answered by what is known then, and ask again.
+/// The timeout of a barrier. Requests are then served from the current image, and clients retry.
 const TIME_MAX: Duration = Duration::from_millis(500);
-/// For how long nobody waits once it has taken longer.
+/// How long requests skip the barrier after a timeout.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The shared wait until this node has applied all committed metadata.
@@ -21,10 +21,10 @@ pub(crate) struct ReadBarrier {
     last: Mutex<Last>,
 }
 
-/// What came of the last time.
+/// The result of the last barrier.
 #[derive(Clone, Copy, Debug, Default)]
 struct Last {
-    /// Who has come before this does not wait: it is done, or would take too long.
+    /// A request that arrived before this instant does not wait: the last barrier covers it, or timed out.
     done: Instant,
     caught_up: bool,
 }
@@ -37,13 +37,12 @@ impl ReadBarrier {
         }
     }
 
-    /// Returns once a `wait_for_read_barrier` has ended that began after this was called, the caller's or another's, and
-    /// whether that succeeded. It is to be awaited without a break: whoever it is the turn of keeps the
-    /// others waiting.
+    /// Waits for a barrier that began after this call, whether the caller's own or another's, and returns whether it
+    /// succeeded. The future must be polled continuously, because the caller that runs the barrier blocks the others.
     pub(crate) async fn join(&self, wait_for_read_barrier: impl Future<Output = bool>) -> bool {
-        let came = self.clock.now();
+        let arrived = self.clock.now();
         let mut last = self.last.lock().await;
-        if came >= last.done {
+        if arrived >= last.done {
             let began = self.clock.now();
             let ended = tokio::time::timeout(TIME_MAX, wait_for_read_barrier).await;
             *last = Last {

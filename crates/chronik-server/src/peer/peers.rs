@@ -1,6 +1,6 @@
-//! This node's connections to others: made on first use, and again after they broke.
+//! This node's connections to other nodes. Each is opened on first use, and again after a failure.
 //!
-//! Absent: trying again. Raft and the callers of the controller know better when that makes sense.
+//! Requests are not retried here: only Raft and the controller's callers know when a retry is safe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,7 +27,7 @@ use super::{Channel, Identity, PeerApiKey, Secret};
 /// listeners are in capitals.
 pub(crate) const LISTENER: &str = chronik_settings::INTERNAL_LISTENER;
 
-/// Who calls.
+/// This node's identity and credentials for outgoing connections.
 #[derive(Clone)]
 pub(super) struct Caller {
     pub(super) member: Member,
@@ -60,13 +60,13 @@ pub(crate) struct Peers {
 
 type Links = BTreeMap<(NodeId, String, Channel), Outbox>;
 
-/// Where nodes listen for others.
+/// The addresses of the other nodes' internal listeners.
 #[derive(Default)]
 struct Addresses {
-    /// As the metadata has them, and with which directory.
+    /// The registered address of each node, with its directory id.
     registered: BTreeMap<NodeId, (DirectoryId, String)>,
-    /// Where a directory said that it is, since it last registered.
-    told: BTreeMap<Member, String>,
+    /// The addresses that members have announced since they last registered.
+    announced: BTreeMap<Member, String>,
 }
 
 impl fmt::Debug for Peers {
@@ -149,7 +149,7 @@ impl Peers {
         self.caller.contacts.take_failed_connect(node)
     }
 
-    /// Nodes that have gone so lately that others may not have taken over from them yet.
+    /// The nodes that disconnected so recently that their partitions may have no new leader yet.
     pub(crate) fn just_gone(&self) -> BTreeSet<NodeId> {
         self.caller.contacts.just_gone()
     }
@@ -169,7 +169,7 @@ impl Peers {
         self.caller.contacts.ended(node);
     }
 
-    /// Takes over where brokers say that they are. Connections to where they were end.
+    /// Adopts the addresses that the brokers registered, and closes the connections to their previous ones.
     pub(crate) fn set_addresses(&self, image: &MetadataImage) {
         let registered = image.brokers().filter_map(|broker| {
             let listener = broker.listener(LISTENER)?;
@@ -184,7 +184,9 @@ impl Peers {
         let mut addresses = self.addresses.write();
         let before = std::mem::replace(&mut addresses.registered, registered.clone());
         let is_same = |node: NodeId| before.get(&node) == registered.get(&node);
-        addresses.told.retain(|member, _| is_same(member.node_id));
+        addresses
+            .announced
+            .retain(|member, _| is_same(member.node_id));
         let has_left = |node: NodeId, address: &String| {
             let was = before.get(&node).map(|(_, address)| address);
             let is = registered.get(&node).map(|(_, address)| address);
@@ -194,28 +196,28 @@ impl Peers {
         links.retain(|(node, address, _), _| !has_left(*node, address));
     }
 
-    /// Where another node listens for nodes, if it has registered.
+    /// The registered address of another node's internal listener.
     pub(crate) fn address(&self, node: NodeId) -> Option<String> {
         let addresses = self.addresses.read();
         let registered = addresses.registered.get(&node);
         registered.map(|(_, address)| address.clone())
     }
 
-    /// Where a member listens for nodes, if it has told: another directory of the same node may be
-    /// on another machine.
+    /// The known address of a member. Another directory with the same node id may be on another machine.
     pub(crate) fn address_of(&self, member: &Member) -> Option<String> {
         let addresses = self.addresses.read();
         let registered = addresses.registered.get(&member.node_id);
         let registered = registered.filter(|(directory, _)| *directory == member.directory_id);
-        let told = addresses.told.get(member);
-        told.or_else(|| registered.map(|(_, address)| address))
+        let announced = addresses.announced.get(member);
+        announced
+            .or_else(|| registered.map(|(_, address)| address))
             .cloned()
     }
 
-    /// A member that nobody reaches says where it is.
+    /// Records the address that an unreachable member has announced.
     pub(crate) fn note_address(&self, member: Member, address: String) {
         let mut addresses = self.addresses.write();
-        addresses.told.insert(member, address);
+        addresses.announced.insert(member, address);
     }
 
     /// Sends a message at once, after those sent before it; the future waits for the answer.
@@ -239,15 +241,14 @@ impl Peers {
         })
     }
 
-    /// Ends the connections of a class to a node: whoever waits there is told so, and the next
-    /// message makes a new one.
+    /// Closes a channel to a node. Its pending requests fail, and the next request opens a new connection.
     pub(crate) fn hang_up(&self, node: NodeId, channel: Channel) {
         let mut links = self.links.lock();
         links.retain(|(other, _, of), _| (*other, *of) != (node, channel));
     }
 
-    /// Ends all connections: they were made in the name of a cluster that this node has left, and are
-    /// not believed any more.
+    /// Closes all connections. They were authenticated for a cluster that this node has left, so peers no longer accept
+    /// them.
     pub(crate) fn hang_up_all(&self) {
         let mut links = self.links.lock();
         links.clear();
@@ -275,7 +276,7 @@ impl Peers {
         }
         remove_broken(&mut links);
         let outbox = link::open(self.caller.clone(), node, address.to_owned(), channel);
-        // A new channel takes the first message.
+        // A new queue has space for the first message.
         let _ = outbox.try_send(message);
         links.insert(key, outbox);
         Ok(())
@@ -306,12 +307,12 @@ impl Transport for Peers {
         kind: RpcKind,
         message: Bytes,
     ) -> TransportFuture {
-        // What it joined with is a hint for the first contact.
-        let told = self.address_of(to);
+        // The address with which the member joined is only a fallback.
+        let announced = self.address_of(to);
         Self::call(
             self,
             to.node_id,
-            told.as_ref().unwrap_or(&address.0),
+            announced.as_ref().unwrap_or(&address.0),
             channel.into(),
             PeerApiKey::Raft(kind),
             message,

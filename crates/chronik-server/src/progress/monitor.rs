@@ -16,7 +16,7 @@ use chronik_types::{BrokerEpoch, CollectBTree, Instant, LinkFailure, NodeId};
 use super::Aside;
 use super::wire::Report;
 use crate::broker::Broker;
-use crate::metadata::quorum::{UNHEARD_MAX, end_of};
+use crate::metadata::quorum::{LEADER_CONTACT_TIMEOUT, end_of};
 use crate::replica::replication::Transfer;
 
 /// How long probes must fail, beyond a broker session: a node that is silent altogether is fenced first.
@@ -224,7 +224,7 @@ impl Monitor {
             .iter()
             .filter_map(|(id, peer)| Some((*id, peer.report(now)?)));
         let reports: Vec<_> = reports.chain([(me, &self.report)]).collect();
-        let has_controller = quorum.is_led(UNHEARD_MAX.max(sample.session));
+        let has_controller = quorum.is_led(LEADER_CONTACT_TIMEOUT.max(sample.session));
         let cluster = ClusterWaits {
             brokers: broker_states(image),
             has_controller,
@@ -252,7 +252,7 @@ impl Monitor {
             .behind_since
             .is_some_and(|since| now.since(since) >= behind_max);
         // After a start or a pause, the controller has had no time to be heard.
-        let is_unheard = !has_controller && (awake >= UNHEARD_MAX || self.was_cut_off);
+        let is_unheard = !has_controller && (awake >= LEADER_CONTACT_TIMEOUT || self.was_cut_off);
         self.was_cut_off = is_unheard || is_behind;
         Outcome {
             aside,

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::{Aside, Progress};
 use crate::broker::Broker;
-use crate::metadata::quorum::UNHEARD_MAX;
+use crate::metadata::quorum::LEADER_CONTACT_TIMEOUT;
 
 /// How long a decision may take, and the least time between two attempts to hand over.
 const CONTROLLER_WAIT: Duration = Duration::from_secs(2);
@@ -70,7 +70,9 @@ fn successor(progress: &Progress, raft: &RaftNode, aside: &Aside) -> Option<Memb
             && image
                 .broker(node)
                 .is_some_and(|broker| broker.disk_fault.is_none() && !broker.shutting_down)
-            && voter.heard_ago.is_some_and(|ago| ago < UNHEARD_MAX)
+            && voter
+                .heard_ago
+                .is_some_and(|ago| ago < LEADER_CONTACT_TIMEOUT)
             && reached_by(node) > Some(voters.len() / 2)
     });
     candidates

@@ -11,7 +11,7 @@ use chronik_types::{LeaderEpoch, Offset};
 
 use super::context::Context;
 use super::upload;
-use crate::metadata::quorum::UNHEARD_MAX;
+use crate::metadata::quorum::LEADER_CONTACT_TIMEOUT;
 use crate::replica::partition::{Partition, Positions};
 
 pub(super) struct Led {
@@ -38,7 +38,7 @@ impl Led {
         let machines = Machines {
             upload: Upload::new(settings, &view),
             // A controller that is cut off still responds for this long.
-            eviction: Eviction::new(settings, UNHEARD_MAX),
+            eviction: Eviction::new(settings, LEADER_CONTACT_TIMEOUT),
             sweep: SweepSchedule::new(settings.interval, view.now),
         };
         Some(Self {

@@ -18,7 +18,7 @@ use tokio::sync::SemaphorePermit;
 
 use super::context::Context;
 use super::led::Led;
-use crate::metadata::quorum::UNHEARD_MAX;
+use crate::metadata::quorum::LEADER_CONTACT_TIMEOUT;
 
 const TOPICS_AT_ONCE: usize = 4;
 /// Of each deleted topic.
@@ -242,7 +242,10 @@ async fn examine_and_delete(
     }
     if !found.garbage.is_empty() {
         // A controller that is cut off still responds for this long.
-        node.env.clock.sleep_until(claimed + UNHEARD_MAX).await;
+        node.env
+            .clock
+            .sleep_until(claimed + LEADER_CONTACT_TIMEOUT)
+            .await;
         let is_confirmed = node.confirm_metadata().await;
         if !found.may_delete(epoch().filter(|_| is_confirmed)) {
             return Ok(SweepEnd::Postponed);

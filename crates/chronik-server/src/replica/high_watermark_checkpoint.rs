@@ -1,9 +1,8 @@
-//! What this node knows to be committed, kept for its next start.
+//! The high watermark checkpoint, which keeps this node's high watermarks across a restart.
 //!
-//! A leader that comes back while nobody else is in sync cannot learn from others what is committed;
-//! it shows at least what it had shown. A follower does not truncate below it (I2).
-//! One small text file for all partitions, written some seconds
-//! after something was committed and at a stop:
+//! A leader that restarts without another in-sync replica cannot learn the high watermark from its followers, so it
+//! starts from the checkpoint. A follower does not truncate below it (I2). One text file has all partitions. It is
+//! written some seconds after a commit, and at shutdown:
 //!
 //! ```text
 //! 1                                            the format's version
@@ -13,9 +12,9 @@
 //! AAAAAAAAAAAAAAAAAAAAAA -1 <checksum> 0       1 + the CRC-32C of the lines between count and this
 //! ```
 //!
-//! The checksum has the form of a partition's line, so that earlier releases read the file; theirs have
-//! no checksum. No commit waits for it: an old or missing file only means that less is known. A line counts only if the
-//! log has that very record, since a log may have been cut after the line was written.
+//! The checksum has the form of a partition's line, so that earlier releases, which write none, can read the file. No
+//! commit waits for the file: a stale or missing one only gives lower high watermarks. A line is used only if the log
+//! has that record in that epoch, because the log may have been truncated since.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -42,7 +41,7 @@ const CHECKSUM_KEY: TopicIdPartition = (TopicId::new(Uuid::ZERO), PartitionId::n
 /// A line has at most 90 bytes: enough for a million partitions.
 const FILE_BYTES_MAX: usize = 128 << 20;
 
-/// Up to where a log is committed (exclusive), and the epoch of the record before.
+/// A high watermark, and the leader epoch of the record before it.
 type Known = (Offset, LeaderEpoch);
 
 /// The checkpoint of this node's high watermarks.
@@ -51,17 +50,17 @@ pub(crate) struct HighWatermarks {
     path: PathBuf,
     /// `replica.high.watermark.checkpoint.interval.ms`
     interval: Duration,
-    /// From before the last start, until this process knows better.
+    /// The entries that were read at startup, until their partitions have taken them.
     before: Mutex<BTreeMap<TopicIdPartition, Known>>,
-    /// Held from the look at what is committed until the file has it. At a stop `keep` may still be
-    /// writing, and what it saw is older.
+    /// Held from reading the high watermarks until the file is written. At shutdown, `keep` may still be writing older
+    /// ones.
     writing: Mutex<()>,
     has_moved: AtomicBool,
     moved: Notify,
 }
 
 impl HighWatermarks {
-    /// Reads what an earlier process left in the data directory `dir`.
+    /// Reads the checkpoint in the data directory `dir`.
     pub(crate) fn read(env: Env, dir: PathBuf, interval: Duration) -> Self {
         let path = dir.join(FILE);
         let text = env.disk.open(&path, OpenMode::Read).and_then(|file| {
@@ -91,7 +90,7 @@ impl HighWatermarks {
         }
     }
 
-    /// What was known of a log that gets its first role in this process; returned once.
+    /// Removes and returns a log's checkpointed high watermark, when the log gets its first role.
     pub(crate) fn take(&self, log: &PartitionLog) -> Offset {
         let key = (log.key().topic_id, log.key().partition);
         let mut before = self.before.lock();
@@ -113,7 +112,7 @@ impl HighWatermarks {
         }
     }
 
-    /// Writes the file again and again, while there is something to write.
+    /// Writes the file at each interval in which a high watermark has moved.
     pub(crate) async fn keep(self: Arc<Self>, replicas: Arc<ReplicaManager>) {
         let clock = &self.env.clock;
         loop {
@@ -134,7 +133,7 @@ impl HighWatermarks {
             .await
     }
 
-    /// Writes it now, into the page cache.
+    /// Writes the file now, without a sync.
     pub(crate) fn write(&self, replicas: &ReplicaManager) {
         self.replace(|| {
             self.has_moved.store(false, Ordering::Relaxed);
@@ -142,7 +141,7 @@ impl HighWatermarks {
         });
     }
 
-    /// What is committed now, and what earlier processes knew of partitions that say nothing yet.
+    /// The current high watermarks, and the checkpointed ones of partitions that have none yet.
     fn known(&self, replicas: &ReplicaManager) -> BTreeMap<TopicIdPartition, Known> {
         let before = self.before.lock();
         let mut known = before.clone();
@@ -157,10 +156,11 @@ impl HighWatermarks {
         known
     }
 
-    /// Replaces the file by what `look` finds. One writer after the other, each with its own look.
-    fn replace(&self, look: impl FnOnce() -> BTreeMap<TopicIdPartition, Known>) {
+    /// Replaces the file with the result of `collect`, which runs under the lock so that the last writer has the newest
+    /// values.
+    fn replace(&self, collect: impl FnOnce() -> BTreeMap<TopicIdPartition, Known>) {
         let _turn = self.writing.lock();
-        let text = format(&look());
+        let text = format(&collect());
         let write = || {
             let disk = &self.env.disk;
             let temporary = self.path.with_extension("tmp");
@@ -170,7 +170,7 @@ impl HighWatermarks {
             disk.rename(&temporary, &self.path)
         };
         if let Err(error) = write() {
-            // A full disk; whoever writes records is told of it.
+            // Usually the disk is full, which the produce path reports.
             tracing::debug!(path = %self.path.display(), %error, "cannot write the high watermark checkpoint");
         }
     }
