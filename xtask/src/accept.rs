@@ -130,12 +130,10 @@ fn upgrade_shown(old_binary: Option<&Path>) -> Result<(), String> {
 
 /// Builds the binaries; returns the commands that upgrade a cluster from each old one to the new one.
 fn upgrades(given: Option<&Path>, log: &Path, deadline: Duration) -> Result<Vec<Command>, String> {
-    let built = |commit: &&str| upgrade::old_binary(commit, log, deadline);
-    let old: Result<Vec<PathBuf>, String> = match given {
-        Some(path) => existing(path).map(|path| vec![path]),
-        None => upgrade::OLD_COMMITS.iter().map(built).collect(),
+    let old = match given {
+        Some(path) => vec![existing(path)?],
+        None => upgrade::old_binaries(log, deadline)?,
     };
-    let old = old?;
     run_logged(&mut build_tested(), log, deadline)?;
     let from = |old: &PathBuf| {
         let mut run = short(UPGRADE)?;

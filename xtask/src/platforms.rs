@@ -1,6 +1,7 @@
 //! Other platforms, from Linux on amd64: arm64 runs under qemu-user, and macOS is type-checked.
 //!
-//! The toolchain is conda-forge's, which has both standard libraries.
+//! The toolchain is conda-forge's, which has both standard libraries. Its version is the workspace's `rust-version`, so
+//! these builds check that too.
 
 use crate::process::{
     built, command, create_dir, installed, on_tested, output, run_logged, target,
@@ -10,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-const RUST_VERSION: &str = "1.94.0";
+const RUST_VERSION: &str = env!("CARGO_PKG_RUST_VERSION");
 const ARM64: &str = "aarch64-unknown-linux-gnu";
 const MACOS: &str = "aarch64-apple-darwin";
 const LINKER: &str = "aarch64-linux-gnu-gcc";

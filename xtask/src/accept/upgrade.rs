@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The commits from which a cluster must be upgradable node by node: the preview, and every release.
-pub(super) const OLD_COMMITS: [&str; 6] = [
+const OLD_COMMITS: [&str; 6] = [
     "67ca4b9cffb0a00e517f9a131908a8adbac9d80f",
     "58fd2c2299550bde4f6978e23f2a5c4691e3c68a",
     "bbbae4e2d697a40862af7d51ccf62ffd4efc6028",
@@ -23,9 +23,24 @@ pub(super) fn part_for(binary: &Path) -> &'static str {
     }
 }
 
-/// Returns the binary of a commit, and builds it first unless it is cached.
-pub(super) fn old_binary(commit: &str, log: &Path, deadline: Duration) -> Result<PathBuf, String> {
+/// The binaries of [`OLD_COMMITS`]. Their builds share the compiled dependencies, which are deleted afterwards.
+pub(super) fn old_binaries(log: &Path, deadline: Duration) -> Result<Vec<PathBuf>, String> {
     let folder = target().join("upgrade");
+    let binaries = OLD_COMMITS
+        .iter()
+        .map(|commit| old_binary(&folder, commit, log, deadline))
+        .collect::<Result<_, _>>()?;
+    let _ = std::fs::remove_dir_all(folder.join("build"));
+    Ok(binaries)
+}
+
+/// Returns the binary of a commit, and builds it first unless it is cached.
+fn old_binary(
+    folder: &Path,
+    commit: &str,
+    log: &Path,
+    deadline: Duration,
+) -> Result<PathBuf, String> {
     let binary = folder.join(format!("chronik-{}", &commit[..7]));
     if binary.is_file() {
         return Ok(binary);
@@ -47,21 +62,26 @@ pub(super) fn old_binary(commit: &str, log: &Path, deadline: Duration) -> Result
     let mut archive = command("git");
     archive.args(["archive", commit, "-o"]).arg(&tarball);
     let mut extract = command("tar");
-    extract.arg("-xf").arg(&tarball).arg("-C").arg(&source);
+    // With the commit's time, cargo would take the files for older than the previous commit's build.
+    extract
+        .args(["--touch", "-xf"])
+        .arg(&tarball)
+        .arg("-C")
+        .arg(&source);
     let mut build = cargo(["build", "--locked", "-p", "chronik"]);
     build
         .current_dir(&source)
-        .env("CARGO_TARGET_DIR", source.join("target"))
+        .env("CARGO_TARGET_DIR", folder.join("build"))
         // The load is light: a short build matters more than a fast binary.
         .env("CARGO_PROFILE_DEV_OPT_LEVEL", "0")
         .env("CARGO_PROFILE_DEV_DEBUG", "false")
         .env("CARGO_INCREMENTAL", "0")
         // Otherwise `--version` would show the commit of the surrounding checkout.
-        .env("GIT_CEILING_DIRECTORIES", &folder);
+        .env("GIT_CEILING_DIRECTORIES", folder);
     for mut step in [archive, extract, build] {
         run_logged(&mut step, log, deadline)?;
     }
-    std::fs::rename(source.join("target/debug/chronik"), &binary)
+    std::fs::rename(folder.join("build/debug/chronik"), &binary)
         .map_err(|e| format!("cannot create {}: {e}", binary.display()))?;
     let _ = std::fs::remove_dir_all(&source);
     Ok(binary)

@@ -305,24 +305,16 @@ pub(super) const STAGES: &[Stage] = &[
     },
     Stage {
         name: "arm64",
-        about: "under emulation, a node opens the stored samples, produces, restarts and consumes",
+        about: "built with the oldest supported Rust and emulated, a node opens the stored samples, produces, restarts and consumes",
         after: &["setup", "build", "matrix", "macos"],
         is_long: true,
         minutes_max: BUILD_MINUTES_MAX,
         run: |run| on_platform(run, platforms::test_arm64),
     },
     Stage {
-        name: "msrv",
-        about: "the binary type-checks with the Rust of `rust-version`",
-        after: &["setup", "arm64"],
-        is_long: true,
-        minutes_max: BUILD_MINUTES_MAX,
-        run: oldest_rust,
-    },
-    Stage {
         name: "outages",
         about: "real clients beside one node with a sick network or disk, with and without TLS",
-        after: &["setup", "build", "matrix", "macos", "arm64", "msrv"],
+        after: &["setup", "build", "matrix", "macos", "arm64"],
         is_long: true,
         minutes_max: 45,
         run: |run| with_clients(run, || chaos::run_outages(&run.log, run.deadline)),
@@ -535,27 +527,6 @@ fn on_platform(run: &Run, check: fn(&Path, Duration) -> Result<(), String>) -> R
             &format!("skipped suite platforms: {program} is not installed"),
         ),
     }
-}
-
-fn oldest_rust(run: &Run) -> Result<(), String> {
-    const VERSION: &str = env!("CARGO_PKG_RUST_VERSION");
-    let rustup = |args: &[&str]| {
-        let mut rustup = command("rustup");
-        rustup.args(["run", VERSION, "cargo"]).args(args);
-        rustup
-    };
-    if !crate::process::succeeds(&mut rustup(&["--version"])) {
-        return append(
-            &run.log,
-            &format!("skipped suite msrv: it needs `rustup toolchain install {VERSION}`"),
-        );
-    }
-    run.cargo(rustup(&[
-        "check",
-        "--locked",
-        "--package=chronik",
-        "--target-dir=target/msrv",
-    ]))
 }
 
 fn measure(run: &Run) -> Result<(), String> {
