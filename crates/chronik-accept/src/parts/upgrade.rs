@@ -73,8 +73,8 @@ async fn from_preview(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
             roll(setup, &mut cluster, &clients, n, &mut topics, &mut outcome).await?;
         }
         finalise::go_back(setup, old, &mut cluster, &clients, &mut outcome).await?;
+        finalise::refuse_old_registration(setup, old, &mut cluster, &mut outcome).await?;
         finalise::raise_level(setup, &cluster, &clients, &mut outcome).await?;
-        finalise::refuse_old_registration(setup, old, &mut cluster, &mut outcome)?;
         // Before the drain, which changes replicas.
         judge_topics(&cluster, &topics, &mut outcome).await?;
         let spare = finalise::drain(setup, &cluster, &clients, &mut outcome).await?;

@@ -2,8 +2,8 @@
 //! feature level is still the old one.
 //!
 //! ```text
-//! a node goes back and forward ─► `cluster upgrade` ─► the old binary cannot register
-//!                                  ─► a drain ─► the old binary does not start
+//! a node goes back and forward ─► the next level ─► the old binary cannot register
+//!                              ─► `cluster upgrade` ─► a drain ─► the old binary does not start
 //! ```
 
 use std::path::Path;
@@ -22,7 +22,8 @@ use crate::load::connect;
 use crate::setup::NODE_TIMEOUT;
 use crate::{Failure, Outcome, Setup};
 
-const OLD_LEVEL: i16 = 1;
+/// The first level that the preview does not support.
+const NEXT_LEVEL: i16 = 2;
 const UPDATE_FEATURES: i16 = 2;
 
 /// The node that is drained, and on which the old binary is tried afterwards.
@@ -86,11 +87,19 @@ async fn check_held_back(
     let what = format!("cluster upgrade while node {id} {state}");
     let held_back = format!("held back by node {id}");
     judge_refusal(outcome, &what, &cli.refusal("cluster upgrade")?, &held_back);
+    let message = request_next_level(upgraded).await?.unwrap_or_default();
+    let what = format!("UpdateFeatures while node {id} {state}");
+    judge_refusal(outcome, &what, &message, &format!("{id} only supports"));
+    Ok(())
+}
+
+/// Asks a node to finalise [`NEXT_LEVEL`], and returns the refusal, if any.
+async fn request_next_level(upgraded: &str) -> Result<Option<String>, Failure> {
     let request = UpdateFeaturesRequest {
         timeout_ms: 30_000,
         feature_updates: vec![FeatureUpdateKey {
             feature: ChronikVersion::NAME.into(),
-            max_version_level: OLD_LEVEL + 1,
+            max_version_level: NEXT_LEVEL,
             ..Default::default()
         }],
         ..Default::default()
@@ -98,10 +107,10 @@ async fn check_held_back(
     let connection = Connection::connect(upgraded).await?;
     let response = connection.call(&request, UPDATE_FEATURES).await?;
     let message = response.error_message.as_deref().unwrap_or_default();
-    let message = format!("error code {}: {message}", response.error_code);
-    let what = format!("UpdateFeatures while node {id} {state}");
-    judge_refusal(outcome, &what, &message, &format!("{id} only supports"));
-    Ok(())
+    Ok(
+        (response.error_code != 0)
+            .then(|| format!("error code {}: {message}", response.error_code)),
+    )
 }
 
 pub(super) async fn raise_level(
@@ -114,9 +123,9 @@ pub(super) async fn raise_level(
     let (before, after) = (&raised["level_before"], &raised["level"]);
     outcome.judge(
         "cluster upgrade with every node on the new binary",
-        "raises the level, which nothing has changed before",
+        "raises the level, which has not risen by itself",
         format!("from {before} to {after}"),
-        *before == OLD_LEVEL
+        *before == NEXT_LEVEL
             && after.as_i64() > before.as_i64()
             && *after == raised["level_newest"]
             && raised["transaction_version_before"] == 0
@@ -172,16 +181,19 @@ pub(super) async fn drain(
 }
 
 /// While the metadata log has no record of the new level, the old binary starts. The controller must
-/// refuse to register it.
-pub(super) fn refuse_old_registration(
+/// refuse to register it. This needs a low level: from level 21 on, every controller writes such a record.
+pub(super) async fn refuse_old_registration(
     setup: &Setup,
     old: &Path,
     cluster: &mut Cluster,
     outcome: &mut Outcome,
 ) -> Result<(), Failure> {
+    if let Some(refusal) = request_next_level(cluster.address(DRAINED)).await? {
+        return Err(format!("level {NEXT_LEVEL} was refused: {refusal}").into());
+    }
     let node = spawn_old(old, cluster)?;
     let line = node.wait_for_line("features_unsupported")?;
-    let what = "the old binary right after the upgrade";
+    let what = "the old binary at the next level";
     judge_refusal(
         outcome,
         what,
