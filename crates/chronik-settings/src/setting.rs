@@ -28,7 +28,7 @@ pub enum Kind {
     Voters,
     /// The cluster secret. Shown nowhere, also not where it is refused.
     Secret,
-    /// Any text that is shown nowhere. [`NodeConfig::unmasked`] returns it.
+    /// Any text that is shown nowhere. [`crate::NodeConfig::unmasked`] returns it.
     Password,
 }
 

@@ -384,7 +384,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     plain(
         "chronik.quorum.round.trip.max.ms",
         "75",
-        // With more, ordinary elections would outlast `quorum::UNHEARD_MAX`.
+        // With more, ordinary elections would outlast `quorum::LEADER_CONTACT_TIMEOUT`.
         Kind::Int(75, 250),
         "Maximum round-trip time between quorum voters, in milliseconds; identical on every voter. Raise it for voters in several regions: controller failover takes 5 to 15 times this value.",
     ),
