@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, stdout};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use chronik_client::FetchedRecord;
 use chronik_io::Clock;
@@ -14,10 +14,10 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgMatches};
 use tokio::sync::OnceCell;
 
-use crate::Outcome;
 use crate::args::{flag, option};
 use crate::connection::Target;
 use crate::output::{note, printable};
+use crate::{Failure, Outcome};
 
 /// How many different reasons for undecoded records are reported.
 const REASONS_MAX: usize = 100;
@@ -71,9 +71,7 @@ pub(super) struct Selection {
     search: Search,
     key: Option<Encoding>,
     value: Option<Encoding>,
-    decoder: Option<Decoder>,
-    /// On a terminal, in place of `decoder`.
-    lazy_decoder: Option<Arc<LazyDecoder>>,
+    decoder: Option<Arc<LazyDecoder>>,
     has_read: bool,
     /// Whether a record with a schema id has yet to get the note on `--decode`. Only a filter gets it, which
     /// would find no field in such a record.
@@ -91,7 +89,7 @@ impl Selection {
             key: args.get_one("key-format").copied(),
             value: args.get_one("value-format").copied(),
             decoder: None,
-            lazy_decoder: None,
+
             has_read: false,
             may_suggest_decoding: args.contains_id("filter") && !args.get_flag("no-decode"),
             reasons: BTreeSet::new(),
@@ -101,12 +99,18 @@ impl Selection {
     /// Finds the registry, if records are to be decoded.
     pub(super) async fn connect(&mut self, args: &ArgMatches, target: Target) -> Outcome {
         let is_default = target.registry.is_named_for_commands() && !args.get_flag("no-decode");
-        if is_default || args.get_flag("decode") {
-            self.decoder = Some(Decoder::new(target.registry.connect_beside(&target).await?));
-        } else if stdout().is_terminal() && !args.get_flag("no-decode") {
-            self.lazy_decoder = Some(Arc::new(LazyDecoder {
+        let connected = if is_default || args.get_flag("decode") {
+            Some(Ok(Decoder::new(
+                target.registry.connect_beside(&target).await?,
+            )))
+        } else {
+            None
+        };
+        if connected.is_some() || (stdout().is_terminal() && !args.get_flag("no-decode")) {
+            self.decoder = Some(Arc::new(LazyDecoder {
                 target,
-                decoder: OnceCell::new(),
+                connected: OnceCell::new_with(connected),
+                failure_note: Once::new(),
             }));
         }
         self.may_suggest_decoding &= !self.has_decoder();
@@ -114,7 +118,7 @@ impl Selection {
     }
 
     pub(super) fn has_decoder(&self) -> bool {
-        self.decoder.is_some() || self.lazy_decoder.is_some()
+        self.decoder.is_some()
     }
 
     /// The record with what its schemas make of it. It waits only for a schema that is not cached.
@@ -123,12 +127,7 @@ impl Selection {
         record: FetchedRecord,
     ) -> impl Future<Output = (FetchedRecord, Decodings)> + Send + use<> {
         let (decoder, encodings) = (self.decoder.clone(), self.encodings());
-        let lazy = self.lazy_decoder.clone();
         async move {
-            let decoder = match lazy {
-                Some(lazy) => lazy.get(&view(&record, encodings)).await,
-                None => decoder,
-            };
             let decodings = match decoder {
                 Some(decoder) => decoder.decode(&view(&record, encodings)).await,
                 None => Decodings::default(),
@@ -226,34 +225,40 @@ impl Selection {
     }
 }
 
-/// Looks for the registry at the first record with a schema id, so that other topics never wait for it.
+/// Unless it is connected already, looks for the registry at the first record that may have a schema id, so that
+/// other topics never wait for it.
 struct LazyDecoder {
     target: Target,
-    decoder: OnceCell<Option<Decoder>>,
+    connected: OnceCell<Result<Decoder, Failure>>,
+    failure_note: Once,
 }
 
 impl LazyDecoder {
-    async fn get(&self, record: &Record<'_>) -> Option<Decoder> {
+    async fn decode(&self, record: &Record<'_>) -> Decodings {
         if Decoder::may_have_schema_id(record) {
-            self.decoder
-                .get_or_init(|| Box::pin(self.connect(Decoder::has_schema_id(record))))
+            self.connected
+                .get_or_init(|| Box::pin(self.connect()))
                 .await;
         }
-        self.decoder.get()?.clone()
+        match self.connected.get() {
+            Some(Ok(decoder)) => return decoder.decode(record).await,
+            Some(Err(failure)) if Decoder::has_schema_id(record) => {
+                self.failure_note.call_once(|| {
+                    note(&format!(
+                        "note: records that appear to have a schema id are printed as bytes: {}",
+                        printable(&failure.message)
+                    ));
+                })
+            }
+            Some(Err(_)) | None => {}
+        }
+        Decodings::default()
     }
 
-    async fn connect(&self, reports_failure: bool) -> Option<Decoder> {
-        match self.target.registry.connect_beside(&self.target).await {
-            Ok(registry) => Some(Decoder::new(registry)),
-            Err(_) if !reports_failure => None,
-            Err(failure) => {
-                note(&format!(
-                    "note: records that appear to have a schema id are printed as bytes: {}",
-                    printable(&failure.message)
-                ));
-                None
-            }
-        }
+    async fn connect(&self) -> Result<Decoder, Failure> {
+        Ok(Decoder::new(
+            self.target.registry.connect_beside(&self.target).await?,
+        ))
     }
 }
 

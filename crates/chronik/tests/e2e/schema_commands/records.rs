@@ -140,7 +140,7 @@ fn a_terminal_gets_decoded_records_and_a_pipe_gets_the_bytes() {
         return;
     }
     let on_terminal = |node: &Node, options: &str| {
-        let line = format!("'{BINARY}' consume t --last 1 -b {} {options}", node.kafka);
+        let line = format!("'{BINARY}' consume t -b {} {options}", node.kafka);
         let output = Command::new("script")
             .args(["-qec", &line, "/dev/null"])
             .output()
@@ -151,18 +151,22 @@ fn a_terminal_gets_decoded_records_and_a_pipe_gets_the_bytes() {
             .to_owned()
     };
     let site = with_orders();
-    assert_eq!(on_terminal(&site.node, ""), SECOND);
-    assert!(on_terminal(&site.node, "--no-decode").starts_with('\0'));
+    assert_eq!(on_terminal(&site.node, "--last 1"), SECOND);
+    assert!(on_terminal(&site.node, "--last 1 --no-decode").starts_with('\0'));
     assert!(site.ok("consume t --last 1").starts_with('\0'));
 
     let without_registry = Node::start(&site.dir.path().join("other"));
-    without_registry.run("produce t -p 0", "text\n");
-    assert_eq!(on_terminal(&without_registry, ""), "text");
+    // The key may be a 64-bit integer, so it gets no note. It must not suppress that of the next record.
+    without_registry.run(
+        "produce t -p 0 --json",
+        r#"{"key": "\u0000\u0000\u0000\u0000\u0001\u0000\u0000\u0001", "value": "text"}"#,
+    );
+    assert_eq!(on_terminal(&without_registry, "--last 1"), "text");
     without_registry.run(
         "produce t -p 0 --json",
         r#"{"value": "\u0000\u0000\u0000\u0000\u0001framed"}"#,
     );
-    let shown = on_terminal(&without_registry, "");
+    let shown = on_terminal(&without_registry, "--last 2");
     assert!(
         shown.contains("are printed as bytes") && shown.ends_with("framed"),
         "{shown}"
