@@ -53,6 +53,11 @@ impl<'a> Running<'a> {
         kill_process(Pid::from_child(&self.child), Signal::INT).unwrap();
     }
 
+    /// The standard error so far.
+    pub(crate) fn stderr(&self) -> String {
+        std::fs::read_to_string(self.dir.join("stderr")).unwrap()
+    }
+
     pub(crate) fn wait(mut self) -> Ended {
         let read = |name| std::fs::read_to_string(self.dir.join(name)).unwrap();
         Ended {

@@ -7,6 +7,7 @@ use chronik_client::{Connection, ConnectionOptions};
 use chronik_protocol::Codec;
 use chronik_protocol::generated as m;
 
+use crate::backup::until;
 use crate::node::{Node, data_dir};
 use crate::wire::{READ_MAX, batch, connect, fetch_partitions, frame, header, produce_request};
 
@@ -93,7 +94,16 @@ async fn memory_returns_after_clients_have_deleted_what_they_created() {
 
         if round == 1 {
             // Deleted logs are freed in the background.
-            std::thread::sleep(Duration::from_secs(1));
+            until("the removal of the deleted logs", || {
+                let mut entries = std::fs::read_dir(dir.path()).unwrap();
+                !entries.any(|entry| {
+                    entry
+                        .unwrap()
+                        .file_name()
+                        .to_string_lossy()
+                        .starts_with("t1-")
+                })
+            });
             before = heap();
         }
     }

@@ -2,7 +2,6 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
 
 use super::raise_open_files;
 use crate::node::{Node, data_dir};
@@ -11,8 +10,6 @@ use crate::wire::{READ_MAX, assert_serves, connect};
 /// More than the default memory budget alone has space for.
 const CONNECTIONS: usize = 7_000;
 
-/// A new client is served within a second. The test allows five, for a busy machine; a node that did
-/// not accept would never answer.
 #[tokio::test]
 async fn seven_thousand_half_open_connections_are_cheap_and_end_and_a_new_client_is_served() {
     raise_open_files();
@@ -26,10 +23,12 @@ async fn seven_thousand_half_open_connections_are_cheap_and_end_and_a_new_client
             socket
         })
         .collect();
-    let asked = Instant::now();
-    let served = tokio::time::timeout(Duration::from_secs(5), assert_serves(&node.kafka)).await;
+    let served = tokio::time::timeout(READ_MAX, assert_serves(&node.kafka)).await;
     assert!(served.is_ok(), "a new client was not served");
-    println!("a new client was served after {:?}", asked.elapsed());
+    assert!(
+        node.metric("chronik_connections") >= CONNECTIONS as f64,
+        "the new client had to wait until others were closed"
+    );
     let each = (node.vm_hwm_kib() - before) as f64 / half_open.len() as f64;
     println!("{each:.2} KiB a connection");
     assert!(each < 10.0, "{each:.2} KiB a connection");

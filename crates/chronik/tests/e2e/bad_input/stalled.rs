@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use super::{raise_open_files, start_with_budget};
 use crate::node::{Node, data_dir};
-use crate::wire::{batch, create_topic, fetch_request, frame, header, produce, read_all};
+use crate::wire::{READ_MAX, batch, create_topic, fetch_request, frame, header, produce, read_all};
 
 const MIB: usize = 1 << 20;
 const PRODUCE: i16 = 0;
@@ -50,7 +50,7 @@ async fn assert_new_client_works(node: &Node, topic: &str) {
         assert_eq!(read_all(&connection, topic).await.len(), 2);
         println!("{topic}: served after {:?}", began.elapsed());
     };
-    let served = tokio::time::timeout(Duration::from_secs(20), work).await;
+    let served = tokio::time::timeout(READ_MAX, work).await;
     assert!(served.is_ok(), "{topic}: a new client was not served");
 }
 

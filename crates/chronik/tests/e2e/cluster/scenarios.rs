@@ -1,7 +1,8 @@
 //! The scenarios of `docs/scenarios.md` that need processes to be killed.
+//!
+//! The simulation and `cargo xtask accept` (`start`, `form` and `failover`) check how long they take.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
 
 use chronik_client::{
     Client, ConfigChange, ConfigTarget, ConnectionOptions, GroupOffsets, IfMissing, Producer,
@@ -42,11 +43,8 @@ fn ids(told: &Told) -> Vec<i32> {
     told.brokers.keys().copied().collect()
 }
 
-/// A busy machine may take five times what is promised from the last node's start on.
-const FIRST_RECORD_MAX: Duration = Duration::from_secs(10);
-
-/// How long after `begun` a client has written a record to all replicas in sync.
-async fn first_record(cluster: &Cluster, name: &str, begun: Instant) -> Duration {
+/// Writes a record to all in-sync replicas of a new topic.
+async fn first_record(cluster: &Cluster, name: &str) {
     let addresses: Vec<_> = (1..=3).map(|id| cluster.address(id)).collect();
     let written = async {
         let client = loop {
@@ -66,11 +64,10 @@ async fn first_record(cluster: &Cluster, name: &str, begun: Instant) -> Duration
         sent.await.unwrap();
     };
     in_time("the first record", written).await;
-    begun.elapsed()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s01_clients_write_soon_after_the_last_node_and_later_after_the_second() {
+async fn s01_clients_write_after_the_last_node_and_later_after_the_second() {
     let mut cluster = Cluster::new();
     for id in [3, 1] {
         cluster.launch(id);
@@ -78,9 +75,8 @@ async fn s01_clients_write_soon_after_the_last_node_and_later_after_the_second()
             .node(id)
             .wait_for_line("waiting to form or join a cluster");
     }
-    let begun = Instant::now();
     cluster.launch(2);
-    let formed = first_record(&cluster, "formed", begun).await;
+    first_record(&cluster, "formed").await;
     let told = cluster.told(2, &["formed"]).await;
     let replicas = &told.partitions[&("formed".to_owned(), 0)].replicas;
     assert_eq!(replicas.len(), 3, "{told:?}");
@@ -90,11 +86,8 @@ async fn s01_clients_write_soon_after_the_last_node_and_later_after_the_second()
     }
     cluster.launch(1);
     cluster.node(1).wait_for_line("waiting for a leader");
-    let begun = Instant::now();
     cluster.launch(3);
-    let again = first_record(&cluster, "again", begun).await;
-    println!("first record after formation: {formed:?}, after a start of two: {again:?}");
-    assert!(formed < FIRST_RECORD_MAX && again < FIRST_RECORD_MAX);
+    first_record(&cluster, "again").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -146,10 +139,9 @@ async fn s03_all_nodes_tell_the_same_also_when_some_are_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s05_a_list_of_one_is_a_node_of_its_own_within_a_second() {
+async fn s05_a_list_of_one_is_a_node_of_its_own() {
     let dir = data_dir();
     let data = dir.path().join("data");
-    let begun = Instant::now();
     let node = Node::start_with(&data, &["--voters", "1@127.0.0.1:9192"]);
     let connection = chronik_client::Connection::connect(&node.kafka)
         .await
@@ -158,8 +150,6 @@ async fn s05_a_list_of_one_is_a_node_of_its_own_within_a_second() {
     let record = || crate::wire::batch(chronik_protocol::Codec::None, b"kept");
     let written = crate::wire::produce(&connection, "own", record()).await;
     assert_eq!(written, Some((0, 0)));
-    // A busy machine may take five times what is promised.
-    assert!(begun.elapsed() < Duration::from_secs(5));
     node.kill();
     // Who belongs to the cluster stands in its metadata now.
     let node = Node::start(&data);
@@ -293,9 +283,6 @@ async fn s10_every_node_is_killed_in_turn_and_nothing_acknowledged_is_lost() {
         workload::read(client, &load, 10 + id).await;
     }
     workload::assert_no_anomalies(&load);
-    let gap = load.recorder.longest_gap();
-    println!("longest time without an acknowledgement: {gap:?}");
-    assert!(gap < Duration::from_secs(10), "{gap:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

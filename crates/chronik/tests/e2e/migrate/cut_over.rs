@@ -1,7 +1,5 @@
 //! What a move leaves behind is named, and what can heal is retried.
 
-use std::time::Duration;
-
 use chronik_protocol::generated::EndTxnRequest;
 use chronik_types::{ErrorCode, TransactionVersion};
 use serde_json::{Value, json};
@@ -211,7 +209,7 @@ async fn a_copy_outlasts_a_missing_right_and_deletes_the_groups_that_the_source_
     source.run("produce orders", "c\n");
     let status = pair.succeeds("status --json").json(0);
     assert_eq!(named(&status, "lacks Read"), json!(["orders-0"]));
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    until("the retry", || copy.stderr().contains("retrying orders-0"));
     source.run(&format!("acl add {rule} read"), "");
     until("the record", || read(target, "orders") == "0=a 1=b 2=c");
     copy.interrupt();
