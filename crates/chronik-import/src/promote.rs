@@ -257,6 +257,13 @@ impl Migration<'_> {
                     reasons.extend(set.await?);
                 }
                 if reasons.is_empty() {
+                    assert!(
+                        copied
+                            .iter()
+                            .map(|bounds| bounds.end)
+                            .eq(after.bounds.iter().map(|bounds| bounds.end)),
+                        "I19: the source has records beyond the last copy"
+                    );
                     return Ok((after.bounds, groups.clone()));
                 }
             }
