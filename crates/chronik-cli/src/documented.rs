@@ -49,10 +49,6 @@ fn has_flag(command: &Command, flag: &str) -> bool {
 
 /// Checks that the subcommands and flags among these words exist.
 fn check_names(root: &Command, words: &[String]) -> Result<(), String> {
-    // `spellings` turns this into a flag.
-    if words == ["version"] {
-        return check_whole(root, words);
-    }
     let (mut command, mut words) = (root, words.iter().peekable());
     while let Some(word) = words.next_if(|it| command.has_subcommands() && !it.starts_with('-')) {
         match command.find_subcommand(word) {

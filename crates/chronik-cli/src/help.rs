@@ -26,7 +26,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ),
     ("Connect to a cluster", &["profile", "login", "logout"]),
     ("Test a cluster", &["bench", "verify"]),
-    ("Other", &["completions", "man", "kubernetes"]),
+    ("Other", &["version", "completions", "man", "kubernetes"]),
 ];
 
 /// clap has one heading for all subcommands, so the groups go into its template.
@@ -51,7 +51,6 @@ pub(crate) fn grouped(root: Command) -> Command {
 
 #[cfg(test)]
 mod tests {
-    use clap::error::ErrorKind;
 
     use super::*;
 
@@ -89,9 +88,5 @@ mod tests {
                 Some("status")
             );
         }
-        assert_eq!(
-            parse("chronik version").unwrap_err().kind(),
-            ErrorKind::DisplayVersion
-        );
     }
 }

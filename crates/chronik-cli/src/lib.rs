@@ -53,6 +53,7 @@ mod topic;
 mod txn;
 mod user;
 mod verify;
+mod version;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -167,7 +168,8 @@ fn command(version: &'static str) -> Command {
         .subcommand(bench::command())
         .subcommand(verify::command())
         .subcommand(completions::command())
-        .subcommand(man::command());
+        .subcommand(man::command())
+        .subcommand(version::command());
     help::grouped(connection::with_options(command))
 }
 
@@ -233,6 +235,7 @@ fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
         Some(("verify", args)) => verify::run(args),
         Some(("completions", args)) => completions::run(args, command(server.version)),
         Some(("man", args)) => man::run(args, command(server.version)),
+        Some(("version", args)) => version::run(args, server.version),
         _ => unreachable!("clap requires one of the subcommands"),
     }
 }

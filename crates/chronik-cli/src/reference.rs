@@ -16,7 +16,7 @@ the Kafka protocol version and the disk format. Errors go to standard error.
   now (`-15m`). Without a time zone it is UTC. `--from`, `--to` of `consume`, and `--before` also take milliseconds since 1970.
 - A **name** may be given as an option, as for Kafka's tools: `consume --topic orders`, `group describe --group billing`.
   `chronik topic produce` and `chronik topic consume` are the same as `chronik produce` and `chronik consume`.
-- `chronik backup` is the same as `chronik remote`, `chronik cluster info` as `chronik cluster status`, and `chronik version` as `--version`.
+- `chronik backup` is the same as `chronik remote`, and `chronik cluster info` as `chronik cluster status`.
 - A **text file** or standard input may be UTF-8, UTF-16 or UTF-32, with or without a byte order mark, and may have CRLF line ends.
   A configuration file may also be ISO 8859-1. Binary input, `produce --file`, PKCS#12 and JKS stores and cluster secrets keep their bytes.
 ";

@@ -1,6 +1,6 @@
 //! Command lines as users of other Kafka tools write them.
 //!
-//! A name given as an option (`consume --topic orders`), `version` and `topic produce|consume` are accepted. For
+//! A name given as an option (`consume --topic orders`) and `topic produce|consume` are accepted. For
 //! other forms, the error names the right one. Both apply only to what would otherwise be an error.
 
 use std::ffi::OsString;
@@ -74,11 +74,6 @@ pub(crate) fn parse(mut root: Command, mut args: Vec<OsString>) -> Result<ArgMat
     if matches!(&args[..], [_, topic, verb, ..] if topic == "topic" && (verb == "produce" || verb == "consume"))
     {
         args.remove(1);
-    }
-    if let [_, word] = &mut args[..]
-        && word == "version"
-    {
-        *word = "--version".into();
     }
     move_names(&root, &mut args);
     let parsed = root.try_get_matches_from_mut(&args);

@@ -290,3 +290,13 @@ fn data_in_a_temporary_directory_gets_a_warning() {
         "{warning}"
     );
 }
+
+#[test]
+fn the_version_command_prints_the_same_as_the_flag() {
+    let printed = chronik(&["version"], &[]);
+    assert!(printed.1.contains(env!("CARGO_PKG_VERSION")), "{printed:?}");
+    assert_eq!(printed, chronik(&["--version"], &[]));
+    let json: serde_json::Value =
+        serde_json::from_str(&chronik(&["version", "--json"], &[]).1).unwrap();
+    assert_eq!(json["version"], env!("CARGO_PKG_VERSION"));
+}
