@@ -36,6 +36,10 @@ impl Counts {
         for line in log.lines() {
             let line = line.trim_start();
             counts.skipped += u64::from(line.starts_with("skipped suite "));
+            // The summary of Node's test runner.
+            if let ["#" | "ℹ", what, number] = line.split(' ').collect::<Vec<_>>()[..] {
+                counts.count(what, number);
+            }
             let Some(result) = line.strip_prefix("test result: ") else {
                 continue;
             };
@@ -44,13 +48,7 @@ impl Counts {
                 let (Some(number), Some(what)) = (words.next(), words.next()) else {
                     continue;
                 };
-                let number = number.parse().unwrap_or(0);
-                match what {
-                    "passed" => counts.passed += number,
-                    "failed" => counts.failed += number,
-                    "ignored" => counts.skipped += number,
-                    _ => {}
-                }
+                counts.count(what, number);
             }
         }
         let skipped: BTreeSet<_> = log
@@ -60,6 +58,16 @@ impl Counts {
         counts.passed = counts.passed.saturating_sub(skipped.len() as u64);
         counts.skipped += skipped.len() as u64;
         counts
+    }
+
+    fn count(&mut self, outcome: &str, number: &str) {
+        let number = number.parse().unwrap_or(0);
+        match outcome {
+            "passed" | "pass" => self.passed += number,
+            "failed" | "fail" | "cancelled" => self.failed += number,
+            "ignored" | "skipped" => self.skipped += number,
+            _ => {}
+        }
     }
 
     fn add(&mut self, other: Self) {
@@ -264,6 +272,15 @@ mod tests {
             test result: FAILED. 3 passed; 0 failed; 0 ignored; 0 measured; 7 filtered out\n";
         let counts = Counts::read(log);
         assert_eq!(counts.to_string(), "29 passed, 1 failed, 3 skipped");
+    }
+
+    #[test]
+    fn the_browser_tests_are_counted() {
+        let log = "# tests 14\n# pass 10\n# fail 1\n# cancelled 1\n# skipped 2\n# duration_ms 75\nℹ pass 5\n";
+        assert_eq!(
+            Counts::read(log).to_string(),
+            "15 passed, 2 failed, 2 skipped"
+        );
     }
 
     #[test]

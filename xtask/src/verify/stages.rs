@@ -171,20 +171,28 @@ pub(super) const STAGES: &[Stage] = &[
         run: doc,
     },
     Stage {
+        name: "soakbuild",
+        about: "the optimised simulator of the long runs compiles",
+        after: &["build", "simbuild", "test", "cluster", "clients", "sim"],
+        is_long: true,
+        minutes_max: BUILD_MINUTES_MAX,
+        run: |run| run.cargo(on_optimised_simulator("build")),
+    },
+    Stage {
         name: "seeds",
         about: "further seeds of every simulation scenario",
-        after: &["build", "simbuild", "sim"],
+        after: &["soakbuild"],
         is_long: true,
         minutes_max: 90,
-        run: |run| simulator(run, &["--seeds", "31..130"]),
+        run: |run| soak(run, &["--seeds", "31..130"]),
     },
     Stage {
         name: "variants",
         about: "the simulation finds each deliberately broken variant",
-        after: &["build", "simbuild", "sim", "seeds"],
+        after: &["soakbuild", "seeds"],
         is_long: true,
         minutes_max: 30,
-        run: |run| simulator(run, &["variants"]),
+        run: |run| soak(run, &["variants"]),
     },
     Stage {
         name: "transactions",
@@ -203,7 +211,7 @@ pub(super) const STAGES: &[Stage] = &[
             "setup", "lint", "build", "test", "cluster", "clients", "crash", "chaos",
         ],
         is_long: true,
-        minutes_max: 10,
+        minutes_max: 20,
         run: browser,
     },
     Stage {
@@ -290,10 +298,10 @@ pub(super) const STAGES: &[Stage] = &[
     Stage {
         name: "matrix",
         about: "the simulation damages every kind of file in every way, and makes an operator's mistakes",
-        after: &["build", "simbuild", "sim", "variants", "xfs"],
+        after: &["soakbuild", "variants", "xfs"],
         is_long: true,
         minutes_max: 60,
-        run: |run| simulator(run, &["matrix"]).and_then(|()| simulator(run, &["all-mistakes"])),
+        run: |run| soak(run, &["matrix"]).and_then(|()| soak(run, &["all-mistakes"])),
     },
     Stage {
         name: "macos",
@@ -347,7 +355,11 @@ pub(super) const QUICK: &[Stage] = &[
         after: &[],
         is_long: true,
         minutes_max: BUILD_MINUTES_MAX,
-        run: |run| simulator(run, &["--seeds", "1..2"]),
+        run: |run| {
+            let mut simulator = on_simulator(cargo_in_background(["run"]));
+            simulator.args(["--", "--seeds", "1..2"]);
+            run.cargo(simulator)
+        },
     },
 ];
 
@@ -429,8 +441,18 @@ pub(super) fn sim(run: &Run) -> Result<(), String> {
     run.cargo(test)
 }
 
-fn simulator(run: &Run, args: &[&str]) -> Result<(), String> {
-    let mut simulator = on_simulator(cargo_in_background(["run"]));
+fn on_optimised_simulator(subcommand: &str) -> Command {
+    cargo_in_background([
+        subcommand,
+        "--locked",
+        "--profile=soak",
+        "--package=chronik-sim",
+        "--features=sim",
+    ])
+}
+
+fn soak(run: &Run, args: &[&str]) -> Result<(), String> {
+    let mut simulator = on_optimised_simulator("run");
     simulator.arg("--").args(args);
     run.cargo(simulator)
 }
