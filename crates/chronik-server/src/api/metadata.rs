@@ -59,6 +59,8 @@ impl Handler for Metadata {
                 .collect(),
         })
         .await;
+        // Read before the image, in which a ready node is then unfenced.
+        let stage = node.health.stage();
         let image = context.node.image();
         let mut topics: Vec<MetadataResponseTopic> = if wants_all {
             context
@@ -80,16 +82,24 @@ impl Handler for Metadata {
                 }
             }
         }
-        let controller_id = context.controller_hint(&image).map_or(-1, NodeId::get);
-        let mut redirect_targets = BTreeSet::new();
+        let lists_itself = lists_itself(stage, features::suffice(&image), wants_all);
+        // No broker is active while a cluster starts. Without a controller id, librdkafka's admin client would wait for
+        // its next periodic refresh, so this node names itself and holds the request until it is ready.
+        let stand_in = (lists_itself && stage < Stage::Ready).then_some(node.config.node_id);
+        let controller_id = context
+            .controller_hint(&image)
+            .or(stand_in)
+            .map_or(-1, NodeId::get);
+        let mut listed_if_fenced = BTreeSet::new();
+        listed_if_fenced.extend(lists_itself.then_some(node.config.node_id.get()));
         if context.is_cut_off() {
             let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-            redirect_targets.extend(partitions.map(|partition| partition.leader_id));
-            redirect_targets.insert(controller_id);
+            listed_if_fenced.extend(partitions.map(|partition| partition.leader_id));
+            listed_if_fenced.insert(controller_id);
         }
         let mut response = MetadataResponse {
             throttle_time_ms: context.redirect_throttle_ms(),
-            brokers: brokers(&context, &image, wants_all, &redirect_targets),
+            brokers: brokers(&context, &image, wants_all, &listed_if_fenced),
             cluster_id: context.node.cluster_id().map(|id| id.to_string().into()),
             controller_id,
             topics,
@@ -247,18 +257,17 @@ fn brokers(
     context: &Context,
     image: &MetadataImage,
     wants_all: bool,
-    redirect_targets: &BTreeSet<i32>,
+    listed_if_fenced: &BTreeSet<i32>,
 ) -> Vec<MetadataResponseBroker> {
-    let (node, me) = (&context.node, context.node.config.node_id);
+    let node = &context.node;
     let replication = node.replicas.replication();
-    let lists_itself = lists_itself(node.health.stage(), features::suffice(image), wants_all);
+
     node.brokers(image, &context.connection.listener)
         .into_iter()
         .filter(|broker| {
             !broker.is_fenced
-                || redirect_targets.contains(&broker.node.get())
+                || listed_if_fenced.contains(&broker.node.get())
                 || (!wants_all && replication.is_recently_fenced(broker.node))
-                || (lists_itself && broker.node == me)
         })
         .map(|broker| MetadataResponseBroker {
             node_id: broker.node.get(),

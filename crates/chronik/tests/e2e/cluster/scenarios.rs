@@ -90,6 +90,34 @@ async fn s01_clients_write_after_the_last_node_and_later_after_the_second() {
     first_record(&cluster, "again").await;
 }
 
+/// Without a controller id, librdkafka's admin client waits for its next periodic refresh, five minutes later.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_metadata_response_of_a_starting_node_names_a_controller() {
+    let mut cluster = Cluster::new();
+    let mut responses = JoinSet::new();
+    for id in 1..=3 {
+        let address = cluster.address(id);
+        responses.spawn(async move {
+            loop {
+                if let Ok(connection) = chronik_client::Connection::connect(&address).await
+                    && let Ok(response) = connection.call(&m::MetadataRequest::default(), 12).await
+                {
+                    return response;
+                }
+                pause().await;
+            }
+        });
+        cluster.launch(id);
+    }
+    for response in in_time("the responses", responses.join_all()).await {
+        let mut brokers = response.brokers.iter();
+        assert!(
+            brokers.any(|broker| broker.node_id == response.controller_id),
+            "{response:?}"
+        );
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn s03_all_nodes_tell_the_same_also_when_some_are_gone() {
     let mut cluster = Cluster::start();
