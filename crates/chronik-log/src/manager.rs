@@ -288,6 +288,12 @@ impl LogManager {
         self.logs.lock().by_id.values().cloned().collect()
     }
 
+    /// The number of logs.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.logs.lock().by_id.len()
+    }
+
     /// Deletes a partition's log. It refuses appends and reads at once, and its name may be taken
     /// by another topic at once; the future is ready when a crash cannot bring it back. Its files
     /// are removed in the background.

@@ -233,6 +233,12 @@ impl DiskSpace {
         }
     }
 
+    /// The usable bytes, divided evenly among the logs.
+    pub(crate) fn usable_per_log(&self, space: Space) -> u64 {
+        let logs = self.logs.as_ref().map_or(0, LogManager::count);
+        self.usable(space) / logs.max(1) as u64
+    }
+
     /// The size of all logs. A hanging write holds its log's lock, so only one thread at a time measures
     /// them, and the previous result stands in for a slow one.
     pub(crate) async fn log_bytes(self: &Arc<Self>) -> u64 {

@@ -45,16 +45,23 @@ impl Partition {
         }
     }
 
+    /// Whether the disk is nearly full, and this log is large enough to matter. Removing records from a small log would
+    /// leave a gap in its table and free next to nothing. All such logs together take less than the space that is left.
+    fn fills_disk(&self) -> bool {
+        let disk = &self.replication.disk_space;
+        disk.latest().is_some_and(|space| {
+            disk.usable(space) < filling_margin(space.total) / 2
+                && self.log.size_bytes() >= disk.usable_per_log(space)
+        })
+    }
+
     /// The first offset that is kept for the table, if there is one that is waited for.
     pub(crate) fn table_hold(&self) -> Option<Offset> {
         let Some(patience) = self.rules().table_patience else {
             self.lock().table = None;
             return None;
         };
-        let (now, disk) = (self.replication.clock.now(), &self.replication.disk_space);
-        let is_filling = disk
-            .latest()
-            .is_some_and(|space| disk.usable(space) < filling_margin(space.total) / 2);
+        let (now, is_filling) = (self.replication.clock.now(), self.fills_disk());
         let committed = self.high_watermark();
         let mut state = self.lock();
         let hold = state

@@ -127,41 +127,68 @@ fn a_folder_without_metadata_is_refused_and_what_compaction_removes_beyond_the_w
 }
 
 #[test]
-fn a_filling_disk_ends_the_wait_for_a_table() {
+fn a_filling_disk_ends_the_wait_for_a_large_log_and_a_full_one_for_any() {
     let Some(volume) = Filesystem::tmpfs("a table that holds a filling disk", 256 << 20) else {
         return;
     };
     let lake = data_dir();
     let store = url("table", lake.path());
-    let start = || {
-        Node::start_with(
-            &volume.data(),
-            &[
-                "--set",
-                &store,
-                "--set",
-                "log.retention.check.interval.ms=100",
-            ],
-        )
-    };
-    let node = start();
-    node.run(
-        &format!("topic create t -c segment.ms=1 {EXPIRING} -c chronik.table=append"),
-        "",
-    );
-    fill(&node, "t");
+    let settings = [
+        "--set",
+        &store,
+        "--set",
+        "log.retention.check.interval.ms=100",
+    ];
+    let node = Node::start_with(&volume.data(), &settings);
+    let topics = ["large", "small"];
+    for topic in topics {
+        node.run(
+            &format!("topic create {topic} -c segment.ms=1 {EXPIRING} -c chronik.table=append"),
+            "",
+        );
+        fill(&node, topic);
+    }
     caught_up(&node);
     // A table that can commit does so as soon as retention waits for it.
     assert_eq!(node.terminate(), Some(0));
-    let (metadata, aside) = (lake.path().join("t/metadata"), lake.path().join("aside"));
-    std::fs::rename(&metadata, &aside).unwrap();
+    let rename = |from, to| {
+        for table in topics.map(|topic| lake.path().join(topic)) {
+            std::fs::rename(table.join(from), table.join(to)).unwrap();
+        }
+    };
+    rename("metadata", "aside");
 
-    let node = start();
+    let node = Node::start_with(&volume.data(), &settings);
     node.wait_for_line("which metadata/ lacks");
-    fill(&node, "t");
-    volume.fill_but(10 << 20);
+    fill(&node, "small");
+    node.run(
+        "produce large --compression none",
+        &format!("{}\n", "x".repeat(900_000)).repeat(7),
+    );
+    until("the node has measured its disk again", || {
+        node.metric("chronik_disk_available_bytes") as u64 == volume.space().0
+    });
+    let status = attempt(&node, "cluster status --json").stdout;
+    let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+    let usable = status["nodes"][0]["disk_usable_bytes"].as_u64().unwrap();
+    volume.fill_but(volume.space().0 - usable + (9 << 20));
     node.wait_for_line("the disk is nearly full");
-    until_removed(&node, "t");
-    std::fs::rename(&aside, &metadata).unwrap();
-    assert_eq!(caught_up(&node)["gaps"][0]["from"], 4);
+    // It may become small, and wait again, before all are gone.
+    until("the large log loses records", || {
+        let read = attempt(&node, "consume large --from-beginning --exit-at-end");
+        read.code == Some(0) && read.stdout.lines().count() < 7
+    });
+    let kept = attempt(
+        &node,
+        "consume small --partition 0 --offset 4 --exit-at-end",
+    );
+    assert_eq!(kept.stdout.lines().count(), 4, "{kept:#?}");
+
+    volume.fill_but(10 << 20);
+    until_removed(&node, "small");
+    rename("aside", "metadata");
+    let status = attempt(&node, "table status --wait 60s --json").json(0);
+    for table in 0..topics.len() {
+        assert_eq!(status["tables"][table]["gaps"][0]["from"], 4, "{status:#}");
+    }
 }
