@@ -36,16 +36,16 @@ pub mod real {
     use rustix::io::Errno;
     use rustix::net::sockopt::set_ipv6_v6only;
     pub use tokio::net::TcpListener;
-    use tokio::net::TcpSocket;
+    use tokio::net::{TcpSocket, ToSocketAddrs};
 
-    /// Connections that may wait to be accepted: as many as where tokio binds by itself.
-    const BACKLOG: u32 = 1024;
+    /// Connections that may wait to be accepted. A client that finds the queue full tries again after a second.
+    const BACKLOG: u16 = 1024;
 
     /// Listens as [`super::bind`] says.
     pub async fn bind(addr: &str) -> io::Result<TcpListener> {
         let (host, port) = super::split(addr)?;
         if !host.parse::<Ipv6Addr>().is_ok_and(|ip| ip.is_unspecified()) {
-            return TcpListener::bind((host, port)).await;
+            return bind_one((host, port)).await;
         }
         match bind_both(port) {
             // No IPv6, or no `IPV6_V6ONLY`.
@@ -55,10 +55,17 @@ pub mod real {
                     Some(Errno::AFNOSUPPORT | Errno::NOPROTOOPT)
                 ) =>
             {
-                TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await
+                bind_one((Ipv4Addr::UNSPECIFIED, port)).await
             }
             bound => bound,
         }
+    }
+
+    async fn bind_one(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
+        let listener = TcpListener::bind(address).await?;
+        // tokio asks for 128, and a second call changes that.
+        rustix::net::listen(&listener, BACKLOG.into())?;
+        Ok(listener)
     }
 
     /// One socket for IPv4 and IPv6: the system may be set up to give it IPv6 alone.
@@ -68,7 +75,7 @@ pub mod real {
         // A port whose last connections are still being closed is free, as with tokio's listeners.
         socket.set_reuseaddr(true)?;
         socket.bind((Ipv6Addr::UNSPECIFIED, port).into())?;
-        socket.listen(BACKLOG)
+        socket.listen(BACKLOG.into())
     }
 }
 

@@ -9,27 +9,32 @@ use crate::wire::{READ_MAX, assert_serves, connect};
 
 /// More than the default memory budget alone has space for.
 const CONNECTIONS: usize = 7_000;
+/// Fits into the listener's backlog. Each overflow costs a second, and the node closes the first connection after 30.
+const BURST: usize = 500;
 
 #[tokio::test]
 async fn seven_thousand_half_open_connections_are_cheap_and_end_and_a_new_client_is_served() {
     raise_open_files();
     let dir = data_dir();
     let node = Node::start(dir.path());
-    let before = node.vm_hwm_kib();
-    let half_open: Vec<TcpStream> = (0..CONNECTIONS)
-        .map(|_| {
+    let before = node.peak_memory_kib();
+    let mut half_open = Vec::new();
+    while half_open.len() < CONNECTIONS {
+        half_open.extend((0..BURST).map(|_| {
             let mut socket = TcpStream::connect(&node.kafka).unwrap();
             socket.write_all(&[0, 0]).unwrap();
             socket
-        })
-        .collect();
-    let served = tokio::time::timeout(READ_MAX, assert_serves(&node.kafka)).await;
-    assert!(served.is_ok(), "a new client was not served");
+        }));
+        // The node accepts in order, so this also waits for the burst.
+        let served = tokio::time::timeout(READ_MAX, assert_serves(&node.kafka)).await;
+        assert!(served.is_ok(), "a new client was not served");
+    }
+    let each = (node.peak_memory_kib() - before) as f64 / half_open.len() as f64;
+    let open = node.metric("chronik_connections");
     assert!(
-        node.metric("chronik_connections") >= CONNECTIONS as f64,
-        "the new client had to wait until others were closed"
+        open >= CONNECTIONS as f64,
+        "the new client had to wait until only {open} were open"
     );
-    let each = (node.vm_hwm_kib() - before) as f64 / half_open.len() as f64;
     println!("{each:.2} KiB a connection");
     assert!(each < 10.0, "{each:.2} KiB a connection");
     for mut socket in &half_open {
@@ -39,6 +44,20 @@ async fn seven_thousand_half_open_connections_are_cheap_and_end_and_a_new_client
     let line = node.wait_for_line("event=\"connection_refused\"");
     let reason = "closing a client connection: no more bytes of the request arrived for 30 s";
     assert!(line.contains(reason), "{line}");
+}
+
+/// As after a restart, when all clients come back at once. macOS limits every backlog to 128.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_burst_of_connections_fits_into_the_listen_backlog() {
+    raise_open_files();
+    let dir = data_dir();
+    let node = Node::start(dir.path());
+    node.signal(rustix::process::Signal::STOP);
+    node.until_still();
+    let address = node.kafka.parse().unwrap();
+    let connected = (0..BURST).map_while(|_| TcpStream::connect_timeout(&address, READ_MAX).ok());
+    assert_eq!(connected.count(), BURST);
 }
 
 #[test]
