@@ -20,7 +20,7 @@ pub enum BrokenVariant {
     NoDuplicateCheck,
     /// Recovery forgets the state of producers.
     ProducerStateLost,
-    /// The controller hands out the same block of producer ids again.
+    /// The controller hands out the same block of producer ids again, and nodes do not skip the ids in their logs.
     ProducerIdsReused,
     /// Consumers read up to the log end offset.
     ReadPastHighWatermark,

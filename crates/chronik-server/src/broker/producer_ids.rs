@@ -5,6 +5,7 @@
 
 use chronik_controller::AllocateProducerIds;
 use chronik_types::{ErrorCode, ProducerId};
+use chronik_variants::BrokenVariant;
 use tokio::sync::Mutex;
 
 use crate::broker::Broker;
@@ -38,7 +39,8 @@ impl ProducerIds {
             let used = logs
                 .iter()
                 .filter_map(|log| log.last_producer_among(granted.start..end))
-                .max();
+                .max()
+                .filter(|_| !BrokenVariant::ProducerIdsReused.is_active());
             *block = used.map_or_else(|| granted.start.get(), |id| id.get() + 1)..end.get();
         }
         let id = block.next().ok_or(ErrorCode::CoordinatorLoadInProgress)?;
