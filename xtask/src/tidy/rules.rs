@@ -322,7 +322,12 @@ impl Check<'_> {
     }
 
     fn takes_locks_from_the_seam(&mut self) {
-        let in_node = ["chronik-log", "chronik-raft", "chronik-server"];
+        let in_node = [
+            "chronik-log",
+            "chronik-raft",
+            "chronik-security",
+            "chronik-server",
+        ];
         let is_in_node = in_node.contains(&self.file.crate_name().unwrap_or_default());
         if !is_in_node || self.file.is_test() {
             return;
