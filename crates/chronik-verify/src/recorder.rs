@@ -142,16 +142,6 @@ impl Recorder {
         let _ = acknowledged.wait_for(holds).await;
     }
 
-    /// The longest time between two consecutive acknowledgements.
-    pub fn longest_gap(&self) -> Duration {
-        let state = self.lock();
-        let entries = state.history.entries.iter();
-        let acknowledged = entries.filter(|entry| is_acknowledgement(entry));
-        let times: Vec<u64> = acknowledged.map(|entry| entry.returned_ns).collect();
-        let gaps = times.windows(2).map(|pair| pair[1] - pair[0]);
-        Duration::from_nanos(gaps.max().unwrap_or(0))
-    }
-
     /// The recorded violations, followed by the anomalies that the checker finds in the history.
     pub fn check(&self) -> Vec<String> {
         let state = self.lock();
@@ -199,7 +189,6 @@ fn is_acknowledgement(entry: &Entry) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
     use crate::history::{TopicPartition, Value};
@@ -211,14 +200,10 @@ mod tests {
     }
 
     #[test]
-    fn only_acknowledged_records_count_and_end_a_gap() {
-        let seconds = Arc::new(AtomicU64::new(0));
-        let clock = Arc::clone(&seconds);
-        let now = move || Duration::from_secs(clock.load(Ordering::Relaxed));
-        let recorder = Recorder::with_clock(now);
+    fn only_acknowledged_records_count() {
+        let recorder = Recorder::with_clock(|| Duration::ZERO);
         for (at, outcome) in [(1, Outcome::Ok), (3, Outcome::Unknown), (6, Outcome::Ok)] {
             let invoked = recorder.stamp();
-            seconds.store(at, Ordering::Relaxed);
             let produce = Operation::Produce {
                 at: TopicPartition {
                     topic: "t".to_owned(),
@@ -231,7 +216,6 @@ mod tests {
             recorder.ended(1, invoked, outcome, produce);
         }
         assert_eq!(recorder.acknowledged(), 2);
-        assert_eq!(recorder.longest_gap(), Duration::from_secs(5));
         recorder.violation("damaged");
         assert_eq!(recorder.check(), ["damaged"]);
     }

@@ -89,7 +89,6 @@ impl Selection {
             key: args.get_one("key-format").copied(),
             value: args.get_one("value-format").copied(),
             decoder: None,
-
             has_read: false,
             may_suggest_decoding: args.contains_id("filter") && !args.get_flag("no-decode"),
             reasons: BTreeSet::new(),

@@ -261,7 +261,6 @@ fn brokers(
 ) -> Vec<MetadataResponseBroker> {
     let node = &context.node;
     let replication = node.replicas.replication();
-
     node.brokers(image, &context.connection.listener)
         .into_iter()
         .filter(|broker| {

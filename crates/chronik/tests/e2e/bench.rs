@@ -59,11 +59,10 @@ impl<'a> Running<'a> {
     }
 
     pub(crate) fn wait(mut self) -> Ended {
-        let read = |name| std::fs::read_to_string(self.dir.join(name)).unwrap();
         Ended {
             code: ended(&mut self.child),
-            stdout: read("stdout"),
-            stderr: read("stderr"),
+            stdout: std::fs::read_to_string(self.dir.join("stdout")).unwrap(),
+            stderr: self.stderr(),
         }
     }
 }
