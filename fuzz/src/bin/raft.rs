@@ -81,15 +81,15 @@ fn envelope(message: &[u8]) {
         directory_id: DirectoryId::new(Uuid::ZERO),
     };
     let cluster_id = Some(ClusterId::new(Uuid::from_bytes([0xff; 16])));
-    if let Ok((from, body)) = Envelope::open(message, &to, cluster_id) {
+    if let Ok((from, history, body)) = Envelope::open(message, &to, cluster_id) {
         let sealed = Envelope {
             cluster_id,
             from,
             to,
         }
-        .seal(body);
+        .seal(history.as_ref(), body);
         let opened = Envelope::open(&sealed, &to, cluster_id);
-        assert_eq!(opened.ok(), Some((from, body)));
+        assert_eq!(opened.ok(), Some((from, history, body)));
     }
 }
 

@@ -109,6 +109,7 @@ fn verify(keys: &KeySet, token: &str) -> bool {
         issuer: "i".to_owned(),
         audiences: vec!["a".to_owned()],
         subject_claim: "sub".to_owned(),
+        groups_claim: Some("groups".to_owned()),
         clock_skew_ms: 30_000,
     };
     keys.verify(token, &config, Timestamp::from_millis(1_000_000))

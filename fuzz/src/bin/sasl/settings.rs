@@ -16,6 +16,7 @@ pub(crate) mod sasl {
         pub(crate) issuer: String,
         pub(crate) audiences: Vec<String>,
         pub(crate) subject_claim: String,
+        pub(crate) groups_claim: Option<String>,
         pub(crate) clock_skew_ms: i64,
     }
 }
