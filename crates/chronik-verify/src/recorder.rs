@@ -189,7 +189,6 @@ fn is_acknowledgement(entry: &Entry) -> bool {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
     use crate::history::{TopicPartition, Value};
 
@@ -202,14 +201,14 @@ mod tests {
     #[test]
     fn only_acknowledged_records_count() {
         let recorder = Recorder::with_clock(|| Duration::ZERO);
-        for (at, outcome) in [(1, Outcome::Ok), (3, Outcome::Unknown), (6, Outcome::Ok)] {
+        for (value, outcome) in [(1, Outcome::Ok), (3, Outcome::Unknown), (6, Outcome::Ok)] {
             let invoked = recorder.stamp();
             let produce = Operation::Produce {
                 at: TopicPartition {
                     topic: "t".to_owned(),
                     partition: 0,
                 },
-                value: Value(at),
+                value: Value(value),
                 offset: None,
                 transaction: None,
             };
