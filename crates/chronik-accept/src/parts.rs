@@ -160,7 +160,7 @@ const NODE: &[Part] = &[
     },
     Part {
         name: "logins",
-        about: "produce latency beside a flood of failing logins",
+        about: "produce latency beside 1,000 failing logins a second",
         run: security::logins,
     },
 ];

@@ -34,6 +34,7 @@ const ALLOW: i8 = 3;
 
 const ADMIN: &str = "admin";
 const PASSWORD: &str = "only for this run";
+const LOGINS_PER_SECOND: u32 = 1000;
 const LATENCY_TIMES_MAX: u32 = 2;
 
 /// Produce throughput of two nodes in turn, one without an authorizer and one with many ACLs.
@@ -123,10 +124,8 @@ pub(super) fn logins(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let password = folder.path().join("password");
     std::fs::write(&password, PASSWORD).map_err(Failure::io(password.display()))?;
     let (pairs, seconds) = size.pick((5, 4), (1, 1));
-    // Per second. With the full rates an unoptimised node and its clients need more than two cores, and queues only grow.
-    let (records, logins) = size.pick((2000, 1000), (400, 200));
     let load = [
-        &format!("--rate={records}"),
+        "--rate=2000",
         "--linger=0s",
         "--warmup=1s",
         &format!("--duration={seconds}s"),
@@ -144,9 +143,7 @@ pub(super) fn logins(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
                 while produced()? == before && !load.is_finished() {
                     std::thread::sleep(Duration::from_millis(20));
                 }
-                rates.push(block_on(fail_logins(&address, logins, || {
-                    load.is_finished()
-                }))?);
+                rates.push(block_on(fail_logins(&address, || load.is_finished()))?);
             }
             load.join().expect("the load does not panic")
         })?;
@@ -175,11 +172,7 @@ pub(super) fn logins(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 
 /// Logs in with a wrong password at a fixed rate, on a new connection each time. Returns the failed
 /// logins per second. PLAIN makes the node derive the key; SCRAM would make this process do it.
-async fn fail_logins(
-    address: &str,
-    per_second: u32,
-    is_done: impl Fn() -> bool,
-) -> Result<f64, Failure> {
+async fn fail_logins(address: &str, is_done: impl Fn() -> bool) -> Result<f64, Failure> {
     let sasl = Sasl::Plain {
         user: ADMIN.to_owned(),
         password: Secret::new("wrong"),
@@ -191,7 +184,7 @@ async fn fail_logins(
         },
         ..ConnectionOptions::default()
     };
-    let mut ticks = tokio::time::interval(Duration::from_secs(1) / per_second);
+    let mut ticks = tokio::time::interval(Duration::from_secs(1) / LOGINS_PER_SECOND);
     let (began, mut logins) = (tokio::time::Instant::now(), JoinSet::new());
     while !is_done() {
         ticks.tick().await;

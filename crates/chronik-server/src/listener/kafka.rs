@@ -29,6 +29,7 @@ use chronik_security::quota::{ConnectionGate, ConnectionPermit, Mute};
 use chronik_security::sasl::failure::Failure;
 use chronik_types::Principal;
 use overflow::Overflow;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::login::{Gate, Session};
 use self::pipeline::{PIPELINE_BYTES, Pipeline};
@@ -37,6 +38,11 @@ use crate::net::frame_reader::{Frame, FrameReader, ReadEnd};
 use crate::net::reply_writer::{Pools, ReplyWriter, WriteEnd};
 use crate::resources::memory_budget::Reservation;
 use crate::services::Services;
+
+/// The most connections of a listener that are accepted and have not run yet, as for each of Kafka's network threads.
+/// On a saturated node further ones wait in the kernel's backlog, so that a flood of handshakes and logins cannot queue
+/// up in front of connected clients. A silent client holds no place.
+const UNSTARTED_MAX: usize = 20;
 
 /// Why a connection ended.
 enum End {
@@ -92,7 +98,10 @@ pub(crate) async fn accept(node: Arc<Services>, listener: TcpListener, name: Arc
         Arc::clone(&name),
         node.image.clone(),
     );
+    let unstarted = Arc::new(Semaphore::new(UNSTARTED_MAX));
     loop {
+        let place = Arc::clone(&unstarted).acquire_owned().await;
+        let place = place.expect("the semaphore is never closed");
         let (socket, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -154,6 +163,7 @@ pub(crate) async fn accept(node: Arc<Services>, listener: TcpListener, name: Arc
             socket,
             info,
             permit,
+            place,
             overflow.clone(),
         ));
         task::spawn_isolated(
@@ -188,14 +198,16 @@ async fn hold_slot(
     }
 }
 
-/// Serves a connection until it ends. `_permit` is its share of the connection limits.
+/// Serves a connection until it ends. `_permit` is its share of the connection limits, and `place` of [`UNSTARTED_MAX`].
 async fn serve(
     node: Arc<Services>,
     socket: TcpStream,
     info: ConnectionInfo,
     _permit: ConnectionPermit,
+    place: OwnedSemaphorePermit,
     overflow: Option<Overflow>,
 ) {
+    drop(place);
     // Responses are written whole, so Nagle's algorithm would only delay them.
     let _ = socket.set_nodelay(true);
     let Some((read, write)) = tls::open(&node, socket, &info).await else {
