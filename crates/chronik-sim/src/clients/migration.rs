@@ -21,7 +21,7 @@ use chronik_types::IsolationLevel::{self, ReadCommitted, ReadUncommitted};
 use chronik_types::{CollectBTree, Offset, PartitionId};
 use tokio::time::{sleep, timeout};
 
-use super::transactions::{GROUP, OUTPUT, OUTPUT_PARTITIONS};
+use super::transactions::{GROUP, OUTPUT, OUTPUT_PARTITIONS, WRITERS};
 use super::{Clients, KEYED, PARTITIONS, RESTLESS, TOPIC, read_all};
 use crate::target_cluster::TargetCluster;
 use crate::trouble::{coin, millis};
@@ -49,6 +49,8 @@ struct Progress {
     has_source_ended: AtomicBool,
     /// Counts the runs of commands, and the end.
     runs: AtomicU64,
+    /// The copy skipped too few deleted offsets to hold an abort marker for each transaction that may have been open.
+    may_lack_marker: AtomicBool,
     is_promoted: AtomicBool,
     is_done: AtomicBool,
 }
@@ -58,11 +60,22 @@ impl Observer for MigrationClients {
 
     fn warning(&self, text: &str) {
         self.note(&format!("the migration warns: {text}"));
+        if skipped_offsets(text).is_some_and(|count| count < WRITERS) {
+            self.progress.may_lack_marker.store(true, Relaxed);
+        }
     }
 
     fn copying(&self, _: &CopyProgress) {}
 
     fn verifying(&self, _: usize, _: usize) {}
+}
+
+/// How many offsets the source deleted before they were copied, if a warning is about that.
+fn skipped_offsets(warning: &str) -> Option<u32> {
+    let (_, range) = warning.split_once("the source deleted offsets ")?;
+    let mut offsets = range.split(' ').filter_map(|word| word.parse::<u32>().ok());
+    let (first, last) = (offsets.next()?, offsets.next()?);
+    Some(last - first + 1)
 }
 
 fn selection() -> Selection {
@@ -283,6 +296,9 @@ impl MigrationClients {
                     false => Box::pin(self.move_application()).await,
                 });
             }
+            if let Some(Err(error)) = &ended {
+                self.follow_advice(&error.to_string()).await;
+            }
             match ended {
                 Some(Ok(())) if moved.is_some() => break,
                 Some(Err(error)) if failures == FAILURES_MAX => {
@@ -298,6 +314,15 @@ impl MigrationClients {
         }
         if !is_forced && moved != Some(group_offsets(&self.target).await) {
             self.violation("a second run of the promotion has changed the group's offsets");
+        }
+    }
+
+    /// Deletes a copy that the promotion has reason to refuse, so that the next run copies it again.
+    async fn follow_advice(&self, error: &str) {
+        let refusal = format!("{RESTLESS}-0: the source removed the end of a transaction");
+        if error.contains(&refusal) && self.progress.may_lack_marker.load(Relaxed) {
+            let deleted = self.target.connect().await.delete_topic(RESTLESS).await;
+            self.note(&format!("the refused copy is deleted: {deleted:?}"));
         }
     }
 

@@ -34,6 +34,7 @@ pub(crate) const TRANSACTIONAL_ID_PREFIX: &str = "txn-";
 pub(super) const GROUP: &str = "processors";
 pub(super) const OUTPUT: &str = "output";
 pub(super) const OUTPUT_PARTITIONS: i32 = 2;
+pub(super) const WRITERS: u32 = 3;
 const FIRST: PartitionId = PartitionId::new(0);
 /// So many that the last record of most keys is in a compacted segment.
 const KEYS: u64 = 24;
@@ -135,7 +136,7 @@ impl TransactionClients {
     /// Three transactional writers, and one without transactions.
     pub(crate) async fn write(self) -> turmoil::Result {
         let mut writers = JoinSet::new();
-        for process in 1..=3 {
+        for process in 1..=WRITERS {
             let (shared, stop) = (self.clone(), self.stop.subscribe());
             writers.spawn(async move {
                 let writer = TransactionWriter::connect(shared, process).await;
