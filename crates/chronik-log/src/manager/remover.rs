@@ -87,9 +87,11 @@ impl Remover {
                 // The old name cannot come back now: the journal may forget it.
                 shared.remover.add_gone(was.iter().cloned().collect());
                 let dir = root.join(renamed);
-                let entries = disk
-                    .list(&dir)
-                    .map_err(|e| FileError::new("list", &dir, e))?;
+                let entries = match disk.list(&dir) {
+                    // Recovery queues a directory when it renames it, and again when it lists the leftovers.
+                    Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+                    listed => listed.map_err(|e| FileError::new("list", &dir, e))?,
+                };
                 for entry in entries {
                     self.remove_file(&dir.join(&entry.name)).await?;
                 }
@@ -151,9 +153,7 @@ mod tests {
     use super::*;
     use crate::config::{Layout, LogManagerOptions};
 
-    #[tokio::test(start_paused = true)]
-    async fn a_large_file_is_cut_in_steps_that_keep_to_the_bandwidth() {
-        let disk = SimDisk::new();
+    fn shared_on(disk: &SimDisk) -> Arc<Shared> {
         let env = Env {
             disk: disk.incarnation(),
             clock: Clock::simulated(Timestamp::from_millis(0)),
@@ -166,7 +166,23 @@ mod tests {
             ..LogManagerOptions::default()
         };
         let root = "/".into();
-        let shared = Arc::new(Shared::new(env, options, Layout { root }));
+        Arc::new(Shared::new(env, options, Layout { root }))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_directory_that_is_already_removed_is_no_error() {
+        let mut remover = Remover::new(shared_on(&SimDisk::new()), 1000);
+        let deletion = Deletion::Directory {
+            renamed: "t-0.1-delete".to_owned(),
+            was: None,
+        };
+        assert!(remover.remove(&deletion).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_file_is_cut_in_steps_that_keep_to_the_bandwidth() {
+        let disk = SimDisk::new();
+        let shared = shared_on(&disk);
         let path = Path::new("/deleted.log");
         let file = disk.open(path, OpenMode::CreateNew).unwrap();
         file.write_at(&[Bytes::from(vec![7_u8; 10_500])], 0)
