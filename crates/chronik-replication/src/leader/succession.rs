@@ -44,8 +44,10 @@ impl Leader {
             high_watermark,
         } = *longer;
         let has_all_of_ours = diverges_at >= self.high_watermark.max(self.epoch_start);
-        let may_have_committed =
-            !is_confirmed && self.elr.contains(&node) && diverges_at == self.log.log_end;
+        let may_have_committed = !is_confirmed
+            && self.elr.contains(&node)
+            && diverges_at == self.log.log_end
+            && !BrokenVariant::ElectsWithoutLogEnds.is_active();
         let is_replica = self.followers.iter().any(|follower| follower.node == node);
         let must_yield =
             is_replica && has_all_of_ours && (high_watermark > diverges_at || may_have_committed);

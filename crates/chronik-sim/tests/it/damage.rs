@@ -1,6 +1,6 @@
 //! The matrix of damaged files, and the two defences against a lost tail.
 
-use chronik_sim::variants::Case;
+use chronik_sim::variants::{CASES, Case, Search};
 use chronik_sim::{Report, Scenario};
 use tracing::Level;
 
@@ -15,6 +15,14 @@ fn no_damaged_file_costs_a_record() {
             seed,
             &Scenario::Damage.run(seed, None, Level::INFO),
         );
+    }
+}
+
+/// A new kind of file renumbers the cells. `cargo xtask sim matrix --variant NAME` finds a variant's new seed.
+#[test]
+fn each_broken_variant_names_a_cell_that_shows_it() {
+    for case in CASES.iter().filter(|it| it.scenario == Scenario::Damage) {
+        assert_eq!(Search::default().find(case).err(), None, "{}", case.name);
     }
 }
 
