@@ -129,30 +129,33 @@ impl QuorumClient {
     pub(crate) async fn describe(&self) -> Option<Quorum> {
         tokio::time::timeout(DESCRIBE_TIMEOUT, self.ask_leader())
             .await
-            .ok()
+            .ok()?
     }
 
-    async fn ask_leader(&self) -> Quorum {
+    async fn ask_leader(&self) -> Option<Quorum> {
         let mut leadership = self.raft.leadership();
         loop {
             leadership.mark_unchanged();
             let state = self.raft.metrics();
             if let Some(own) = local_quorum(&state, &self.peers) {
-                return own;
+                return Some(own);
             }
             if let Some(leader) = state.leadership.leader
                 && leader != self.raft.member()
             {
                 tokio::select! {
-                    reported = self.ask(leader, &state) => if let Some(reported) = reported {
+                    reported = self.ask(leader, &state) => if reported.is_some() {
                         return reported;
                     },
                     // A leader whose machine is down never responds.
-                    _ = leadership.changed() => continue,
+                    Ok(()) = leadership.changed() => continue,
                 }
             }
             // Retries at once with a new leader, and otherwise after the backoff.
-            let _ = tokio::time::timeout(RETRY, leadership.changed()).await;
+            if let Ok(Err(_)) = tokio::time::timeout(RETRY, leadership.changed()).await {
+                // Raft has stopped, so the node is shutting down.
+                return None;
+            }
         }
     }
 
