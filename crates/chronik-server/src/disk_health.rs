@@ -12,6 +12,7 @@ mod removal;
 mod wire;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,6 +39,8 @@ pub(crate) struct DiskHealth {
     monitor: Mutex<DiskMonitor>,
     /// Notified after each sample while the disk or the metadata has a fault.
     sampled: Notify,
+    /// Whether the controller may have recorded a fault. A node that gets no metadata does not see that in its image.
+    has_reported_fault: AtomicBool,
 }
 
 impl DiskHealth {
@@ -46,6 +49,7 @@ impl DiskHealth {
             node,
             monitor: Mutex::default(),
             sampled: Notify::new(),
+            has_reported_fault: AtomicBool::new(false),
         }
     }
 
@@ -122,7 +126,10 @@ impl DiskHealth {
                     "the disk works again; this node rejoins its ISRs"
                 ),
             }
-            if fault.is_some() || self.published(&node.image()).is_some() {
+            if fault.is_some()
+                || self.has_reported_fault.load(Relaxed)
+                || self.published(&node.image()).is_some()
+            {
                 self.sampled.notify_waiters();
             }
         }
@@ -148,10 +155,14 @@ impl DiskHealth {
                     broker_epoch,
                     status: WantedStatus::DiskFault(fault),
                 };
+                // A request that times out may still be applied.
+                reported = None;
+                self.has_reported_fault.fetch_or(fault.is_some(), Relaxed);
                 if let Ok(Ok((_, Ok(())))) =
                     tokio::time::timeout(CONTROLLER_WAIT, node.controller.submit(request)).await
                 {
                     reported = state;
+                    self.has_reported_fault.store(fault.is_some(), Relaxed);
                 }
             }
         }
