@@ -39,13 +39,15 @@ const UNFINISHED_IDLE_MAX: Duration = Duration::from_secs(600);
 /// Some clients repeat a failed fetch at once.
 const ERROR_PAUSE: Duration = Duration::from_millis(500);
 
-/// A partition while one node leads it without a break. Its offsets keep their records.
+/// A partition while one node leads it without a break or a compaction. Its offsets keep their records.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Stream {
     /// The partition.
     pub partition_key: PartitionKey,
     /// The leader epoch since which the node leads it.
     pub since: LeaderEpoch,
+    /// The log's count of compactions. A part may reach into the log, which can be compacted while tiering is off.
+    pub compactions: Option<u64>,
 }
 
 /// Names a part.

@@ -13,6 +13,7 @@ fn key(partition: i32, offset: i64) -> PartKey {
     let stream = Stream {
         partition_key,
         since,
+        compactions: Some(0),
     };
     PartKey { stream, offset }
 }

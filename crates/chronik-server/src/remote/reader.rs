@@ -182,6 +182,7 @@ impl Remote {
                 stream: Stream {
                     partition_key,
                     since,
+                    compactions: partition.ended_compactions(),
                 },
                 offset: request.from,
             };
