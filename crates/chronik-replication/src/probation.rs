@@ -31,6 +31,10 @@ impl Probation {
         self.ended_at = Some(now);
     }
 
+    pub(crate) const fn ended_at(&self) -> Option<Instant> {
+        self.ended_at
+    }
+
     pub(crate) const fn length(&self) -> Duration {
         self.length
     }

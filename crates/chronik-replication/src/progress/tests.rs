@@ -99,6 +99,21 @@ fn one_end_of_a_single_link_steps_aside_and_gives_way_when_the_other_turns_out_t
 }
 
 #[test]
+fn a_node_that_is_fenced_soon_after_its_return_steps_aside_again() {
+    let fenced_at = |millis| {
+        changes(3, |from, to, at| match (from, to) {
+            (2, 2) => when(at == millis, Fencing),
+            _ => when(to == 2 && at <= 20_000, Failure),
+        })
+    };
+    assert_eq!(
+        fenced_at(40_000)[1..],
+        [(30, vec![]), (40, vec![2]), (60, vec![])]
+    );
+    assert_eq!(fenced_at(70_000)[1..], [(30, vec![])]);
+}
+
+#[test]
 fn lasting_and_intermittent_stalls_are_found() {
     assert_eq!(
         changes(3, |from, to, at| when((from, to) == (1, 3), Wait(at))),
