@@ -19,8 +19,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 const DRIVERS_MAX: Duration = Duration::from_secs(720);
-/// With the long tests, several of which start a Kafka or an object store of their own.
-const ALL_DRIVERS_MAX: Duration = Duration::from_secs(3600);
+/// With the long tests, several of which start a Kafka or an object store of their own. The two tests of alerts
+/// with default settings alone wait for half an hour.
+const ALL_DRIVERS_MAX: Duration = Duration::from_secs(7200);
 const BUILD_MAX: Duration = Duration::from_secs(900);
 
 /// Settings of the broker that is started for a run, under Kafka's names: groups that form at once,
