@@ -156,6 +156,13 @@ impl Nodes<'_, '_> {
         self.world.hold_for(&[(one, other)], lasts, true)
     }
 
+    /// What one node sends to another is lost for a while. Its connections never deliver again in that direction.
+    pub fn cut_one_way(&mut self, from: NodeId, to: NodeId, lasts: Duration) -> Result<(), Stuck> {
+        let [from, to] = [from, to].map(|node| self.world.machines[place(node)].name);
+        self.world
+            .while_cut(&[(from, to)], |world| world.run_for(lasts))
+    }
+
     /// All nodes have this setting from their next start on.
     pub fn set(&mut self, name: &'static str, value: &'static str) {
         for machine in self.world.nodes() {

@@ -23,6 +23,25 @@ fn a_healthy_majority_makes_progress_whatever_ails_the_others() {
 }
 
 #[test]
+fn an_idle_follower_reconnects_when_its_requests_no_longer_arrive() {
+    let report = steered::run(with_defaults(1), 3, Level::INFO, |nodes| {
+        nodes.start_all()?;
+        nodes.make_topic()?;
+        nodes.run_for(Duration::from_secs(3))?;
+        let controller = nodes.controller()?.get();
+        let [follower, leader] = [0, 1].map(|n| NodeId::new((controller + n) % 3 + 1));
+        nodes.note("the requests are lost");
+        nodes.cut_one_way(follower, leader, Duration::from_millis(1200))?;
+        nodes.run_for(Duration::from_secs(10))
+    });
+    assert_eq!(report.violations, [""; 0]);
+    let text = report.log.text();
+    let (_, after) = text.split_once("the requests are lost").unwrap();
+    // The other one has missed responses.
+    assert_eq!(after.matches("replica_fetcher_waits").count(), 2, "{after}");
+}
+
+#[test]
 fn nothing_moves_for_a_node_that_is_80_ms_away() {
     let report = steered::run(with_defaults(1), 3, Level::INFO, |nodes| {
         nodes.start_all()?;

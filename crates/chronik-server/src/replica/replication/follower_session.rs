@@ -40,6 +40,9 @@ pub(super) const PARKED_MAX: usize = 64;
 const PARTITION_BYTES: usize = 1 << 20;
 /// An idle connection gets an empty response this often, which shows that it works.
 const KEEPALIVE: Duration = Duration::from_secs(1);
+/// After this long without a request, all parked ones are answered. If the follower's requests no longer arrive, it then
+/// notices the silence and reconnects. One response a second would hide that for a minute.
+const REQUEST_SILENCE_MAX: Duration = Duration::from_millis(2500);
 /// How long a new high watermark or log start offset waits for records to travel with.
 const OFFSETS_DELAY: Duration = Duration::from_millis(50);
 
@@ -111,6 +114,7 @@ pub(crate) async fn serve(
     let (mut parked, mut is_new) = (VecDeque::new(), true);
     let mut reading: Option<Reading> = None;
     let mut keepalive_at = clock.now() + KEEPALIVE;
+    let mut last_request_at = clock.now();
     // When new offsets are sent without records. Until then they wake no task.
     let mut offsets_at = None;
     loop {
@@ -130,7 +134,9 @@ pub(crate) async fn serve(
             }
             if must_respond || !parts.is_empty() {
                 parked.pop_front();
-                keepalive_at = now + KEEPALIVE;
+                let is_draining =
+                    !parked.is_empty() && now.since(last_request_at) >= REQUEST_SILENCE_MAX;
+                keepalive_at = if is_draining { now } else { now + KEEPALIVE };
                 session.count_message();
                 let result = Ok(encode_parts(parts));
                 if responses
@@ -172,7 +178,7 @@ pub(crate) async fn serve(
                     // open its streams again.
                     return Ok(());
                 }
-                session.on_request(clock.now(), request);
+                last_request_at = clock.now(); session.on_request(last_request_at, request);
             }
             () = session.records.marked(), if can_respond && session.flow.room() > 0 => {}
             () = session.offset_updates.marked(), if offsets_at.is_none() => {
