@@ -174,6 +174,10 @@ async fn acknowledged_records_survive_kill_nine_once_and_in_order() {
     let mut producer = Producer::new(&connection).await;
     let mut connection = connection;
     for round in 0..ROUNDS {
+        // On a busy machine, no write may be acknowledged in the time until the kill.
+        for partition in 0..PARTITIONS {
+            assert!(producer.write(&connection, partition).await);
+        }
         let pid = rustix::process::Pid::from_raw(node.pid() as i32).unwrap();
         let killer = tokio::spawn(async move {
             tokio::time::sleep(Duration::from_millis(60 + 40 * round)).await;
