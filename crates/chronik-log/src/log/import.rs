@@ -83,6 +83,16 @@ impl PartitionLog {
         batches: &Bytes,
         placed: &[(usize, Header)],
     ) -> Result<(), AppendError> {
+        // An empty batch stands in for the last deleted offset of an emptied source. An abort marker may need that offset.
+        if let [(_, filler)] = placed
+            && (filler.count, filler.last_offset_delta) == (0, 0)
+            && filler.next_offset() <= import.source_start
+        {
+            self.abort_open_transactions(state, import, filler.next_offset())?;
+            if state.log_end == filler.next_offset() {
+                return Ok(());
+            }
+        }
         let mut rest = placed;
         while let Some((at, first)) = rest.first() {
             let is_first = rest.len() == placed.len();

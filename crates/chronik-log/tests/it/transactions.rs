@@ -47,6 +47,25 @@ async fn a_marker_invalidates_the_guards_of_its_producer_for_good() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_import_aborts_the_transactions_whose_markers_an_emptied_source_has_deleted() {
+    for end in 4..=6 {
+        let node = Node::new(LogConfig::default()).await;
+        node.write(1, "a", Abort);
+        node.write(2, "b", Abort);
+        let import = chronik_log::AppendImported {
+            now: Default::default(),
+            leader_epoch: chronik_types::LeaderEpoch::new(9),
+            expected_end: Some(Offset::new(2)),
+            source_start: Offset::new(end),
+            batches: chronik_protocol::empty_batch(end - 1).into(),
+        };
+        node.log.append_imported(import).unwrap();
+        assert_eq!(node.log.offsets().log_end, Offset::new(end));
+        assert_eq!(node.log.first_open_transaction(), None, "{end}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_truncation_invalidates_every_guard() {
     let node = Node::new(LogConfig::default()).await;
     let guard = node.guard(1, 0, V1);
