@@ -28,6 +28,7 @@ const PARTITIONS_AT_ONCE: usize = 16;
 const REQUEST_BYTES_MIN: usize = 512 << 10;
 /// A partition with many reads is alone, and has the memory for larger requests, which the target syncs less often.
 const REQUEST_BYTES_PER_READ: usize = 64 << 10;
+const HALVINGS_MAX: u32 = 3;
 /// With a slow store they are sent after this time, so that the restore makes progress and its connection stays open.
 const JOIN_TIME_MAX: Duration = Duration::from_millis(500);
 /// Of one partition: a quarter as many as it has reads, and at least these.
@@ -53,6 +54,8 @@ pub(super) struct Job<'a> {
     damage_end: Cell<Option<Offset>>,
     /// Where the target's log is known to end.
     end: Cell<i64>,
+    /// The attempts that stored nothing. Each halves the requests, because a node closes the connection on one that is too large.
+    fruitless_attempts: Cell<u32>,
 }
 
 impl Job<'_> {
@@ -108,6 +111,7 @@ pub(super) fn jobs<'a>(topics: &Topics<'a>) -> Vec<Job<'a>> {
                 partition_key,
                 manifest: &point.manifest,
                 end: Cell::new(0),
+                fruitless_attempts: Cell::new(0),
             })
     };
     topics.iter().flat_map(of_topic).collect()
@@ -257,7 +261,11 @@ impl Restore<'_> {
                         )
                         .await
                     };
+                    let end = job.end.get();
                     let fault = imported.await.err();
+                    if job.end.get() == end {
+                        job.fruitless_attempts.update(|count| count + 1);
+                    }
                     self.report_damage(job);
                     fault.map(|fault| (job, fault))
                 });
@@ -322,7 +330,8 @@ impl Restore<'_> {
             ahead: reads_at_once,
             on_damage: self.backup.on_damage,
         };
-        let request_bytes = (reads_at_once * REQUEST_BYTES_PER_READ).max(REQUEST_BYTES_MIN);
+        let request_bytes = (reads_at_once * REQUEST_BYTES_PER_READ).max(REQUEST_BYTES_MIN)
+            >> job.fruitless_attempts.get().min(HALVINGS_MAX);
         let mut sent_at = self.target.clock.now();
         let mut pieces = archive.read_records(job.partition_key, manifest, reading);
         while let Some(piece) = pieces.try_next().await? {
