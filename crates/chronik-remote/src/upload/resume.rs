@@ -65,7 +65,11 @@ impl Upload {
             Resumed::Continued(draft) | Resumed::Diverged(draft) => {
                 (draft.position(), State::Drafting(Box::new(draft)))
             }
-            Resumed::Uncut(draft, offset) => (offset, State::Cutting(Box::new(draft), offset)),
+            Resumed::Uncut(draft, offset) => {
+                // Another replica may have evicted beyond the cut, and may lead next. So those records are uploaded first.
+                let end = manifest.end().min(view.last_stable_offset).max(offset);
+                (end, State::Cutting(Box::new(draft), offset))
+            }
         };
     }
 

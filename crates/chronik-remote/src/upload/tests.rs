@@ -350,6 +350,18 @@ fn a_store_that_lacks_evicted_records_stops_the_upload_until_they_are_trimmed() 
 }
 
 #[test]
+fn a_new_generation_has_the_records_that_another_replica_may_have_evicted() {
+    let mut leader = Leader::tiered(10);
+    // After an unclean election the log has other records from some offset after its start on.
+    leader.stored.as_mut().unwrap().manifest.chunks[0].last_epoch = LeaderEpoch::new(2);
+    leader.view.log.start = Offset::new(2);
+    leader.upload = Upload::new(SETTINGS, &leader.view);
+    // A trim makes a manifest due at once.
+    (leader.view.trim_wanted, leader.view.pending_trim) = (Offset::new(1), Some(Offset::new(1)));
+    assert_eq!(leader.round(), "read, chunk 2..10, manifest 1..10 tiered");
+}
+
+#[test]
 fn a_repair_never_shortens_a_tiered_manifest() {
     let mut leader = Leader::tiered(30);
     let second_chunk = leader.stored.as_ref().unwrap().manifest.chunks[1];
