@@ -1,7 +1,7 @@
 //! Turns verdicts into the set of brokers that are aside.
 //!
 //! ```text
-//! serving ── a culprit, or fenced soon after its return or for the third time in three minutes ──► aside
+//! serving ── a culprit, or fenced soon after its probation or for the third time in three minutes ──► aside
 //! aside ──── no stall for its whole probation, or a culprit needs its place in the minority ──► serving
 //! ```
 //! Every node runs one and follows the metadata with it, so a new controller knows the probations.
@@ -21,7 +21,7 @@ const SETTLING: Duration = Duration::from_secs(6);
 /// A broker that drops out this often within [`FLAPPING_SPAN`] is flapping.
 const FLAPS: usize = 3;
 const FLAPPING_SPAN: Duration = Duration::from_secs(180);
-/// So is one that is fenced this soon after its return.
+/// So is one that is fenced this soon after its probation.
 const RELAPSE_SPAN: Duration = Duration::from_secs(30);
 /// A first probation is shorter than the pauses of many intermittent faults, so leaderships stay away for longer.
 const ASIDE_SPAN: Duration = Duration::from_secs(30);
@@ -95,10 +95,12 @@ impl History {
             && !BrokenVariant::NoProbation.is_active()
     }
 
-    /// Whether it has dropped out since a recent return.
+    /// Whether it was fenced and unfenced since a recent probation. A broker that stops comes back in a new epoch instead.
     fn has_relapsed(&self, now: Instant) -> bool {
         let since_return = self.probation.ended_at().map(|at| now.since(at));
-        since_return.is_some_and(|span| span < RELAPSE_SPAN && self.has_dropped_out(1, now, span))
+        self.state.is_active
+            && since_return
+                .is_some_and(|span| span < RELAPSE_SPAN && self.has_dropped_out(1, now, span))
     }
 
     /// Why the broker is to be aside although it is no culprit now.

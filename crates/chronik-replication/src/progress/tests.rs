@@ -108,9 +108,14 @@ fn a_node_that_is_fenced_soon_after_its_return_steps_aside_again() {
     };
     assert_eq!(
         fenced_at(40_000)[1..],
-        [(30, vec![]), (40, vec![2]), (60, vec![])]
+        [(30, vec![]), (40, vec![2]), (61, vec![])]
     );
     assert_eq!(fenced_at(70_000)[1..], [(30, vec![])]);
+    let stopped = changes(3, |from, to, at| match (from, to) {
+        (2, 2) => when(at >= 40_000, Fencing),
+        _ => when(to == 2 && at <= 20_000, Failure),
+    });
+    assert_eq!(stopped[1..], [(30, vec![])]);
 }
 
 #[test]

@@ -178,7 +178,8 @@ pub(crate) async fn serve(
                     // open its streams again.
                     return Ok(());
                 }
-                last_request_at = clock.now(); session.on_request(last_request_at, request);
+                last_request_at = clock.now();
+                session.on_request(last_request_at, request);
             }
             () = session.records.marked(), if can_respond && session.flow.room() > 0 => {}
             () = session.offset_updates.marked(), if offsets_at.is_none() => {
