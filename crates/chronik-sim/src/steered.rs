@@ -159,8 +159,7 @@ impl Nodes<'_, '_> {
     /// What one node sends to another is lost for a while. Its connections never deliver again in that direction.
     pub fn cut_one_way(&mut self, from: NodeId, to: NodeId, lasts: Duration) -> Result<(), Stuck> {
         let [from, to] = [from, to].map(|node| self.world.machines[place(node)].name);
-        self.world
-            .while_cut(&[(from, to)], |world| world.run_for(lasts))
+        self.world.cut_for(&[(from, to)], lasts)
     }
 
     /// All nodes have this setting from their next start on.
