@@ -28,9 +28,10 @@ const PARTITIONS_AT_ONCE: usize = 16;
 const REQUEST_BYTES_MIN: usize = 512 << 10;
 /// A partition with many reads is alone, and has the memory for larger requests, which the target syncs less often.
 const REQUEST_BYTES_PER_READ: usize = 64 << 10;
-const HALVINGS_MAX: u32 = 3;
-/// With a slow store they are sent after this time, so that the restore makes progress and its connection stays open.
+/// With a slow store, pieces are sent after this time, so that the restore makes progress and its connection stays open.
 const JOIN_TIME_MAX: Duration = Duration::from_millis(500);
+/// Requests that the target has refused are not halved below this size.
+const HALVED_BYTES_MIN: usize = 32 << 10;
 /// Of one partition: a quarter as many as it has reads, and at least these.
 const REQUESTS_IN_FLIGHT_MIN: usize = 3;
 /// The reads of the store that the partitions share, and the most of one. Each holds up to about 1 MiB.
@@ -54,8 +55,9 @@ pub(super) struct Job<'a> {
     damage_end: Cell<Option<Offset>>,
     /// Where the target's log is known to end.
     end: Cell<i64>,
-    /// The attempts that stored nothing. Each halves the requests, because a node closes the connection on one that is too large.
-    fruitless_attempts: Cell<u32>,
+    /// A node closes the connection on a request that is too large. This limit is halved whenever the target closes
+    /// the connection before an attempt has stored anything.
+    request_bytes_max: Cell<usize>,
 }
 
 impl Job<'_> {
@@ -111,7 +113,7 @@ pub(super) fn jobs<'a>(topics: &Topics<'a>) -> Vec<Job<'a>> {
                 partition_key,
                 manifest: &point.manifest,
                 end: Cell::new(0),
-                fruitless_attempts: Cell::new(0),
+                request_bytes_max: Cell::new(usize::MAX),
             })
     };
     topics.iter().flat_map(of_topic).collect()
@@ -133,6 +135,8 @@ struct Pipeline<'a> {
     job: &'a Job<'a>,
     connection: Connection,
     bytes: &'a Cell<u64>,
+    /// Where the target's log ended when this attempt began; `None` if the connection had already closed then.
+    first_end: Option<i64>,
     sent_end: i64,
     in_flight_max: usize,
     sent: VecDeque<(
@@ -142,8 +146,16 @@ struct Pipeline<'a> {
 }
 
 impl Pipeline<'_> {
-    /// `end` is the offset after the batches.
-    async fn send(&mut self, batches: Bytes, end: i64) -> Result<(), Fault> {
+    /// Sends the batches in as many requests as the job's limit needs. `end` is the offset after them.
+    async fn send(&mut self, mut batches: Bytes, end: i64) -> Result<(), Fault> {
+        while let Some(first) = split_to_limit(&mut batches, self.job.request_bytes_max.get()) {
+            let end = end_of(&first).get();
+            self.send_request(first, end).await?;
+        }
+        self.send_request(batches, end).await
+    }
+
+    async fn send_request(&mut self, batches: Bytes, end: i64) -> Result<(), Fault> {
         assert!(
             end >= self.sent_end,
             "I18: the restore of {} went back from offset {} to {end}",
@@ -172,11 +184,22 @@ impl Pipeline<'_> {
             && let Some((bytes, response)) = self.sent.pop_front()
         {
             for imported in response.await {
-                self.job.end.set(imported?.end);
+                let imported = imported.inspect_err(|_| self.halve_if_too_large(bytes))?;
+                self.job.end.set(imported.end);
             }
             self.bytes.set(self.bytes.get() + bytes as u64);
         }
         Ok(())
+    }
+
+    /// Any request in flight may be the one that has closed the connection.
+    fn halve_if_too_large(&self, failed_bytes: usize) {
+        if self.connection.is_closed() && Some(self.job.end.get()) == self.first_end {
+            let in_flight = self.sent.iter().map(|(bytes, _)| *bytes);
+            let half = in_flight.fold(failed_bytes, usize::max) / 2;
+            let limit = &self.job.request_bytes_max;
+            limit.set(limit.get().min(half).max(HALVED_BYTES_MIN));
+        }
     }
 }
 
@@ -261,11 +284,7 @@ impl Restore<'_> {
                         )
                         .await
                     };
-                    let end = job.end.get();
                     let fault = imported.await.err();
-                    if job.end.get() == end {
-                        job.fruitless_attempts.update(|count| count + 1);
-                    }
                     self.report_damage(job);
                     fault.map(|fault| (job, fault))
                 });
@@ -316,6 +335,7 @@ impl Restore<'_> {
         let manifest = job.manifest;
         let mut pipeline = Pipeline {
             job,
+            first_end: (!connection.is_closed()).then_some(found.end),
             connection,
             bytes,
             sent_end: found.end,
@@ -330,8 +350,7 @@ impl Restore<'_> {
             ahead: reads_at_once,
             on_damage: self.backup.on_damage,
         };
-        let request_bytes = (reads_at_once * REQUEST_BYTES_PER_READ).max(REQUEST_BYTES_MIN)
-            >> job.fruitless_attempts.get().min(HALVINGS_MAX);
+        let request_bytes = (reads_at_once * REQUEST_BYTES_PER_READ).max(REQUEST_BYTES_MIN);
         let mut sent_at = self.target.clock.now();
         let mut pieces = archive.read_records(job.partition_key, manifest, reading);
         while let Some(piece) = pieces.try_next().await? {
@@ -412,6 +431,16 @@ impl Restore<'_> {
             .await
             .map(drop)
     }
+}
+
+/// Splits off the leading batches that fit into the limit, and at least one. `None` if no batch would remain.
+fn split_to_limit(batches: &mut Bytes, bytes_max: usize) -> Option<Bytes> {
+    if batches.len() <= bytes_max {
+        return None;
+    }
+    let mut later = BatchIter::new(batches).map_while(Result::ok).skip(1);
+    let (position, _) = later.find(|(position, header)| position + header.size() > bytes_max)?;
+    Some(batches.split_to(position))
 }
 
 fn concatenated(parts: &mut Vec<Bytes>) -> Bytes {

@@ -530,6 +530,28 @@ async fn a_log_of_several_chunks_is_restored_whole() {
     assert!(wire::read_all(&target, "orders").await == wire::read_all(&connection, "orders").await);
 }
 
+#[tokio::test]
+async fn a_restore_finds_the_size_of_requests_that_its_target_accepts() {
+    let site = Site::new();
+    let connection = chronik_client::Connection::connect(&site.source.kafka)
+        .await
+        .unwrap();
+    wire::create_topic(&connection, "orders", &[]).await;
+    for number in 0..100 {
+        let batch = wire::batch(Codec::None, &vec![number; 30_000]);
+        let written = wire::produce(&connection, "orders", batch).await;
+        assert_eq!(written, Some((0, i64::from(number))));
+    }
+    site.backed_up();
+    let limit = ["--set", "socket.request.max.bytes=100000"];
+    let small = Node::start_with(&site.dir.path().join("small"), &limit);
+    site.restore_into(&small, "orders").json(0);
+    let target = chronik_client::Connection::connect(&small.kafka)
+        .await
+        .unwrap();
+    assert!(wire::read_all(&target, "orders").await == wire::read_all(&connection, "orders").await);
+}
+
 /// `samples/make_backup.sh` made it. Its partition `paged-0` has more chunks than a manifest lists.
 #[tokio::test]
 async fn a_stored_backup_of_format_1_is_restored() {
