@@ -124,7 +124,10 @@ pub struct Upload {
     history: u64,
     /// The store has the log's committed records below this offset.
     end: Offset,
-    /// It has all that were committed before this time.
+    /// The first manifest of a new generation must reach this offset, because another replica may have evicted the
+    /// records below it, and may lead next.
+    first_manifest_end: Option<Offset>,
+    /// The store has all records that were committed before this time.
     covered: Option<Timestamp>,
     /// As `covered`, but it also advances between rounds.
     whole_at: Timestamp,
@@ -184,6 +187,7 @@ impl Upload {
             published: None,
             history: 0,
             end: Offset::ZERO,
+            first_manifest_end: None,
             covered: None,
             whole_at: view.wall,
             is_indexed: false,

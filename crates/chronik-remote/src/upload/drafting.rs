@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chronik_types::Timestamp;
+use chronik_types::{Offset, Timestamp};
 
 use super::{ChunkPlan, Effect, Progress, Publication, State, Step, Upload};
 use crate::draft::Draft;
@@ -141,7 +141,11 @@ impl Upload {
         let reached = samples.filter(|sample| sample.offset <= position);
         self.progress.reached =
             (reached.map(|sample| sample.time).max()).max(self.progress.reached);
-        self.wants_manifest |= position < self.end;
+        self.wants_manifest |= position < self.manifest_end_min();
+    }
+
+    fn manifest_end_min(&self) -> Offset {
+        self.end.max(self.first_manifest_end.unwrap_or(self.end))
     }
 
     /// Whether the draft has as much as the stored manifest, and for a compacted log every key.
@@ -150,7 +154,7 @@ impl Upload {
             return false;
         };
         // A running compaction may have removed values for any record below the last stable offset.
-        position >= self.end.max(view.log.cleaned)
+        position >= self.manifest_end_min().max(view.log.cleaned)
             && (self.progress.is_at_end || !view.log.is_compacted)
     }
 
@@ -191,6 +195,7 @@ impl Upload {
     /// The store's greatest manifest has the draft's records.
     pub(super) fn on_current(&mut self, covers: Option<Timestamp>, is_done: bool) {
         self.end = self.state.draft_mut().position();
+        self.first_manifest_end = None;
         let end = self.end;
         let goals = self.goals.len();
         // A goal that was sampled meanwhile is covered by the next decision.

@@ -66,9 +66,8 @@ impl Upload {
                 (draft.position(), State::Drafting(Box::new(draft)))
             }
             Resumed::Uncut(draft, offset) => {
-                // Another replica may have evicted beyond the cut, and may lead next. So those records are uploaded first.
-                let end = manifest.end().min(view.last_stable_offset).max(offset);
-                (end, State::Cutting(Box::new(draft), offset))
+                self.first_manifest_end = Some(manifest.end().min(view.last_stable_offset));
+                (offset, State::Cutting(Box::new(draft), offset))
             }
         };
     }

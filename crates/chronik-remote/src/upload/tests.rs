@@ -362,6 +362,24 @@ fn a_new_generation_has_the_records_that_another_replica_may_have_evicted() {
 }
 
 #[test]
+fn the_records_of_a_new_generation_count_as_stored_only_with_its_manifest() {
+    let mut leader = Leader::tiered(10);
+    leader.stored.as_mut().unwrap().manifest.chunks[0].last_epoch = LeaderEpoch::new(2);
+    leader.view.log.start = Offset::new(2);
+    leader.upload = Upload::new(SETTINGS, &leader.view);
+    let mut steps = Vec::new();
+    while let Some(step) = leader.next() {
+        let end = leader.upload.coverage(leader.view.wall).end;
+        steps.push(format!("{end}: {}", leader.succeed(Track::Main, step)));
+    }
+    assert_eq!(
+        steps,
+        ["0: read", "2: chunk 2..10", "2: manifest 0..10 tiered"]
+    );
+    assert_eq!(leader.upload.coverage(leader.view.wall).end.get(), 10);
+}
+
+#[test]
 fn a_repair_never_shortens_a_tiered_manifest() {
     let mut leader = Leader::tiered(30);
     let second_chunk = leader.stored.as_ref().unwrap().manifest.chunks[1];
