@@ -20,6 +20,7 @@ mod index;
 mod jobs;
 mod lane;
 mod led;
+mod logged_failure;
 mod offsets;
 mod reader;
 mod status;

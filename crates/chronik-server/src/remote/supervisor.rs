@@ -8,11 +8,12 @@ use std::sync::Arc;
 
 use chronik_remote::{Horizon, Round};
 use chronik_settings::broker::BrokerSettings;
-use chronik_types::{ChronikVersion, CollectBTree};
+use chronik_types::{ChronikVersion, CollectBTree, Instant};
 
 use super::context::{Context, Tick};
 use super::jobs::Jobs;
 use super::led::Led;
+use super::logged_failure::{Change, LoggedFailure};
 use super::offsets::OffsetsWriter;
 use super::{Remote, catalog, eviction, index, store_check, store_marks, sweep, upload};
 
@@ -92,7 +93,7 @@ async fn supervise(context: &Context) {
             offsets.report(context);
         }
         context.ticks.send_replace(tick);
-        reported.log_changes(remote);
+        reported.log_changes(remote, context.now());
         let until_round = context.rounds.lock().until_next(context.wall());
         let pause = tokio::time::timeout(settings.tick().min(until_round), remote.wake.notified());
         let _ = jobs.run_during(pause).await;
@@ -190,22 +191,19 @@ fn check_partitions<'a>(context: &'a Context, jobs: &Jobs<'a>, is_round: bool) {
 /// Which failures have been logged, and have not ended yet.
 #[derive(Default)]
 struct Reported {
-    upload: bool,
-    eviction: bool,
-    sweep: bool,
+    upload: LoggedFailure,
+    eviction: LoggedFailure,
+    sweep: LoggedFailure,
 }
 
 impl Reported {
-    fn log_changes(&mut self, remote: &Remote) {
+    fn log_changes(&mut self, remote: &Remote, now: Instant) {
         let errors = remote.errors();
-        match (
-            std::mem::replace(&mut self.upload, errors.upload.is_some()),
-            errors.upload,
-        ) {
-            (false, Some(error)) => {
+        match self.upload.observe(errors.upload, now) {
+            Some(Change::Failed(error)) => {
                 tracing::warn!(event = "remote_upload_failed", %error, "cannot upload to the backup; retrying");
             }
-            (true, None) => {
+            Some(Change::Recovered) => {
                 remote.facts.lock().recoveries += 1;
                 (remote.all_led().iter()).for_each(|led| led.lock().sweep.on_store_recovered());
                 tracing::info!(
@@ -213,17 +211,13 @@ impl Reported {
                     "uploads to the backup succeed again"
                 );
             }
-            (false, None) | (true, Some(_)) => {}
+            None => {}
         }
-        if !std::mem::replace(&mut self.eviction, errors.eviction.is_some())
-            && let Some(error) = &errors.eviction
-        {
-            eviction::log_failure(error);
+        if let Some(Change::Failed(error)) = self.eviction.observe(errors.eviction, now) {
+            eviction::log_failure(&error);
         }
-        if !std::mem::replace(&mut self.sweep, errors.sweep.is_some())
-            && let Some(error) = &errors.sweep
-        {
-            sweep::log_failure(error);
+        if let Some(Change::Failed(error)) = self.sweep.observe(errors.sweep, now) {
+            sweep::log_failure(&error);
         }
     }
 }

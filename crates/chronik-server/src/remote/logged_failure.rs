@@ -1,0 +1,63 @@
+//! Decides when a failure that lasts is logged: at its start, and again when its cause changes.
+//!
+//! Without the second rule, a cause that lasts would hide behind an earlier one that has passed.
+
+use std::time::Duration;
+
+use chronik_types::Instant;
+
+/// A cause may name an object, and so differ in every attempt.
+const REPEAT_INTERVAL_MIN: Duration = Duration::from_secs(60);
+
+/// The last logged cause of one kind of failure, and its time, until the failure ends.
+#[derive(Default)]
+pub(super) struct LoggedFailure(Option<(String, Instant)>);
+
+/// What is to be logged.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    Failed(String),
+    Recovered,
+}
+
+impl LoggedFailure {
+    /// Takes the present cause, or `None` if nothing fails.
+    pub(super) fn observe(&mut self, cause: Option<String>, now: Instant) -> Option<Change> {
+        let Some(cause) = cause else {
+            return self.0.take().map(|_| Change::Recovered);
+        };
+        if let Some((logged, at)) = &self.0
+            && (*logged == cause || now.since(*at) < REPEAT_INTERVAL_MIN)
+        {
+            return None;
+        }
+        self.0 = Some((cause.clone(), now));
+        Some(Change::Failed(cause))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_is_logged_again_with_a_new_cause_at_most_once_a_minute() {
+        let failed = |cause: &str| Some(Change::Failed(cause.to_owned()));
+        let mut failure = LoggedFailure::default();
+        for (second, cause, logged) in [
+            (0, None, None),
+            (1, Some("timeout"), failed("timeout")),
+            (2, Some("denied"), None),
+            (61, Some("denied"), failed("denied")),
+            (62, Some("timeout"), None),
+            (900, Some("denied"), None),
+            (901, None, Some(Change::Recovered)),
+            (902, None, None),
+            (903, Some("denied"), failed("denied")),
+        ] {
+            let now = Instant::from_nanos(second * 1_000_000_000);
+            let cause = cause.map(str::to_owned);
+            assert_eq!(failure.observe(cause, now), logged, "second {second}");
+        }
+    }
+}
