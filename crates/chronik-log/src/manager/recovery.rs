@@ -668,6 +668,18 @@ fn delete_directories(
 ) -> Result<BTreeMap<String, (LogId, TopicName)>, FileError> {
     let disk = &*shared.env.disk;
     let root = &shared.layout.root;
+    // The leftovers are listed first, because each rename below queues its own directory.
+    for entry in disk
+        .list(root)
+        .map_err(|e| FileError::new("list", root, e))?
+    {
+        if entry.is_dir && entry.name.ends_with("-delete") {
+            shared.remover.add_deletion(Deletion::Directory {
+                renamed: entry.name,
+                was: None,
+            });
+        }
+    }
     let mut deleting = BTreeMap::new();
     let in_use = super::names::DirectoryNames::of(logs, ignores_case);
     for (id, name) in &scanned.deleted {
@@ -681,17 +693,6 @@ fn delete_directories(
         {
             deleting.insert(dir_name.clone(), (*id, name.clone()));
             shared.remover.rename_for_deletion(&dir_name)?;
-        }
-    }
-    for entry in disk
-        .list(root)
-        .map_err(|e| FileError::new("list", root, e))?
-    {
-        if entry.is_dir && entry.name.ends_with("-delete") {
-            shared.remover.add_deletion(Deletion::Directory {
-                renamed: entry.name,
-                was: None,
-            });
         }
     }
     Ok(deleting)

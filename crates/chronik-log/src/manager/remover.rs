@@ -88,7 +88,7 @@ impl Remover {
                 shared.remover.add_gone(was.iter().cloned().collect());
                 let dir = root.join(renamed);
                 let entries = match disk.list(&dir) {
-                    // Recovery queues a directory when it renames it, and again when it lists the leftovers.
+                    // An operator may have removed it to free space.
                     Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
                     listed => listed.map_err(|e| FileError::new("list", &dir, e))?,
                 };
