@@ -167,6 +167,7 @@ impl Producer {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_records_survive_kill_nine_once_and_in_order() {
     const ROUNDS: u64 = 4;
+    const WRITES_BEFORE_KILL: usize = 30;
     let dir = data_dir();
     let mut node = Node::start(dir.path());
     let connection = Connection::connect(&node.kafka).await.unwrap();
@@ -174,8 +175,8 @@ async fn acknowledged_records_survive_kill_nine_once_and_in_order() {
     let mut producer = Producer::new(&connection).await;
     let mut connection = connection;
     for round in 0..ROUNDS {
-        // On a busy machine, no write may be acknowledged in the time until the kill.
-        for partition in 0..PARTITIONS {
+        // A count and not a time sets the load, so that a busy machine gets all of it.
+        for partition in (0..PARTITIONS).cycle().take(WRITES_BEFORE_KILL) {
             assert!(producer.write(&connection, partition).await);
         }
         let pid = rustix::process::Pid::from_raw(node.pid() as i32).unwrap();
@@ -195,7 +196,6 @@ async fn acknowledged_records_survive_kill_nine_once_and_in_order() {
     for partition in 0..PARTITIONS {
         assert!(producer.write(&connection, partition).await);
     }
-    assert!(producer.acknowledged.len() > 10, "the load was no load");
     for partition in 0..PARTITIONS {
         let stored = read_all(&connection, partition).await;
         let mut expected = BTreeMap::new();

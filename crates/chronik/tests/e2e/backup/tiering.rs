@@ -198,6 +198,47 @@ fn trims_retention_and_turning_it_off_delete_evicted_records_for_good() {
     assert_eq!(read(&site.source, "orders"), "4=e");
 }
 
+/// The first read caches a chunk that reaches from the evicted records into the log.
+#[tokio::test]
+async fn a_topic_that_is_compacted_and_tiered_again_returns_no_removed_value() {
+    let site = Site::new();
+    let alter = |configs: &str| {
+        let configs = configs.replace(' ', " --config ");
+        (site.source).run(&format!("topic alter orders --yes --config {configs}"), "");
+    };
+    let connection = chronik_client::Connection::connect(&site.source.kafka)
+        .await
+        .unwrap();
+    let configs = [("chronik.remote.backup", "false"), ("segment.ms", "1")];
+    wire::create_topic(&connection, "orders", &configs).await;
+    for (key, value) in [(0, "one"), (1, "old"), (1, "new"), (2, "end")] {
+        let batch = crate::small_volumes::keyed_batch(key, Some(value.as_bytes()));
+        let written = wire::produce(&connection, "orders", batch).await;
+        assert_eq!(written.unwrap().0, 0);
+        // Each batch gets a segment of its own.
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let size = described(&site.source, "orders")["size_bytes"].as_u64();
+    alter(&format!(
+        "chronik.remote.backup=true remote.storage.enable=true local.retention.bytes={}",
+        size.unwrap() * 3 / 4
+    ));
+    until("the first record leaves the disk", || {
+        described(&site.source, "orders")["local_start_offset"] == 1
+    });
+    assert_eq!(read(&site.source, "orders"), "0=one 1=old 2=new 3=end");
+
+    alter("remote.storage.enable=false remote.log.delete.on.disable=true");
+    alter("cleanup.policy=compact min.cleanable.dirty.ratio=0");
+    until("compaction removes the old value", || {
+        read(&site.source, "orders") == "2=new 3=end"
+    });
+    alter("cleanup.policy=delete");
+    alter("remote.storage.enable=true local.retention.ms=1");
+    until_evicted(&site.source, "orders");
+    assert_eq!(read(&site.source, "orders"), "2=new 3=end");
+}
+
 #[tokio::test]
 async fn a_damaged_or_replaced_store_holds_consumers_up_until_it_is_mended() {
     let mut site = Site::tiered();
