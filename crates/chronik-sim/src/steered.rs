@@ -13,13 +13,14 @@ use std::time::Duration;
 use chronik_controller::MetadataImage;
 use chronik_io::fs::SimDisk;
 use chronik_io::fs::sim::Fault;
+use chronik_io::net::faults::{self, Faults, LinkFault};
 use chronik_server::Inspector;
 use chronik_types::{ChronikVersion, NodeId};
 use tracing::Level;
 
 use crate::clients::Clients;
 use crate::cluster_scenario::{completion, inspectors, is_whole, schedule, shown_by_all};
-use crate::machine::{DATA_DIR, Entry, Plan, Variant, place};
+use crate::machine::{DATA_DIR, Entry, INTERNAL_PORT, Plan, Variant, place};
 use crate::operation::{Operation, Response};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
@@ -160,6 +161,15 @@ impl Nodes<'_, '_> {
     pub fn cut_one_way(&mut self, from: NodeId, to: NodeId, lasts: Duration) -> Result<(), Stuck> {
         let [from, to] = [from, to].map(|node| self.world.machines[place(node)].name);
         self.world.cut_for(&[(from, to)], lasts)
+    }
+
+    /// From now on one node cannot reach the internal port of another. Connections in the other direction still work.
+    pub fn close_port(&mut self, from: NodeId, to: NodeId) {
+        let world = &self.world;
+        let [from, to] = [from, to].map(|node| world.sim.lookup(world.machines[place(node)].name));
+        let mut network = Faults::default();
+        network.links.push((from, to, LinkFault::PortClosed));
+        faults::set(INTERNAL_PORT, &world.rng, network);
     }
 
     /// All nodes have this setting from their next start on.

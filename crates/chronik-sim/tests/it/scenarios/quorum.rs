@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use chronik_client::Connection;
-use chronik_protocol::generated::RecoverQuorumRequest;
+use chronik_protocol::generated::{
+    DescribeQuorumRequest, RecoverQuorumRequest, describe_quorum_request,
+};
 use chronik_sim::Stuck;
 use chronik_sim::steered::Nodes;
 use tracing::Level;
 
-use super::{ALL, connect, in_any_order, make, read, run, write};
+use super::{ALL, PAUSE, connect, in_any_order, make, read, run, write};
 
 fn write_to(nodes: &mut Nodes<'_, '_>, value: &'static str) -> Result<(), Stuck> {
     let addresses = nodes.addresses();
@@ -41,6 +43,34 @@ fn a_frozen_node_is_fenced_within_two_seconds_and_not_within_one() {
             assert_eq!(fenced, [usize::from(is_fenced), 0], "seed {seed}: {log}");
         }
     }
+}
+
+/// A request that polled the stopped Raft node without a pause would stop the simulated clock.
+#[test]
+fn a_node_stops_while_a_describe_quorum_request_waits_for_a_leader() {
+    run(1, 3, Level::INFO, |nodes| {
+        nodes.start_all()?;
+        let [last, others @ ..] = ALL;
+        let address = nodes.address(last);
+        nodes.begin(async move {
+            let connection = Connection::connect(&address).await.unwrap();
+            let request = DescribeQuorumRequest {
+                topics: vec![describe_quorum_request::TopicData {
+                    topic_name: "__cluster_metadata".into(),
+                    partitions: vec![Default::default()],
+                }],
+                ..Default::default()
+            };
+            while connection.ask(&request).await.is_ok() {
+                tokio::time::sleep(PAUSE).await;
+            }
+        });
+        for node in others {
+            nodes.kill(node);
+        }
+        nodes.run_for(Duration::from_secs(5))?;
+        nodes.stop(last)
+    });
 }
 
 #[test]

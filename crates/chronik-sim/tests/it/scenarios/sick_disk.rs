@@ -89,6 +89,28 @@ fn a_node_whose_reads_fail_steps_aside() {
 }
 
 #[test]
+fn a_node_that_gets_no_metadata_reports_that_its_disk_has_recovered() {
+    run(with_defaults(1), 3, Level::INFO, |nodes| {
+        nodes.start_all()?;
+        nodes.make_topic()?;
+        let controller = nodes.controller()?;
+        let sick = ALL.into_iter().find(|node| *node != controller).unwrap();
+        let has_fault = |image: &MetadataImage| image.broker(sick).unwrap().disk_fault.is_some();
+        nodes.close_port(controller, sick);
+        let injected = nodes.disk(sick).inject("*", Fault::QuotaExceeded);
+        let reported = nodes.until_any_shows("the fault is not reported", has_fault)?;
+        nodes.disk(sick).heal(injected);
+        nodes.until_any_shows("the recovery is not reported", |image| {
+            image.applied() > reported.applied() && !has_fault(image)
+        })?;
+        nodes.until_any_shows("the node has got the metadata", |image| {
+            image.applied() < reported.applied()
+        })?;
+        Ok(())
+    });
+}
+
+#[test]
 fn nothing_moves_when_all_disks_are_slow() {
     run(with_defaults(1), 3, Level::INFO, |nodes| {
         start_under_load(nodes)?;
