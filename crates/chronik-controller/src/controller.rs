@@ -299,7 +299,7 @@ fn election<'a>(
             false => Unclean::Off,
         },
         full: image.full_brokers().collect(),
-        faulty: image
+        stepped_aside: image
             .brokers()
             .filter(|broker| broker.has_fault())
             .map(|broker| broker.node)

@@ -22,7 +22,8 @@
 //!         are no longer replicas
 //! ```
 //! A reassignment that can complete does so before a leader is chosen (`reassignment.rs`). Keeps I3: the leader epoch
-//! rises whenever the leader is set or a replica is removed. Keeps I5: no inactive broker leads or is in an ISR,
+//! rises whenever the leader changes, also to none, or a replica is removed. Keeps I5: no inactive broker leads or is
+//! in an ISR,
 //! because the caller removes it from the target ISR.
 
 use chronik_types::NodeId;
@@ -41,7 +42,7 @@ pub(crate) struct Election<'a> {
     /// The brokers with a full disk.
     pub(crate) full: Vec<NodeId>,
     /// The brokers that have stepped aside.
-    pub(crate) faulty: Vec<NodeId>,
+    pub(crate) stepped_aside: Vec<NodeId>,
     /// The brokers in maintenance mode.
     pub(crate) maintenance: Vec<NodeId>,
     /// A broker that has lost data since it was in the ISR or ELR.
@@ -148,7 +149,8 @@ impl Election<'_> {
         let needed = |state: &PartitionRegistration| {
             effective_min_isr(self.min_isr, state.replication_factor())
         };
-        // The leader learns of its new ISR before it learns of a higher effective `min.insync.replicas`.
+        // The lower limit counts: the leader learns of its new ISR before it learns of a higher effective
+        // `min.insync.replicas`, and may commit in between.
         let may_commit = after.isr.len() >= needed(before).min(needed(&after));
         if is_unclean || may_commit {
             after.elr.clear();
@@ -187,7 +189,7 @@ impl Election<'_> {
     pub(crate) fn reluctance(&self, node: NodeId) -> impl Ord + use<> {
         (
             self.full.contains(&node),
-            self.faulty.contains(&node),
+            self.stepped_aside.contains(&node),
             self.maintenance.contains(&node),
         )
     }
@@ -243,7 +245,7 @@ impl Election<'_> {
         let preferred = before.preferred_leader();
         let may_lead = |node: NodeId| {
             let is_spared = self.full.contains(&node)
-                || self.faulty.contains(&node)
+                || self.stepped_aside.contains(&node)
                 || self.maintenance.contains(&node);
             before.isr.contains(&node) && (self.is_active)(node) && !is_spared
         };
@@ -302,7 +304,7 @@ mod tests {
                 min_isr: Some(min_isr),
                 unclean,
                 full: Vec::new(),
-                faulty: Vec::new(),
+                stepped_aside: Vec::new(),
                 maintenance: Vec::new(),
                 lost: None,
                 pick: Pick::First,
@@ -386,7 +388,7 @@ mod tests {
                 min_isr: None,
                 unclean,
                 full: Vec::new(),
-                faulty: Vec::new(),
+                stepped_aside: Vec::new(),
                 maintenance: Vec::new(),
                 lost: None,
                 pick: Pick::First,
@@ -421,7 +423,7 @@ mod tests {
             min_isr: Some(3),
             unclean: Unclean::Off,
             full: Vec::new(),
-            faulty: Vec::new(),
+            stepped_aside: Vec::new(),
             maintenance: Vec::new(),
             lost: None,
             pick: Pick::First,

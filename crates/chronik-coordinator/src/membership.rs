@@ -120,7 +120,7 @@ pub(crate) struct Outcome<X> {
     /// The member whose session starts again.
     pub(crate) member: Option<Str>,
     /// Whether the member's epoch or assignment changes.
-    pub(crate) is_reconciled: bool,
+    pub(crate) has_new_assignment: bool,
     pub(crate) rebalance_timer: RebalanceTimer,
     pub(crate) is_rebalancing: Option<bool>,
     /// The timer to arm again if the append fails.

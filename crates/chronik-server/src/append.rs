@@ -61,7 +61,8 @@ pub(crate) async fn append_batch(
         return Err(Rejected::EarlierBatchRefused(code));
     }
     node.cold_reads.note_write(instant);
-    // A producer's first batch also counts as the log's first if another producer wrote just before it.
+    // A new log accepts only sequence 0 from a new producer. The log counts as new for `IN_FLIGHT_MAX` after its first
+    // write, because another producer may have written just before.
     let is_first = sequenced
         .zip(partition.first_written.get())
         .is_some_and(|(batch, at)| {

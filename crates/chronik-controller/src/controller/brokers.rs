@@ -44,7 +44,7 @@ pub(super) fn register(
     let before = image.broker(request.node);
     let amends = match before {
         Some(before) if before.incarnation_id == request.incarnation_id => {
-            if same_facts(before, request) {
+            if is_same_registration(before, request) {
                 return Ok(before.broker_epoch);
             }
             Some(before.broker_epoch)
@@ -89,7 +89,7 @@ fn supersedes(before: &BrokerRegistration, request: &RegisterBroker, assumed: Br
     before.broker_epoch != assumed && (before.directory_id == request.directory_id || before.fenced)
 }
 
-fn same_facts(before: &BrokerRegistration, request: &RegisterBroker) -> bool {
+fn is_same_registration(before: &BrokerRegistration, request: &RegisterBroker) -> bool {
     before.directory_id == request.directory_id
         && before.listeners == request.listeners
         && before.rack == request.rack
@@ -313,8 +313,10 @@ fn update_health(
         // The image does not have this broker's new status yet.
         rules.full.retain(|other| *other != node);
         rules.full.extend(full.then_some(node));
-        rules.faulty.retain(|other| *other != node);
-        rules.faulty.extend(broker.has_fault().then_some(node));
+        rules.stepped_aside.retain(|other| *other != node);
+        rules
+            .stepped_aside
+            .extend(broker.has_fault().then_some(node));
         for (id, state) in topic.partitions() {
             if !state.isr.contains(&node) {
                 continue;

@@ -330,7 +330,8 @@ impl ClassicGroup {
         let fenced = ErrorCode::FencedInstanceId;
         answer_join(shared, before.join, join_error(fenced, Some(old)));
         answer_sync(shared, before.sync, sync_error(fenced), After::Now);
-        // In a stable group the record that follows brings the assignment.
+        // The new member starts without an assignment. In a stable group, the replay of the replacement's record
+        // restores it.
         self.insert(shared, Member::from_join(new.clone(), join));
         if was_leader {
             self.leader = Some(new.clone());

@@ -23,7 +23,8 @@ use crate::membership::current::STATIC_LEAVE_EPOCH;
 
 /// The least time between two matches of a regular expression, when topics or ACLs have changed.
 const MATCH_INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// The most time between two matches; the next member to match it may have other rights.
+/// The most time between two matches of a regular expression. It is matched again even without a change, because the
+/// next member to match it may have other ACLs.
 const MATCH_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
 impl ConsumerGroup {
@@ -60,7 +61,8 @@ impl ConsumerGroup {
         outcome
     }
 
-    /// The request to the shell to match the member's regular expression, if that is due.
+    /// A `MatchPattern` reply if the member's regular expression is due to be matched. The handler matches it, and
+    /// submits the heartbeat again.
     fn pattern_to_match(
         &mut self,
         shared: &Shared,

@@ -20,6 +20,7 @@ pub(crate) struct Draft<'a, T: GroupType> {
     pub(crate) protocol: GroupProtocol,
     format: Format<T>,
     pub(crate) state: &'a mut State<T>,
+    /// The group's state that is not stored.
     pub(crate) soft: &'a T,
     pub(crate) shared: &'a mut Shared,
     pub(crate) now: Now,
@@ -140,7 +141,7 @@ impl<T: GroupType> Draft<'_, T> {
 
     /// Stores the next assignment of the outcome's member. Its rebalance timer runs while it revokes.
     pub(crate) fn reconcile_to(&mut self, id: &Str, next: CurrentOf<T>) {
-        self.outcome.is_reconciled = true;
+        self.outcome.has_new_assignment = true;
         self.outcome.rebalance_timer = match next.revoking.is_empty() {
             true => RebalanceTimer::Stop,
             false => RebalanceTimer::Restart,

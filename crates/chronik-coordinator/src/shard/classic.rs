@@ -18,7 +18,8 @@ use crate::group::group_weight;
 use crate::group::reply::Reply;
 use crate::group::request::{Heartbeat, JoinGroup, LeaveGroup, PROTOCOLS_MAX, SyncGroup};
 
-/// An empty group keeps its protocol type but is charged a fixed size, so the type needs a limit (I14).
+/// An empty group keeps its protocol type, whose length is not charged to the memory budget, so the length needs a
+/// limit (I14).
 const PROTOCOL_TYPE_BYTES_MAX: usize = 255;
 
 impl GroupShard {

@@ -80,7 +80,7 @@ impl StreamsGroup {
                 .map(|(task, (role, _))| (task, role));
             !owned.iter().eq(assigned)
         });
-        if outcome.is_reconciled || sent_epoch != current.epoch || owns_others {
+        if outcome.has_new_assignment || sent_epoch != current.epoch || owns_others {
             response.active_tasks = Some(task_ids(&current.assigned, Role::Active));
             response.standby_tasks = Some(task_ids(&current.assigned, Role::Standby));
             response.warmup_tasks = Some(Vec::new());

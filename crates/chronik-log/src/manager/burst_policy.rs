@@ -7,7 +7,8 @@
 //! ```
 //!
 //! While it defers, appends start no writeback, large ones bypass the journal only on a saturated device, and the journal's size
-//! starts no checkpoint: each would force the writeback. A load that outlasts this is absorbed again only after a second without it.
+//! starts no checkpoint: each would force the writeback. After a load has outlasted the deferral, writeback is deferred
+//! again only once that load has paused for a second.
 //! A checkpoint that something else needs is never delayed. Absent: I/O, which is in `bursts`.
 
 use std::time::Duration;
@@ -32,7 +33,7 @@ const STEP_PARTS_MIN: u64 = 64;
 const STEP_PARTS_IN_PAUSE: u64 = 8;
 const STEP_PARTS_MAX: u64 = 2;
 
-/// What the policy is told before each step.
+/// The policy's input for one step.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Observed {
     pub(super) now: Instant,

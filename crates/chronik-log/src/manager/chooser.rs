@@ -25,7 +25,7 @@ const PERIOD: Duration = Duration::from_millis(250);
 const PERIOD_COMMITS_MIN: u64 = 3;
 /// A period with such a gap between commits does not show what the journal can do.
 const GAP: Duration = Duration::from_millis(100);
-/// What an earlier period still counts with each further one.
+/// Each new period multiplies the weight of the earlier ones by this.
 const DECAY: f64 = 0.875;
 /// With `Way::Segments`, the size from which appends bypass the journal is divided by this. With the default, the last
 /// page and the filesystem's metadata then cost about half as much as a copy in the journal.
@@ -46,7 +46,8 @@ const BURST_STAY_MAX: Duration = Duration::from_secs(30);
 /// costs several writes per file, of which a cloud volume allows a few thousand a second.
 const PATIENCE: Duration = Duration::from_millis(25);
 const QUIET: Duration = Duration::from_millis(6);
-/// It waits this long for another checkpoint. Yielding to the journal at once would prolong that one and cause the next.
+/// Parked appends wait at most this long for a running checkpoint. Returning them to the journal at once would prolong
+/// that checkpoint and cause the next one.
 pub(super) const PATIENCE_WITH_CHECKPOINT: Duration = Duration::from_secs(1);
 
 /// How appends become durable.
@@ -81,7 +82,8 @@ pub(super) struct Waiting {
     pub(super) is_blocked: bool,
 }
 
-/// The bytes are those of both ways, and the rest is of the chosen one.
+/// One measurement. `bytes` and `large_bytes` count the commits of both ways; `commits` and `waiting` only those of the
+/// chosen way.
 #[derive(Clone, Copy, Debug, Default)]
 struct Period {
     began: Option<Instant>,
@@ -217,13 +219,13 @@ impl Chooser {
         let is_measured = period.commits >= PERIOD_COMMITS_MIN || time >= FORGET;
         if time >= PERIOD && is_measured {
             let (period, way) = (std::mem::take(period), self.way());
-            self.judge(now, period, time);
+            self.choose_way(now, period, time);
             self.period.began = (way == self.way()).then_some(now);
         }
     }
 
     /// The device is saturated if, on average, the bytes that wait are enough to bypass the journal in one log.
-    fn judge(&mut self, now: Instant, period: Period, time: Duration) {
+    fn choose_way(&mut self, now: Instant, period: Period, time: Duration) {
         let is_full = |bytes: u64| period.waiting >= bytes as f64 * time.as_secs_f64();
         let is_saturated = time < FORGET
             && !(period.has_gap && self.way() == Way::Journal)

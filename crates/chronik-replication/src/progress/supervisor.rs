@@ -21,7 +21,7 @@ const SETTLING: Duration = Duration::from_secs(6);
 /// A broker that drops out this often within [`FLAPPING_SPAN`] is flapping.
 const FLAPS: usize = 3;
 const FLAPPING_SPAN: Duration = Duration::from_secs(180);
-/// So is one that is fenced this soon after its probation.
+/// A broker that is fenced and unfenced within this time after its probation is flapping too.
 const RELAPSE_SPAN: Duration = Duration::from_secs(30);
 /// A first probation is shorter than the pauses of many intermittent faults, so leaderships stay away for longer.
 const ASIDE_SPAN: Duration = Duration::from_secs(30);
@@ -38,7 +38,7 @@ pub struct Supervisor {
     without_controller_at: Option<Instant>,
 }
 
-/// Of one broker epoch.
+/// The history of one broker, within one broker epoch.
 #[derive(Debug, Default)]
 struct History {
     state: BrokerState,

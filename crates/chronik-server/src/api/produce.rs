@@ -39,7 +39,8 @@ use verification::{Batch, Verified};
 /// The index of a topic in the request, and of a partition in that topic.
 type RequestIndex = (usize, usize);
 
-/// On a node that is cut off, a write with `acks=1` may fail after this many checks, because its disk probably hangs.
+/// On a node that is cut off, a write with `acks=1` may fail after this many checks, because the node's disk probably
+/// hangs.
 const SYNC_CHECKS: u32 = 6;
 const CUT_OFF: &str =
     "This broker has no contact with the controller, and cannot commit to this partition.";
@@ -329,8 +330,9 @@ impl Writer<'_> {
         Ok(found)
     }
 
-    /// Outside a transaction, Kafka's Java producer bumps its epoch and sends its batches again. Before 2.5 it fails them
-    /// (KIP-360). Vendors number their releases differently, so this goes by the request's version, which 2.8 raised to 9.
+    /// Whether the producer recovers from OUT_OF_ORDER_SEQUENCE_NUMBER. Outside a transaction, Kafka's Java producer
+    /// does so from 2.5 on: it bumps its epoch and resends its batches (KIP-360). Vendors number their releases
+    /// differently, so this checks for Produce v9, which came with 2.8.
     fn can_restart_sequences(&self) -> bool {
         let software = self.context.connection.software.get();
         self.transactional_id == Ok(None)

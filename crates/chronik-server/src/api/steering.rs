@@ -39,7 +39,7 @@ const FRANZ_GO: &str = "kgo";
 /// The least time that a connection lasts.
 const CLOSE_AFTER: Duration = Duration::from_secs(3);
 
-/// What one connection was told since its node was cut off.
+/// The errors and redirects that one connection has received since its node was cut off.
 #[derive(Debug, Default)]
 pub(crate) struct Steering {
     cut_off_since: Instant,

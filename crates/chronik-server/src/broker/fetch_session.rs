@@ -122,7 +122,8 @@ impl FetchSessions {
         let session = (is_charged && request.session_epoch == 0)
             .then(|| self.open(now, uses_ids, shared))
             .flatten();
-        // Such a set only saves time, so it leaves part of the spare half to sessions and responses.
+        // Keeping a set without a session only saves time, so it is kept only while at most a third of the pool is
+        // used. Sessions and responses need the rest.
         let is_spare = self.budget.used() <= self.budget.total() / 3;
         if is_charged && is_spare && session.is_none() && !set.is_empty() {
             *last.0.lock() = Some(Arc::clone(shared));

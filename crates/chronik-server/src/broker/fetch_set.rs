@@ -105,8 +105,8 @@ pub(crate) struct Entry {
     pub(crate) cursor: ReadCursor,
     status: Status,
     offsets: Offsets,
-    /// Its place in [`FetchSet::listed`], if it is there.
-    place: usize,
+    /// Its index in [`FetchSet::listed`], if it is there.
+    listed_index: usize,
 }
 
 impl Entry {
@@ -119,7 +119,8 @@ impl Entry {
     }
 }
 
-/// Everything besides the partitions themselves that the results of visits depend on. Any connection can name a session.
+/// Everything besides the partitions themselves that the results of visits depend on. The caller's identity is part of
+/// it, because any connection can use a session's id.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Basis {
     pub(crate) metadata: Option<LogIndex>,
@@ -165,8 +166,8 @@ impl FetchSet {
         let mut listed = self.listed.take().unwrap_or_default();
         listed.clear();
         self.add(topics, |index, entry| {
-            if listed.get(entry.place) != Some(&index) {
-                entry.place = listed.len();
+            if listed.get(entry.listed_index) != Some(&index) {
+                entry.listed_index = listed.len();
                 listed.push(index);
             }
         });
@@ -174,7 +175,7 @@ impl FetchSet {
             for index in 0..self.entries.len() {
                 if self.entries[index]
                     .as_ref()
-                    .is_some_and(|entry| listed.get(entry.place) != Some(&index))
+                    .is_some_and(|entry| listed.get(entry.listed_index) != Some(&index))
                 {
                     self.remove(index);
                 }
@@ -250,7 +251,7 @@ impl FetchSet {
             cursor: ReadCursor::default(),
             status: Status::Served(Backlog::Empty),
             offsets: Offsets::UNKNOWN,
-            place: usize::MAX,
+            listed_index: usize::MAX,
         });
         self.due.insert(index);
         index
@@ -379,7 +380,7 @@ impl FetchSet {
         match &self.listed {
             Some(_) => {
                 let mut readable: Vec<usize> = self.readable.iter().copied().collect();
-                readable.sort_unstable_by_key(|index| self.entry(*index).place);
+                readable.sort_unstable_by_key(|index| self.entry(*index).listed_index);
                 readable
             }
             None => self.rotated(&self.readable),

@@ -41,7 +41,8 @@ use crate::services::Services;
 
 /// The most connections of a listener that are accepted and have not run yet, as for each of Kafka's network threads.
 /// On a saturated node further ones wait in the kernel's backlog, so that a flood of handshakes and logins cannot queue
-/// up in front of connected clients. A silent client holds no place.
+/// up in front of connected clients. The permit is released when the connection's task starts, so a silent client holds
+/// none.
 const UNSTARTED_MAX: usize = 20;
 
 /// Why a connection ended.
@@ -100,8 +101,8 @@ pub(crate) async fn accept(node: Arc<Services>, listener: TcpListener, name: Arc
     );
     let unstarted = Arc::new(Semaphore::new(UNSTARTED_MAX));
     loop {
-        let place = Arc::clone(&unstarted).acquire_owned().await;
-        let place = place.expect("the semaphore is never closed");
+        let unstarted_permit = Arc::clone(&unstarted).acquire_owned().await;
+        let unstarted_permit = unstarted_permit.expect("the semaphore is never closed");
         let (socket, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -163,7 +164,7 @@ pub(crate) async fn accept(node: Arc<Services>, listener: TcpListener, name: Arc
             socket,
             info,
             permit,
-            place,
+            unstarted_permit,
             overflow.clone(),
         ));
         task::spawn_isolated(
@@ -198,16 +199,17 @@ async fn hold_slot(
     }
 }
 
-/// Serves a connection until it ends. `_permit` is its share of the connection limits, and `place` of [`UNSTARTED_MAX`].
+/// Serves a connection until it ends. `_permit` counts it against the connection limits, and `unstarted_permit` against
+/// [`UNSTARTED_MAX`].
 async fn serve(
     node: Arc<Services>,
     socket: TcpStream,
     info: ConnectionInfo,
     _permit: ConnectionPermit,
-    place: OwnedSemaphorePermit,
+    unstarted_permit: OwnedSemaphorePermit,
     overflow: Option<Overflow>,
 ) {
-    drop(place);
+    drop(unstarted_permit);
     // Responses are written whole, so Nagle's algorithm would only delay them.
     let _ = socket.set_nodelay(true);
     let Some((read, write)) = tls::open(&node, socket, &info).await else {

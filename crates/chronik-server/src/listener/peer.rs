@@ -46,15 +46,16 @@ use crate::replica::replication::follower_session;
 use crate::services::Services;
 use crate::telemetry::log_once::LogOnce;
 
-/// Requests of a control connection that may be unanswered.
+/// The most requests in flight on a control connection.
 const IN_FLIGHT: usize = 256;
-/// Connections that have proven nothing yet: strangers take no place of a node's.
-const UNPROVEN_MAX: usize = 64;
-/// Connections of nodes.
+/// The most connections that have not finished the handshake. They have their own limit, so that they cannot use up
+/// [`CONNECTIONS_MAX`].
+const HANDSHAKES_MAX: usize = 64;
+/// The most connections that have finished the handshake.
 const CONNECTIONS_MAX: usize = 1024;
 const NOT_JOINED: &str = "this node has not joined a cluster yet";
 
-/// What other nodes are served with.
+/// The services that handle the requests of other nodes.
 #[derive(Clone)]
 pub(crate) struct PeerContext {
     pub(crate) member: Member,
@@ -116,18 +117,18 @@ impl PeerContext {
     }
 }
 
-/// Accepts for ever. Its connections end with it.
+/// Accepts connections until it is dropped, which closes them.
 pub(crate) async fn accept(context: PeerContext, listener: TcpListener) {
-    let unproven = Arc::new(Semaphore::new(UNPROVEN_MAX));
+    let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let (strangers, nodes) = (
+    let (unauthenticated, nodes) = (
         UnauthenticatedConnections::default(),
         Arc::<Nodes>::default(),
     );
     let (_running, ended) = watch::channel(());
-    let told = Arc::<LogOnce<IpAddr>>::default();
+    let logged_refusals = Arc::<LogOnce<IpAddr>>::default();
     loop {
-        let permit = Arc::clone(&unproven).acquire_owned().await;
+        let permit = Arc::clone(&handshakes).acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
         let (socket, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -137,23 +138,24 @@ pub(crate) async fn accept(context: PeerContext, listener: TcpListener) {
                 continue;
             }
         };
-        // A socket for both families has IPv4 addresses inside those of IPv6.
+        // A dual-stack socket reports IPv4 peers as IPv4-mapped IPv6 addresses.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-        let Some(stranger) = strangers.admit(peer.ip()) else {
-            // Whoever is a node comes again. Not a line for each: there may be many.
+        let Some(slot) = unauthenticated.admit(peer.ip()) else {
+            // This address has too many unauthenticated connections. A node will reconnect. The refusal is not logged,
+            // because there may be many.
             continue;
         };
         let (context, permits, mut ended) = (context.clone(), Arc::clone(&permits), ended.clone());
-        let (nodes, told) = (Arc::clone(&nodes), Arc::clone(&told));
+        let (nodes, logged_refusals) = (Arc::clone(&nodes), Arc::clone(&logged_refusals));
         let connection = async move {
             let served = tokio::select! {
-                served = serve(&context, socket, (permit, stranger), &permits, &nodes) => served,
+                served = serve(&context, socket, (permit, slot), &permits, &nodes) => served,
                 _ = ended.changed() => return,
             };
             match served {
-                // A link that falls silent makes no stranger of a node.
+                // An I/O error or a timeout is not a failed authentication, and is not logged as one.
                 Ok(()) | Err(HandshakeError::Io(_) | HandshakeError::TimedOut) => {}
-                Err(error) if told.should_log(peer.ip(), error.to_string()) => {
+                Err(error) if logged_refusals.should_log(peer.ip(), error.to_string()) => {
                     tracing::warn!(event = "stranger_refused", %peer, %error, "rejected a connection to the internal listener: handshake failed");
                 }
                 Err(_) => {}
@@ -168,7 +170,7 @@ pub(crate) async fn accept(context: PeerContext, listener: TcpListener) {
 async fn serve(
     context: &PeerContext,
     socket: TcpStream,
-    unproven: (OwnedSemaphorePermit, UnauthenticatedSlot),
+    handshake_permits: (OwnedSemaphorePermit, UnauthenticatedSlot),
     permits: &Semaphore,
     nodes: &Nodes,
 ) -> Result<(), HandshakeError> {
@@ -180,9 +182,9 @@ async fn serve(
     let Accepted { peer, channel, .. } = accepted;
     let shows_presence =
         || !channel.is_probe() && Standing::of(context, &accepted) == Standing::Admitted;
-    drop(unproven);
+    drop(handshake_permits);
     let full = || HandshakeError::Refused("too many internal connections".to_owned());
-    let _place = permits.try_acquire().map_err(|_| full())?;
+    let _permit = permits.try_acquire().map_err(|_| full())?;
     if lost_voters::is_lost(&context.raft, peer.member) {
         return Ok(lost_voters::refuse(socket, peer.member).await?);
     }
@@ -192,25 +194,26 @@ async fn serve(
         context.peers.note_begun(peer.member.node_id);
     }
     let (reader, writer) = socket.into_inner();
-    let (answers, outbox) = mpsc::channel(IN_FLIGHT);
+    let (responses, outbox) = mpsc::channel(IN_FLIGHT);
     let exchange = std::pin::pin!(async {
         tokio::select! {
             biased;
             ended = write(writer, outbox) => ended,
-            ended = read(context, accepted, frame::buffered(reader), answers) => ended,
+            ended = read(context, accepted, frame::buffered(reader), responses) => ended,
         }
     });
     let ended = tokio::select! {
         ended = repoll(exchange) => ended,
-        // The node has newer ones: it is not gone.
+        // The node has opened newer connections on this channel, so it is not gone.
         _ = replaced => return Ok(()),
         () = lost_voters::until_lost(&context.raft, peer.member) => return Ok(()),
     };
-    // The end of such a connection says nothing about the node whose id it claimed.
+    // The close of a probe's connection, or of one that was not admitted, does not show that the node is gone.
     if !shows_presence() {
         return ended.map_err(HandshakeError::from);
     }
     context.peers.note_ended(peer.member.node_id);
+    // Raft's heartbeats use this channel, so the Raft leader may be gone. Broker heartbeats use `Control`.
     if channel == Channel::Heartbeat {
         let raft = context.raft.clone();
         chronik_io::task::spawn(async move { raft.leader_lost(peer.member).await });
@@ -222,8 +225,8 @@ async fn serve(
 }
 
 async fn write(mut writer: WriteHalf, mut outbox: mpsc::Receiver<Reply>) -> io::Result<()> {
-    while let Some(answer) = outbox.recv().await {
-        frame::write_answer(&mut writer, &answer).await?;
+    while let Some(response) = outbox.recv().await {
+        frame::write_answer(&mut writer, &response).await?;
     }
     Ok(())
 }
@@ -232,11 +235,11 @@ async fn read(
     context: &PeerContext,
     accepted: Accepted,
     mut reader: BufReader<ReadHalf>,
-    answers: mpsc::Sender<Reply>,
+    responses: mpsc::Sender<Reply>,
 ) -> io::Result<()> {
     let Accepted { peer, channel, .. } = accepted;
     if channel == Channel::Replication {
-        return copy(context, accepted, reader, answers).await;
+        return serve_replica_fetches(context, accepted, reader, responses).await;
     }
     let permits = Arc::new(Semaphore::new(IN_FLIGHT));
     loop {
@@ -245,15 +248,15 @@ async fn read(
         let refusal = context.refuse(&accepted, &request);
         if refusal.is_none() && channel.is_concurrent() {
             let permit = Arc::clone(&permits).acquire_owned().await;
-            let (context, answers) = (context.clone(), answers.clone());
+            let (context, responses) = (context.clone(), responses.clone());
             task::spawn_isolated(
                 async move {
-                    let asked = control(&context, peer, request);
-                    let Some(result) = while_connected(&answers, asked).await else {
+                    let handler = control(&context, peer, request);
+                    let Some(result) = while_connected(&responses, handler).await else {
                         return;
                     };
                     // The connection may have ended meanwhile.
-                    let _ = answers
+                    let _ = responses
                         .send(Reply {
                             correlation,
                             result: result.map(|body| vec![body]),
@@ -275,7 +278,7 @@ async fn read(
             None if channel.is_probe() => probe(context, peer, &request),
             None => metadata(context, request).await,
         };
-        if answers
+        if responses
             .send(Reply {
                 correlation,
                 result: result.map(|body| vec![body]),
@@ -288,24 +291,24 @@ async fn read(
     }
 }
 
-/// Waits for an answer as long as there is somebody to have it.
+/// Waits for a response; `None` if the connection closes first.
 async fn while_connected<T>(
-    answers: &mpsc::Sender<Reply>,
-    answer: impl Future<Output = T>,
+    responses: &mpsc::Sender<Reply>,
+    response: impl Future<Output = T>,
 ) -> Option<T> {
     tokio::select! {
         biased;
-        answer = answer => Some(answer),
-        () = answers.closed() => None,
+        response = response => Some(response),
+        () = responses.closed() => None,
     }
 }
 
-/// Serves a node that copies partitions from here.
-async fn copy(
+/// Serves a follower's replica fetches.
+async fn serve_replica_fetches(
     context: &PeerContext,
     accepted: Accepted,
     mut reader: BufReader<ReadHalf>,
-    answers: mpsc::Sender<Reply>,
+    responses: mpsc::Sender<Reply>,
 ) -> io::Result<()> {
     let (requests, inbox) = mpsc::channel(1);
 
@@ -337,7 +340,7 @@ async fn copy(
             follower,
             context.node.config.memory_budget(),
             inbox,
-            answers,
+            responses,
         )
         .await;
         served.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
@@ -384,7 +387,7 @@ async fn control(context: &PeerContext, peer: Identity, request: Request) -> Res
             answered.map_err(|error| error.to_string())
         }
         Some(PeerApiKey::Form) => {
-            // What is accepted is accepted whole, whether anybody still waits for it or not.
+            // In its own task, so that a closed connection cannot cancel the formation halfway.
             let (formation, body) = (context.formation.clone(), request.body.clone());
             let accepted =
                 chronik_io::task::spawn(async move { formation.answer_form(&body).await });
@@ -467,19 +470,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_asked_is_given_up_when_its_connection_ends() {
-        let (answers, outbox) = mpsc::channel(1);
-        assert_eq!(while_connected(&answers, async { 1 }).await, Some(1));
+    async fn a_request_is_cancelled_when_its_connection_closes() {
+        let (responses, outbox) = mpsc::channel(1);
+        assert_eq!(while_connected(&responses, async { 1 }).await, Some(1));
         let (working, stopped) = tokio::sync::oneshot::channel::<()>();
-        let asked = async {
+        let handler = async {
             let _working = working;
             std::future::pending::<()>().await;
         };
-        let (answer, stopped, ()) = tokio::join!(
-            while_connected(&answers, asked),
+        let (response, stopped, ()) = tokio::join!(
+            while_connected(&responses, handler),
             async { stopped.await.is_err() },
             async { drop(outbox) },
         );
-        assert!(answer.is_none() && stopped);
+        assert!(response.is_none() && stopped);
     }
 }

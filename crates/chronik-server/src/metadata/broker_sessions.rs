@@ -369,7 +369,7 @@ mod tests {
         let (sessions, image) = (sessions(), two_brokers());
         sessions.expired(&image, at(1));
         assert_eq!(sessions.expired(&image, at(60)), (vec![], Some(at(69))));
-        // The first who looks may be a broker that reports, when the sessions have only just ended.
+        // After a pause, a heartbeat may arrive before the next check, when the sessions have only just ended.
         sessions.heard(ONE, BROKER_EPOCH, at(70));
         assert_eq!(sessions.expired(&image, at(70)), (vec![], Some(at(79))));
     }

@@ -13,7 +13,8 @@
 //!
 //! The task also fences brokers whose session has expired. That is an ordinary decision, on the same image that the
 //! sessions were checked against. If most voters respond to Raft but send no heartbeats, the controller hands over its
-//! role instead. Raft dials out and heartbeats dial in, so its own listener is the likely fault.
+//! role instead. The controller opens Raft's connections, and the brokers open those for heartbeats, so the
+//! controller's own listener is the likely fault.
 //!
 //! Absent: the decisions (`chronik-controller`), and waiting for this node's own image.
 
@@ -173,8 +174,10 @@ impl Runtime {
     }
 
     async fn lead(&mut self, term: u64) -> TermEnded {
-        let mut is_marked = self.raft.image().borrow().history().is_some();
-        let Ok(barrier) = self.propose_barrier(term, is_marked).await else {
+        // Once the metadata has a history, each controller's barrier carries a random mark, so that nodes can detect a
+        // forked log (`history.rs` of `chronik-controller`).
+        let mut has_history_mark = self.raft.image().borrow().history().is_some();
+        let Ok(barrier) = self.propose_barrier(term, has_history_mark).await else {
             // This node may have lost the leadership without knowing it yet, or be handing it over.
             tokio::time::sleep(BARRIER_RETRY).await;
             return TermEnded;
@@ -189,11 +192,11 @@ impl Runtime {
             before.is_none_or(|(_, heard)| self.clock.now().since(heard) > timeout);
         let mut waits_since = None;
         loop {
-            if !is_marked && image.history().is_some() {
+            if !has_history_mark && image.history().is_some() {
                 let Ok(barrier) = self.propose_barrier(term, true).await else {
                     return TermEnded;
                 };
-                (image, is_marked) = (barrier.image, true);
+                (image, has_history_mark) = (barrier.image, true);
             }
             let contact_ago = self.raft.metrics().contact_ago;
             self.sessions
@@ -242,9 +245,9 @@ impl Runtime {
     async fn propose_barrier(
         &mut self,
         term: u64,
-        is_marked: bool,
+        has_history_mark: bool,
     ) -> Result<Applied, ProposeError> {
-        let entry = if is_marked {
+        let entry = if has_history_mark {
             MetadataEntry::marked_barrier((self.random.next_u64() >> 32) as u32)
         } else {
             MetadataEntry::barrier()

@@ -1,6 +1,7 @@
 //! The unsent part of a response: bytes in memory, with file regions of records between them.
 //!
-//! Records go from the page cache to the socket with `sendfile`. If their pages were evicted, as for a slow client,
+//! Records go from the page cache to the socket with `sendfile`. If their pages have left the page cache, as for a slow
+//! client,
 //! they are read and verified on a blocking thread. With TLS they are read in chunks, together with the bytes between
 //! them, and encrypted. Absent: timeouts (`reply_writer`).
 
@@ -96,7 +97,7 @@ impl Reply {
             };
             let ((file, position), count) = (region.place(), space.len().min(region.len()));
             // Even a read that does not wait would begin to fetch missing pages.
-            if region.is_evicted() || !file.is_resident(position, count) {
+            if region.has_left_page_cache() || !file.is_resident(position, count) {
                 break;
             }
             let read = file.read_confirmed(&mut space[..count], position);
@@ -117,7 +118,7 @@ impl Reply {
                 _ => Ok(Sent::Some),
             };
         };
-        if region.is_evicted() {
+        if region.has_left_page_cache() {
             return Ok(Sent::MustRead);
         }
         let ((file, position), len) = (region.place(), region.len().min(SEND_BYTES_MAX));

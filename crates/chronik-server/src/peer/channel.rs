@@ -9,9 +9,9 @@ pub(crate) enum Channel {
     Append,
     /// Snapshots of the metadata log.
     Snapshot,
-    /// Formation, heartbeats of brokers and requests to the controller: answered as they finish.
+    /// Formation, broker heartbeats and requests to the controller. Responses leave in any order.
     Control,
-    /// Partitions that the caller copies.
+    /// Replica fetches.
     Replication,
     /// Partition leaders that check a transaction with its coordinator.
     Verification,

@@ -40,7 +40,7 @@ pub struct FileRegion {
     next_offset: Offset,
     /// [`Self::read`] has verified the batches below this position, where one begins.
     verified_end: u64,
-    is_evicted: bool,
+    has_left_page_cache: bool,
     is_invalidated: Arc<AtomicBool>,
     _ticket: Arc<Ticket>,
 }
@@ -84,15 +84,15 @@ impl FileRegion {
 
     /// Whether pages were read back from the device. All that is left must go through [`Self::read`] then.
     #[must_use]
-    pub fn is_evicted(&self) -> bool {
-        self.is_evicted
+    pub fn has_left_page_cache(&self) -> bool {
+        self.has_left_page_cache
     }
 
     /// A verified copy of the first bytes, at most `bytes_max`; an error if they are gone or corrupt. May wait
     /// for the disk.
     pub fn read(&mut self, bytes_max: usize) -> io::Result<Bytes> {
         let len = self.len.min(bytes_max);
-        self.is_evicted = true;
+        self.has_left_page_cache = true;
         let (rest, upto) = (
             self.verified_end..self.position + self.len as u64,
             self.position + len as u64,
@@ -166,7 +166,7 @@ impl PartitionLog {
             len,
             next_offset: next,
             verified_end: position,
-            is_evicted: false,
+            has_left_page_cache: false,
             is_invalidated,
             _ticket: Arc::new(ticket),
         })

@@ -76,7 +76,8 @@ impl Outcome {
     }
 }
 
-/// Reads at most `bytes_max` bytes, apart from the first batch. It holds no memory while it waits for a turn.
+/// Reads at most `bytes_max` bytes, apart from the first batch. The fetch holds no memory while it waits for the
+/// cold-read throttle.
 pub(super) async fn read(visitor: &mut Visitor<'_>, bytes_max: usize) -> Outcome {
     let readable = visitor.set.readable();
     if readable.is_empty() {

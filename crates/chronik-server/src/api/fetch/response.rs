@@ -31,7 +31,7 @@ pub(super) fn build(
         .report(outcome.reads.keys().copied(), outcome.next_start());
     let set = &*visitor.set;
     let (mut responses, mut regions, mut leaders) = (Vec::new(), Vec::new(), BTreeSet::new());
-    let mut place = 0;
+    let mut response_index = 0;
     let topic = |index: &usize| {
         let key = &set.entry(*index).key;
         (key.topic_id, &key.topic)
@@ -52,13 +52,13 @@ pub(super) fn build(
                 match read.records {
                     Records::Copied(records) => data.records = Some(records),
                     Records::ZeroCopy(region) => {
-                        regions.resize(place, None);
+                        regions.resize(response_index, None);
                         regions.push(Some(region));
                     }
                 }
             }
             partitions.push(data);
-            place += 1;
+            response_index += 1;
         }
         let (topic_id, name) = topic(&indexes[0]);
         responses.push(FetchableTopicResponse {

@@ -261,8 +261,8 @@ impl<'a> Visitor<'a> {
     }
 
     /// The preferred read replica: an in-sync one in the consumer's rack, if the leader is in another. A follower that
-    /// lacks the records returns the leader. After an error, franz-go would stay on the follower until the leader
-    /// changes.
+    /// lacks the records names the leader as the replica to read from. It returns no error, because franz-go would then
+    /// stay on the follower until the leader changes.
     fn preferred_read_replica(&self, partition: &Partition, is_below_log: bool) -> Option<NodeId> {
         let rack = self.rack.as_deref()?;
         let context = self.context;
@@ -305,7 +305,8 @@ fn find(
         .partition(topic.id, PartitionId::new(key.partition))?)
 }
 
-/// Whether the record before the fetch offset is from another cluster, as the client's epoch may be.
+/// Whether the record before the fetch offset was imported. The client's last fetched epoch may then be the other
+/// cluster's, and proves no divergence.
 fn follows_imported(
     context: &Context,
     partition: &Partition,

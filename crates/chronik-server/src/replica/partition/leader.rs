@@ -89,14 +89,14 @@ impl Partition {
         begin: &Begin,
     ) -> Result<(), ReplicaFetchError> {
         self.check_online()?;
-        let (held, log_start) = (&begin.held, self.log.offsets().log_start);
-        let first = (held.log_end <= log_start).then(|| self.replication_start(log_start));
+        let (offsets, log_start) = (&begin.offsets, self.log.offsets().log_start);
+        let first = (offsets.log_end <= log_start).then(|| self.replication_start(log_start));
         let mut state = self.lock();
         self.check_follower_epoch(&mut state, begin.leader_epoch)?;
-        if let Some(first) = first.filter(|first| *first != held.log_end) {
+        if let Some(first) = first.filter(|first| *first != offsets.log_end) {
             return Err(match begin.last_fetched_epoch {
                 // A log that ends inside one of the leader's batches has diverged.
-                Some(epoch) if first < held.log_end => ReplicaFetchError::Diverges(Diverging {
+                Some(epoch) if first < offsets.log_end => ReplicaFetchError::Diverges(Diverging {
                     epoch,
                     end_offset: first,
                 }),
@@ -114,25 +114,27 @@ impl Partition {
                 node: handle.node,
                 broker_epoch: handle.broker_epoch,
                 diverges_at: end_offset,
-                high_watermark: held.high_watermark,
+                high_watermark: offsets.high_watermark,
             };
-            if end_offset < held.log_end && self.yields_to(&mut state, &longer) {
+            if end_offset < offsets.log_end && self.yields_to(&mut state, &longer) {
                 // The follower fetches again, and truncates nothing meanwhile.
                 return Err(ReplicaFetchError::Code(ErrorCode::NotLeaderOrFollower));
             }
-            let diverges = epoch < last || end_offset < held.log_end;
+            let diverges = epoch < last || end_offset < offsets.log_end;
             if diverges && !BrokenVariant::NoTruncation.is_active() {
                 return Err(ReplicaFetchError::Diverges(Diverging { epoch, end_offset }));
             }
         }
         let (node, broker_epoch) = (handle.node, handle.broker_epoch);
-        // An empty log has no epoch to compare. After an unclean election, the follower may have deleted other records
-        // than the leader has acknowledged at those offsets, and would never fetch the latter (I1).
-        let has_deleted_more = held.log_start == held.log_end && held.log_start > log_start;
+        // An empty log has no epoch to compare. After an unclean election, the follower may have deleted offsets at
+        // which this leader has acknowledged different records. It would never fetch those (I1), so it restarts at the
+        // leader's log start offset.
+        let has_deleted_more =
+            offsets.log_start == offsets.log_end && offsets.log_start > log_start;
         if has_deleted_more && state.had_unclean_election && !state.leader()?.counts_on(node) {
             return Err(ReplicaFetchError::OutOfRange { log_start });
         }
-        let fetched = self.on_fetch(&mut state, node, broker_epoch, held, log_start);
+        let fetched = self.on_fetch(&mut state, node, broker_epoch, offsets, log_start);
         fetched.map_err(|refused| match refused {
             FetchRefused::BeyondEnd => ReplicaFetchError::OutOfRange { log_start },
             other => other.into(),
@@ -182,12 +184,12 @@ impl Partition {
         node: NodeId,
         broker_epoch: BrokerEpoch,
         epoch: LeaderEpoch,
-        held: &FollowerOffsets,
+        offsets: &FollowerOffsets,
     ) -> Result<(), ReplicaFetchError> {
         let log_start = self.log.offsets().log_start;
         let mut state = self.lock();
         self.check_follower_epoch(&mut state, epoch)?;
-        self.on_fetch(&mut state, node, broker_epoch, held, log_start)?;
+        self.on_fetch(&mut state, node, broker_epoch, offsets, log_start)?;
         Ok(())
     }
 
@@ -210,16 +212,16 @@ impl Partition {
         state: &mut State,
         node: NodeId,
         broker_epoch: BrokerEpoch,
-        held: &FollowerOffsets,
+        offsets: &FollowerOffsets,
         log_start: Offset,
     ) -> Result<(), FetchRefused> {
         let fetch = FollowerFetch {
             node,
             broker_epoch,
-            fetch_offset: held.log_end,
-            durable_offset: held.durable_end,
-            log_start: held.log_start,
-            cleanup: held.cleanup,
+            fetch_offset: offsets.log_end,
+            durable_offset: offsets.durable_end,
+            log_start: offsets.log_start,
+            cleanup: offsets.cleanup,
         };
         let now = self.replication.clock.now();
         let live = self.isr_candidates(state, None);

@@ -353,10 +353,10 @@ impl Session {
                 .map_or(NextFetch::Elsewhere, |p| p.next_fetch(fetcher.leader));
             match (partition, next) {
                 (Some(partition), NextFetch::From(position)) => {
-                    let held = FollowerOffsets::new(&position, partition.cleanup_report());
+                    let offsets = FollowerOffsets::new(&position, partition.cleanup_report());
                     let stream = self.stream(key, partition);
                     if stream.is_open && stream.epoch == position.leader_epoch {
-                        request.held.push((stream.index, held));
+                        request.offsets.push((stream.index, offsets));
                         continue;
                     }
                     stream.is_open = true;
@@ -369,7 +369,7 @@ impl Session {
                         partition: key.1,
                         leader_epoch: position.leader_epoch,
                         last_fetched_epoch: position.last_fetched_epoch,
-                        held,
+                        offsets,
                     });
                 }
                 // It is marked again when its log has been changed or a pause is over.

@@ -181,7 +181,7 @@ pub(crate) async fn serve(
                 last_request_at = clock.now();
                 session.on_request(last_request_at, request);
             }
-            () = session.records.marked(), if can_respond && session.flow.room() > 0 => {}
+            () = session.records.marked(), if can_respond && session.flow.in_sync_bytes_max() > 0 => {}
             () = session.offset_updates.marked(), if offsets_at.is_none() => {
                 offsets_at = (!session.offset_updates.is_empty()).then(|| clock.now() + OFFSETS_DELAY);
             }
@@ -222,8 +222,8 @@ impl Session {
                 self.refuse(begin.index, begin.number, &refused);
             }
         }
-        for (index, held) in request.held {
-            self.report(request.broker_epoch, index, &held);
+        for (index, offsets) in request.offsets {
+            self.report(request.broker_epoch, index, &offsets);
         }
     }
 
@@ -245,8 +245,8 @@ impl Session {
             notified: None,
             number: begin.number,
             epoch: begin.leader_epoch,
-            next: begin.held.log_end,
-            known_offsets: (begin.held.high_watermark, begin.held.log_start),
+            next: begin.offsets.log_end,
+            known_offsets: (begin.offsets.high_watermark, begin.offsets.log_start),
             caught_up_at: None,
             has_sent: false,
             may_be_behind: true,
@@ -258,24 +258,24 @@ impl Session {
         Ok(())
     }
 
-    fn report(&mut self, broker_epoch: BrokerEpoch, index: u32, held: &FollowerOffsets) {
+    fn report(&mut self, broker_epoch: BrokerEpoch, index: u32, offsets: &FollowerOffsets) {
         // The stream has ended, and its error is sent or queued.
         let Some(stream) = self.streams.get_mut(&index) else {
             return;
         };
-        stream.known_offsets.0 = stream.known_offsets.0.max(held.high_watermark);
-        if held.log_start < stream.known_offsets.1 {
+        stream.known_offsets.0 = stream.known_offsets.0.max(offsets.high_watermark);
+        if offsets.log_start < stream.known_offsets.1 {
             // Send the log start offset again: the follower's log may have been too busy to apply it.
-            stream.known_offsets.1 = held.log_start;
+            stream.known_offsets.1 = offsets.log_start;
             self.offset_updates.mark(index);
         }
         if self.backlog.queue.contains(index) {
-            // After this report the high watermark may wait for the follower.
+            // This report may make the high watermark wait for the follower, so the stream is checked again.
             self.records.mark(index);
         }
         let (partition, epoch) = (Arc::clone(&stream.partition), stream.epoch);
         if let Err(refused) =
-            partition.on_follower_offsets(self.follower, broker_epoch, epoch, held)
+            partition.on_follower_offsets(self.follower, broker_epoch, epoch, offsets)
         {
             let number = stream.number;
             self.close_stream(index);
@@ -309,16 +309,16 @@ impl Session {
             .take()
             .into_iter()
             .partition(|index| *index > self.last);
-        let (room, mut bytes) = (self.flow.room(), 0);
+        let (bytes_max, mut bytes) = (self.flow.in_sync_bytes_max(), 0);
         for index in first.into_iter().chain(then) {
             if self.queue_if_behind(now, index) {
                 continue;
             }
-            if bytes >= room {
+            if bytes >= bytes_max {
                 self.records.mark(index);
                 continue;
             }
-            bytes += self.read(now, index, room - bytes, &mut parts).await;
+            bytes += self.read(now, index, bytes_max - bytes, &mut parts).await;
             self.last = index;
         }
         self.flow.on_sent(now, bytes, None);

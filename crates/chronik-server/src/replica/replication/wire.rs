@@ -1,7 +1,7 @@
 //! The wire format of replica fetches.
 //!
 //! ```text
-//! request: broker epoch u64, begin: [stream], held: [index u32, offsets], end: [index u32], grant,
+//! request: broker epoch u64, begin: [stream], offsets: [index u32, offsets], end: [index u32], grant,
 //!          [report], window
 //!   stream:   index u32, number u32, topic uuid, partition i32, leader epoch i32,
 //!             last fetched epoch option i32, offsets
@@ -38,7 +38,7 @@ pub(crate) struct ReplicaFetchRequest {
     pub(crate) broker_epoch: BrokerEpoch,
     pub(crate) begin: Vec<Begin>,
     /// The follower's new offsets in open streams, by index.
-    pub(crate) held: Vec<(u32, FollowerOffsets)>,
+    pub(crate) offsets: Vec<(u32, FollowerOffsets)>,
     /// The indexes of the partitions that it no longer replicates from this leader.
     pub(crate) end: Vec<u32>,
     pub(crate) grant: Option<Grant>,
@@ -91,7 +91,7 @@ pub(crate) struct Begin {
     pub(crate) partition: PartitionId,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) last_fetched_epoch: Option<LeaderEpoch>,
-    pub(crate) held: FollowerOffsets,
+    pub(crate) offsets: FollowerOffsets,
 }
 
 /// A follower's offsets. All ends are exclusive.
@@ -132,7 +132,7 @@ impl ReplicaFetchRequest {
         Self {
             broker_epoch,
             begin: Vec::new(),
-            held: Vec::new(),
+            offsets: Vec::new(),
             end: Vec::new(),
             grant: None,
             window: None,
@@ -140,12 +140,12 @@ impl ReplicaFetchRequest {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.begin.is_empty() && self.held.is_empty() && self.end.is_empty()
+        self.begin.is_empty() && self.offsets.is_empty() && self.end.is_empty()
     }
 
     /// Whether it refers to earlier messages of its connection.
     pub(crate) fn continues_session(&self) -> bool {
-        !self.held.is_empty() || self.window.is_some_and(|window| window.received > 0)
+        !self.offsets.is_empty() || self.window.is_some_and(|window| window.received > 0)
     }
 
     pub(crate) fn encode(&self) -> Bytes {
@@ -158,16 +158,16 @@ impl ReplicaFetchRequest {
             w.i32(begin.partition.get());
             w.i32(begin.leader_epoch.get());
             w.option(begin.last_fetched_epoch, |w, epoch| w.i32(epoch.get()));
-            write_offsets(w, &begin.held);
+            write_offsets(w, &begin.offsets);
         });
-        w.list(self.held.iter(), |w, (index, held)| {
+        w.list(self.offsets.iter(), |w, (index, offsets)| {
             w.u32(*index);
-            write_offsets(w, held);
+            write_offsets(w, offsets);
         });
         w.list(self.end.iter(), |w, index| w.u32(*index));
-        let begun = self.begin.iter().map(|begin| (begin.index, begin.held));
-        let reports: Vec<_> = (begun.chain(self.held.iter().copied()))
-            .filter(|(_, held)| held.cleanup != CleanupReport::default())
+        let begun = self.begin.iter().map(|begin| (begin.index, begin.offsets));
+        let reports: Vec<_> = (begun.chain(self.offsets.iter().copied()))
+            .filter(|(_, offsets)| offsets.cleanup != CleanupReport::default())
             .collect();
         let has_reports = !reports.is_empty() || self.window.is_some();
         let unlimited = has_reports.then_some(Grant {
@@ -179,10 +179,10 @@ impl ReplicaFetchRequest {
             w.u32(grant.move_bytes);
         }
         if has_reports {
-            w.list(reports.iter(), |w, (index, held)| {
+            w.list(reports.iter(), |w, (index, offsets)| {
                 w.u32(*index);
-                w.i64(held.cleanup.cleaned.get());
-                w.bool(held.cleanup.is_rebuilding);
+                w.i64(offsets.cleanup.cleaned.get());
+                w.bool(offsets.cleanup.is_rebuilding);
             });
         }
         if let Some(window) = self.window {
@@ -204,10 +204,10 @@ impl ReplicaFetchRequest {
                     partition: PartitionId::new(r.i32()?),
                     leader_epoch: LeaderEpoch::new(r.i32()?),
                     last_fetched_epoch: r.option(|r| Ok(LeaderEpoch::new(r.i32()?)))?,
-                    held: read_offsets(r)?,
+                    offsets: read_offsets(r)?,
                 })
             })?,
-            held: r.list(|r| Ok((r.u32()?, read_offsets(r)?)))?,
+            offsets: r.list(|r| Ok((r.u32()?, read_offsets(r)?)))?,
             end: r.list(Reader::u32)?,
             window: None,
             grant: match r.is_empty() {
@@ -228,10 +228,13 @@ impl ReplicaFetchRequest {
                 Ok((index, report))
             })?;
             let reports: BTreeMap<_, _> = reports.into_iter().collect();
-            let begun = request.begin.iter_mut().map(|b| (b.index, &mut b.held));
-            let others = request.held.iter_mut().map(|(index, held)| (*index, held));
-            for (index, held) in begun.chain(others) {
-                held.cleanup = reports.get(&index).copied().unwrap_or_default();
+            let begun = request.begin.iter_mut().map(|b| (b.index, &mut b.offsets));
+            let others = request
+                .offsets
+                .iter_mut()
+                .map(|(index, offsets)| (*index, offsets));
+            for (index, offsets) in begun.chain(others) {
+                offsets.cleanup = reports.get(&index).copied().unwrap_or_default();
             }
         }
         if !r.is_empty() {
@@ -245,11 +248,11 @@ impl ReplicaFetchRequest {
     }
 }
 
-fn write_offsets(w: &mut Writer, held: &FollowerOffsets) {
-    w.i64(held.log_start.get());
-    w.i64(held.log_end.get());
-    w.option(held.durable_end, |w, end| w.i64(end.get()));
-    w.i64(held.high_watermark.get());
+fn write_offsets(w: &mut Writer, offsets: &FollowerOffsets) {
+    w.i64(offsets.log_start.get());
+    w.i64(offsets.log_end.get());
+    w.option(offsets.durable_end, |w, end| w.i64(end.get()));
+    w.i64(offsets.high_watermark.get());
 }
 
 fn read_offsets(r: &mut Reader<'_>) -> Result<FollowerOffsets, DecodeError> {
@@ -399,7 +402,7 @@ mod tests {
         assert_eq!(ReplicaFetchRequest::decode(&stored).unwrap(), request);
     }
 
-    const HELD: FollowerOffsets = FollowerOffsets {
+    const OFFSETS: FollowerOffsets = FollowerOffsets {
         log_start: Offset::new(1),
         log_end: Offset::new(9),
         durable_end: Some(Offset::new(7)),
@@ -421,9 +424,9 @@ mod tests {
             partition: PartitionId::new(8),
             leader_epoch: LeaderEpoch::new(1),
             last_fetched_epoch: None,
-            held: HELD,
+            offsets: OFFSETS,
         });
-        request.held.push((4, HELD));
+        request.offsets.push((4, OFFSETS));
         request.end.push(5);
         let bytes = request.encode();
         assert_eq!(ReplicaFetchRequest::decode(&bytes).unwrap(), request);
@@ -447,14 +450,14 @@ mod tests {
     #[test]
     fn the_stored_samples_of_feature_level_6_follow_the_messages_of_level_2() {
         let mut request = ReplicaFetchRequest::new(BrokerEpoch::new(4));
-        request.held.extend([(3, HELD), (4, HELD)]);
+        request.offsets.extend([(3, OFFSETS), (4, OFFSETS)]);
         request.grant = Some(Grant {
             follower_bytes: 1,
             move_bytes: 2,
         });
         let report = b"\0\0\0\x01\0\0\0\x04\0\0\0\0\0\0\0\x06\x01";
         let stored = [&request.encode()[..], report].concat();
-        request.held[1].1.cleanup = CleanupReport {
+        request.offsets[1].1.cleanup = CleanupReport {
             cleaned: Offset::new(6),
             is_rebuilding: true,
         };

@@ -67,7 +67,7 @@ fn begin_at_one(led: &Partition, log_start: Offset) -> Result<(), ReplicaFetchEr
         partition,
         leader_epoch: epoch,
         last_fetched_epoch: (log_start < one).then_some(epoch),
-        held: FollowerOffsets {
+        offsets: FollowerOffsets {
             log_start,
             log_end: one,
             durable_end: Some(one),
@@ -238,7 +238,7 @@ async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_writte
         partition,
         leader_epoch: LeaderEpoch::new(0),
         last_fetched_epoch: Some(LeaderEpoch::new(0)),
-        held: FollowerOffsets {
+        offsets: FollowerOffsets {
             log_start: Offset::ZERO,
             log_end: Offset::new(2),
             durable_end: Some(Offset::new(2)),
@@ -248,7 +248,7 @@ async fn a_follower_hears_what_is_committed_and_deleted_though_nothing_is_writte
     });
     // Its log was busy when it heard of the deletion.
     let mut unmoved = ReplicaFetchRequest::new(BrokerEpoch::new(2));
-    unmoved.held.push((1, request.begin[0].held));
+    unmoved.offsets.push((1, request.begin[0].offsets));
     let mut told = Vec::new();
     for request in [
         request,

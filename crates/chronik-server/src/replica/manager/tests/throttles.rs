@@ -83,7 +83,7 @@ impl Link {
             partition: id(index),
             leader_epoch: LeaderEpoch::new(0),
             last_fetched_epoch: None,
-            held: FollowerOffsets {
+            offsets: FollowerOffsets {
                 log_start: Offset::ZERO,
                 log_end: Offset::ZERO,
                 durable_end: Some(Offset::ZERO),

@@ -106,7 +106,7 @@ impl Session {
         if backlog.queue.is_empty() || backlog.read.is_some() {
             return None;
         }
-        let room = Some(self.flow.backlog_room()).filter(|room| *room > 0)?;
+        let bytes_max = Some(self.flow.backlog_bytes_max()).filter(|bytes_max| *bytes_max > 0)?;
         let grant = backlog.grant.map(|grant| self.flow.unused(grant));
         let allowance = |throttle| backlog.share.allowance(now, throttle, grant);
         let turn = backlog.queue.next_turn(allowance)?;
@@ -115,7 +115,7 @@ impl Session {
             let stream = stream.expect("a stream leaves the queue when it is forgotten");
             (*index, stream.clone())
         });
-        let reads = read_turn(turn.throttles, turn.bytes.min(room), streams.collect());
+        let reads = read_turn(turn.throttles, turn.bytes.min(bytes_max), streams.collect());
         Some(Box::pin(reads))
     }
 

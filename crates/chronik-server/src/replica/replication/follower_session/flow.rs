@@ -51,8 +51,8 @@ impl Flow {
         self.window.is_some()
     }
 
-    /// For the in-sync partitions in the next response.
-    pub(super) fn room(&self) -> usize {
+    /// The most bytes of in-sync records in the next response; 0 while the window is full.
+    pub(super) fn in_sync_bytes_max(&self) -> usize {
         match self.window {
             None => Window::BYTES_MIN,
             Some(window) if self.in_sync_bytes < window.max(Window::BYTES_MIN) => RESPONSE_BYTES,
@@ -61,7 +61,7 @@ impl Flow {
     }
 
     /// A backlog gets half of a link that the in-sync partitions would fill.
-    pub(super) fn backlog_room(&self) -> usize {
+    pub(super) fn backlog_bytes_max(&self) -> usize {
         match self.window {
             None => Window::BYTES_MIN,
             Some(window) if self.backlog_bytes < window.max(self.in_sync_bytes) => {
@@ -178,7 +178,9 @@ mod tests {
                 }),
                 ours,
             );
-            while let bytes @ 1.. = backlog.map_or_else(|| flow.room(), |_| flow.backlog_room()) {
+            while let bytes @ 1.. =
+                backlog.map_or_else(|| flow.in_sync_bytes_max(), |_| flow.backlog_bytes_max())
+            {
                 flow.on_sent(now, bytes, backlog);
                 free_at = free_at.max(now) + Duration::from_micros(bytes as u64 / mb_per_s);
                 confirmations
@@ -187,7 +189,7 @@ mod tests {
             queue = queue.max(free_at.since(now));
             in_flight = in_flight.max(flow.unconfirmed());
             assert!(
-                flow.room() + flow.backlog_room() > 0,
+                flow.in_sync_bytes_max() + flow.backlog_bytes_max() > 0,
                 "the other kind is held up"
             );
         }
