@@ -97,7 +97,7 @@ fn a_node_that_gets_no_metadata_reports_that_its_disk_has_recovered() {
         let sick = ALL.into_iter().find(|node| *node != controller).unwrap();
         let has_fault = |image: &MetadataImage| image.broker(sick).unwrap().disk_fault.is_some();
         nodes.close_port(controller, sick);
-        let injected = nodes.disk(sick).inject("*", Fault::QuotaExceeded);
+        let injected = nodes.disk(sick).inject("*/disk-probe", Fault::ReadError);
         let reported = nodes.until_any_shows("the fault is not reported", has_fault)?;
         nodes.disk(sick).heal(injected);
         nodes.until_any_shows("the recovery is not reported", |image| {
