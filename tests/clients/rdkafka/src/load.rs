@@ -11,6 +11,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Message, Offset};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// Between two records of a reader; a broker that says nothing for this long has failed.
@@ -201,14 +202,16 @@ pub(crate) fn consume(mut args: Args) -> Result<(), String> {
     let partitions = assign_all(&consumer, &topic, Offset::Beginning)?;
     let mut check = Seen::new(records, partitions);
     let began = Instant::now();
-    let (mut bytes, mut seconds, mut ends) = (0, 0.0, 0);
+    let (mut bytes, mut seconds) = (0, 0.0);
+    // librdkafka reports the end of a partition again whenever it restarts its fetches.
+    let mut unfinished: BTreeSet<i32> = (0..partitions).collect();
     // Every partition is read to its end: more than was written would show as much as less.
-    while ends < partitions {
+    while !unfinished.is_empty() {
         let polled = consumer.poll(SILENCE_MAX);
         let message = match polled.ok_or_else(|| format!("silence after {} records", check.seen))? {
             Ok(message) => message,
-            Err(KafkaError::PartitionEOF(_)) => {
-                ends += 1;
+            Err(KafkaError::PartitionEOF(partition)) => {
+                unfinished.remove(&partition);
                 continue;
             }
             Err(error) => return Err(text(error)),
