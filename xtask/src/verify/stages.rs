@@ -233,7 +233,8 @@ pub(super) const STAGES: &[Stage] = &[
             "console",
         ],
         is_long: true,
-        minutes_max: 15,
+        // Five of the nine parts of `compare` take nine minutes on two slow cores.
+        minutes_max: 40,
         run: |run| accept::run_short(&run.log, run.deadline),
     },
     Stage {
