@@ -1,6 +1,8 @@
 //! Stores that are full, hang, are emptied or are wrong.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
 
 use super::{Site, files, start_backed_up, start_with_window, until};
 use crate::filesystem::{Filesystem, MIB};
@@ -59,16 +61,25 @@ fn a_full_store_frees_itself_after_a_deletion_and_after_a_shorter_window_also_ac
     );
     site.backed_up();
 
+    let is_large = |chunk: &PathBuf| chunk.metadata().is_ok_and(|file| file.len() > 100_000);
+    until("the trimmed records leave the store", || {
+        let chunks = files(&site.store, "/chunks/").into_iter().filter(is_large);
+        let topics = chunks.map(|chunk| chunk.ancestors().nth(3).unwrap().to_owned());
+        topics.collect::<BTreeSet<_>>().len() <= 2
+    });
     disk.free();
     disk.fill_completely();
-    site.source.run("produce orders", "b\n");
+    // Sweeps keep freeing small objects, so only a large write has to wait for the deletion.
+    let half = &large[..large.len() / 2];
+    site.source.run("produce orders", &format!("{half}b\n"));
     until_problem(&site.source, "No space left on device");
     site.source.kill();
     site.source = start_with_window(&site.dir.path().join("source"), &site.store, 1_000);
     site.source.run("topic delete deleted --backup-wait 0s", "");
     site.backed_up();
     site.restore("orders");
-    assert!(read(&site.target, "orders").ends_with("x 2000=a 2001=b"));
+    let restored = read(&site.target, "orders");
+    assert!(restored.contains("x 2000=a 2001=x") && restored.ends_with("x 3001=b"));
 }
 
 #[test]
