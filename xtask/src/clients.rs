@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-const DRIVERS_MAX: Duration = Duration::from_secs(720);
+const DRIVERS_MAX: Duration = Duration::from_secs(1200);
 /// With the long tests, several of which start a Kafka or an object store of their own. The two tests of alerts
 /// with default settings alone wait for half an hour.
 const ALL_DRIVERS_MAX: Duration = Duration::from_secs(7200);

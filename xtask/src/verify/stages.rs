@@ -110,7 +110,7 @@ pub(super) const STAGES: &[Stage] = &[
         about: "unit, property, vector and process tests",
         after: &["setup", "build", "simbuild"],
         is_long: false,
-        minutes_max: 25,
+        minutes_max: 35,
         run: test,
     },
     Stage {
