@@ -23,8 +23,7 @@
 //! ```
 //! A reassignment that can complete does so before a leader is chosen (`reassignment.rs`). Keeps I3: the leader epoch
 //! rises whenever the leader changes, also to none, or a replica is removed. Keeps I5: no inactive broker leads or is
-//! in an ISR,
-//! because the caller removes it from the target ISR.
+//! in an ISR, because the caller removes it from the target ISR.
 
 use chronik_types::NodeId;
 use chronik_variants::BrokenVariant;
