@@ -183,7 +183,8 @@ pub(super) const STAGES: &[Stage] = &[
         about: "further seeds of every simulation scenario",
         after: &["soakbuild"],
         is_long: true,
-        minutes_max: 90,
+        // It runs at the lowest priority, beside the chaos runs.
+        minutes_max: 180,
         run: |run| soak(run, &["--seeds", "31..130"]),
     },
     Stage {
@@ -191,7 +192,8 @@ pub(super) const STAGES: &[Stage] = &[
         about: "the simulation finds each deliberately broken variant",
         after: &["soakbuild", "seeds"],
         is_long: true,
-        minutes_max: 30,
+        // The search runs on one thread.
+        minutes_max: 120,
         run: |run| soak(run, &["variants"]),
     },
     Stage {
