@@ -32,6 +32,8 @@ pub struct Nodes<'w, 's> {
     clients: &'w Clients,
     /// How many clients the test has had.
     asked: u32,
+    /// What [`Self::close_port`] has closed.
+    closed_ports: Faults,
 }
 
 /// Has one node or three do what `steps` say.
@@ -98,6 +100,7 @@ fn run_with(
             world,
             clients,
             asked: 0,
+            closed_ports: Faults::default(),
         })
     })
 }
@@ -167,9 +170,9 @@ impl Nodes<'_, '_> {
     pub fn close_port(&mut self, from: NodeId, to: NodeId) {
         let world = &self.world;
         let [from, to] = [from, to].map(|node| world.sim.lookup(world.machines[place(node)].name));
-        let mut network = Faults::default();
-        network.links.push((from, to, LinkFault::PortClosed));
-        faults::set(INTERNAL_PORT, &world.rng, network);
+        let closed = &mut self.closed_ports;
+        closed.links.push((from, to, LinkFault::PortClosed));
+        faults::set(INTERNAL_PORT, &world.rng, closed.clone());
     }
 
     /// All nodes have this setting from their next start on.
