@@ -18,10 +18,9 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-const DRIVERS_MAX: Duration = Duration::from_secs(1200);
 /// With the long tests, several of which start a Kafka or an object store of their own. The two tests of alerts
 /// with default settings alone wait for half an hour.
-const ALL_DRIVERS_MAX: Duration = Duration::from_secs(7200);
+pub(crate) const ALL_DRIVERS_MAX: Duration = Duration::from_secs(7200);
 const BUILD_MAX: Duration = Duration::from_secs(900);
 
 /// Settings of the broker that is started for a run, under Kafka's names: groups that form at once,
@@ -104,6 +103,8 @@ pub(crate) struct Options {
     pub(crate) single_node_only: bool,
     /// Whether to leave out the long tests, as the gate does.
     pub(crate) is_short: bool,
+    /// For each run of the drivers.
+    pub(crate) deadline: Duration,
 }
 
 /// For a person: the drivers' lines go to standard output.
@@ -126,6 +127,7 @@ pub(crate) fn run_shown(
         record,
         single_node_only: false,
         is_short: false,
+        deadline: ALL_DRIVERS_MAX,
     };
     let result = run(&options, &log);
     print!("{}", std::fs::read_to_string(&log).unwrap_or_default());
@@ -363,11 +365,7 @@ fn drive_python(
     for name in options.only.iter().filter(|name| !rdkafka::ours(name)) {
         drivers.args(["--only", name]);
     }
-    let deadline = match options.is_short {
-        true => DRIVERS_MAX,
-        false => ALL_DRIVERS_MAX,
-    };
-    let result = run_logged(&mut drivers, log, deadline);
+    let result = run_logged(&mut drivers, log, options.deadline);
     let _ = std::fs::remove_dir_all(&work);
     result
 }

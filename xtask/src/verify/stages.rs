@@ -46,6 +46,9 @@ const TIDY: Stage = Stage {
 /// A cold build of the simulator gets the CPU only after that of the node.
 pub(super) const BUILD_MINUTES_MAX: u64 = 45;
 
+/// With `--full` the long client tests run too, and [`clients::ALL_DRIVERS_MAX`] applies instead.
+const CLIENTS_MINUTES_MAX: u64 = 20;
+
 /// Downloads overlap the builds. No build runs beside the process tests: they use session timeouts of
 /// two seconds, which a sync behind a linker's writes can exceed. The simulation writes
 /// little, and takes at low priority the CPU time that those tests leave. Then the client suites run,
@@ -118,7 +121,7 @@ pub(super) const STAGES: &[Stage] = &[
         about: "third-party clients against three nodes",
         after: &["setup", "build", "test"],
         is_long: false,
-        minutes_max: 12,
+        minutes_max: CLIENTS_MINUTES_MAX,
         run: |run| clients(run, true),
     },
     Stage {
@@ -126,7 +129,7 @@ pub(super) const STAGES: &[Stage] = &[
         about: "the client tests that need a single node; with --full, all of them",
         after: &["setup", "build", "test"],
         is_long: false,
-        minutes_max: 12,
+        minutes_max: CLIENTS_MINUTES_MAX,
         run: |run| clients(run, false),
     },
     Stage {
@@ -634,6 +637,10 @@ fn clients(run: &Run, cluster: bool) -> Result<(), String> {
         // The others have just run against three nodes.
         single_node_only: !cluster && !run.is_full,
         is_short: !run.is_full,
+        deadline: match run.is_full {
+            true => clients::ALL_DRIVERS_MAX,
+            false => run.deadline,
+        },
     };
     clients::run(&options, &run.log)
 }
