@@ -35,6 +35,7 @@ mod node_log;
 pub mod node_scenario;
 mod operation;
 mod panics;
+pub mod parallel;
 mod recorder;
 mod registry;
 mod roster;

@@ -6,6 +6,7 @@
 //! does not count. Absent: the bugs themselves (`chronik-variants`).
 
 use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use chronik_variants::BrokenVariant;
 use chronik_verify::Anomaly;
@@ -143,15 +144,16 @@ pub struct Finding {
     pub violation: String,
 }
 
-/// Searches for variants, and runs each seed of the unbroken node at most once.
+/// Searches for variants, from any number of threads.
 #[derive(Debug, Default)]
 pub struct Search {
-    clean: BTreeSet<(Scenario, u64)>,
+    /// The seeds that have passed without a variant, and need not run that way again.
+    clean: Mutex<BTreeSet<(Scenario, u64)>>,
 }
 
 impl Search {
     /// Runs the case's seeds up to the first finding. The error says why there is none.
-    pub fn find(&mut self, case: &Case) -> Result<Finding, String> {
+    pub fn find(&self, case: &Case) -> Result<Finding, String> {
         let scenario = case.scenario.name();
         let first = if case.scenario == Scenario::Damage {
             case.seeds
@@ -163,20 +165,23 @@ impl Search {
             let Some(violation) = evidence(&case.variant.run(run)) else {
                 continue;
             };
-            if !self.clean.contains(&(case.scenario, seed))
-                && let Some(own) = run().violations.first()
-            {
+            let is_clean = self.clean().contains(&(case.scenario, seed));
+            if !is_clean && let Some(own) = run().violations.first() {
                 return Err(format!(
                     "{scenario} seed {seed} fails without the variant: {own}"
                 ));
             }
-            self.clean.insert((case.scenario, seed));
+            self.clean().insert((case.scenario, seed));
             return Ok(Finding { seed, violation });
         }
         Err(format!(
             "{scenario} seeds {first} to {} do not show it",
             case.seeds
         ))
+    }
+
+    fn clean(&self) -> MutexGuard<'_, BTreeSet<(Scenario, u64)>> {
+        self.clean.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

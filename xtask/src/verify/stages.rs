@@ -195,7 +195,6 @@ pub(super) const STAGES: &[Stage] = &[
         about: "the simulation finds each deliberately broken variant",
         after: &["soakbuild", "seeds"],
         is_long: true,
-        // The search runs on one thread.
         minutes_max: 120,
         run: |run| soak(run, &["variants"]),
     },

@@ -1,18 +1,16 @@
 //! `sim`: runs seeds of the simulation.
 //!
-//! Seeds run side by side, one in a thread, and are told in their order. Standard output holds what the
+//! Seeds, and the searches for variants, run in parallel and are printed in their order. Standard output holds what the
 //! seeds determine and nothing else; progress and durations go to standard error. Ends with 0 if all is well, 1 after a violation,
 //! 2 after a usage error. `sim variants` ends with 1 if a broken variant is not found.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::process::ExitCode;
-use std::sync::{Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use chronik_sim::cluster_scenario::Kind;
 use chronik_sim::variants::{self, CASES, Case};
-use chronik_sim::{Report, Scenario};
+use chronik_sim::{Report, Scenario, parallel};
 use tracing::Level;
 
 const USAGE: &str = "usage: sim [node | cluster | transactions | absences | groups | registry | backup | migration | damage | matrix | mistakes | all-mistakes | lost-tail | liveness | flapping] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
@@ -75,23 +73,25 @@ fn search_variants(names: impl Iterator<Item = String>) -> Result<ExitCode, Stri
     if cases.is_empty() {
         cases.extend(CASES);
     }
-    let (mut search, mut missed) = (variants::Search::default(), 0);
-    for case in &cases {
-        let (name, scenario, begun) = (case.name, case.scenario.name(), Instant::now());
-        match search.find(case) {
+    let (search, mut missed) = (variants::Search::default(), 0);
+    let find = |case: &'static Case| {
+        let begun = Instant::now();
+        let found = search.find(case);
+        eprintln!("{}: {:.1?}", case.name, begun.elapsed());
+        (case, found)
+    };
+    parallel::map_in_order(cores(), cases.iter().copied(), find, |(case, found)| {
+        let (name, scenario, seeds) = (case.name, case.scenario.name(), case.seeds);
+        match found {
             Ok(variants::Finding { seed, violation }) => {
-                println!(
-                    "{name}: found by {scenario} seed {seed} of {}: {violation}",
-                    case.seeds
-                );
+                println!("{name}: found by {scenario} seed {seed} of {seeds}: {violation}");
             }
             Err(reason) => {
                 println!("{name}: NOT FOUND: {reason}");
                 missed += 1;
             }
         }
-        eprintln!("{name}: {:.1?}", begun.elapsed());
-    }
+    });
     println!("{} of {} variants found", cases.len() - missed, cases.len());
     Ok(ExitCode::from(u8::from(missed > 0)))
 }
@@ -115,7 +115,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
         ],
         seeds: 1..=20,
         time: None,
-        jobs: std::thread::available_parallelism().map_or(1, usize::from),
+        jobs: cores(),
         log: false,
         level: Level::INFO,
         only: None,
@@ -177,8 +177,9 @@ fn number(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| format!("{text:?} is no number"))
 }
 
-/// A seed's place among all, and what came of it.
-type Ended = (usize, Scenario, u64, Report, Duration);
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
 
 fn run_all(asked: &Asked) -> ExitCode {
     let begun = Instant::now();
@@ -186,21 +187,19 @@ fn run_all(asked: &Asked) -> ExitCode {
         let scenarios = asked.scenarios.iter();
         scenarios.map(move |scenario| (*scenario, seed))
     });
-    let runs = Mutex::new(runs.enumerate());
-    let next = || {
-        let is_over = asked.time.is_some_and(|time| begun.elapsed() >= time);
-        let mut runs = runs.lock().unwrap_or_else(PoisonError::into_inner);
-        runs.next().filter(|_| !is_over)
-    };
-    let (sender, ended) = mpsc::channel();
-    let failed = std::thread::scope(|threads| {
-        for _ in 0..asked.jobs {
-            let sender = sender.clone();
-            threads.spawn(|| work(asked, next, sender));
-        }
-        drop(sender);
-        tell_in_order(asked, &ended)
-    });
+    let runs = runs.take_while(|_| asked.time.is_none_or(|time| begun.elapsed() < time));
+    let mut failed = Vec::new();
+    parallel::map_in_order(
+        asked.jobs,
+        runs,
+        |(scenario, seed)| (scenario.name(), seed, run_one(asked, scenario, seed)),
+        |(name, seed, report)| {
+            print(name, seed, &report, asked);
+            if !report.violations.is_empty() {
+                failed.push(format!("{name} {seed}"));
+            }
+        },
+    );
     let taken = begun.elapsed();
     eprintln!("{taken:.1?} in all");
     if failed.is_empty() {
@@ -215,38 +214,12 @@ fn run_all(asked: &Asked) -> ExitCode {
     }
 }
 
-/// Runs one after the other as long as there are any.
-fn work(
-    asked: &Asked,
-    next: impl Fn() -> Option<(usize, (Scenario, u64))>,
-    ended: mpsc::Sender<Ended>,
-) {
-    while let Some((place, (scenario, seed))) = next() {
-        let begun = Instant::now();
-        let run = || scenario.run(seed, asked.only, asked.level);
-        let report = asked.variant.map_or_else(run, |case| case.variant.run(run));
-        let run = (place, scenario, seed, report, begun.elapsed());
-        if ended.send(run).is_err() {
-            return;
-        }
-    }
-}
-
-/// Prints what has ended; which runs found violations.
-fn tell_in_order(asked: &Asked, ended: &mpsc::Receiver<Ended>) -> Vec<String> {
-    let (mut waiting, mut next, mut failed) = (BTreeMap::new(), 0, Vec::new());
-    for (place, scenario, seed, report, taken) in ended {
-        eprintln!("{} {seed}: {taken:.1?}", scenario.name());
-        waiting.insert(place, (scenario, seed, report));
-        while let Some((scenario, seed, report)) = waiting.remove(&next) {
-            next += 1;
-            print(scenario.name(), seed, &report, asked);
-            if !report.violations.is_empty() {
-                failed.push(format!("{} {seed}", scenario.name()));
-            }
-        }
-    }
-    failed
+fn run_one(asked: &Asked, scenario: Scenario, seed: u64) -> Report {
+    let begun = Instant::now();
+    let run = || scenario.run(seed, asked.only, asked.level);
+    let report = asked.variant.map_or_else(run, |case| case.variant.run(run));
+    eprintln!("{} {seed}: {:.1?}", scenario.name(), begun.elapsed());
+    report
 }
 
 fn print(name: &str, seed: u64, report: &Report, asked: &Asked) {
