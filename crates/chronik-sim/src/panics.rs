@@ -1,6 +1,10 @@
 //! Panics of this thread, also those that a node catches and survives.
 //!
 //! All hosts of a simulation run in one thread, so what its panics say belongs to its run.
+//!
+//! A panic in a task that nothing guards, such as one of openraft's, can abort the process. turmoil has tokio cancel
+//! the host's other tasks then, and tokio panics again whenever one of them wakes another. The first message on
+//! standard error is the cause; with `sim --jobs 1`, its seed is the one after the last that was printed.
 
 use std::cell::RefCell;
 use std::sync::Once;

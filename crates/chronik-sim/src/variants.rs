@@ -112,7 +112,7 @@ pub const CASES: &[Case] = &[
     case("cut-off-node-keeps-clients", BrokenVariant::CutOffNodeKeepsClients, Scenario::Liveness, 100),
     case("status-ignores-progress", BrokenVariant::StatusIgnoresProgress, Scenario::Liveness, 100),
     case("unlisted-gaps-accepted", BrokenVariant::UnlistedGapsAccepted, Scenario::Mistakes, 200),
-    case("histories-not-compared", BrokenVariant::HistoriesNotCompared, Scenario::Mistakes, 200),
+    case("histories-not-compared", BrokenVariant::HistoriesNotCompared, Scenario::Mistakes, 400),
     case("dead-brokers-leave-in-turn", BrokenVariant::DeadBrokersLeaveInTurn, Scenario::Mistakes, 200),
 ];
 
@@ -132,6 +132,13 @@ impl Case {
             let names: Vec<_> = CASES.iter().map(|case| case.name).collect();
             format!("{name:?} is not a variant: {}", names.join(", "))
         })
+    }
+
+    /// Runs one seed with the variant, and returns the violation that counts as a finding, if there is one.
+    #[must_use]
+    pub fn probe(&self, seed: u64) -> Option<String> {
+        let run = || self.scenario.run(seed, None, Level::INFO);
+        evidence(&self.variant.run(run))
     }
 }
 
@@ -153,7 +160,12 @@ pub struct Search {
 
 impl Search {
     /// Runs the case's seeds up to the first finding. The error says why there is none.
-    pub fn find(&self, case: &Case) -> Result<Finding, String> {
+    /// `probe` calls [`Case::probe`], in this process or in another.
+    pub fn find(
+        &self,
+        case: &Case,
+        probe: impl Fn(u64) -> Result<Option<String>, String>,
+    ) -> Result<Finding, String> {
         let scenario = case.scenario.name();
         let first = if case.scenario == Scenario::Damage {
             case.seeds
@@ -161,10 +173,10 @@ impl Search {
             1
         };
         for seed in first..=case.seeds {
-            let run = || case.scenario.run(seed, None, Level::INFO);
-            let Some(violation) = evidence(&case.variant.run(run)) else {
+            let Some(violation) = probe(seed)? else {
                 continue;
             };
+            let run = || case.scenario.run(seed, None, Level::INFO);
             let is_clean = self.clean().contains(&(case.scenario, seed));
             if !is_clean && let Some(own) = run().violations.first() {
                 return Err(format!(

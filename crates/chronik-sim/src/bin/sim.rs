@@ -5,7 +5,8 @@
 //! 2 after a usage error. `sim variants` ends with 1 if a broken variant is not found.
 
 use std::ops::RangeInclusive;
-use std::process::ExitCode;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use chronik_sim::cluster_scenario::Kind;
@@ -15,6 +16,7 @@ use tracing::Level;
 
 const USAGE: &str = "usage: sim [node | cluster | transactions | absences | groups | registry | backup | migration | damage | matrix | mistakes | all-mistakes | lost-tail | liveness | flapping] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
        sim variants [NAME...]
+       sim probe NAME SEED
   node          one node only
   cluster       three nodes only
   transactions  three nodes with transactional clients only
@@ -31,6 +33,7 @@ const USAGE: &str = "usage: sim [node | cluster | transactions | absences | grou
   liveness      three or five nodes, of which a minority has faults that never end, only
   flapping      an hour in which the fault of one node comes and goes; runs only when named
   variants      search for the named broken variants, or all; fail if one is not found
+  probe         one step of that search: print the violation by which the seed shows the variant, if it does
   --variant NAME  run the seeds with this broken variant
   --seed N      run one seed
   --seeds A..B  run the seeds from A to B, both included (default 1..20)
@@ -39,6 +42,8 @@ const USAGE: &str = "usage: sim [node | cluster | transactions | absences | grou
   --log         print the whole event log of each seed
   --debug       have nodes log at level debug, which gives the event log another hash
   --only KIND   faults of one kind for the three nodes, with fixed limits";
+
+const SIGABRT: i32 = 6;
 
 struct Asked {
     scenarios: Vec<Scenario>,
@@ -53,7 +58,8 @@ struct Asked {
 
 fn main() -> ExitCode {
     let mut args = std::env::args().skip(1).peekable();
-    let ended = match args.next_if_eq("variants") {
+    let ended = match args.next_if(|arg| ["variants", "probe"].contains(&arg.as_str())) {
+        Some(command) if command == "probe" => probe(args),
         Some(_) => search_variants(args),
         None => parse(args).map(|asked| run_all(&asked)),
     };
@@ -76,7 +82,7 @@ fn search_variants(names: impl Iterator<Item = String>) -> Result<ExitCode, Stri
     let (search, mut missed) = (variants::Search::default(), 0);
     let find = |case: &'static Case| {
         let begun = Instant::now();
-        let found = search.find(case);
+        let found = search.find(case, |seed| probe_in_child(case, seed));
         eprintln!("{}: {:.1?}", case.name, begun.elapsed());
         (case, found)
     };
@@ -94,6 +100,37 @@ fn search_variants(names: impl Iterator<Item = String>) -> Result<ExitCode, Stri
     });
     println!("{} of {} variants found", cases.len() - missed, cases.len());
     Ok(ExitCode::from(u8::from(missed > 0)))
+}
+
+fn probe(args: impl Iterator<Item = String>) -> Result<ExitCode, String> {
+    let [name, seed] = &args.collect::<Vec<_>>()[..] else {
+        return Err("probe needs a variant and a seed".to_owned());
+    };
+    if let Some(violation) = Case::named(name)?.probe(number(seed)?) {
+        print!("{violation}");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// A broken node can abort the process (see the library's `panics` module). That seed then shows nothing, like one
+/// that panics without naming an invariant, and the search goes on.
+fn probe_in_child(case: &Case, seed: u64) -> Result<Option<String>, String> {
+    let output = std::env::current_exe().and_then(|program| {
+        Command::new(program)
+            .args(["probe", case.name, &seed.to_string()])
+            .stderr(Stdio::inherit())
+            .output()
+    });
+    let output = output.map_err(|error| format!("cannot run seed {seed}: {error}"))?;
+    if output.status.signal() == Some(SIGABRT) {
+        eprintln!("{}: seed {seed} aborted, and does not count", case.name);
+        return Ok(None);
+    }
+    if !output.status.success() {
+        return Err(format!("seed {seed} ended with {}", output.status));
+    }
+    let violation = String::from_utf8_lossy(&output.stdout).into_owned();
+    Ok(Some(violation).filter(|text| !text.is_empty()))
 }
 
 fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {

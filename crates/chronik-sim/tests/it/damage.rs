@@ -1,6 +1,8 @@
 //! The matrix of damaged files, and the two defences against a lost tail.
 
-use chronik_sim::variants::{CASES, Case, Search};
+use std::process::Command;
+
+use chronik_sim::variants::{CASES, Case};
 use chronik_sim::{Report, Scenario};
 use tracing::Level;
 
@@ -21,9 +23,14 @@ fn no_damaged_file_costs_a_record() {
 /// A new kind of file renumbers the cells. `cargo xtask sim matrix --variant NAME` finds a variant's new seed.
 #[test]
 fn each_broken_variant_names_a_cell_that_shows_it() {
-    for case in CASES.iter().filter(|it| it.scenario == Scenario::Damage) {
-        assert_eq!(Search::default().find(case).err(), None, "{}", case.name);
-    }
+    let cases = CASES.iter().filter(|it| it.scenario == Scenario::Damage);
+    let names: Vec<_> = cases.map(|case| case.name).collect();
+    let mut search = Command::new(env!("CARGO_BIN_EXE_sim"));
+    let output = search.arg("variants").args(&names).output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{printed}");
+    let found = printed.lines().filter_map(|it| it.split_once(": found by"));
+    assert_eq!(Vec::from_iter(found.map(|(name, _)| name)), names);
 }
 
 /// A sample; `cargo xtask sim all-mistakes` runs all cells.
