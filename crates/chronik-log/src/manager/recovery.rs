@@ -734,3 +734,37 @@ fn remove_clean_mark(shared: &Shared) -> Result<(), FileError> {
         _ => Ok(()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use chronik_io::fs::{Disk, SimDisk};
+    use chronik_types::{PartitionId, TopicId, Uuid};
+
+    use super::*;
+    use crate::manager::remover::tests::shared_on;
+
+    #[test]
+    fn a_leftover_and_a_deleted_partition_are_each_queued_once() {
+        let disk = SimDisk::new();
+        for dir in ["/old-0.1-delete", "/orders-3", "/kept-0"] {
+            disk.create_dir_all(Path::new(dir)).unwrap();
+        }
+        let id = LogId {
+            topic_id: TopicId::new(Uuid::from_bytes([7; 16])),
+            partition: PartitionId::new(3),
+        };
+        let mut scanned = Scanned::default();
+        let name = TopicName::new("orders").unwrap();
+        scanned.deleted.insert(id, name);
+        let shared = shared_on(&disk);
+        delete_directories(&shared, &scanned, &[], false).unwrap();
+        let queued = shared.remover.take_deletions();
+        let names = queued.iter().map(|deletion| match deletion {
+            Deletion::Directory { renamed, was } => was.as_ref().unwrap_or(renamed),
+            Deletion::File(path) => panic!("{} is queued", path.display()),
+        });
+        assert_eq!(Vec::from_iter(names), ["old-0.1-delete", "orders-3"]);
+    }
+}

@@ -144,7 +144,7 @@ impl Remover {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use bytes::Bytes;
     use chronik_io::fs::{Disk, SimDisk};
     use chronik_io::{Clock, Env, Exit, Rng};
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
     use crate::config::{Layout, LogManagerOptions};
 
-    fn shared_on(disk: &SimDisk) -> Arc<Shared> {
+    pub(in crate::manager) fn shared_on(disk: &SimDisk) -> Arc<Shared> {
         let env = Env {
             disk: disk.incarnation(),
             clock: Clock::simulated(Timestamp::from_millis(0)),
