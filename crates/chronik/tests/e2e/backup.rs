@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use chronik_client::{Assignor, Membership, MembershipOptions};
+use chronik_client::{Assignor, Connection, Membership, MembershipOptions};
 use chronik_protocol::Codec;
 use chronik_types::TransactionVersion;
 use serde_json::{Value, json};
@@ -442,9 +442,7 @@ fn a_store_with_several_other_clusters_needs_a_choice() {
 #[tokio::test]
 async fn a_compacted_topic_keeps_its_tombstones_for_the_backup_which_stays_small() {
     let site = Site::new();
-    let connection = chronik_client::Connection::connect(&site.source.kafka)
-        .await
-        .unwrap();
+    let connection = Connection::connect(&site.source.kafka).await.unwrap();
     let configs = [
         ("cleanup.policy", "compact"),
         ("segment.ms", "1"),
@@ -504,52 +502,43 @@ async fn a_compacted_topic_keeps_its_tombstones_for_the_backup_which_stays_small
     released.expect("the tombstone is removed after its upload");
 }
 
+/// Writes batches of one size to a new topic `orders`, and waits until the backup has them.
+async fn back_up_batches(site: &Site, count: u8, bytes: usize) {
+    let connection = Connection::connect(&site.source.kafka).await.unwrap();
+    wire::create_topic(&connection, "orders", &[]).await;
+    for number in 0..count {
+        let batch = wire::batch(Codec::None, &vec![number; bytes]);
+        let written = wire::produce(&connection, "orders", batch).await;
+        assert_eq!(written, Some((0, i64::from(number))));
+    }
+    site.backed_up();
+}
+
+async fn assert_restored_whole(site: &Site, target: &Node) {
+    site.restore_into(target, "orders").json(0);
+    let source = Connection::connect(&site.source.kafka).await.unwrap();
+    let target = Connection::connect(&target.kafka).await.unwrap();
+    assert!(wire::read_all(&target, "orders").await == wire::read_all(&source, "orders").await);
+}
+
 #[tokio::test]
 async fn a_log_of_several_chunks_is_restored_whole() {
     let site = Site::new();
-    let connection = chronik_client::Connection::connect(&site.source.kafka)
-        .await
-        .unwrap();
-    wire::create_topic(&connection, "orders", &[]).await;
-    for number in 0..40 {
-        let batch = wire::batch(Codec::None, &vec![number; 1_000_000]);
-        assert_eq!(
-            wire::produce(&connection, "orders", batch).await.unwrap().0,
-            0
-        );
-    }
-    site.backed_up();
+    back_up_batches(&site, 40, 1_000_000).await;
     let sizes = files(&site.store, "/chunks/")
         .into_iter()
         .map(|it| it.metadata().unwrap().len());
     assert!(sizes.max().unwrap() < 18 << 20);
-    site.restore("orders");
-    let target = chronik_client::Connection::connect(&site.target.kafka)
-        .await
-        .unwrap();
-    assert!(wire::read_all(&target, "orders").await == wire::read_all(&connection, "orders").await);
+    assert_restored_whole(&site, &site.target).await;
 }
 
 #[tokio::test]
 async fn a_restore_finds_the_size_of_requests_that_its_target_accepts() {
     let site = Site::new();
-    let connection = chronik_client::Connection::connect(&site.source.kafka)
-        .await
-        .unwrap();
-    wire::create_topic(&connection, "orders", &[]).await;
-    for number in 0..100 {
-        let batch = wire::batch(Codec::None, &vec![number; 30_000]);
-        let written = wire::produce(&connection, "orders", batch).await;
-        assert_eq!(written, Some((0, i64::from(number))));
-    }
-    site.backed_up();
+    back_up_batches(&site, 100, 30_000).await;
     let limit = ["--set", "socket.request.max.bytes=100000"];
     let small = Node::start_with(&site.dir.path().join("small"), &limit);
-    site.restore_into(&small, "orders").json(0);
-    let target = chronik_client::Connection::connect(&small.kafka)
-        .await
-        .unwrap();
-    assert!(wire::read_all(&target, "orders").await == wire::read_all(&connection, "orders").await);
+    assert_restored_whole(&site, &small).await;
 }
 
 /// `samples/make_backup.sh` made it. Its partition `paged-0` has more chunks than a manifest lists.
