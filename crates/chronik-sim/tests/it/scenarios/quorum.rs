@@ -1,5 +1,8 @@
 //! A silent node, and a lost majority.
 
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use chronik_client::Connection;
@@ -10,7 +13,7 @@ use chronik_sim::Stuck;
 use chronik_sim::steered::Nodes;
 use tracing::Level;
 
-use super::{ALL, PAUSE, connect, in_any_order, make, read, run, write};
+use super::{ALL, connect, in_any_order, make, read, run, write};
 
 fn write_to(nodes: &mut Nodes<'_, '_>, value: &'static str) -> Result<(), Stuck> {
     let addresses = nodes.addresses();
@@ -45,32 +48,45 @@ fn a_frozen_node_is_fenced_within_two_seconds_and_not_within_one() {
     }
 }
 
-/// A request that polled the stopped Raft node without a pause would stop the simulated clock.
+fn stop_during_describe_quorum(nodes: &mut Nodes<'_, '_>) -> Result<(), Stuck> {
+    nodes.start_all()?;
+    let controller = nodes.controller()?;
+    let last = ALL.into_iter().find(|node| *node != controller).unwrap();
+    for node in ALL.into_iter().filter(|node| *node != last) {
+        nodes.kill(node);
+    }
+    let (address, responses) = (nodes.address(last), Rc::new(Cell::new(0)));
+    let counter = Rc::clone(&responses);
+    nodes.begin(async move {
+        let connection = Connection::connect(&address).await.unwrap();
+        let request = DescribeQuorumRequest {
+            topics: vec![describe_quorum_request::TopicData {
+                topic_name: "__cluster_metadata".into(),
+                partitions: vec![Default::default()],
+            }],
+            ..Default::default()
+        };
+        while connection.call(&request, 0).await.is_ok() {
+            counter.update(|count| count + 1);
+        }
+    });
+    // Each request times out after two seconds, so the third is waiting at the stop.
+    nodes.run_for(Duration::from_secs(5))?;
+    assert_eq!(responses.get(), 2);
+    nodes.stop(last)
+}
+
+/// A request that polled the stopped Raft node without a pause would stop the simulated clock, so the deadline is real.
 #[test]
 fn a_node_stops_while_a_describe_quorum_request_waits_for_a_leader() {
-    run(1, 3, Level::INFO, |nodes| {
-        nodes.start_all()?;
-        let [last, others @ ..] = ALL;
-        let address = nodes.address(last);
-        nodes.begin(async move {
-            let connection = Connection::connect(&address).await.unwrap();
-            let request = DescribeQuorumRequest {
-                topics: vec![describe_quorum_request::TopicData {
-                    topic_name: "__cluster_metadata".into(),
-                    partitions: vec![Default::default()],
-                }],
-                ..Default::default()
-            };
-            while connection.ask(&request).await.is_ok() {
-                tokio::time::sleep(PAUSE).await;
-            }
-        });
-        for node in others {
-            nodes.kill(node);
-        }
-        nodes.run_for(Duration::from_secs(5))?;
-        nodes.stop(last)
+    let (is_running, ended) = mpsc::sync_channel::<()>(0);
+    let simulation = std::thread::spawn(move || {
+        run(1, 3, Level::INFO, stop_during_describe_quorum);
+        drop(is_running);
     });
+    let waited = ended.recv_timeout(Duration::from_secs(120));
+    assert_eq!(waited, Err(RecvTimeoutError::Disconnected), "the run hangs");
+    simulation.join().unwrap();
 }
 
 #[test]
