@@ -195,7 +195,7 @@ pub(super) const STAGES: &[Stage] = &[
         about: "the simulation finds each deliberately broken variant",
         after: &["soakbuild", "seeds"],
         is_long: true,
-        minutes_max: 120,
+        minutes_max: 60,
         run: |run| soak(run, &["variants"]),
     },
     Stage {
