@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The commits from which a cluster must be upgradable node by node: the preview, and every release.
-const OLD_COMMITS: [&str; 6] = [
+const OLD_COMMITS: [&str; 7] = [
     "67ca4b9cffb0a00e517f9a131908a8adbac9d80f",
     "58fd2c2299550bde4f6978e23f2a5c4691e3c68a",
     "bbbae4e2d697a40862af7d51ccf62ffd4efc6028",
     "1dbe90f23c36091ba85d7a0eef3a612f4fc4bac1",
     "b7d436e7950570afba739219d6a586206130fd1d",
     "214bbd4f811bc69b4d5c8efe3277bd27bd3b731b",
+    "d1b7925991c529dea5e11bcfcdc2cc6f4912a60a",
 ];
 
 /// The part of the run that starts from this binary. Only the preview has no users.

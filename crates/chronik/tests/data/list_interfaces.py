@@ -67,7 +67,13 @@ profile use p
 profile delete p
 bench mixed --records 100 --warmup 0s --partitions 1
 bench txn --records 100 --warmup 0s --partitions 1
-verify --duration 1s --partitions 1 --groups 1 --consumers 1""".splitlines()
+verify --duration 1s --partitions 1 --groups 1 --consumers 1
+topic salvage t --dry-run
+client list
+cluster events
+alerts mute group_stopped --for 1h
+alerts list
+alerts unmute group_stopped""".splitlines()
 STOPPED = """log check data
 log dump data/t-0/00000000000000000000.log
 config check empty

@@ -21,13 +21,14 @@ use crate::node::{BINARY, Node, data_dir};
 use crate::registry::{self, Registry};
 
 /// The preview, and every release.
-const LISTS: [&str; 6] = [
+const LISTS: [&str; 7] = [
     include_str!("../data/interfaces-67ca4b9.txt"),
     include_str!("../data/interfaces-58fd2c22.txt"),
     include_str!("../data/interfaces-bbbae4e2.txt"),
     include_str!("../data/interfaces-1dbe90f2.txt"),
     include_str!("../data/interfaces-b7d436e7.txt"),
     include_str!("../data/interfaces-214bbd4f.txt"),
+    include_str!("../data/interfaces-d1b79259.txt"),
 ];
 
 /// What stands before the colon, and the words after it.

@@ -300,6 +300,17 @@ fn a_directory_of_release_0_5_0_continues_its_table_and_its_backup() {
     );
 }
 
+#[test]
+fn a_directory_of_release_0_6_0_remembers_its_applied_files() {
+    let dir = unpack("release-0.6.0.tar.gz");
+    let node = continues_its_table_and_its_backup(&dir);
+    let topics = node.run("topic list", "");
+    assert!(
+        topics.contains("declared") && !topics.contains("withdrawn"),
+        "{topics}"
+    );
+}
+
 fn continues_its_table_and_its_backup(dir: &TempDir) -> Node {
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     run(BINARY, &["log", "check", &path("data")], None);

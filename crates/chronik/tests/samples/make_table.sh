@@ -21,6 +21,11 @@ chronik.remote.url = "file:///proc/self/cwd/backup"
 chronik.table.url = "file:///proc/self/cwd/lake"
 END
 mkdir backup lake
+# From release 0.6.0 on.
+if "$chronik" alerts --help >/dev/null 2>&1; then
+    echo 'topics: {declared: {partitions: 1}, withdrawn: {partitions: 1}}' >cluster.yaml
+    echo 'chronik.apply = "cluster.yaml"' >>chronik.toml
+fi
 "$chronik" start --config chronik.toml --data-dir data --listen "$CHRONIK_BOOTSTRAP" --http 127.0.0.1:0 2>node.log &
 node=$!
 trap 'kill -9 $node 2>/dev/null || true; rm -rf "$work"' EXIT
@@ -40,9 +45,15 @@ seq 100 | "$chronik" produce orders
 if "$chronik" apply --help >/dev/null 2>&1; then
     "$chronik" config set --group workers share.release.backoff.mode=exponential
 fi
+if [ -f cluster.yaml ]; then
+    "$chronik" topic delete withdrawn --force
+    "$chronik" alerts mute group_stopped --for 90d
+    # The node stores its events and mutes at intervals.
+    until grep -qs group_stopped data/diagnostics.json; do sleep 0.2; done
+fi
 "$chronik" table status --wait 120s
 "$chronik" remote status --wait 60s
 echo 101 | "$chronik" produce orders
 kill -9 $node
 wait $node || true
-tar --sparse --exclude '*.partial' -czf "$out" data backup lake chronik.toml
+tar --sparse --exclude '*.partial' -czf "$out" --exclude node.log -- *
