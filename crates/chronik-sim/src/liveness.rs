@@ -85,6 +85,37 @@ pub fn run(seed: u64, level: Level) -> Report {
     })
 }
 
+/// A third of the packets from one node to the controller are lost for 2 s in every 5, after that node was cut off for a
+/// while. Fails in some seeds: the node returns although the fault goes on, and is fenced again.
+#[must_use]
+pub fn intermittent_loss(seed: u64, level: Level) -> Report {
+    steered::run_long(steered::with_defaults(seed), 3, level, |nodes| {
+        let mut run = Run::start(nodes, "10")?;
+        let workload = run.start_workload()?;
+        let controller = run.nodes.controller()?;
+        let other = NodeId::new(controller.get() % 3 + 1);
+        let lossy = Ailment {
+            node: controller,
+            kind: Kind::Links(LinkFault::Lossy(32), Direction::Inbound),
+            peers: vec![other],
+            rhythm: Some((Duration::from_millis(2045), Duration::from_millis(5314))),
+        };
+        let cut = run.ailment(other, Kind::Links(LinkFault::Cut, Direction::Inbound));
+        run.may_fence_majority = true;
+        run.suffer(&[lossy.clone(), cut], Duration::from_millis(4600))?;
+        let began = run.nodes.elapsed();
+        let lasting = [lossy];
+        run.suffer(&lasting, INTERMITTENT_BOUND)?;
+        run.count_elections(&lasting, OBSERVATION, ELECTIONS_MAX)?;
+        check_progress(
+            &workload.observed.borrow(),
+            began,
+            BOUND * 2,
+            run.nodes.elapsed(),
+        )
+    })
+}
+
 /// An hour in which the links or the disk of one node fail again and again. The seed chooses how often.
 #[must_use]
 pub fn flapping(seed: u64, level: Level) -> Report {

@@ -34,6 +34,8 @@ pub enum Scenario {
     Liveness,
     /// [`liveness::flapping`]
     Flapping,
+    /// [`liveness::intermittent_loss`]
+    IntermittentLoss,
 }
 
 impl Scenario {
@@ -54,6 +56,7 @@ impl Scenario {
             Self::Mistakes => "mistakes",
             Self::Liveness => "liveness",
             Self::Flapping => "flapping",
+            Self::IntermittentLoss => "intermittent-loss",
         }
     }
 
@@ -74,6 +77,7 @@ impl Scenario {
             Self::Mistakes => damage::mistakes::run(seed, level),
             Self::Liveness => liveness::run(seed, level),
             Self::Flapping => liveness::flapping(seed, level),
+            Self::IntermittentLoss => liveness::intermittent_loss(seed, level),
         }
     }
 }

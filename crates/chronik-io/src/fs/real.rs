@@ -174,12 +174,12 @@ impl Disk for RealDisk {
 
     fn sync_files(&self, files: Vec<Arc<dyn File>>) -> IoFuture<()> {
         self.pool
-            .run(Urgency::Background, move || sync_descriptors(&files))
+            .run(Urgency::Background, move || sync_or_evict(&files))
     }
 
     fn commit_files(&self, files: Vec<Arc<dyn File>>) -> IoFuture<()> {
         self.pool
-            .run(Urgency::Commit, move || sync_descriptors(&files))
+            .run(Urgency::Commit, move || sync_or_evict(&files))
     }
 
     #[cfg(target_os = "linux")]
@@ -409,14 +409,16 @@ impl File for RealFile {
 
     fn sync(&self) -> IoFuture<()> {
         let fd = Arc::clone(&self.fd);
-        self.pool.run(Urgency::Background, move || sync_data(&fd))
+        self.pool.run(Urgency::Background, move || {
+            sync_data(&fd).inspect_err(|_| evict(&fd))
+        })
     }
 
     fn commit(&self, bufs: Vec<Bytes>, offset: u64) -> IoFuture<()> {
         let fd = Arc::clone(&self.fd);
         self.pool.run(Urgency::Commit, move || {
             write_all(&fd, &bufs, offset)?;
-            sync_data(&fd)
+            sync_data(&fd).inspect_err(|_| evict(&fd))
         })
     }
 
@@ -610,6 +612,24 @@ fn sync_descriptors(files: &[Arc<dyn File>]) -> io::Result<()> {
         by_device.insert(rustix::fs::fstat(fd)?.st_dev, fd);
     }
     by_device.values().try_for_each(sync_data)
+}
+
+/// After a failed sync, Linux keeps the unwritten pages as if they were clean. The next start would take them for the
+/// disk's contents, and no later sync would write them.
+fn evict(fd: impl AsFd) {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::fs::fadvise(fd, 0, None, rustix::fs::Advice::DontNeed);
+    #[cfg(not(target_os = "linux"))]
+    let _ = fd;
+}
+
+fn sync_or_evict(files: &[Arc<dyn File>]) -> io::Result<()> {
+    sync_descriptors(files).inspect_err(|_| {
+        files
+            .iter()
+            .filter_map(|file| file.descriptor())
+            .for_each(evict)
+    })
 }
 
 fn open_directory(path: &Path) -> io::Result<OwnedFd> {

@@ -172,6 +172,13 @@ impl JournalFile {
         write_zeros(&*self.file, 0..self.bytes).map_err(|e| FileError::new("write", &self.path, e))
     }
 
+    /// Writes the last block of an unused file again, so that the next sync makes its size durable. A sync that has failed
+    /// is not repeated by a later one, and the file may be left from such a sync.
+    pub(crate) fn rewrite_end(&self) -> Result<(), FileError> {
+        write_zeros(&*self.file, self.bytes - FRAME_ALIGN..self.bytes)
+            .map_err(|e| FileError::new("write", &self.path, e))
+    }
+
     /// Cuts an unused file to at most `bytes`.
     pub(crate) fn shrink(&mut self, bytes: u64) -> Result<(), FileError> {
         if self.bytes > bytes {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use chronik_io::fs::{OpenMode, ignores_case, remove_obsolete};
+use chronik_io::fs::{File, OpenMode, ignores_case, remove_obsolete};
 use chronik_io::sync::Mutex;
 use chronik_io::task::map_in_parallel;
 use chronik_types::TopicName;
@@ -100,9 +100,14 @@ pub(super) async fn recover(
         .await
         .map_err(|e| sync(&path, e))?;
     // From here on the new file is the journal.
-    let free = retire(shared, old)?;
+    let Retired { free, rewritten } = retire(shared, old)?;
     remove_clean_mark(shared)?;
     let (retired, unmarked) = (disk.sync_dir(&journal), disk.sync_dir(&shared.layout.root));
+    if !rewritten.is_empty() {
+        disk.sync_files(rewritten)
+            .await
+            .map_err(|e| sync(&journal, e))?;
+    }
     retired.await.map_err(|e| sync(&journal, e))?;
     unmarked.await.map_err(|e| sync(&shared.layout.root, e))?;
     shared
@@ -630,10 +635,18 @@ impl Fresh {
     }
 }
 
+/// The old journal files that can be used again.
+#[derive(Default)]
+struct Retired {
+    free: Vec<JournalFile>,
+    /// Those of them that need a sync first.
+    rewritten: Vec<Arc<dyn File>>,
+}
+
 /// Old files become free ones, of which the housekeeper removes the surplus. A damaged journal is kept aside.
-fn retire(shared: &Shared, old: Old) -> Result<Vec<JournalFile>, FileError> {
+fn retire(shared: &Shared, old: Old) -> Result<Retired, FileError> {
     let disk = &*shared.env.disk;
-    let mut free = Vec::new();
+    let mut retired = Retired::default();
     let live = old.live.into_iter().map(|file| (file, old.damaged));
     let live = live.chain(old.lost.into_iter().map(|file| (file, true)));
     for (file, keep_aside) in live.chain(old.dead.into_iter().map(|file| (file, false))) {
@@ -650,12 +663,18 @@ fn retire(shared: &Shared, old: Old) -> Result<Vec<JournalFile>, FileError> {
             && file.bytes.is_multiple_of(FRAME_ALIGN)
             && !file.has_corrupt_header()
         {
-            free.push(file);
+            // A header is written only after the whole file was synced.
+            if !matches!(file.header(), Ok(Some(_)))
+                && unless_out_of_space(file.rewrite_end())?.is_some()
+            {
+                retired.rewritten.push(Arc::clone(&file.file));
+            }
+            retired.free.push(file);
         } else {
             remove_obsolete(disk, &file.path).map_err(failed("remove"))?;
         }
     }
-    Ok(free)
+    Ok(retired)
 }
 
 /// Renames the directories of deleted partitions that are still there and schedules the removal

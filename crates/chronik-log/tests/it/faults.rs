@@ -111,6 +111,56 @@ async fn a_failed_sync_of_the_journal_ends_the_node_and_acknowledges_nothing() {
     assert_eq!(ended[0].0, ExitCode::Storage);
 }
 
+/// Found by seed 4705000 of the simulation's `node` scenario.
+#[tokio::test(start_paused = true)]
+async fn a_journal_file_whose_sync_failed_in_a_start_survives_a_later_power_cut() {
+    for checkpoints in 1..=4 {
+        let world = SimWorld::new();
+        let options = LogManagerOptions {
+            checkpoint_bytes: 4096,
+            journal_file_bytes: 64 << 10,
+            ..crate::support::options()
+        };
+        let (manager, _) = world.open_with(options.clone()).await;
+        manager
+            .create(key("t", 0), Durability::QuorumFsync, LogConfig::default())
+            .unwrap();
+        manager.flush().await;
+        manager.abort().await;
+        world.disk.kill();
+        world.disk.inject_times("*/journal/*", Fault::SyncError, 1);
+        let larger_file = LogManagerOptions {
+            journal_first_file_bytes: 1 << 20,
+            ..options.clone()
+        };
+        let failed =
+            chronik_log::LogManager::open(&world.env(), "/data".as_ref(), larger_file).await;
+        assert!(failed.is_err_and(|error| error.to_string().contains("cannot sync")));
+        world.disk.kill();
+
+        let in_use = LogManagerOptions {
+            journal_file_bytes: 1 << 20,
+            ..options
+        };
+        let (manager, _) = world.open_with(in_use.clone()).await;
+        let log = manager
+            .get(key("t", 0).topic_id, key("t", 0).partition)
+            .unwrap();
+        for _ in 0..checkpoints {
+            write(&log, 3, &[7; 5000]);
+            manager.flush().await;
+            tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        }
+        manager.abort().await;
+        world.disk.crash_losing_unsynced();
+        let (manager, _) = world.open_with(in_use).await;
+        let log = manager
+            .get(key("t", 0).topic_id, key("t", 0).partition)
+            .unwrap();
+        assert_eq!(log.offsets().log_end, Offset::new(3 * checkpoints));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_failed_sync_of_a_segment_ends_the_node() {
     let world = SimWorld::new();

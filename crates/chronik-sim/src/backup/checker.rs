@@ -453,7 +453,8 @@ impl Partition {
             })?;
         }
         if let Some((leader, (version, newest))) = leader.zip(self.manifests.last_key_value()) {
-            let (rows, end) = contents::read(leader, Offset::ZERO, leader.log.offsets().log_end);
+            let (rows, end) =
+                contents::read(&leader.log, Offset::ZERO, leader.log.offsets().log_end);
             if newest.manifest.end() <= end {
                 let (mut local, start) = (
                     contents::visible(rows.iter(), |_| true),

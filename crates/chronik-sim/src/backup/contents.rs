@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use chronik_log::PartitionLog;
 use chronik_protocol::{BatchIter, RecordIter};
 use chronik_remote::{Aborted, Manifest};
 use chronik_server::Replica;
@@ -51,10 +52,12 @@ pub(super) fn rows(batches: &Bytes) -> (Vec<Row>, Option<Offset>) {
 }
 
 /// The records of a replica from `from` up to `upto`, as far as it can be read, and where they end.
-pub(super) fn read(replica: &Replica, from: Offset, upto: Offset) -> (Vec<Row>, Offset) {
-    let (mut all, mut from) = (Vec::new(), from.max(replica.log.offsets().log_start));
+pub(super) fn read(log: &PartitionLog, from: Offset, upto: Offset) -> (Vec<Row>, Offset) {
+    let (mut all, mut from) = (Vec::new(), from.max(log.offsets().log_start));
     while from < upto
-        && let Ok(read) = replica.log.read(from, 1 << 20, upto, true)
+        && let Ok(read) = log.read(from, 1 << 20, upto, true)
+        // No CRC covers a batch's leader epoch. A flipped one would be remembered beyond its repair.
+        && log.looks_intact(from, &read)
         && let (rows, Some(end)) = rows(&read.batches)
     {
         all.extend(rows);
@@ -152,7 +155,7 @@ impl Committed {
         let cursor = self.cursors.entry(status.leader_epoch).or_default();
         if *cursor < status.high_watermark {
             let rows;
-            (rows, *cursor) = read(replica, *cursor, status.high_watermark);
+            (rows, *cursor) = read(&replica.log, *cursor, status.high_watermark);
             self.rows
                 .extend(rows.into_iter().map(|row| ((row.offset, row.epoch), row)));
         }
@@ -178,5 +181,59 @@ impl Committed {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_io::fs::SimDisk;
+    use chronik_io::{Clock, Env, Exit, Rng};
+    use chronik_log::{AppendAsLeader, LogConfig, LogManager, LogManagerOptions, PartitionKey};
+    use chronik_protocol::{BatchBuilder, Codec};
+    use chronik_types::{Durability, PartitionId, Timestamp, TopicId, TopicName, Uuid};
+
+    use super::*;
+
+    /// Found by seed 9257025 of the `backup` scenario.
+    #[tokio::test(start_paused = true)]
+    async fn a_record_is_not_remembered_with_a_flipped_leader_epoch() {
+        let disk = SimDisk::new();
+        let env = Env {
+            disk: disk.incarnation(),
+            clock: Clock::simulated(Timestamp::from_millis(0)),
+            rng: Rng::seeded(1),
+            exit: Exit::with(|_, _| {}),
+            waits: chronik_io::Waits::default(),
+        };
+        let (logs, _) = LogManager::open(&env, "/".as_ref(), LogManagerOptions::default())
+            .await
+            .unwrap();
+        let key = PartitionKey {
+            topic: TopicName::new("t").unwrap(),
+            topic_id: TopicId::new(Uuid::from_bytes([1; 16])),
+            partition: PartitionId::new(0),
+        };
+        let log = logs
+            .create(key, Durability::QuorumFsync, LogConfig::default())
+            .unwrap();
+        let mut batch = BatchBuilder::new(Codec::None);
+        // Too large for the tail cache, so that it is read from the file.
+        batch.push(0, None, Some(&vec![7; 2 << 20]), &[]).unwrap();
+        let append = AppendAsLeader {
+            now: env.clock.wall(),
+            leader_epoch: LeaderEpoch::new(0),
+            batch: batch.build().unwrap(),
+        };
+        log.append(append).unwrap();
+        log.flush_to_disk().await.unwrap();
+        for expected in [vec![], vec![0]] {
+            assert!(
+                disk.damage("/t-0/00000000000000000000.log".as_ref(), |bytes| bytes
+                    [12] ^=
+                    8)
+            );
+            let (rows, _) = read(&log, Offset::ZERO, Offset::new(1));
+            assert_eq!(Vec::from_iter(rows.iter().map(|row| row.epoch)), expected);
+        }
     }
 }
