@@ -13,10 +13,15 @@
 //! Keeps I2: records below the high watermark are truncated only after an unclean election. Absent: the log, the
 //! network, fetch sessions.
 
+mod response_check;
+
 use std::time::Duration;
 
 use chronik_types::{ErrorCode, Instant, LeaderEpoch, Offset};
 use chronik_variants::BrokenVariant;
+
+use self::response_check::ResponseCheck;
+pub use self::response_check::{Checked, FetchedBatches};
 
 /// The longest backoff after an error. It is shorter than Kafka's `replica.fetch.backoff.ms` of a second: a new leader
 /// may be the last to learn of its election, and commits nothing while its followers pause.
@@ -136,6 +141,7 @@ pub struct Follower {
     activity: Activity,
     /// The pause after the next error.
     backoff: Duration,
+    response_check: ResponseCheck,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -167,6 +173,7 @@ impl Follower {
             leader_log_start: Offset::ZERO,
             activity: Activity::Ready,
             backoff: FIRST_PAUSE,
+            response_check: ResponseCheck::default(),
         }
     }
 
@@ -223,6 +230,16 @@ impl Follower {
             durable_offset: unsynced_end.or(log.durable_end),
             high_watermark: self.high_watermark,
         })
+    }
+
+    /// Decides whether a response is passed to [`Self::on_answer`].
+    pub fn check_response(
+        &mut self,
+        answer: &FetchAnswer,
+        batches: Option<&FetchedBatches>,
+        log_end: Offset,
+    ) -> Checked {
+        self.response_check.check(answer, batches, log_end)
     }
 
     /// Handles the leader's response to `request`. Pass NETWORK_EXCEPTION if there was none.

@@ -17,7 +17,7 @@
 //! |---|---|---|
 //! | the metadata has a new leader epoch | `new` | `new` |
 //! | a newer partition epoch | `on_registration` | |
-//! | records arrive | `check_append`, append, `on_append` | `on_answer`, append, `on_changed` |
+//! | records arrive | `check_append`, append, `on_append` | `check_response`, `on_answer`, append, `on_changed` |
 //! | the journal has synced | `on_local_durable` | `next_fetch` |
 //! | a follower fetches | `check_epoch`, compare epochs, `on_fetch`, read | |
 //! | the controller answers a proposal | `on_answer` | |
@@ -44,7 +44,8 @@ pub use backlog_sync::{BacklogSync, Replicated};
 pub use cleanup::{CleanupNotice, CleanupReport, CleanupStep, Compacted};
 pub use disk_monitor::{DiskLatency, DiskMonitor};
 pub use follower::{
-    Diverging, FetchAnswer, FetchPosition, Follower, FollowerEffect, FollowerLog, Progress,
+    Checked, Diverging, FetchAnswer, FetchPosition, FetchedBatches, Follower, FollowerEffect,
+    FollowerLog, Progress,
 };
 pub use leader::LongerLog;
 pub use leader::{

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! connect ─► TLS, if set ─► hello (who, to whom, which cluster, a nonce) ─► proof of the cluster's secret, both ways
-//!   ─► requests (key, correlation, body) and answers (correlation, status, body), one class each
+//!   ─► requests (key, correlation, body) and answers (correlation, status, body), one class each, with checksums
 //! ```
 //! Each peer has one connection per channel, so that a slow request does not delay those of other channels. No request
 //! is read before the peer has proven that it belongs to this cluster, which protects I3 and I4. `chronik-raft` and the
@@ -10,6 +10,7 @@
 
 mod channel;
 pub(crate) mod connection_limits;
+mod corruption;
 pub(crate) mod frame;
 pub(crate) mod handshake;
 pub(crate) mod link;

@@ -20,6 +20,7 @@ mod compacted;
 pub(crate) mod completion;
 pub(crate) mod corruption;
 mod disks;
+pub mod flipped_bits;
 pub mod groups;
 mod keys;
 pub mod migration;
@@ -74,7 +75,10 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
     };
     run_scenario(plan, level, &load, |world, clients| {
         let schedule = shape.has_operations.then(|| Schedule::new(world, clients));
-        all(world, clients, only, schedule.as_ref())
+        all(world, clients, only, |world| match &schedule {
+            Some(schedule) => schedule.run(world, clients),
+            None => strike_all(world, only),
+        })
     })
 }
 
@@ -82,7 +86,7 @@ fn all(
     world: &mut World<'_>,
     clients: &Clients,
     only: Option<Kind>,
-    schedule: Option<&Schedule>,
+    make_faults: impl FnOnce(&mut World<'_>) -> Result<(), Stuck>,
 ) -> Result<(), Stuck> {
     // A node may be down for longer than its session lasts.
     let session = u64::try_from(world.plan.session().as_millis()).unwrap_or(0);
@@ -109,10 +113,7 @@ fn all(
         // process with its settings would be the first.
         world.until_ready()?;
     }
-    match schedule {
-        Some(schedule) => schedule.run(world, clients)?,
-        None => strike_all(world, only)?,
-    }
+    make_faults(world)?;
     world.until_ready()?;
     world.until(
         "not all partitions are led and in sync everywhere",

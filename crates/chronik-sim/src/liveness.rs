@@ -452,7 +452,7 @@ fn check_status(problems: &[String], ailments: &[Ailment], all: &[NodeId]) -> Re
             LinkFault::Cut | LinkFault::PortClosed | LinkFault::NewConnectionsDropped => "(silent)",
             LinkFault::NewConnectionsRefused => "(refused)",
             LinkFault::LargePacketsDropped => "(large_packets)",
-            LinkFault::Lossy(_) | LinkFault::Slow(_) => continue,
+            LinkFault::Lossy(_) | LinkFault::Slow(_) | LinkFault::FlipsBits(_) => continue,
         };
         require(has(link(from, to), reason), || {
             format!("the status lacks {}{reason}: {problems:?}", link(from, to))

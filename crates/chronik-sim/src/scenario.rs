@@ -24,6 +24,8 @@ pub enum Scenario {
     Backup,
     /// [`cluster_scenario::migration`]
     Migration,
+    /// [`cluster_scenario::flipped_bits`]
+    FlippedBits,
     /// [`damage`]
     Damage,
     /// [`damage::lost_tail`]
@@ -51,6 +53,7 @@ impl Scenario {
             Self::Registry => "registry",
             Self::Backup => "backup",
             Self::Migration => "migration",
+            Self::FlippedBits => "flipped-bits",
             Self::Damage => "damage",
             Self::LostTail => "lost-tail",
             Self::Mistakes => "mistakes",
@@ -72,6 +75,7 @@ impl Scenario {
             Self::Registry => cluster_scenario::registry::run(seed, only, level),
             Self::Backup => cluster_scenario::backup::run(seed, only, level),
             Self::Migration => cluster_scenario::migration::run(seed, only, level),
+            Self::FlippedBits => cluster_scenario::flipped_bits::run(seed, level),
             Self::Damage => damage::run(seed, level),
             Self::LostTail => damage::lost_tail::run(seed, level),
             Self::Mistakes => damage::mistakes::run(seed, level),

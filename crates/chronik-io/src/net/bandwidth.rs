@@ -242,6 +242,7 @@ impl AsyncRead for FaultyReader {
             let mut space = [0; TURN_BYTES];
             let mut read = ReadBuf::new(&mut space);
             let result = ready!(Pin::new(&mut self.socket).poll_read(cx, &mut read));
+            faults::flip_bits(from, to, read.filled_mut());
             let bytes = Bytes::copy_from_slice(read.filled());
             self.on_the_way = Some(Box::pin(async move {
                 faults::deliver(from, to, bytes.len()).await;

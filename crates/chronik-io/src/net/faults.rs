@@ -35,6 +35,8 @@ pub enum LinkFault {
     Lossy(u64),
     /// Each connection carries this many bytes per second.
     Slow(u64),
+    /// One bit is flipped in one of so many writes, and TCP does not notice.
+    FlipsBits(u64),
 }
 
 /// The faults of a simulation at one moment.
@@ -96,7 +98,8 @@ impl Network {
                 LinkFault::PortClosed
                 | LinkFault::NewConnectionsDropped
                 | LinkFault::NewConnectionsRefused
-                | LinkFault::Slow(_) => false,
+                | LinkFault::Slow(_)
+                | LinkFault::FlipsBits(_) => false,
             })
     }
 }
@@ -165,6 +168,21 @@ pub(super) fn strikes(from: SocketAddr, to: SocketAddr) -> bool {
             .chain(network.between(to.ip(), from.ip()));
         [from.port(), to.port()].contains(&network.port) && faults.next().is_some()
     })
+}
+
+/// Changes the bytes of a write as the faults of its link say.
+pub(super) fn flip_bits(from: SocketAddr, to: SocketAddr, bytes: &mut [u8]) {
+    with_network(|network| {
+        for fault in network.between(from.ip(), to.ip()) {
+            if let LinkFault::FlipsBits(one_in) = fault
+                && !bytes.is_empty()
+                && network.rng.below(one_in) == 0
+            {
+                let at = usize::try_from(network.rng.below(bytes.len() as u64)).unwrap_or(0);
+                bytes[at] ^= 1 << network.rng.below(8);
+            }
+        }
+    });
 }
 
 /// Returns once a write of so many bytes has arrived.

@@ -36,7 +36,7 @@ use crate::metadata::membership::{self, Join};
 use crate::metadata::quorum;
 use crate::metadata::recovery::Recovery;
 use crate::peer::connection_limits::{Nodes, UnauthenticatedConnections, UnauthenticatedSlot};
-use crate::peer::frame::{self, Reply, Request};
+use crate::peer::frame::{self, Framing, Reply, Request};
 use crate::peer::handshake::{self, Accepted, HandshakeError};
 use crate::peer::repoll::repoll;
 use crate::peer::{Channel, Identity, PeerApiKey, Peers, Secret, transport};
@@ -83,6 +83,20 @@ impl PeerContext {
             member: self.member,
             cluster_id: *self.cluster_id.borrow(),
         }
+    }
+
+    async fn read_request(
+        &self,
+        accepted: &Accepted,
+        reader: &mut BufReader<ReadHalf>,
+    ) -> io::Result<Request> {
+        let read = accepted.framing.read_request(reader).await;
+        let node = accepted.peer.member.node_id;
+        // Any process can claim an id where there is no secret, so only those of brokers are kept.
+        if read.is_ok() || self.peers.address(node).is_none() {
+            return read;
+        }
+        self.peers.corrupt_messages().check(node, read)
     }
 
     /// The response to a request that its caller may not make; `None` if it is to be served.
@@ -186,7 +200,7 @@ async fn serve(
     let full = || HandshakeError::Refused("too many internal connections".to_owned());
     let _permit = permits.try_acquire().map_err(|_| full())?;
     if lost_voters::is_lost(&context.raft, peer.member) {
-        return Ok(lost_voters::refuse(socket, peer.member).await?);
+        return Ok(lost_voters::refuse(socket, accepted.framing, peer.member).await?);
     }
     let replaced = nodes.admit(peer.member, channel);
     tracing::debug!(event = "node_connected", node = %peer.member.node_id, class = ?channel, "accepted an internal connection");
@@ -198,7 +212,7 @@ async fn serve(
     let exchange = std::pin::pin!(async {
         tokio::select! {
             biased;
-            ended = write(writer, outbox) => ended,
+            ended = write(writer, accepted.framing, outbox) => ended,
             ended = read(context, accepted, frame::buffered(reader), responses) => ended,
         }
     });
@@ -208,8 +222,9 @@ async fn serve(
         _ = replaced => return Ok(()),
         () = lost_voters::until_lost(&context.raft, peer.member) => return Ok(()),
     };
-    // The close of a probe's connection, or of one that was not admitted, does not show that the node is gone.
-    if !shows_presence() {
+    // The end of a probe's connection, of one that was not admitted, or of one that this node closes for a corrupt
+    // message does not show that the node is gone.
+    if !shows_presence() || ended.as_ref().is_err_and(frame::is_corrupt) {
         return ended.map_err(HandshakeError::from);
     }
     context.peers.note_ended(peer.member.node_id);
@@ -224,9 +239,13 @@ async fn serve(
     ended.map_err(HandshakeError::from)
 }
 
-async fn write(mut writer: WriteHalf, mut outbox: mpsc::Receiver<Reply>) -> io::Result<()> {
+async fn write(
+    mut writer: WriteHalf,
+    framing: Framing,
+    mut outbox: mpsc::Receiver<Reply>,
+) -> io::Result<()> {
     while let Some(response) = outbox.recv().await {
-        frame::write_answer(&mut writer, &response).await?;
+        framing.write_answer(&mut writer, &response).await?;
     }
     Ok(())
 }
@@ -243,7 +262,7 @@ async fn read(
     }
     let permits = Arc::new(Semaphore::new(IN_FLIGHT));
     loop {
-        let request = frame::read_request(&mut reader).await?;
+        let request = context.read_request(&accepted, &mut reader).await?;
         let correlation = request.correlation;
         let refusal = context.refuse(&accepted, &request);
         if refusal.is_none() && channel.is_concurrent() {
@@ -256,12 +275,7 @@ async fn read(
                         return;
                     };
                     // The connection may have ended meanwhile.
-                    let _ = responses
-                        .send(Reply {
-                            correlation,
-                            result: result.map(|body| vec![body]),
-                        })
-                        .await;
+                    let _ = responses.send(Reply::new(correlation, result)).await;
                     drop(permit);
                 },
                 || {
@@ -279,10 +293,7 @@ async fn read(
             None => metadata(context, request).await,
         };
         if responses
-            .send(Reply {
-                correlation,
-                result: result.map(|body| vec![body]),
-            })
+            .send(Reply::new(correlation, result))
             .await
             .is_err()
         {
@@ -314,7 +325,7 @@ async fn serve_replica_fetches(
 
     let receive = async {
         loop {
-            let request = frame::read_request(&mut reader).await?;
+            let request = context.read_request(&accepted, &mut reader).await?;
             if PeerApiKey::from_code(request.key) != Some(PeerApiKey::ReplicaFetch) {
                 let what = unexpected(&request);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, what));

@@ -14,7 +14,7 @@ use chronik_io::{Env, ExitCode};
 use chronik_raft::{Member, RaftNode};
 
 use crate::peer::Peers;
-use crate::peer::frame::{self, Reply};
+use crate::peer::frame::{Framing, Reply};
 use crate::peer::link::LOST_VOTER;
 use crate::peer::transport::Stream;
 
@@ -39,14 +39,12 @@ pub(crate) async fn until_lost(raft: &RaftNode, member: Member) {
 }
 
 /// Refuses all requests of a lost voter until its connection ends.
-pub(crate) async fn refuse(mut socket: Stream, member: Member) -> io::Result<()> {
+pub(crate) async fn refuse(mut socket: Stream, framing: Framing, member: Member) -> io::Result<()> {
     tracing::warn!(event = "lost_voter_refused", %member, "refusing a voter that was given up by `chronik cluster recover`; start it with an empty data directory");
     loop {
-        let reply = Reply {
-            correlation: frame::read_request(&mut socket).await?.correlation,
-            result: Err(LOST_VOTER.to_owned()),
-        };
-        frame::write_answer(&mut socket, &reply).await?;
+        let request = framing.read_request(&mut socket).await?;
+        let reply = Reply::new(request.correlation, Err(LOST_VOTER.to_owned()));
+        framing.write_answer(&mut socket, &reply).await?;
     }
 }
 

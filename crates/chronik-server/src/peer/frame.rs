@@ -1,16 +1,25 @@
 //! Frames between nodes.
 //!
 //! ```text
-//! length u32, body                      (hello and proof)
-//! length u32, key u16, correlation u32, body            (request)
-//! length u32, correlation u32, status u8, body          (answer: 0 done, 1 refused with a reason)
+//! plain frame:       length u32, message
+//! checksummed frame: length u32, number of ranges u32, checksum u32, checksum u32 of these 12 bytes,
+//!                    ranges (start u32, length u32), message
+//! request:           key u16, correlation u32, body
+//! response:          correlation u32, status u8 (0 done, 1 refused with a reason), body
 //! ```
-//! Keeps I14: a length is judged before anything is allocated.
+//! The handshake uses plain frames, and agrees on the [`Framing`] of all that follow. A checksum is a CRC-32C. That of
+//! a frame covers its ranges and its message, except for the bytes in those ranges: they are the payloads of large record
+//! batches, whose own CRC the follower verifies. A second pass over them would make bulk replication slower.
+//!
+//! Keeps I14: a length is checked before anything is allocated. The head has its own checksum, because the reader would
+//! otherwise wait for the bytes of a corrupt length.
 
 use std::io;
+use std::ops::Range;
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use chronik_protocol::Rope;
+use crc_fast::{CrcAlgorithm, Digest, crc32_iscsi};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 
 /// A batch of records travels whole, and may be as long as a client's request.
@@ -24,6 +33,19 @@ pub(crate) const HELLO_BYTES_MAX: usize = 1024;
 const TLS_HANDSHAKE: usize = 0x1603;
 const REQUEST_HEAD: usize = 6;
 const ANSWER_HEAD: usize = 5;
+const MESSAGE_BYTES_MAX: usize = REQUEST_HEAD + BODY_BYTES_MAX;
+const CHECKSUMMED_HEAD: usize = 16;
+const RANGE_BYTES: usize = 8;
+/// Further ranges are covered by the frame's checksum.
+const RANGES_MAX: usize = 1 << 16;
+
+/// The layout of a connection's requests and responses.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Framing {
+    /// With a peer of release 0.6.0 or older.
+    Plain,
+    Checksummed,
+}
 
 /// A request as it came.
 #[derive(Debug)]
@@ -46,6 +68,23 @@ pub(crate) struct Answer {
 pub(crate) struct Reply {
     pub(crate) correlation: u32,
     pub(crate) result: Result<Vec<Bytes>, String>,
+    /// The parts of the body that the receiver verifies with a checksum of their own, in ascending order.
+    pub(crate) self_checked: Vec<Range<usize>>,
+}
+
+impl Reply {
+    pub(crate) fn new(correlation: u32, result: Result<Bytes, String>) -> Self {
+        Self {
+            correlation,
+            result: result.map(|body| vec![body]),
+            self_checked: Vec::new(),
+        }
+    }
+}
+
+/// Whether a read has failed because the bytes were changed on their way. TLS reports that in the same way.
+pub(crate) fn is_corrupt(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::InvalidData
 }
 
 /// A small frame then takes one read, and leaves none that finds the socket empty.
@@ -53,7 +92,7 @@ pub(crate) fn buffered<R: AsyncRead>(from: R) -> BufReader<R> {
     BufReader::with_capacity(2048, from)
 }
 
-/// Reads a frame without its length.
+/// Reads the message of a plain frame.
 pub(crate) async fn read(
     from: &mut (impl AsyncRead + Unpin),
     bytes_max: usize,
@@ -66,6 +105,10 @@ pub(crate) async fn read(
         }
         return Err(invalid("frame too long"));
     }
+    read_bytes(from, len).await
+}
+
+async fn read_bytes(from: &mut (impl AsyncRead + Unpin), len: usize) -> io::Result<Bytes> {
     let mut body = BytesMut::with_capacity(len.min(READ_BYTES));
     let mut left = from.take(len as u64);
     while body.len() < len {
@@ -84,56 +127,148 @@ pub(crate) async fn write(to: &mut (impl AsyncWrite + Unpin), body: &[u8]) -> io
     to.flush().await
 }
 
-pub(crate) async fn read_request(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Request> {
-    let mut frame = read(from, REQUEST_HEAD + BODY_BYTES_MAX).await?;
-    let head = head::<REQUEST_HEAD>(&mut frame)?;
-    Ok(Request {
-        key: u16::from_be_bytes([head[0], head[1]]),
-        correlation: u32::from_be_bytes([head[2], head[3], head[4], head[5]]),
-        body: frame,
-    })
+impl Framing {
+    pub(crate) async fn read_request(
+        self,
+        from: &mut (impl AsyncRead + Unpin),
+    ) -> io::Result<Request> {
+        let mut message = self.read_message(from).await?;
+        let head = head::<REQUEST_HEAD>(&mut message)?;
+        Ok(Request {
+            key: u16::from_be_bytes([head[0], head[1]]),
+            correlation: u32::from_be_bytes([head[2], head[3], head[4], head[5]]),
+            body: message,
+        })
+    }
+
+    pub(crate) async fn write_request(
+        self,
+        to: &mut (impl AsyncWrite + Unpin),
+        key: u16,
+        correlation: u32,
+        body: &Bytes,
+    ) -> io::Result<()> {
+        let mut head = [0; REQUEST_HEAD];
+        head[..2].copy_from_slice(&key.to_be_bytes());
+        head[2..].copy_from_slice(&correlation.to_be_bytes());
+        let body = std::slice::from_ref(body);
+        write_all(to, self.begin_frame(&head, body, &[])?, body).await
+    }
+
+    pub(crate) async fn read_answer(
+        self,
+        from: &mut (impl AsyncRead + Unpin),
+    ) -> io::Result<Answer> {
+        let mut message = self.read_message(from).await?;
+        let head = head::<ANSWER_HEAD>(&mut message)?;
+        let result = match head[4] {
+            0 => Ok(message),
+            _ => Err(String::from_utf8_lossy(&message).into_owned()),
+        };
+        Ok(Answer {
+            correlation: u32::from_be_bytes([head[0], head[1], head[2], head[3]]),
+            result,
+        })
+    }
+
+    pub(crate) async fn write_answer(
+        self,
+        to: &mut (impl AsyncWrite + Unpin),
+        reply: &Reply,
+    ) -> io::Result<()> {
+        let (status, body) = match &reply.result {
+            Ok(body) => (0, &body[..]),
+            Err(why) => (1, &[Bytes::copy_from_slice(why.as_bytes())][..]),
+        };
+        let mut head = [status; ANSWER_HEAD];
+        head[..4].copy_from_slice(&reply.correlation.to_be_bytes());
+        write_all(
+            to,
+            self.begin_frame(&head, body, &reply.self_checked)?,
+            body,
+        )
+        .await
+    }
+
+    async fn read_message(self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<Bytes> {
+        if self == Self::Plain {
+            return read(from, MESSAGE_BYTES_MAX).await;
+        }
+        let mut head = [0; CHECKSUMMED_HEAD];
+        from.read_exact(&mut head).await?;
+        let mut fields = &head[..];
+        let message_bytes = fields.get_u32() as usize;
+        let range_count = fields.get_u32() as usize;
+        let expected = fields.get_u32();
+        if fields.get_u32() != crc32_iscsi(&head[..CHECKSUMMED_HEAD - 4]) {
+            return Err(invalid("the head of a frame has a wrong checksum"));
+        }
+        if message_bytes > MESSAGE_BYTES_MAX || range_count > RANGES_MAX {
+            return Err(invalid("frame too long"));
+        }
+        let mut message = read_bytes(from, range_count * RANGE_BYTES + message_bytes).await?;
+        let ranges = message.split_to(range_count * RANGE_BYTES);
+        if checksum(&ranges, [&message[..]]) != expected {
+            return Err(invalid("a frame has a wrong checksum"));
+        }
+        Ok(message)
+    }
+
+    /// The bytes of a frame up to its body. `head` is the start of the message.
+    fn begin_frame(
+        self,
+        head: &[u8],
+        body: &[Bytes],
+        self_checked: &[Range<usize>],
+    ) -> io::Result<BytesMut> {
+        let message_bytes = head.len() + body.iter().map(Bytes::len).sum::<usize>();
+        let mut frame = BytesMut::with_capacity(CHECKSUMMED_HEAD + head.len());
+        frame.put_u32(length(message_bytes)?);
+        if self == Self::Checksummed {
+            let self_checked = &self_checked[..self_checked.len().min(RANGES_MAX)];
+            let mut ranges = Vec::with_capacity(self_checked.len() * RANGE_BYTES);
+            for range in self_checked {
+                ranges.put_u32(length(head.len() + range.start)?);
+                ranges.put_u32(length(range.len())?);
+            }
+            let pieces = body.iter().map(|piece| &piece[..]);
+            frame.put_u32(length(self_checked.len())?);
+            frame.put_u32(checksum(&ranges, std::iter::once(head).chain(pieces)));
+            frame.put_u32(crc32_iscsi(&frame));
+            frame.put_slice(&ranges);
+        }
+        frame.put_slice(head);
+        Ok(frame)
+    }
 }
 
-pub(crate) async fn write_request(
-    to: &mut (impl AsyncWrite + Unpin),
-    key: u16,
-    correlation: u32,
-    body: &Bytes,
-) -> io::Result<()> {
-    let mut head = BytesMut::with_capacity(4 + REQUEST_HEAD);
-    head.put_u32(length(REQUEST_HEAD + body.len())?);
-    head.put_u16(key);
-    head.put_u32(correlation);
-    write_all(to, head, std::slice::from_ref(body)).await
-}
-
-pub(crate) async fn read_answer(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Answer> {
-    let mut frame = read(from, ANSWER_HEAD + BODY_BYTES_MAX).await?;
-    let head = head::<ANSWER_HEAD>(&mut frame)?;
-    let result = match head[4] {
-        0 => Ok(frame),
-        _ => Err(String::from_utf8_lossy(&frame).into_owned()),
-    };
-    Ok(Answer {
-        correlation: u32::from_be_bytes([head[0], head[1], head[2], head[3]]),
-        result,
-    })
-}
-
-pub(crate) async fn write_answer(
-    to: &mut (impl AsyncWrite + Unpin),
-    reply: &Reply,
-) -> io::Result<()> {
-    let (status, body) = match &reply.result {
-        Ok(body) => (0, &body[..]),
-        Err(why) => (1, &[Bytes::copy_from_slice(why.as_bytes())][..]),
-    };
-    let mut head = BytesMut::with_capacity(4 + ANSWER_HEAD);
-    let bytes: usize = body.iter().map(Bytes::len).sum();
-    head.put_u32(length(ANSWER_HEAD + bytes)?);
-    head.put_u32(reply.correlation);
-    head.put_u8(status);
-    write_all(to, head, body).await
+/// The checksum of the encoded ranges, and of a message's bytes outside them.
+fn checksum<'a>(ranges: &[u8], pieces: impl IntoIterator<Item = &'a [u8]>) -> u32 {
+    let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
+    digest.update(ranges);
+    let decoded = ranges.chunks_exact(RANGE_BYTES).map(|mut range| {
+        let start = range.get_u32() as usize;
+        start..start.saturating_add(range.get_u32() as usize)
+    });
+    let mut ranges = decoded.peekable();
+    let mut position = 0;
+    for mut piece in pieces {
+        while !piece.is_empty() {
+            while ranges.next_if(|range| range.end <= position).is_some() {}
+            let (bytes, is_covered) = match ranges.peek() {
+                Some(range) if range.start <= position => (range.end - position, false),
+                Some(range) => (range.start - position, true),
+                None => (piece.len(), true),
+            };
+            let (part, rest) = piece.split_at(bytes.min(piece.len()));
+            if is_covered {
+                digest.update(part);
+            }
+            position += part.len();
+            piece = rest;
+        }
+    }
+    u32::try_from(digest.finalize()).expect("a CRC-32 has 32 bits")
 }
 
 /// With one system call where the socket allows it. Small pieces are joined; large ones are not copied.
@@ -167,7 +302,7 @@ fn head<const N: usize>(frame: &mut Bytes) -> io::Result<[u8; N]> {
 
 fn length(bytes: usize) -> io::Result<u32> {
     match u32::try_from(bytes) {
-        Ok(length) if bytes <= BODY_BYTES_MAX + REQUEST_HEAD => Ok(length),
+        Ok(length) if bytes <= MESSAGE_BYTES_MAX => Ok(length),
         _ => Err(invalid("message too large to send")),
     }
 }
@@ -182,25 +317,79 @@ mod tests {
 
     #[tokio::test]
     async fn requests_and_answers_come_back_as_they_were() {
-        for size in [0, 5, 100_000] {
-            let body = Bytes::from(vec![7; size]);
-            let mut wire = Vec::new();
-            write_request(&mut wire, 10_001, 9, &body).await.unwrap();
-            let request = read_request(&mut &wire[..]).await.unwrap();
-            assert_eq!((request.key, request.correlation), (10_001, 9));
-            assert_eq!(request.body, body);
-            for result in [Ok(body.clone()), Err("no".to_owned())] {
+        for framing in [Framing::Plain, Framing::Checksummed] {
+            for size in [0, 5, 100_000] {
+                let body = Bytes::from(vec![7; size]);
                 let mut wire = Vec::new();
-                let reply = Reply {
-                    correlation: 3,
-                    result: result.clone().map(|body: Bytes| {
-                        vec![body.slice(..2.min(size)), body.slice(2.min(size)..)]
-                    }),
-                };
-                write_answer(&mut wire, &reply).await.unwrap();
-                let answer = read_answer(&mut &wire[..]).await.unwrap();
-                assert_eq!((answer.correlation, answer.result), (3, result));
+                framing
+                    .write_request(&mut wire, 10_001, 9, &body)
+                    .await
+                    .unwrap();
+                let request = framing.read_request(&mut &wire[..]).await.unwrap();
+                assert_eq!((request.key, request.correlation), (10_001, 9));
+                assert_eq!(request.body, body);
+                for result in [Ok(body.clone()), Err("no".to_owned())] {
+                    let mut wire = Vec::new();
+                    let reply = Reply {
+                        correlation: 3,
+                        result: result.clone().map(|body: Bytes| {
+                            vec![body.slice(..2.min(size)), body.slice(2.min(size)..)]
+                        }),
+                        self_checked: Vec::new(),
+                    };
+                    framing.write_answer(&mut wire, &reply).await.unwrap();
+                    let answer = framing.read_answer(&mut &wire[..]).await.unwrap();
+                    assert_eq!((answer.correlation, answer.result), (3, result));
+                }
             }
+        }
+    }
+
+    /// A response whose upper-case letters have their own checksum.
+    async fn checksummed_response() -> Vec<u8> {
+        let reply = Reply {
+            correlation: 3,
+            result: Ok(["abX", "YcZ", "d"].map(Bytes::from).to_vec()),
+            self_checked: vec![2..4, 5..6],
+        };
+        let mut wire = Vec::new();
+        Framing::Checksummed
+            .write_answer(&mut wire, &reply)
+            .await
+            .unwrap();
+        wire
+    }
+
+    #[tokio::test]
+    async fn a_stored_checksummed_frame_is_written_unchanged_and_read() {
+        let stored = [
+            &b"\0\0\0\x0c\0\0\0\x02\xb4\x4f\x58\xfc\x42\x12\x89\x36"[..],
+            b"\0\0\0\x07\0\0\0\x02\0\0\0\x0a\0\0\0\x01",
+            b"\0\0\0\x03\0abXYcZd",
+        ]
+        .concat();
+        assert_eq!(checksummed_response().await, stored);
+        let answer = Framing::Checksummed
+            .read_answer(&mut &stored[..])
+            .await
+            .unwrap();
+        assert_eq!(answer.result.unwrap(), "abXYcZd");
+    }
+
+    #[tokio::test]
+    async fn every_flipped_bit_outside_the_self_checked_ranges_is_found_without_further_bytes() {
+        let intact = checksummed_response().await;
+        let body_start = intact.len() - "abXYcZd".len();
+        for bit in 0..intact.len() * 8 {
+            let mut wire = intact.clone();
+            wire[bit / 8] ^= 1 << (bit % 8);
+            let read = Framing::Checksummed.read_answer(&mut &wire[..]).await;
+            let is_covered = bit / 8 < body_start || intact[bit / 8].is_ascii_lowercase();
+            assert_eq!(
+                read.is_err_and(|error| is_corrupt(&error)),
+                is_covered,
+                "bit {bit}"
+            );
         }
     }
 
@@ -211,6 +400,6 @@ mod tests {
         let short = [0, 0, 0, 9, 1, 2];
         assert!(read(&mut &short[..], HELLO_BYTES_MAX).await.is_err());
         let empty = [0, 0, 0, 2, 0, 0];
-        assert!(read_request(&mut &empty[..]).await.is_err());
+        assert!(Framing::Plain.read_request(&mut &empty[..]).await.is_err());
     }
 }

@@ -7,6 +7,9 @@
 //!           or: 0xff, why not
 //! caller:   proof 32 bytes
 //! ```
+//! The caller's version is 1, and its nonce offers checksums (`secret`). An answerer accepts with version 2, and all later
+//! frames then have them. The proofs cover the offer, so a flipped bit cannot turn checksums off.
+//!
 //! A proof is the HMAC-SHA-256 of both hellos under the secret, with a label for each side, so that
 //! none can be replayed or reflected. Without a secret (loopback only) the key is empty, and the
 //! listener decides what such a connection may do. `secret` chooses the key during a rotation.
@@ -23,14 +26,16 @@ use chronik_raft::{Member, read_member, write_member};
 use chronik_settings::ANY_NODE;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{ClusterId, NodeId, Uuid};
+use chronik_variants::BrokenVariant;
 use hmac::Mac as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::frame::{self, HELLO_BYTES_MAX};
-use super::secret::{Key, NONCE_BYTES};
+use super::frame::{self, Framing, HELLO_BYTES_MAX};
+use super::secret::{Key, NONCE_BYTES, offers_checksums};
 use super::{Channel, Secret};
 
 const VERSION: u8 = 1;
+const VERSION_WITH_CHECKSUMS: u8 = 2;
 const REFUSED: u8 = 0xff;
 const PROOF_BYTES: usize = 32;
 /// For the whole exchange.
@@ -51,6 +56,7 @@ pub(crate) struct Accepted {
     pub(crate) channel: Channel,
     /// Whether the caller has proven a secret. Otherwise `peer` is only its claim.
     pub(crate) has_secret: bool,
+    pub(crate) framing: Framing,
 }
 
 /// The caller's first message.
@@ -106,7 +112,8 @@ impl From<DecodeError> for HandshakeError {
     }
 }
 
-/// Says hello as the one who connected; `to` is the node it means to reach. Returns who answered.
+/// Says hello as the one who connected; `to` is the node it means to reach. Returns the node that has responded,
+/// and the framing of the connection.
 pub(crate) async fn introduce(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     me: Identity,
@@ -114,14 +121,15 @@ pub(crate) async fn introduce(
     channel: Channel,
     secret: &Secret,
     rng: &Rng,
-) -> Result<Identity, HandshakeError> {
+) -> Result<(Identity, Framing), HandshakeError> {
     in_time(async {
         let mut hello = Writer::default();
         hello.u8(VERSION);
         hello.u8(channel.code());
         write_identity(&mut hello, me);
         hello.node(to);
-        hello.bytes.extend(secret.nonce(rng));
+        let offers_checksums = !BrokenVariant::FramesNotChecked.is_active();
+        hello.bytes.extend(secret.nonce(rng, offers_checksums));
         let hello = hello.bytes;
         frame::write(stream, &hello).await?;
         let answer = frame::read(stream, HELLO_BYTES_MAX).await?;
@@ -134,7 +142,10 @@ pub(crate) async fn introduce(
             .split_at_checked(answer.len().saturating_sub(PROOF_BYTES))
             .ok_or(DecodeError::Truncated)?;
         let mut r = Reader::new(said);
-        check_version(r.u8()?)?;
+        let framing = match r.u8()? {
+            VERSION_WITH_CHECKSUMS => Framing::Checksummed,
+            version => check_version(version).map(|()| Framing::Plain)?,
+        };
         let peer = read_identity(&mut r)?;
         r.take(NONCE_BYTES)?;
         r.end()?;
@@ -146,7 +157,7 @@ pub(crate) async fn introduce(
         let key = key.ok_or(HandshakeError::NotProven)?;
         let proof = key.mac(b"caller", [&hello, said]).finalize().into_bytes();
         frame::write(stream, &proof).await?;
-        Ok(peer)
+        Ok((peer, framing))
     })
     .await
 }
@@ -169,10 +180,15 @@ pub(crate) async fn welcome(
         if let Err(why) = check(me, peer, to, channel) {
             return refuse(stream, why).await;
         }
+        let (version, framing) = if offers_checksums(&nonce) {
+            (VERSION_WITH_CHECKSUMS, Framing::Checksummed)
+        } else {
+            (VERSION, Framing::Plain)
+        };
         let mut said = Writer::default();
-        said.u8(VERSION);
+        said.u8(version);
         write_identity(&mut said, me);
-        said.bytes.extend(secret.nonce(rng));
+        said.bytes.extend(secret.nonce(rng, false));
         let said = said.bytes;
         let key = secret.key_for(&nonce);
         let proof = key.mac(b"answerer", [&hello, &said]).finalize();
@@ -185,6 +201,7 @@ pub(crate) async fn welcome(
             peer,
             channel,
             has_secret: key.is_secret(),
+            framing,
         })
     })
     .await
@@ -324,7 +341,8 @@ mod tests {
             )
             .await;
             drop(a);
-            said.map_err(|error| error.to_string())
+            said.map(|(peer, _)| peer)
+                .map_err(|error| error.to_string())
         };
         let answering = async {
             let heard = welcome(&mut b, answerer.0, &theirs, &rng).await;
@@ -422,8 +440,46 @@ mod tests {
             };
             let (me, rng) = (identity(2, 2, None), Rng::seeded(1));
             let ((), accepted) = tokio::join!(calling, welcome(&mut b, me, &secret, &rng));
-            assert_eq!(accepted.unwrap().peer, identity(1, 1, None));
+            let accepted = accepted.unwrap();
+            assert_eq!(
+                (accepted.peer, accepted.framing),
+                (identity(1, 1, None), Framing::Plain)
+            );
         }
+    }
+
+    #[tokio::test]
+    async fn a_caller_uses_checksums_only_with_a_node_that_accepts_its_offer() {
+        let (one, two) = (identity(1, 1, None), identity(2, 2, None));
+        let secret = Secret::new(b"s");
+        let rng = Rng::seeded(1);
+        let (mut a, mut b) = tokio::io::duplex(4096);
+        let (called, accepted) = tokio::join!(
+            introduce(&mut a, one, ANY_NODE, Channel::Append, &secret, &rng),
+            welcome(&mut b, two, &secret, &rng)
+        );
+        assert_eq!(called.unwrap(), (two, Framing::Checksummed));
+        assert_eq!(accepted.unwrap().framing, Framing::Checksummed);
+
+        let release_0_6_0 = async {
+            let hello = frame::read(&mut b, HELLO_BYTES_MAX).await.unwrap();
+            assert_eq!(
+                (hello[0], hello.len(), &hello[50..54]),
+                (1, 58, &b"CRC2"[..])
+            );
+            let said: [&[u8]; 5] = [&[1], &[0; 16], &[0, 0, 0, 2], &[2; 16], &[7; 16]];
+            let said = said.concat();
+            let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, b"s");
+            let proof = ring::hmac::sign(&key, &[b"answerer", &hello[..], &said].concat());
+            frame::write(&mut b, &[&said, proof.as_ref()].concat())
+                .await
+                .unwrap();
+        };
+        let (called, ()) = tokio::join!(
+            introduce(&mut a, one, ANY_NODE, Channel::Append, &secret, &rng),
+            release_0_6_0
+        );
+        assert_eq!(called.unwrap(), (two, Framing::Plain));
     }
 
     #[tokio::test]

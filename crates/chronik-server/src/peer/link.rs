@@ -19,12 +19,14 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
 
+use super::corruption::CorruptMessages;
+use super::frame::{self, Framing};
 use super::handshake;
 use super::peers::Caller;
 use super::progress::{ByteCount, Counted};
 use super::resolver::ConnectError;
 use super::transport::{self, Stream};
-use super::{Channel, PeerApiKey, frame};
+use super::{Channel, PeerApiKey};
 
 /// Messages that may wait to be sent on one connection.
 const OUTBOX: usize = 256;
@@ -52,6 +54,24 @@ pub(super) type Reply = oneshot::Sender<Result<Bytes, TransportError>>;
 pub(super) type Outbox = mpsc::Sender<Message>;
 type Pending = Arc<Mutex<BTreeMap<u32, Reply>>>;
 
+/// The other end of a connection, as the handshake has shown it.
+#[derive(Clone)]
+pub(super) struct Counterpart {
+    node: NodeId,
+    pub(super) framing: Framing,
+    corrupt: Arc<CorruptMessages>,
+}
+
+impl Counterpart {
+    pub(super) async fn read_answer(
+        &self,
+        from: &mut (impl AsyncRead + Unpin),
+    ) -> std::io::Result<frame::Answer> {
+        self.corrupt
+            .check(self.node, self.framing.read_answer(from).await)
+    }
+}
+
 /// How long a channel may be silent while an answer is due.
 const fn silence_max(channel: Channel) -> Duration {
     match channel {
@@ -75,10 +95,18 @@ pub(super) fn open(caller: Caller, node: NodeId, address: String, channel: Chann
     chronik_io::task::spawn(async move {
         let mut inbox = inbox;
         match connect(&caller, node, &address, channel).await {
-            Ok(stream) => {
+            Ok((stream, peer)) => {
                 caller.contacts.begun(node);
                 let (reader, writer) = stream.into_inner();
-                carry(reader, writer, inbox, channel, Arc::clone(&caller.fenced)).await;
+                carry(
+                    reader,
+                    writer,
+                    peer,
+                    inbox,
+                    channel,
+                    Arc::clone(&caller.fenced),
+                )
+                .await;
                 caller.contacts.ended(node);
             }
             Err(ConnectError { text: why, .. }) => {
@@ -101,7 +129,7 @@ async fn connect(
     node: NodeId,
     address: &str,
     channel: Channel,
-) -> Result<Stream, ConnectError> {
+) -> Result<(Stream, Counterpart), ConnectError> {
     let socket = caller.resolver.connect(address).await?;
     introduce(caller, socket, node, address, channel).await
 }
@@ -113,7 +141,7 @@ pub(super) async fn introduce(
     node: NodeId,
     address: &str,
     channel: Channel,
-) -> Result<Stream, ConnectError> {
+) -> Result<(Stream, Counterpart), ConnectError> {
     let me = caller.identity();
     let introduced = async {
         let tls = caller.tls.as_deref();
@@ -123,12 +151,17 @@ pub(super) async fn introduce(
         Ok::<_, handshake::HandshakeError>((stream, peer))
     };
     match introduced.await {
-        Ok((stream, peer)) => {
+        Ok((stream, (peer, framing))) => {
             // Voters of different clusters may still talk about which one it is to be.
             if peer.cluster_id == me.cluster_id {
                 caller.contacts.agreed(address);
             }
-            Ok(stream)
+            let counterpart = Counterpart {
+                node: peer.member.node_id,
+                framing,
+                corrupt: Arc::clone(&caller.corrupt),
+            };
+            Ok((stream, counterpart))
         }
         Err(error) => {
             // Not a matter of time: somebody has to look.
@@ -157,6 +190,7 @@ pub(super) async fn introduce(
 async fn carry(
     reader: impl AsyncRead + Unpin + Send + 'static,
     writer: impl AsyncWrite + Unpin,
+    peer: Counterpart,
     mut inbox: mpsc::Receiver<Message>,
     channel: Channel,
     fenced: Arc<Notify>,
@@ -164,8 +198,10 @@ async fn carry(
     let ((reader, received), (mut writer, sent)) = (Counted::new(reader), Counted::new(writer));
     let silence_max = silence_max(channel);
     let pending = Pending::default();
+    let framing = peer.framing;
     let mut reading = chronik_io::task::spawn(read_answers(
         frame::buffered(reader),
+        peer,
         Arc::clone(&pending),
         fenced,
     ));
@@ -228,7 +264,7 @@ async fn carry(
                 (PeerApiKey::DescribeQuorum, Bytes::from_static(&PADDING))
             }
         };
-        let written = frame::write_request(&mut writer, key.code(), correlation, &body);
+        let written = framing.write_request(&mut writer, key.code(), correlation, &body);
         tokio::select! {
             biased;
             written = written => if written.is_err() {
@@ -250,8 +286,13 @@ async fn until_silent(bytes: &ByteCount, silence_max: Duration) {
     }
 }
 
-async fn read_answers(mut reader: impl AsyncRead + Unpin, pending: Pending, fenced: Arc<Notify>) {
-    while let Ok(answer) = frame::read_answer(&mut reader).await {
+async fn read_answers(
+    mut reader: impl AsyncRead + Unpin,
+    peer: Counterpart,
+    pending: Pending,
+    fenced: Arc<Notify>,
+) {
+    while let Ok(answer) = peer.read_answer(&mut reader).await {
         // Only here has the peer proven that it knows the cluster secret.
         if answer.result.as_ref().is_err_and(|why| why == LOST_VOTER) {
             fenced.notify_one();
@@ -271,6 +312,15 @@ mod tests {
     use super::*;
 
     const STEP_BYTES: usize = 50_000;
+    const FRAMING: Framing = Framing::Checksummed;
+
+    fn peer() -> Counterpart {
+        Counterpart {
+            node: NodeId::new(2),
+            framing: FRAMING,
+            corrupt: Arc::new(CorruptMessages::new(chronik_io::Clock::real())),
+        }
+    }
 
     /// A call with 4 MiB each way over a link of 4 Mbit/s that is cut after so many steps of 100 ms.
     async fn call_over_slow_link(steps: usize) -> Option<Bytes> {
@@ -280,6 +330,7 @@ mod tests {
         tokio::spawn(carry(
             reader,
             writer,
+            peer(),
             inbox,
             Channel::Replication,
             Arc::default(),
@@ -287,13 +338,12 @@ mod tests {
         let body = Bytes::from(vec![7; 4 << 20]);
         let (mut request, mut response) = (Vec::new(), Vec::new());
         let key = PeerApiKey::ReplicaFetch;
-        let written = frame::write_request(&mut request, key.code(), 1, &body).await;
+        let written = FRAMING
+            .write_request(&mut request, key.code(), 1, &body)
+            .await;
         written.unwrap();
-        let reply = frame::Reply {
-            correlation: 1,
-            result: Ok(vec![body.clone()]),
-        };
-        frame::write_answer(&mut response, &reply).await.unwrap();
+        let reply = frame::Reply::new(1, Ok(body.clone()));
+        FRAMING.write_answer(&mut response, &reply).await.unwrap();
         tokio::spawn(async move {
             let reads = request.chunks_mut(STEP_BYTES).map(|chunk| (true, chunk));
             let writes = response.chunks_mut(STEP_BYTES).map(|chunk| (false, chunk));
@@ -321,19 +371,16 @@ mod tests {
             tokio::spawn(carry(
                 reader,
                 writer,
+                peer(),
                 inbox,
                 Channel::Control,
                 Arc::default(),
             ));
             tokio::spawn(async move {
-                while let Ok(request) = frame::read_request(&mut theirs).await {
+                while let Ok(request) = FRAMING.read_request(&mut theirs).await {
                     if answers_probes && request.key != PeerApiKey::Submit.code() {
-                        let (correlation, result) = (request.correlation, Ok(Vec::new()));
-                        let reply = frame::Reply {
-                            correlation,
-                            result,
-                        };
-                        frame::write_answer(&mut theirs, &reply).await.unwrap();
+                        let reply = frame::Reply::new(request.correlation, Ok(Bytes::new()));
+                        FRAMING.write_answer(&mut theirs, &reply).await.unwrap();
                     }
                 }
             });
@@ -357,21 +404,19 @@ mod tests {
         tokio::spawn(carry(
             reader,
             writer,
+            peer(),
             inbox,
             Channel::Append,
             Arc::default(),
         ));
         for _ in 0..3 {
-            let request = tokio::time::timeout(IDLE_MAX * 2, frame::read_request(&mut theirs))
+            let request = tokio::time::timeout(IDLE_MAX * 2, FRAMING.read_request(&mut theirs))
                 .await
                 .unwrap()
                 .unwrap();
             assert!(request.body.len() > 9000);
-            let reply = frame::Reply {
-                correlation: request.correlation,
-                result: Err(String::new()),
-            };
-            frame::write_answer(&mut theirs, &reply).await.unwrap();
+            let reply = frame::Reply::new(request.correlation, Err(String::new()));
+            FRAMING.write_answer(&mut theirs, &reply).await.unwrap();
         }
         tokio::time::timeout(IDLE_MAX * 2, outbox.closed())
             .await

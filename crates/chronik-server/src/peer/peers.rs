@@ -18,6 +18,7 @@ use chronik_types::{ClusterId, CollectBTree, DirectoryId, NodeId};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, oneshot, watch};
 
+use super::corruption::CorruptMessages;
 use super::link::{self, Message, Outbox};
 use super::reachability::Reachability;
 use super::resolver::Resolver;
@@ -37,6 +38,7 @@ pub(super) struct Caller {
     pub(super) tls: Option<Arc<TlsContext>>,
     pub(super) rng: Rng,
     pub(super) contacts: Arc<Reachability>,
+    pub(super) corrupt: Arc<CorruptMessages>,
     pub(super) resolver: Arc<Resolver>,
     /// Notified when a peer responds with [`link::LOST_VOTER`].
     pub(super) fenced: Arc<Notify>,
@@ -117,6 +119,7 @@ impl Peers {
                 tls: None,
                 rng,
                 resolver: Arc::new(Resolver::new(clock.clone())),
+                corrupt: Arc::new(CorruptMessages::new(clock.clone())),
                 contacts: Arc::new(Reachability::new(clock)),
                 fenced: Arc::default(),
             },
@@ -142,6 +145,10 @@ impl Peers {
 
     pub(crate) fn resolver(&self) -> &Resolver {
         &self.caller.resolver
+    }
+
+    pub(crate) fn corrupt_messages(&self) -> &CorruptMessages {
+        &self.caller.corrupt
     }
 
     /// Whether a connection attempt to a node has failed since the last call.
@@ -347,15 +354,12 @@ mod tests {
             let (mut socket, _) = listener.accept().await.unwrap();
             let (secret, rng) = (Secret::default(), Rng::seeded(1));
             let met = handshake::welcome(&mut socket, identity(id), &secret, &rng).await;
-            met.unwrap();
-            let request = frame::read_request(&mut socket).await.unwrap();
-            let answer = frame::Reply {
-                correlation: request.correlation,
-                result: Ok(vec![Bytes::from(id.to_string())]),
-            };
-            frame::write_answer(&mut socket, &answer).await.unwrap();
+            let framing = met.unwrap().framing;
+            let request = framing.read_request(&mut socket).await.unwrap();
+            let answer = frame::Reply::new(request.correlation, Ok(Bytes::from(id.to_string())));
+            framing.write_answer(&mut socket, &answer).await.unwrap();
             // Open until the caller has read.
-            let _ = frame::read_request(&mut socket).await;
+            let _ = framing.read_request(&mut socket).await;
         });
         address
     }

@@ -14,6 +14,7 @@ use super::{Channel, PeerApiKey, Peers, frame, link};
 /// It cannot be used again after a failure.
 pub(crate) struct ProbeConnection {
     stream: BufReader<Stream>,
+    peer: link::Counterpart,
     patience: Duration,
 }
 
@@ -37,19 +38,23 @@ impl ProbeConnection {
             link::introduce(&peers.caller, socket, node, &address, channel),
         )
         .await;
-        let stream = stream
+        let (stream, peer) = stream
             .map_err(|_| LinkFailure::LargePackets)?
             .map_err(|error| error.failure)?;
         Ok(Self {
             stream: frame::buffered(stream),
+            peer,
             patience,
         })
     }
 
     pub(crate) async fn call(&mut self, body: &Bytes) -> Result<Bytes, LinkFailure> {
         let exchange = async {
-            frame::write_request(&mut self.stream, PeerApiKey::Probe.code(), 0, body).await?;
-            frame::read_answer(&mut self.stream).await
+            self.peer
+                .framing
+                .write_request(&mut self.stream, PeerApiKey::Probe.code(), 0, body)
+                .await?;
+            self.peer.read_answer(&mut self.stream).await
         };
         let response = timeout(self.patience, exchange)
             .await

@@ -3,6 +3,9 @@
 //! ```text
 //! nonce: 12 unpredictable bytes, then the first 4 bytes of their HMAC under the current secret
 //! ```
+//! A caller that offers checksums ends those 12 bytes with [`CHECKSUM_OFFER`]. An older node refuses every other change
+//! of the handshake.
+//!
 //! While the secret changes, a node also has the previous one. The accepting node sends its proof first,
 //! so it must choose a key: the current one if the caller's nonce was made with it, else the previous
 //! one. Release 0.1.0 sends 16 unpredictable bytes and never examines a nonce.
@@ -16,6 +19,12 @@ use sha2::Sha256;
 
 pub(super) const NONCE_BYTES: usize = 16;
 const RANDOM_BYTES: usize = 12;
+const CHECKSUM_OFFER: &[u8] = b"CRC2";
+
+/// An older caller's nonce passes for an offer once in 2^32 connections. It then refuses the response, and reconnects.
+pub(super) fn offers_checksums(nonce: &[u8; NONCE_BYTES]) -> bool {
+    nonce[..RANDOM_BYTES].ends_with(CHECKSUM_OFFER)
+}
 
 /// The secrets that a node accepts. An empty one stands for no secret.
 #[derive(Clone, Default)]
@@ -73,10 +82,14 @@ impl Secret {
     }
 
     /// Cannot be predicted without the secret, whatever the source of `rng`.
-    pub(super) fn nonce(&self, rng: &Rng) -> [u8; NONCE_BYTES] {
+    pub(super) fn nonce(&self, rng: &Rng, offers_checksums: bool) -> [u8; NONCE_BYTES] {
         let key = self.key(&self.current);
         let (a, b) = (rng.next_u64().to_be_bytes(), rng.next_u64().to_be_bytes());
-        let random = key.mac(b"nonce", [&a, &b]).finalize().into_bytes();
+        let mut random = key.mac(b"nonce", [&a, &b]).finalize().into_bytes();
+        if offers_checksums {
+            random[RANDOM_BYTES - CHECKSUM_OFFER.len()..RANDOM_BYTES]
+                .copy_from_slice(CHECKSUM_OFFER);
+        }
         let random = &random[..RANDOM_BYTES];
         let hint = key.mac(b"hint", [random, &[]]).finalize().into_bytes();
         std::array::from_fn(|at| match at.checked_sub(RANDOM_BYTES) {

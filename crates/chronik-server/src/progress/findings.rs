@@ -51,6 +51,12 @@ impl Progress {
                 peer.failure().filter(|_| has_lasted)
             {
                 (failure.name(), failure.to_string(), true)
+            } else if let Some(total) = self.node.peers.corrupt_messages().repeated_from(*id) {
+                let detail = format!(
+                    "messages from node {id} arrive with flipped bits ({total} so far) and are sent again; check the \
+                     network cards, cables and devices between the two"
+                );
+                ("corrupt", detail, true)
             } else if peer.link.is_intermittent(now) {
                 (
                     "intermittent",
@@ -127,6 +133,11 @@ impl Progress {
                 .filter(|broker| broker.aside == Some(cause))
                 .count();
             family.add(&[("cause", cause.name())], count as u64);
+        }
+        let help = "Messages from another node that were discarded because they were changed on their way.";
+        let family = scrape.family(MetricType::Counter, "corrupt_peer_messages", help);
+        for (peer, total) in self.node.peers.corrupt_messages().totals() {
+            family.add(&[("peer", &peer.to_string())], total);
         }
         let mut links = self.faulty_links();
         links.retain(|link| image.is_active(NodeId::new(link.peer)));

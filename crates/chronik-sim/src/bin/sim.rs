@@ -14,7 +14,7 @@ use chronik_sim::variants::{self, CASES, Case};
 use chronik_sim::{Report, Scenario, parallel};
 use tracing::Level;
 
-const USAGE: &str = "usage: sim [node | cluster | transactions | absences | groups | registry | backup | migration | damage | matrix | mistakes | all-mistakes | lost-tail | liveness | flapping | intermittent-loss] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
+const USAGE: &str = "usage: sim [node | cluster | transactions | absences | groups | registry | backup | migration | flipped-bits | damage | matrix | mistakes | all-mistakes | lost-tail | liveness | flapping | intermittent-loss] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
        sim variants [NAME...]
        sim probe NAME SEED
   node          one node only
@@ -25,6 +25,7 @@ const USAGE: &str = "usage: sim [node | cluster | transactions | absences | grou
   registry      three nodes with clients of the schema registry only
   backup        three nodes with a backup, sweeps and restores only
   migration     three nodes whose topics move to another cluster only
+  flipped-bits  three nodes whose links flip bits only
   damage        one damaged file only; each seed is a cell of the matrix
   matrix        all cells of that matrix
   mistakes      one mistake of an operator only; each seed is a cell of a second matrix
@@ -146,6 +147,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
             Scenario::Registry,
             Scenario::Backup,
             Scenario::Migration,
+            Scenario::FlippedBits,
             Scenario::Damage,
             Scenario::LostTail,
             Scenario::Mistakes,
@@ -170,6 +172,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
             "registry" => asked.scenarios = vec![Scenario::Registry],
             "backup" => asked.scenarios = vec![Scenario::Backup],
             "migration" => asked.scenarios = vec![Scenario::Migration],
+            "flipped-bits" => asked.scenarios = vec![Scenario::FlippedBits],
             "damage" => asked.scenarios = vec![Scenario::Damage],
             "matrix" => {
                 asked.scenarios = vec![Scenario::Damage];

@@ -137,6 +137,17 @@ fn three_nodes_keep_their_promises_through_every_trouble_seeds_16_to_30() {
     assert_clusters_clean(16..=30);
 }
 
+#[test]
+fn three_nodes_keep_their_promises_while_their_links_flip_bits() {
+    let mut was_noticed = false;
+    for seed in seeds(2, 1..=30) {
+        let report = cluster_scenario::flipped_bits::run(seed, Level::INFO);
+        assert_clean("flipped-bits", seed, &report);
+        was_noticed |= report.log.text().contains("peer_message_corrupt");
+    }
+    assert!(was_noticed, "no node logs a corrupt message");
+}
+
 /// Three nodes with one kind of trouble; whether the log says all of this about it.
 fn says(kind: &str, all: &[&str]) {
     let kind = kind.parse().expect("it is a kind");

@@ -8,7 +8,8 @@ use chronik_controller::PartitionRegistration;
 use chronik_log::{AppendError, LogError, PartitionLog};
 use chronik_protocol::BatchIter;
 use chronik_replication::{
-    EpochRefused, FetchPosition, Follower, FollowerEffect, FollowerLog, Progress,
+    Checked, EpochRefused, FetchPosition, FetchedBatches, Follower, FollowerEffect, FollowerLog,
+    Progress,
 };
 use chronik_types::{Durability, Instant, LeaderEpoch, NodeId, Offset};
 use chronik_variants::BrokenVariant;
@@ -41,6 +42,8 @@ pub(crate) enum AfterFetch {
     Changing,
     /// The stream is over, and a new one begins at this time.
     Pause(Instant),
+    /// As `Pause`, because a batch has a wrong CRC.
+    Corrupt(Instant),
 }
 
 /// A snapshot of the log's offsets, from which a [`FollowerLog`] is built.
@@ -238,7 +241,18 @@ impl Partition {
         if let Some(step) = part.cleanup.and_then(|notice| self.step_before(&notice)) {
             return self.start_step(state, leader, step);
         }
-        let effect = view.with(|log| follower.on_answer(now, &request, &part.answer, log));
+        let may_have_gaps = is_compacted || part.cleanup.is_some();
+        let batches = describe_batches(&part.records, view.log_end, may_have_gaps);
+        let answer = match follower.check_response(&part.answer, batches.as_ref(), view.log_end) {
+            Checked::Apply(answer) => answer,
+            Checked::Ignore => return AfterFetch::Nothing,
+            Checked::Confirm => return AfterFetch::Pause(now),
+            Checked::Refuse(reason) => {
+                tracing::warn!(event = "leader_response_refused", partition = %self.name(), reason, "refused a response of the leader that cannot be true; fetching again");
+                return AfterFetch::Pause(follower.on_failed(now));
+            }
+        };
+        let effect = view.with(|log| follower.on_answer(now, &request, &answer, log));
         match effect {
             FollowerEffect::None => AfterFetch::Nothing,
             FollowerEffect::Advance(progress) => {
@@ -251,13 +265,17 @@ impl Partition {
                 let may_use_reserve = || is_needed && (is_in_isr || reaches_high_watermark(part));
                 let appended = match self.has_disk_space(&records, is_compacted, may_use_reserve) {
                     true => self.append_replicated(records),
-                    false => Err(DISK_FULL_PAUSE),
+                    false => Err(NotAppended::NoSpace),
                 };
                 // Also after a failed append: following the leader's log start offset frees disk space.
                 let progress = View::new(&self.log).with(|log| follower.on_changed(log));
                 let after = match appended {
                     Ok(()) => AfterFetch::Appended,
-                    Err(pause) => AfterFetch::Pause(follower.on_failed(now) + pause),
+                    Err(NotAppended::NoSpace) => {
+                        AfterFetch::Pause(follower.on_failed(now) + DISK_FULL_PAUSE)
+                    }
+                    Err(NotAppended::Corrupt) => AfterFetch::Corrupt(follower.on_failed(now)),
+                    Err(NotAppended::Other) => AfterFetch::Pause(follower.on_failed(now)),
                 };
                 self.on_replicated(state, view.log_end, &part.answer);
                 if let Some(progress) = progress {
@@ -282,16 +300,15 @@ impl Partition {
         }
     }
 
-    /// On failure, returns the time to add to the usual backoff.
-    fn append_replicated(&self, records: Bytes) -> Result<(), Duration> {
+    fn append_replicated(&self, records: Bytes) -> Result<(), NotAppended> {
         let wall = self.replication.clock.latest_wall();
         let appended = self.log.append_as_follower(wall, records);
         appended.map(drop).map_err(|error| {
             tracing::warn!(event = "copy_not_appended", partition = %self.name(), %error, "cannot append records replicated from the leader; retrying");
             match error {
-                // The disk may be full, or the process out of file descriptors.
-                AppendError::Storage(_) => DISK_FULL_PAUSE,
-                _ => Duration::ZERO,
+                AppendError::Storage(_) => NotAppended::NoSpace,
+                AppendError::Malformed => NotAppended::Corrupt,
+                _ => NotAppended::Other,
             }
         })
     }
@@ -439,6 +456,33 @@ impl Partition {
 enum Change {
     Truncate(Offset),
     Reset(Offset),
+}
+
+/// Why replicated records were not appended.
+enum NotAppended {
+    /// The disk is full, or the process is out of file descriptors.
+    NoSpace,
+    Corrupt,
+    Other,
+}
+
+/// `None` without a readable batch.
+fn describe_batches(
+    records: &Bytes,
+    log_end: Offset,
+    may_have_gaps: bool,
+) -> Option<FetchedBatches> {
+    let mut headers = BatchIter::new(records).map_while(Result::ok).peekable();
+    let first_end = Offset::new(headers.peek()?.1.next_offset());
+    let mut end = log_end;
+    let gap = headers
+        .take_while(|_| !may_have_gaps)
+        .find_map(|(_, header)| {
+            let gap = end..Offset::new(header.base_offset);
+            end = Offset::new(header.next_offset());
+            (!gap.is_empty()).then_some(gap)
+        });
+    Some(FetchedBatches { first_end, gap })
 }
 
 /// The batches before the first one of a later epoch.

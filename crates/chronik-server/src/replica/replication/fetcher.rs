@@ -174,6 +174,8 @@ struct Stream {
     is_open: bool,
     /// The first high watermark that the leader has sent.
     backlog_end: Option<Offset>,
+    /// The leader epoch in which the last response had a batch with a wrong CRC.
+    corrupt_in: Option<LeaderEpoch>,
 }
 
 /// The follower's state for one connection.
@@ -402,6 +404,7 @@ impl Session {
                 epoch: LeaderEpoch::new(-1),
                 is_open: false,
                 backlog_end: None,
+                corrupt_in: None,
             }
         });
         if !stream.is_open {
@@ -452,10 +455,17 @@ impl Session {
                 && !part.records.is_empty()
                 && log.durability() == Durability::QuorumFsync;
 
-            match stream
+            let after = stream
                 .partition
-                .on_fetch_response(leader, stream.epoch, &part)
-            {
+                .on_fetch_response(leader, stream.epoch, &part);
+            // A leader whose disk has the wrong bit hands over. If it sends the batch intact, the link has changed it.
+            if after == AfterFetch::Appended && stream.corrupt_in.take() == Some(stream.epoch) {
+                fetcher.peers.corrupt_messages().add(leader);
+            }
+            if matches!(after, AfterFetch::Corrupt(_)) {
+                stream.corrupt_in = Some(stream.epoch);
+            }
+            match after {
                 // A throttled backlog goes on with the next request, which must not wait for a sync.
                 AfterFetch::Appended if awaits_sync && is_backlog => {
                     self.unsynced
@@ -469,7 +479,7 @@ impl Session {
                 }
                 AfterFetch::Nothing => {}
                 AfterFetch::Changing => stream.is_open = false,
-                AfterFetch::Pause(until) => {
+                AfterFetch::Pause(until) | AfterFetch::Corrupt(until) => {
                     stream.is_open = false;
                     self.pauses.insert((until, key));
                 }

@@ -27,7 +27,7 @@ use self::backlog::{Backlog, Reading};
 use self::flow::Flow;
 use super::throttle::ThrottleShare;
 use super::wire::{
-    Begin, FollowerOffsets, ReplicaFetchPartition, ReplicaFetchRequest, Window, encode_parts,
+    Begin, FollowerOffsets, ReplicaFetchPartition, ReplicaFetchRequest, Window, encode_response,
 };
 use super::{DirtySet, Transfer};
 use crate::peer::frame::Reply;
@@ -138,11 +138,12 @@ pub(crate) async fn serve(
                     !parked.is_empty() && now.since(last_request_at) >= REQUEST_SILENCE_MAX;
                 keepalive_at = if is_draining { now } else { now + KEEPALIVE };
                 session.count_message();
-                let result = Ok(encode_parts(parts));
+                let (pieces, self_checked) = encode_response(parts);
                 if responses
                     .send(Reply {
                         correlation,
-                        result,
+                        result: Ok(pieces),
+                        self_checked,
                     })
                     .await
                     .is_err()

@@ -23,8 +23,10 @@
 //! stream with the next number, and ignores late responses for the old one.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
+use chronik_protocol::BatchIter;
 use chronik_replication::{
     CleanupNotice, CleanupReport, Compacted, Diverging, FetchAnswer, FetchPosition,
 };
@@ -267,6 +269,33 @@ fn read_offsets(r: &mut Reader<'_>) -> Result<FollowerOffsets, DecodeError> {
 
 fn offset(r: &mut Reader<'_>) -> Result<Offset, DecodeError> {
     Ok(Offset::new(r.i64()?))
+}
+
+/// As [`encode_parts`], with the positions of the large batches' payloads in the response. The follower verifies those
+/// with each batch's CRC, so the frame's checksum leaves them out. It covers the headers, whose base offset and leader
+/// epoch have no other.
+pub(crate) fn encode_response(
+    parts: Vec<ReplicaFetchPartition>,
+) -> (Vec<Bytes>, Vec<Range<usize>>) {
+    const HEADER_BYTES: usize = 61;
+    /// A smaller batch is checksummed faster than it is listed.
+    const LARGE_BYTES: usize = 1024;
+    let mut payloads = Vec::new();
+    let mut position = 0;
+    for part in &parts {
+        for (at, header) in BatchIter::new(&part.records).map_while(Result::ok) {
+            if header.size() >= LARGE_BYTES {
+                payloads.push(position + at + HEADER_BYTES..position + at + header.size());
+            }
+        }
+        position += part.records.len();
+    }
+    let pieces = encode_parts(parts);
+    let records_at = pieces[0].len();
+    for payload in &mut payloads {
+        *payload = records_at + payload.start..records_at + payload.end;
+    }
+    (pieces, payloads)
 }
 
 /// Encodes a response without copying its records.

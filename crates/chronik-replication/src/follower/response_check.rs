@@ -1,0 +1,159 @@
+//! Checks a leader's response against the follower's log, before it changes that log.
+//!
+//! Frames between nodes have checksums, unless one node is of release 0.6.0 or older. These rules do not depend on them:
+//!
+//! | the response | is |
+//! |---|---|
+//! | has a log start offset beyond the first batch that it carries | refused: the leader has just read that batch |
+//! | has none, and a log start offset beyond the follower's log | ignored: if it is true, OFFSET_OUT_OF_RANGE follows |
+//! | is OFFSET_OUT_OF_RANGE, and would delete the whole log | applied once the leader has repeated it |
+//! | leaves a gap in a log that was never compacted | applied once the leader has repeated it |
+//!
+//! An import leaves gaps too, and no replica records that, so a gap cannot be refused for good. The leader verifies its
+//! log for the first read of a stream, and a flipped bit does not repeat. Absent: a wrong log start offset or high watermark
+//! that lies within the follower's log, which only a checksum shows.
+
+use std::ops::Range;
+
+use chronik_types::{ErrorCode, Offset};
+
+use super::FetchAnswer;
+
+/// What the headers of a response's batches show.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FetchedBatches {
+    /// The offset after the first batch.
+    pub first_end: Offset,
+    /// The first offsets that no batch has, from the follower's log end offset on; `None` in a compacted log.
+    pub gap: Option<Range<Offset>>,
+}
+
+/// What the follower does with a response.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Checked {
+    /// Applies this.
+    Apply(FetchAnswer),
+    /// Applies nothing, and continues its stream.
+    Ignore,
+    /// Begins a new stream, in which the leader can repeat the response.
+    Confirm,
+    /// Logs the reason, and begins a new stream.
+    Refuse(&'static str),
+}
+
+/// The responses that wait for their repetition, in one leader epoch.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ResponseCheck {
+    unconfirmed_start: Option<Offset>,
+    unconfirmed_gap: Option<Range<Offset>>,
+    /// The leader has confirmed a gap, so its log was imported, and further ones are expected.
+    has_gaps: bool,
+}
+
+impl ResponseCheck {
+    /// Checks a response for a log that ends at `log_end`.
+    pub(super) fn check(
+        &mut self,
+        answer: &FetchAnswer,
+        batches: Option<&FetchedBatches>,
+        log_end: Offset,
+    ) -> Checked {
+        let log_start = answer.log_start.unwrap_or(Offset::ZERO);
+        if answer.error == ErrorCode::OffsetOutOfRange && log_start > log_end {
+            // The start may have advanced between the two. The lower one is true in any case.
+            return match self.unconfirmed_start.take() {
+                Some(earlier) if earlier > log_end => Checked::Apply(FetchAnswer {
+                    log_start: Some(log_start.min(earlier)),
+                    ..*answer
+                }),
+                _ => {
+                    self.unconfirmed_start = Some(log_start);
+                    Checked::Confirm
+                }
+            };
+        }
+        if answer.error != ErrorCode::None {
+            return Checked::Apply(*answer);
+        }
+        self.unconfirmed_start = None;
+        match batches {
+            None if log_start > log_end => Checked::Ignore,
+            Some(batches) if log_start >= batches.first_end => Checked::Refuse(
+                "its log start offset would delete records that the leader has just sent",
+            ),
+            Some(FetchedBatches { gap: Some(gap), .. }) if !self.confirms(gap) => Checked::Confirm,
+            None | Some(_) => Checked::Apply(*answer),
+        }
+    }
+
+    fn confirms(&mut self, gap: &Range<Offset>) -> bool {
+        self.has_gaps |= self.unconfirmed_gap.replace(gap.clone()).as_ref() == Some(gap);
+        self.has_gaps
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const END: Offset = Offset::new(1686);
+    const FLIPPED: i64 = 1 << 61;
+
+    fn response(error: ErrorCode, log_start: i64) -> FetchAnswer {
+        FetchAnswer {
+            error,
+            diverging: None,
+            high_watermark: Some(END),
+            log_start: Some(Offset::new(log_start)),
+            has_records: false,
+        }
+    }
+
+    fn batch_at(base: i64) -> FetchedBatches {
+        let base = Offset::new(base);
+        FetchedBatches {
+            first_end: base.plus(10),
+            gap: (base > END).then_some(END..base),
+        }
+    }
+
+    #[test]
+    fn a_log_start_beyond_what_the_leader_sends_deletes_nothing() {
+        let mut check = ResponseCheck::default();
+        let flipped = response(ErrorCode::None, FLIPPED);
+        assert_eq!(check.check(&flipped, None, END), Checked::Ignore);
+        assert!(matches!(
+            check.check(&flipped, Some(&batch_at(1686)), END),
+            Checked::Refuse(_)
+        ));
+        let inside_the_batch = response(ErrorCode::None, 1695);
+        let checked = check.check(&inside_the_batch, Some(&batch_at(1686)), END);
+        assert_eq!(checked, Checked::Apply(inside_the_batch));
+    }
+
+    #[test]
+    fn a_log_is_reset_only_to_the_lower_of_two_starts_in_a_row() {
+        let mut check = ResponseCheck::default();
+        let [flipped, true_start] =
+            [FLIPPED, 2000].map(|start| response(ErrorCode::OffsetOutOfRange, start));
+        let ordinary = response(ErrorCode::None, 0);
+        let checked =
+            [flipped, ordinary, true_start, flipped].map(|answer| check.check(&answer, None, END));
+        let expected = [
+            Checked::Confirm,
+            Checked::Apply(ordinary),
+            Checked::Confirm,
+            Checked::Apply(true_start),
+        ];
+        assert_eq!(checked, expected);
+    }
+
+    #[test]
+    fn gaps_are_accepted_once_the_leader_has_repeated_one() {
+        let mut check = ResponseCheck::default();
+        let answer = response(ErrorCode::None, 0);
+        let applied = [FLIPPED, 1686, 1700, 1700, 1800]
+            .map(|base| check.check(&answer, Some(&batch_at(base)), END) == Checked::Apply(answer));
+        assert_eq!(applied, [false, true, false, true, true]);
+    }
+}
